@@ -44,7 +44,7 @@ def install_with_dpip(sides: Sides, case: Path) -> tuple[dict[str, str], str]:
     def noting(*args: Any) -> list[PipChoice]:
         choices = choose(*args)
         pins.update(
-            (x.file.filename, f"{x.record.name}=={x.record.version}") for x in choices if x.file
+            (x.file.filename, f"{x.metadata.name}=={x.metadata.version}") for x in choices if x.file
         )
         return choices
 

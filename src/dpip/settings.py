@@ -50,7 +50,7 @@ OF_THE_TEAM = (
     "followed_indexes",
 )  # fmt: skip
 """Settings that become a team's rules. With `database_url`, the database has them."""
-OF_COMMANDS = ("link_mode",)
+COMMAND_ONLY_SETTINGS = ("link_mode",)
 """Settings that each command reads itself, and that mean nothing to a node."""
 _OF_THE_PRIMARY = ("host", "public_url", "tls_files")
 """Settings in the file of a shared home that describe one machine. Its secondaries ignore them."""

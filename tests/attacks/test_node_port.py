@@ -74,7 +74,7 @@ def impostor(real: AnyNode) -> Iterator[tuple[str, list[bytes]]]:
 def access_of_command(home: Path, url: str) -> NodeAccess:
     """Return the access of a command that expects its node at `url`, and cannot restart it."""
     real = control.running(home)
-    link = NodeLink(load({"home": home}), real, may_go_without=lambda _: False)
+    link = NodeLink(load({"home": home}), real, may_continue_without_node=lambda _: False)
     link.node = RunningNode(real.pid, real.started, url)
 
     def connect() -> socket.socket | None:

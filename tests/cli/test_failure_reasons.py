@@ -142,7 +142,7 @@ def test_without_the_node(environ: dict[str, str], index: FixtureIndex) -> None:
 
 def test_a_lock_with_files_of_a_snapshot_is_explained() -> None:
     report = ProxyReport()
-    report.followed, report.has_snapshots = {"lamp"}, True
+    report.followed_projects, report.has_snapshots = {"lamp"}, True
     [line] = report.lines()
     assert line.startswith("warning: files of lamp come from a snapshot")
     assert "repeat it on a connected machine" in line
@@ -150,10 +150,10 @@ def test_a_lock_with_files_of_a_snapshot_is_explained() -> None:
 
 def test_stored_pages_are_explained_without_blaming_the_node_or_a_lock() -> None:
     report = ProxyReport()
-    report.stale = {OWN_NODE}
+    report.stale_hosts = {OWN_NODE}
     [of_node] = report.lines()
     assert of_node.startswith("warning: the node could not ask its index or its team")
-    report.stale, report.is_locked = {"index.example"}, True
+    report.stale_hosts, report.is_locked = {"index.example"}, True
     [locked] = report.lines()
     assert locked.startswith("note: index.example not reached")
     assert "newer releases" not in locked

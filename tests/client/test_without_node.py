@@ -81,13 +81,13 @@ def test_a_certain_bypass_is_reported_also_without_rules(
     [
         ("own_proxy", ("uv", "uv.toml")),
         ("unknown_settings", "a file cannot be read"),
-        ("first_unknown", Mock(shown="--new")),
+        ("first_real_pip_option", Mock(shown="--new")),
     ],
 )
 def test_a_possible_bypass_is_refused_only_with_rules(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, finding: str, found: object
 ) -> None:
-    monkeypatch.setattr(without_node, "first_unknown", lambda *_: None)
+    monkeypatch.setattr(without_node, "first_real_pip_option", lambda *_: None)
     command = ToolCommand(["pip", "install", "--new", "lamp"], tmp_path, {})
     arguments = (command, Mock(unsupported_proxy=""), Settings(home=tmp_path))
     check_bypasses(*arguments, additions(RulesInForce.ROUTES))

@@ -130,12 +130,15 @@ def test_the_host_gets_the_tools_request_and_the_tool_its_bytes(world: World) ->
         assert (request.headers["User-Agent"], request.headers["Accept"]) == ("uv/7", "text/html")
         assert not [name for name in request.headers if name.lower().startswith(("dpip", "proxy"))]
         assert command.get(COMPANY, FILE, **credentials) == (200, LAMP.content)
-        assert not command.proxy.routing.report.stale | command.proxy.routing.report.passed_through
+        assert (
+            not command.proxy.routing.report.stale_hosts
+            | command.proxy.routing.report.hosts_declined_by_node
+        )
 
         world.network.is_down = True
         assert command.get(COMPANY, PAGE, **credentials) == page
         assert command.get(COMPANY, FILE, **credentials) == (200, LAMP.content)
-        assert command.proxy.routing.report.stale == {COMPANY}
+        assert command.proxy.routing.report.stale_hosts == {COMPANY}
 
 
 def test_an_install_need_not_read_a_page_twice_even_if_its_host_has_no_etag(world: World) -> None:
@@ -181,7 +184,7 @@ def test_a_file_is_requested_with_the_tools_signature_not_the_stored_one(world: 
         command.get(COMPANY, PAGE)
         world.company.link_query = "signature=new"
         assert command.get(COMPANY, f"{FILE}?signature=new") == (200, LAMP.content)
-        assert not command.proxy.routing.report.passed_through
+        assert not command.proxy.routing.report.hosts_declined_by_node
 
 
 @pytest.mark.parametrize("has_hash", [True, False])
@@ -213,9 +216,9 @@ def test_a_cookie_goes_to_its_own_host_only(world: World) -> None:
 def test_what_is_no_page_or_package_is_passed_through_and_reported(world: World) -> None:
     with world.command() as command:
         assert command.get(COMPANY, "/missing").status == 404
-        assert not command.proxy.routing.report.passed_through
+        assert not command.proxy.routing.report.hosts_declined_by_node
         assert LAMP.filename.encode() in command.get(COMPANY, "/simple/all_links.html").body
-        assert command.proxy.routing.report.passed_through == {COMPANY}
+        assert command.proxy.routing.report.hosts_declined_by_node == {COMPANY}
 
 
 def test_a_release_that_a_rule_hides_is_reported(world: World) -> None:
@@ -224,7 +227,7 @@ def test_a_release_that_a_rule_hides_is_reported(world: World) -> None:
     with world.command() as command:
         page = command.get(COMPANY, PAGE).body.decode()
         assert (LAMP.filename in page, newer.filename in page) == (True, False)
-        assert command.proxy.routing.report.withheld == {"lamp 2.0 (blocked)"}
+        assert command.proxy.routing.report.withheld_releases == {"lamp 2.0 (blocked)"}
 
 
 def test_the_next_command_learns_where_an_index_has_its_files(world: World) -> None:
@@ -324,4 +327,4 @@ def test_a_tool_decides_for_itself_about_a_host_that_dpip_cannot_verify(world: W
             command.get(COMPANY, PAGE)
         command.context.check_hostname, command.context.verify_mode = False, ssl.CERT_NONE
         assert command.get(COMPANY, PAGE).status == 200
-        assert command.proxy.routing.report.unseen == {COMPANY}
+        assert command.proxy.routing.report.hosts_bypassing_node == {COMPANY}

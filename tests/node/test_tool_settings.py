@@ -202,7 +202,11 @@ def test_each_kind_of_difference_has_one_printable_line() -> None:
     report = ProxyReport()
     report.has_rules = True
     assert report.lines() == []
-    report.passed_through, report.unseen, report.withheld = {"a"}, {"b\x1b"}, set("1234567")
+    report.hosts_declined_by_node, report.hosts_bypassing_node, report.withheld_releases = (
+        {"a"},
+        {"b\x1b"},
+        set("1234567"),
+    )
     assert report.lines() == [
         "not cached: responses from a, b?; your rules do not apply to b?",
         "hidden from the resolver: 1, 2, 3, 4, 5 and 2 more; see `dpip rules explain NAME`",

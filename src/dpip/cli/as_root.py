@@ -162,7 +162,7 @@ def _is_uv_tied_to_node(command: Sequence[str]) -> bool:
     from dpip.client.setup import setup  # noqa: PLC0415 - as above
     from dpip.tools.uv import UV  # noqa: PLC0415 - as above
 
-    if setup.current_uv_way("user", os.environ) is not setup.UvWay.FILE:
+    if setup.current_uv_way("user", os.environ) is not setup.UvConfigMethod.FILE:
         return False
     return ToolCommand(command, Path.cwd(), os.environ).may_start(UV)
 
@@ -170,13 +170,13 @@ def _is_uv_tied_to_node(command: Sequence[str]) -> bool:
 def _leave_node_at(url: str) -> None:
     """Undo `dpip setup` for this command, because the owner's node may not be running."""
     from dpip.base.http.pip_config import public_index_url  # noqa: PLC0415 - rarely needed
-    from dpip.client.proxy.environment import without_setup  # noqa: PLC0415 - as above
+    from dpip.client.proxy.environment import variables_replacing_pip_config  # noqa: PLC0415 - as above
     from dpip.client.setup.plain_tools import PROXY_VARIABLE  # noqa: PLC0415 - as above
 
     if f"{url}/" in os.environ.get(PROXY_VARIABLE, ""):
         del os.environ[PROXY_VARIABLE]
     # The variables that root has set itself come before pip's files, as always.
-    for name, value in without_setup(url, public_index_url(), os.environ).items():
+    for name, value in variables_replacing_pip_config(url, public_index_url(), os.environ).items():
         os.environ.setdefault(name, value)
 
 

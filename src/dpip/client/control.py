@@ -92,8 +92,8 @@ from dpip.ipc.process import (
 )
 from dpip.ipc.starting import announcing_slow_start, started_node
 from dpip.settings import (
+    COMMAND_ONLY_SETTINGS,
     ENVIRONMENT_PREFIX,
-    OF_COMMANDS,
     Settings,
     comparable,
     from_environment,
@@ -124,9 +124,18 @@ HEALTH_TIMEOUT = 20.0
 """Seconds until a node counts as unresponsive: on a busy machine, it may stall for several."""
 _RUN_ARGUMENTS = ["-P", "-m", "dpip", "node", "run", "--json"]
 """Python's first arguments for a node. They also identify a node that an older dpip has started."""
-_HARMLESS = frozenset({"home", "port", "name", "log_level", "cache_extra_indexes", *OF_COMMANDS})
+_SETTINGS_WITHOUT_RESTART = frozenset(
+    {"home", "port", "name", "log_level", "cache_extra_indexes", *COMMAND_ONLY_SETTINGS}
+)
 """Settings that do not change what the node serves, and to whom."""
-_LOCATIONS = ("HOME", "APPDATA", "XDG_CONFIG_HOME", "XDG_CONFIG_DIRS", "PIP_CONFIG_FILE", "NETRC")
+_CONFIG_PATH_VARIABLES = (
+    "HOME",
+    "APPDATA",
+    "XDG_CONFIG_HOME",
+    "XDG_CONFIG_DIRS",
+    "PIP_CONFIG_FILE",
+    "NETRC",
+)
 """Variables that say where the user's own configuration files are."""
 
 
@@ -232,7 +241,7 @@ def _check_settings_for_new_node(settings: Settings) -> None:
     `DPIP_OFFLINE=1 dpip install` must not leave an offline node to other machines, or to the pip
     and uv that use its port after `dpip setup`.
     """
-    if serves_others(settings.home) or needs_port(settings.home):
+    if serves_others(settings.home) or has_fixed_port(settings.home):
         _require_same_settings(settings, None)
 
 
@@ -278,13 +287,13 @@ def _wait_until_caught_up(home: Path, node: RunningNode, *, with_pages: bool) ->
 
 def _in_use_error(node: RunningNode, variables: Mapping[str, str]) -> DpipError:
     """Return the error for a node that has other variables, and cannot be restarted now."""
-    of_node = node.variables or {}
-    all_names = of_node.keys() | variables.keys()
-    differing = sorted(name for name in all_names if of_node.get(name) != variables.get(name))
+    node_digests = node.variables or {}
+    all_names = node_digests.keys() | variables.keys()
+    differing = sorted(name for name in all_names if node_digests.get(name) != variables.get(name))
     dpip_names = [name for name in differing if name.startswith(ENVIRONMENT_PREFIX)]
     message = f"another command is using the node with another {', '.join(dpip_names or differing)}"
-    # The class of the error decides whether pip may run without the node. pip obeys HTTPS_PROXY by
-    # itself, but would ignore a variable such as DPIP_OFFLINE.
+    # After NodeInUse, the caller may run pip without the node: pip obeys variables such as
+    # HTTPS_PROXY itself. It would ignore DPIP_OFFLINE, so SettingsDiffer stops the command.
     if dpip_names:
         return SettingsDiffer(message, hint=NodeInUse.default_hint)
     return NodeInUse(message)
@@ -318,7 +327,7 @@ def _require_same_settings(settings: Settings, node: RunningNode | None) -> None
     """
     # Only variables count. A shared node may well differ from the file, as after `dpip node start
     # --offline`: the user has started it that way.
-    set_by_variables = from_environment(os.environ).keys() - _HARMLESS
+    set_by_variables = from_environment(os.environ).keys() - _SETTINGS_WITHOUT_RESTART
     if not set_by_variables:
         return  # the usual case, which needs no request to the node
     command_values = comparable(settings)
@@ -332,12 +341,16 @@ def _require_same_settings(settings: Settings, node: RunningNode | None) -> None
 
 def _variable_digests(environ: Mapping[str, str]) -> dict[str, str]:
     """Return digests of the variables that change what a node serves; values may hold secrets."""
-    dpip_names = [ENVIRONMENT_PREFIX + name.upper() for name in names() if name not in _HARMLESS]
+    dpip_names = [
+        ENVIRONMENT_PREFIX + name.upper()
+        for name in names()
+        if name not in _SETTINGS_WITHOUT_RESTART
+    ]
     # SSL_CERT_FILE=ca.pem names another file in another folder, and must have another digest.
     environ = pip_config.with_absolute_paths(pip_config.user_environment(environ))
     return {
         name: sha256(os.fsencode(environ[name])).hexdigest()
-        for name in (*dpip_names, *pip_config.INHERITED_VARIABLES, *_LOCATIONS)
+        for name in (*dpip_names, *pip_config.INHERITED_VARIABLES, *_CONFIG_PATH_VARIABLES)
         if environ.get(name)
     }
 
@@ -353,7 +366,7 @@ def stopping_if_unused(home: Path) -> Iterator[None]:
 
 
 def stop_if_unused(home: Path) -> None:
-    """Stop a node that is not shared, unless another process is using it. Raises StopFailed."""
+    """Stop an automatic node, unless another process is using it. Raises StopFailed."""
     with unregistering(home), register_and_lock(home) as has_other_users:
         node = read_record(home)
         if node and node.is_automatic and not has_other_users:
@@ -361,8 +374,8 @@ def stop_if_unused(home: Path) -> None:
 
 
 @contextlib.contextmanager
-def node_with_pips_index(settings: Settings) -> Iterator[RunningNode]:
-    """Replace an automatic node, for a block, by one that has all variables of this process.
+def node_with_full_environ(settings: Settings) -> Iterator[RunningNode]:
+    """Restart the node with all variables of this process, for the duration of a `with` block.
 
     The sync of a mirror needs this, because an automatic node ignores PIP_INDEX_URL. The new node
     is stopped at the end of the block. Raises NodeInUse and SettingsDiffer.
@@ -387,12 +400,12 @@ def _start_on_any_port(settings: Settings, environ: Mapping[str, str]) -> Runnin
         try:
             return start(settings, environ=environ)
         except PortTaken:
-            if needs_port(settings.home) and not _is_port_used_by_same_home(settings):
+            if has_fixed_port(settings.home) and not _is_port_used_by_same_home(settings):
                 raise
             # Commands find the port in the record, so any free one will do.
             return start(settings, ["--port", "0"], environ)
     except AlreadyRunning:
-        # Another process is starting the node at this moment. Either attempt may meet it.
+        # Another process is starting the node. Both calls of `start` above can raise this.
         if (node := wait_for(settings.home)) is None:
             raise
         return node
@@ -410,7 +423,7 @@ def _is_port_used_by_same_home(settings: Settings) -> bool:
     return True
 
 
-def needs_port(home: Path) -> bool:
+def has_fixed_port(home: Path) -> bool:
     """Return whether `dpip setup` has told pip and uv the port of a home."""
     try:
         return bool(json.loads(Home(home).setup_record.read_text("utf-8"))["port"])
@@ -496,12 +509,13 @@ def start(
             child.wait()
             errors.seek(0)
             error = _start_error(errors.read().decode("utf-8", "replace"), child.returncode)
-            # Save the reason for `last_start_failure`, except for errors about the options of this
-            # start or about a node that does run. A home that is too old must not be written to.
+            # Save the reason for `last_start_failure`. Skip errors that say nothing about a later
+            # start: bad options, a taken port, a running node. Never write to a home that is too
+            # old.
             if not isinstance(error, AlreadyRunning | PortTaken | UsageError | HomeTooOld):
                 with contextlib.suppress(OSError):
                     Home(settings.home).start_failure.write_text(error.message, "utf-8")
-            if isinstance(error, PortTaken) and needs_port(settings.home):
+            if isinstance(error, PortTaken) and has_fixed_port(settings.home):
                 error.hint = SETUP_HINT
             raise error
         # Popen would warn about a child that outlives this process.
@@ -552,10 +566,10 @@ def stop_for_restart(
     flags, environ = launch
     if network is not None:
         is_automatic = STARTED_WITH in environ
-        # After `dpip setup`, the node also serves plain pip and uv, and needs all the variables.
-        if is_automatic and not needs_port(home):
-            # An automatic node must not get a variable without a digest, such as PIP_TRUSTED_HOST.
-            # It would keep that variable for later commands that do not set it.
+        # Give an automatic node only the variables whose digests it records. Any other, such as
+        # PIP_TRUSTED_HOST, would silently apply to later commands too. The exception is a node
+        # after `dpip setup`: it serves plain pip and uv, and so gets all network variables.
+        if is_automatic and not has_fixed_port(home):
             network = pip_config.user_environment(network)
         environ = {**pip_config.without_network_variables(environ), **network}
         if is_automatic:
@@ -574,7 +588,7 @@ def _flags_and_environ_of(home: Path, admin: Admin) -> tuple[list[str], Mapping[
         # A node that was free to choose its port keeps it, because running commands use that port.
         port = {"port": urlsplit(node.url).port} if launch["any_port"] else {}
         return as_arguments(launch["flags"] | port), launch["environ"]
-    # A node that hangs, or is too old for the query, needs a restart most of all: ask the system.
+    # The node hangs, or is too old for that query. Get its command line from the operating system.
     process = launch_of(node.pid) if may_signal(home, node) else None
     if process is None:
         raise NotRestartable(
@@ -602,7 +616,8 @@ def stop(home: Path) -> RunningNode:
         # The recorded ID may belong to another process, so no signal is sent. A request is safe,
         # because the node proves who it is on each connection.
         Admin(home, node).post(STOP)
-    # `node_stop` allows for the default `stop_timeout`, the time that downloads get to finish.
+    # A stopping node gives its downloads `stop_timeout` seconds to finish. `node_stop` covers the
+    # default value, so wait longer if this node has a larger one.
     extra_time = max(0.0, (node.stop_timeout or 0.0) - Settings(home).stop_timeout)
     if _ends_within(timeouts.node_stop + extra_time, home, node):
         return node
@@ -619,7 +634,7 @@ def stop(home: Path) -> RunningNode:
 
 
 def stop_process(node: RunningNode) -> None:
-    """Like `stop`, for a record that is known to be true. It opens no file of the node's home."""
+    """Stop a node by signal, without opening its home. The caller must have verified its PID."""
     for send_signal in (request_stop, kill):
         if is_alive(node):
             send_signal(node.pid)
@@ -638,7 +653,7 @@ def _ends_within(seconds: float, home: Path, node: RunningNode) -> bool:
 
 
 def health_of(home: Path, node: RunningNode) -> Health:
-    """Return `health` as the owner sees it. Raises NotRunning, also for a suspended node."""
+    """Return the detailed health of a home's node. Raises NotRunning, also if it is suspended."""
     if is_alive(node) and is_suspended(node.pid):
         hint = f"the next install lets it go on; or {RESTART_HINT}"
         raise NotRunning(f"the node (process {node.pid}) is suspended", hint=hint)
@@ -646,7 +661,7 @@ def health_of(home: Path, node: RunningNode) -> Health:
 
 
 def health(url: str, home: Path | None = None, timeout: float = HEALTH_TIMEOUT) -> Health:
-    """Return the JSON of `/healthz`, as the owner sees it if `home` is given. Raises NotRunning."""
+    """Return the JSON of `/healthz`, with details if `home` is given. Raises NotRunning."""
     answer: Health = _get_json(url, "/healthz", timeout, home)
     return answer
 
@@ -657,7 +672,7 @@ def is_offline(url: str) -> bool:
 
 
 def readiness(home: Path, url: str) -> Readiness:
-    """Return the JSON of `/readyz` as the owner sees it: `status`, and any `problems`."""
+    """Return the detailed JSON of `/readyz`: `status`, and any `problems`."""
     answer: Readiness = _get_json(url, "/readyz", HEALTH_TIMEOUT, home)
     return answer
 
@@ -695,11 +710,12 @@ def _get_json(
     home: Path | None,
     headers: Mapping[str, str] | None = None,
 ) -> Any:
-    """Ask a node as the owner of `home`; anonymously if that is None, or is not the node's home."""
+    """GET JSON from a node, with the token of `home` if the node proves that it belongs to it."""
     connection, credentials = None, {}
     try:
         if home is not None:
-            # On a full disk, the node may have been unable to save its key.
+            # A node that could not save its key, as on a full disk, cannot prove who it is. It is
+            # then asked without the token.
             with contextlib.suppress(NotOurNode):
                 token = Owner(home).token()
                 # The node first proves that it knows the token, so that a stranger who has taken

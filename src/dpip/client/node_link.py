@@ -28,29 +28,32 @@ if TYPE_CHECKING:
 class NodeLink:
     """Connects to a running `node`, and starts a new one with `settings` if that one ends.
 
-    If the restart fails, `may_go_without` is called with the error. It returns whether tools may
-    connect to their indexes directly from then on. Raises the errors of `Admin`.
+    If the restart fails, `may_continue_without_node` is called with the error. It returns whether
+    tools may connect to their indexes directly from then on. Raises the errors of `Admin`.
     """
 
     def __init__(
-        self, settings: Settings, node: RunningNode, may_go_without: Callable[[DpipError], bool]
+        self,
+        settings: Settings,
+        node: RunningNode,
+        may_continue_without_node: Callable[[DpipError], bool],
     ) -> None:
         self._settings = settings
-        self._may_go_without = may_go_without
+        self._may_continue_without_node = may_continue_without_node
         self.node = node
         self.token = Owner(settings.home).token()
         self.on_restart: Callable[[], None] = lambda: None
         """Called after a restart, so that the caller can repeat what it told the former node."""
-        self._unsaved_settings: list[str] = []
+        self._settings_lost_on_restart: list[str] = []
         """The settings, such as `offline`, that the node has and a restarted one would lack."""
         if not node.is_automatic:
             # The user has started this node, so it may have options of its own, as after `dpip node
             # start --offline`. `SELECT_PACKAGES` names the settings that decide which packages a
             # node offers.
-            of_command = comparable(settings)
-            of_node = Admin(settings.home, node).get(NODE_SETTINGS)
-            self._unsaved_settings = [
-                key for key in SELECT_PACKAGES if of_node.get(key) != of_command[key]
+            command_values = comparable(settings)
+            node_values = Admin(settings.home, node).get(NODE_SETTINGS)
+            self._settings_lost_on_restart = [
+                key for key in SELECT_PACKAGES if node_values.get(key) != command_values[key]
             ]
         self._has_given_up = False
         self._restarting = threading.Lock()
@@ -76,11 +79,12 @@ class NodeLink:
         return connect(node.url, self.token, pid=node.pid)
 
     def _restart(self) -> None:
+        # If the user has already started a new node by hand, that one is used.
         running = read_record(self._settings.home)
-        is_started_by_user = running is not None and not running.is_automatic
-        if self._unsaved_settings and not is_started_by_user:
+        user_has_restarted_it = running is not None and not running.is_automatic
+        if self._settings_lost_on_restart and not user_has_restarted_it:
             # A node without those settings could offer other packages in the middle of a command.
-            names = ", ".join(self._unsaved_settings)
+            names = ", ".join(self._settings_lost_on_restart)
             raise NotRunning(
                 f"the node has ended, and a new one would lack its {names}",
                 hint="start it as before",
@@ -88,7 +92,7 @@ class NodeLink:
         try:
             self.node = control.ensure_running(self._settings)
         except DpipError as error:
-            if not self._may_go_without(error):
+            if not self._may_continue_without_node(error):
                 raise
             self._has_given_up = True
         else:

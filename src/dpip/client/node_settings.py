@@ -22,7 +22,7 @@ def index_url_and_offline(settings: Settings) -> tuple[str, bool]:
     """
     index_url, is_offline = settings.index_url or "", settings.offline
     node = read_record(settings.home)
-    # A node with `variables` was started automatically by a command, and has only saved settings.
+    # A node that a command has started automatically has no command-line settings of its own.
     if node is None or node.is_automatic:
         return index_url, is_offline
     node_settings = Admin(settings.home, node).get(NODE_UPSTREAM)

@@ -75,7 +75,7 @@ def note_only_here(home: Path, what: str) -> None:
         )
 
 
-def warn_if_mirror_seems_to_bind(home: Path) -> None:
+def warn_that_members_ignore_mirror_rules(home: Path) -> None:
     """Warn that a mirror's rules do not restrict team members, if a home has a mirror and members.
 
     The rules in `mirror.toml` select the packages that the home mirrors, and an administrator could

@@ -63,7 +63,7 @@ def test_a_tool_that_leaves_after_the_handshake_is_named_and_gets_a_tunnel(tmp_p
     ) as proxy:
         url = urlsplit(proxy.url)
         for _ in range(2):
-            assert not proxy.routing.report.rejected
+            assert not proxy.routing.report.hosts_with_rejected_certificate
             connection = http.client.HTTPSConnection("127.0.0.1", url.port, context=context)
             credentials = {"Proxy-Authorization": basic("dpip", url.password or "")}
             connection.set_tunnel(HOST, 443, credentials)

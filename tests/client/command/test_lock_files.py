@@ -11,7 +11,7 @@ import pytest
 from dpip.client.command import lock_files
 from dpip.client.command.command_files import ToolCommand
 from dpip.client.command.lock_files import MAX_CACHED_LOCKS, LockText, summary_of
-from dpip.client.command.locked_hashes import hashes_in_files, pins_of_command
+from dpip.client.command.locked_hashes import allowed_hashes, hashes_in_files
 from dpip.client.command.named_files import NamedFile, named_files
 from dpip.client.command.project_indexes import extra_indexes
 from dpip.resolver.project.files import MAX_SIZE
@@ -66,14 +66,14 @@ def test_the_spelling_of_a_lock_file_does_not_matter(
     assert files.get(URL) == files.get(URL.replace("+", "%2B")) == NamedFile(HASH, is_direct=False)
     assert files.origins == {"https://files.example"}
     assert extra_indexes(command) == [NamedIndex(INDEX, file_origin="https://files.example/")]
-    assert dict(pins_of_command(command)) == {"lamp": [HASH]}
+    assert dict(allowed_hashes(command)) == {"lamp": [HASH]}
     assert hashes_in_files(command) == {HASH}
 
 
 def test_only_real_hashes_of_a_requirements_file_count(tmp_path: Path) -> None:
     text = f"lamp (==1) --hash=sha256:{HASH}\nrug==1 --hash=sha256:é\n# --hash=sha256:{OTHER}"
     command = command_with(tmp_path, "a.txt", text)
-    assert dict(pins_of_command(command)) == {"lamp": [HASH]}
+    assert dict(allowed_hashes(command)) == {"lamp": [HASH]}
     assert hashes_in_files(command) == {HASH}
 
 

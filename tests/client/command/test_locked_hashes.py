@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from dpip.client.command.command_files import ToolCommand
-from dpip.client.command.locked_hashes import LockedHashes, pins_of_command
+from dpip.client.command.locked_hashes import LockedHashes, allowed_hashes
 
 A, B, C = "a" * 64, "b" * 64, "c" * 64
 REQUIREMENTS = f"""
@@ -70,7 +70,7 @@ def test_only_packages_from_an_index_count(
     tmp_path: Path, command: str, filename: str, text: str
 ) -> None:
     (tmp_path / filename).write_text(text)
-    locked = LockedHashes(partial(pins_of_command, ToolCommand(command.split(), tmp_path, {})))
+    locked = LockedHashes(partial(allowed_hashes, ToolCommand(command.split(), tmp_path, {})))
     assert (locked.of("desk-lamp"), locked.of("bulb")) == ({A, B}, set())
 
 
@@ -89,11 +89,11 @@ def test_a_file_in_an_unknown_repository_of_a_known_host_does_not_count(
 ) -> None:
     (tmp_path / "pylock.toml").write_text(PYLOCK.replace("example/", "example/a/files/"))
     command = ToolCommand(["pip", "install", "-r", "pylock.toml"], tmp_path, {})
-    assert (A in dict(pins_of_command(command, indexes))["desk-lamp"]) == counts
+    assert (A in dict(allowed_hashes(command, indexes))["desk-lamp"]) == counts
 
 
 def test_a_lock_file_that_the_command_does_not_read_allows_nothing(tmp_path: Path) -> None:
     (tmp_path / "uv.lock").write_text(UV_LOCK)
     assert not list(
-        pins_of_command(ToolCommand(["uv", "pip", "install", "desk-lamp==1.0"], tmp_path, {}))
+        allowed_hashes(ToolCommand(["uv", "pip", "install", "desk-lamp==1.0"], tmp_path, {}))
     )

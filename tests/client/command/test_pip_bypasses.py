@@ -14,7 +14,7 @@ from dpip.base.http.pip_config import run_pip
 from dpip.base.system.places import PIP_FILE
 from dpip.client.command import pip_bypasses
 from dpip.client.command.command_files import ToolCommand
-from dpip.client.command.pip_bypasses import BYPASSES, SAFE, first_unknown, unsafe_options
+from dpip.client.command.pip_bypasses import BYPASSES, SAFE, first_real_pip_option, unsafe_options
 
 
 @pytest.fixture(autouse=True)
@@ -108,7 +108,7 @@ def test_an_unknown_variable_counts_only_if_pip_has_such_an_option(
 
     def unknown() -> str | None:
         pip = ToolCommand(command, Path.cwd(), environ)
-        option = first_unknown(unsafe_options(pip), pip)
+        option = first_real_pip_option(unsafe_options(pip), pip)
         return option and option.shown
 
     assert unknown() is None
@@ -146,6 +146,6 @@ def test_a_proxy_that_reaches_pip_indirectly(line: str) -> None:
 
 def test_an_unknown_argument_counts_without_asking_pip() -> None:
     pip = ToolCommand(["pip", "install", "--direct", "six"], Path.cwd(), {"PIP_VERSION": "1"})
-    option = first_unknown(unsafe_options(pip), pip)
+    option = first_real_pip_option(unsafe_options(pip), pip)
     assert option
     assert option.shown == "--direct"

@@ -24,7 +24,7 @@ def routing() -> Routing:
 def test_which_hosts_go_through_the_node(
     routing: Routing, takes_all: bool, guarded: list[str]
 ) -> None:
-    routing.takes_all_hosts = takes_all
+    routing.intercepts_all_hosts = takes_all
     assert [
         url for url in (INDEX, OTHER, EXEMPT) if routing.may_intercept(origin_of(url))
     ] == guarded
@@ -77,4 +77,4 @@ def test_other_urls_are_never_taken_for_requirements(
 def test_a_hash_counts_as_locked_only_for_its_own_project(
     routing: Routing, path: str, sha256: str, told: list[str]
 ) -> None:
-    assert routing.locked_for(f"{INDEX}/{path}", sha256) == told
+    assert routing.locked_hashes_for(f"{INDEX}/{path}", sha256) == told

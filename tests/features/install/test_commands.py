@@ -22,7 +22,7 @@ from tests.timeouts import expiring
 
 from dpip.base.timeouts import VARIABLE
 from dpip.features.install import known_pips
-from dpip.features.install.decision import check_options, confirms_pages
+from dpip.features.install.decision import check_options, must_revalidate_pages
 from dpip.features.install.environment import PipFacts
 from dpip.features.install.options import FallbackToPip, parse_arguments, with_settings
 from dpip.home import Home
@@ -340,7 +340,9 @@ def test_pages_are_confirmed_if_pip_would_confirm_them(
     pip: str, line: str, *, has_rules: bool, confirms: bool
 ) -> None:
     facts = PipFacts(pip, "", "", [], {}, [], [], "", {})
-    assert confirms_pages(parse_arguments(line.split()), facts, has_rules=has_rules) == confirms
+    assert (
+        must_revalidate_pages(parse_arguments(line.split()), facts, has_rules=has_rules) == confirms
+    )
 
 
 @pytest.fixture

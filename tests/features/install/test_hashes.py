@@ -245,7 +245,8 @@ def test_a_prepared_wheel_is_reused_only_if_the_same_file_is_still_served(
     url = f"{index.origin}/files/{LAMP.filename}"
     with contextlib.closing(PipFetcher(examined("-i", index.url), tmp_path)) as fetcher:
         assert (
-            fetcher.confirm(CandidateFile(LAMP.filename, url, "wheel", LAMP.sha256)) == is_confirmed
+            fetcher.node_would_serve(CandidateFile(LAMP.filename, url, "wheel", LAMP.sha256))
+            == is_confirmed
         )
 
 
@@ -309,7 +310,7 @@ def test_half_a_confirmation_is_none(
         lambda *_: contextlib.nullcontext(response),
     )
     with contextlib.closing(PipFetcher(examined(), tmp_path)) as fetcher:
-        assert not fetcher.confirm(
+        assert not fetcher.node_would_serve(
             CandidateFile(LAMP.filename, "https://files.example/", "wheel", LAMP.sha256)
         )
 

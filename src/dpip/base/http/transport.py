@@ -90,7 +90,7 @@ class HttpRelay(Protocol):
     def describe(self, response: Response) -> str:
         """Return where the relay has got a response from, for the debug log; "" if unknown."""
 
-    def note_answer_of_host(self, method: str, response: Response) -> None:
+    def record_host_response(self, method: str, response: Response) -> None:
         """Take note of a response that has not come from the relay."""
 
 
@@ -198,7 +198,7 @@ class Transport:
         except NETWORK_ERRORS as error:
             raise _unreachable(url, error) from None
         if self._relay is not None:
-            self._relay.note_answer_of_host(request.method, response)
+            self._relay.record_host_response(request.method, response)
         return response
 
     def _ask_relay(

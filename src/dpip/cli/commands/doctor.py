@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     import argparse
     from collections.abc import Iterator
 
-    from dpip.client.setup.plain_tools import PlainTool
+    from dpip.client.setup.plain_tools import ToolVerdict
     from dpip.settings import Settings
 
 _OF_THE_NETWORK = frozenset({"upstream", "background"})
@@ -50,7 +50,7 @@ class _Findings:
     why_no_python: str
     service_advice: str
     default_index: list[str]
-    tools: list[PlainTool]
+    tools: list[ToolVerdict]
     tools_set_up: set[str]
     """The names of the tools that are meant to use the node."""
     of_home: list[DoctorReport]
@@ -110,7 +110,7 @@ def _examine(config: Settings, command_table: CommandTable) -> _Findings:
 
 def _tools(
     config: Settings, record: SetupRecord, node_url: str | None
-) -> tuple[list[PlainTool], set[str]]:
+) -> tuple[list[ToolVerdict], set[str]]:
     """Return whether each installed tool uses the node, and the names of those that should."""
     configured_url = record.node or node_url or config.url
     tools = list(plain_tools(Path.cwd(), os.environ, configured_url))
@@ -273,7 +273,7 @@ def _describe_node(findings: _Findings) -> str:
     return "not running (it starts with the first install)"
 
 
-def _describe_tool(tool: PlainTool) -> str:
+def _describe_tool(tool: ToolVerdict) -> str:
     if tool.uses_node:
         line = f"plain {tool.tool} uses the node"
     else:

@@ -48,7 +48,7 @@ from dpip.client.outdated import is_outdated
 from dpip.client.setup import service, setup, shell_files, team_credentials
 from dpip.client.setup.changed_values import ChangedValue, changed_values, original_text
 from dpip.client.setup.plain_tools import FIRST_UV_TEXT, PROXY_VARIABLE
-from dpip.client.setup.setup import FILE_STOPS, ConfigChange, UvWay, read, write
+from dpip.client.setup.setup import UV_TOML_DRAWBACK, ConfigChange, UvConfigMethod, read, write
 from dpip.home import Home, prepare
 from dpip.ipc.admin import RESTART_HINT
 from dpip.ipc.owner import Owner, with_token
@@ -96,12 +96,12 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def add_uv_option(parser: argparse.ArgumentParser) -> None:
-    """Declare `--uv`, whose value is that of a `UvWay`."""
+    """Declare `--uv`, whose value is that of a `UvConfigMethod`."""
     parser.add_argument(
         "--uv",
-        choices=[way.value for way in UvWay],
+        choices=[way.value for way in UvConfigMethod],
         help="Configure uv with environment variables (default), or only in the file uv.toml."
-        f" That needs no shell, but {FILE_STOPS}",
+        f" That needs no shell, but {UV_TOML_DRAWBACK}",
     )
 
 
@@ -133,7 +133,7 @@ def run(args: argparse.Namespace) -> int:
         args.port,
         dry_run=args.dry_run,
         as_service=as_service,
-        uv_way=UvWay(args.uv) if args.uv else None,
+        uv_method=UvConfigMethod(args.uv) if args.uv else None,
     )
     print_result(answer, *describe(answer, dry_run=args.dry_run), as_json=args.json, is_prose=True)
     # A member gets the feeds of its team.
@@ -150,7 +150,7 @@ def set_up(
     *,
     dry_run: bool = False,
     as_service: bool = True,
-    uv_way: UvWay | None = None,
+    uv_method: UvConfigMethod | None = None,
 ) -> dict[str, Any]:
     """Start the node and change all files; returns what was done, or would be with `--dry-run`."""
     if not 0 <= (port or 0) < 2**16:
@@ -162,11 +162,11 @@ def set_up(
     config = config._replace(**own)
     if problem := port_problem(config):
         raise PortTaken(problem, hint=control.SETUP_HINT)
-    if uv_way is None:
-        uv_way = _default_uv_way(scope, may_ask=not dry_run)
+    if uv_method is None:
+        uv_method = _default_uv_way(scope, may_ask=not dry_run)
     if not dry_run:
         _repair_marks(record, scope)
-    plan = _plan(config, scope, uv_way)
+    plan = _plan(config, scope, uv_method)
     answer = _summary(plan, own["index_url"])
     if dry_run:
         return answer
@@ -202,7 +202,7 @@ class _SetupPlan:
     node_url: str
     team: Invitation | None
     indexes: Mapping[str, str]
-    uv_way: UvWay
+    uv_method: UvConfigMethod
     uv_variables: Mapping[str, str]
     tools: set[str]
     """The names of the package tools whose files change."""
@@ -211,7 +211,7 @@ class _SetupPlan:
     """What cannot be set up, with the reasons."""
 
 
-def _plan(config: Settings, scope: str, uv_way: UvWay) -> _SetupPlan:
+def _plan(config: Settings, scope: str, uv_method: UvConfigMethod) -> _SetupPlan:
     """Work out the new text of each file of the package tools and of the shells."""
     node_url = _url(config, scope)
     url = node_url + SETUP_PREFIX
@@ -222,13 +222,13 @@ def _plan(config: Settings, scope: str, uv_way: UvWay) -> _SetupPlan:
         team = Invitation.parse(config.team)
         indexes = {**indexes, **team_credentials.proxied_index(team)}
 
-    changes = list(setup.changes(scope, os.environ, url, indexes=indexes, uv_way=uv_way))
+    changes = list(setup.changes(scope, os.environ, url, indexes=indexes, uv_method=uv_method))
     if team is not None:
         changes = team_credentials.with_credentials(changes, team, os.environ)
     tools = {each.tool for each in changes if each.path}
 
     variables = {}
-    if "uv" in tools and uv_way is UvWay.VARIABLES:
+    if "uv" in tools and uv_method is UvConfigMethod.VARIABLES:
         variables = setup.uv_variables(url, indexes)
     if "uv" in tools or not _has_uv_variables(scope):
         tool_files = [each.path for each in changes if each.path]
@@ -238,7 +238,7 @@ def _plan(config: Settings, scope: str, uv_way: UvWay) -> _SetupPlan:
         node_url=node_url,
         team=team,
         indexes=indexes,
-        uv_way=uv_way,
+        uv_method=uv_method,
         uv_variables=variables,
         tools=tools,
         files={each.path: each for each in changes if each.path},
@@ -258,7 +258,7 @@ def _summary(plan: _SetupPlan, upstream: str | None) -> dict[str, Any]:
     if upstream:
         summary["upstream"] = without_credentials(upstream)
     if "uv" in plan.tools:
-        summary["uv"] = _about_uv(plan.scope, plan.uv_way, plan.indexes)
+        summary["uv"] = _about_uv(plan.scope, plan.uv_method, plan.indexes)
     return summary
 
 
@@ -307,15 +307,15 @@ def _has_uv_variables(scope: str) -> bool:
     return PROXY_VARIABLE in read(shell_files.script_path(scope, os.environ))
 
 
-def _default_uv_way(scope: str, *, may_ask: bool) -> UvWay:
+def _default_uv_way(scope: str, *, may_ask: bool) -> UvConfigMethod:
     """Return the way that the user has agreed to. Where only the file can serve, ask a person."""
     way = setup.current_uv_way(scope, os.environ)
-    if way is UvWay.FILE or shell_files.startup_files(scope, os.environ):
+    if way is UvConfigMethod.FILE or shell_files.startup_files(scope, os.environ):
         return way
     if not (may_ask and find_program("uv")):
         return way
-    note = f"here, uv needs a key in uv.toml to use the node. It {FILE_STOPS}."
-    return UvWay.FILE if confirm(note, "Write that key?") else way
+    note = f"here, uv needs a key in uv.toml to use the node. It {UV_TOML_DRAWBACK}."
+    return UvConfigMethod.FILE if confirm(note, "Write that key?") else way
 
 
 def confirm(note: str, question: str) -> bool:
@@ -327,10 +327,10 @@ def confirm(note: str, question: str) -> bool:
     return sys.stdin.readline().strip().lower() in {"y", "yes"}
 
 
-def _about_uv(scope: str, way: UvWay, indexes: Mapping[str, str]) -> dict[str, Any]:
+def _about_uv(scope: str, way: UvConfigMethod, indexes: Mapping[str, str]) -> dict[str, Any]:
     """Return the way, the `command` that sets its variables or None, and `notes` on what holds."""
-    if way is UvWay.FILE:
-        return {"way": way, "command": None, "notes": [f"the key in uv.toml {FILE_STOPS}"]}
+    if way is UvConfigMethod.FILE:
+        return {"way": way, "command": None, "notes": [f"the key in uv.toml {UV_TOML_DRAWBACK}"]}
     command = shell_files.command_for(shell_files.script_path(scope, os.environ))
     shells, option = ("login shells", " --global") if scope == "global" else ("shells", "")
     reach = (

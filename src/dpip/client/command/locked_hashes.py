@@ -4,8 +4,7 @@ pip looks for a locked file on its project's page on the index, and fails if the
 the file. So dpip's proxy adds the allowed hashes to the request for that page. The node, dpip's
 caching server, can then list the file again (`node/index/deleted_files.py`).
 
-A *pin* here is a project's name with its allowed hashes. The pins are read at the first request,
-because a tool with nothing to do makes none.
+The hashes are read at the first request, because a tool with nothing to do makes none.
 """
 
 from __future__ import annotations
@@ -23,7 +22,7 @@ from dpip.tools import tool_of_lock
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence
 
-    Pins = Iterable[tuple[str, Iterable[str]]]
+    ProjectHashes = Iterable[tuple[str, Iterable[str]]]
     """Names of projects, each with some SHA-256 hashes."""
 
 
@@ -34,7 +33,9 @@ class LockedHashes:
     If not, a hash may be that of a company's file, and the node must not ask its peers for it.
     """
 
-    def __init__(self, read: Callable[[], Pins] = tuple, *, are_public: bool = False) -> None:
+    def __init__(
+        self, read: Callable[[], ProjectHashes] = tuple, *, are_public: bool = False
+    ) -> None:
         self.are_public = are_public
         self._read = read
         self._reading = threading.Lock()
@@ -50,8 +51,8 @@ class LockedHashes:
             return self._hashes.get(project, set())
 
 
-def pins_of_command(command: ToolCommand, indexes: Sequence[str] = ()) -> Pins:
-    """Yield the pins in the requirements and the lock files of a command that uses `indexes`."""
+def allowed_hashes(command: ToolCommand, indexes: Sequence[str] = ()) -> ProjectHashes:
+    """Yield each project in a command's requirements and lock files, with its allowed hashes."""
     # The files are read again, because the running command may have written them meanwhile.
     files = read_files(command.argv, command.folder, command.environ)
     locks = lock_texts(command, files)
@@ -60,9 +61,10 @@ def pins_of_command(command: ToolCommand, indexes: Sequence[str] = ()) -> Pins:
     for summary in command.summaries(locks):
         foreign_hashes: set[str] = set()
         if not summary.indexes:
-            # A lock file from `pip lock` names no index, so it may list files of an index that dpip
-            # does not know. Their hashes are left out. Otherwise the node would take such a file
-            # for one that a known index on the same host has deleted, warn of that, and share it.
+            # A lock file from `pip lock` does not name its indexes. Suppose that the command uses
+            # https://host/main/simple/, and a locked file is under https://host/other/. The node
+            # would miss that file on the page of `main`, and conclude that it was deleted. It would
+            # then warn the user and share the file. So the hashes of such files are left out.
             foreign_hashes = _hashes_of_other_indexes(summary.files, indexes)
         for name, hashes in summary.index_hashes.items():
             yield name, [sha256 for sha256 in hashes if sha256 not in foreign_hashes]
@@ -77,13 +79,13 @@ def _hashes_of_other_indexes(files: Iterable[tuple[str, str]], indexes: Sequence
     The index at https://host/main/simple/ is taken to have its files below https://host/main/.
     """
     roots = list(filter(None, map(index_root, indexes)))
-    # For that index, these are the prefixes for https://host/ and for https://host/main/.
-    hosts = tuple(decoded_location(urljoin(root, "/")) for root in roots)
-    repositories = tuple(decoded_location(urljoin(root, "..")) for root in roots)
+    # https://host/main/simple/ gives the prefixes for https://host/ and https://host/main/.
+    host_prefixes = tuple(decoded_location(urljoin(root, "/")) for root in roots)
+    index_prefixes = tuple(decoded_location(urljoin(root, "..")) for root in roots)
     hashes = set()
     for url, sha256 in files:
         location = decoded_location(url)
-        if location.startswith(hosts) and not location.startswith(repositories):
+        if location.startswith(host_prefixes) and not location.startswith(index_prefixes):
             hashes.add(sha256)
     return hashes
 

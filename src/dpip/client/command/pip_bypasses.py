@@ -11,9 +11,9 @@ pip is not always the command itself. It may be a part of it, as in `uv run pip 
 `sh -c 'pip install six'`, or be started by a program that dpip cannot see into, such as `make`.
 Arguments are checked for each pip that can be found, and settings for any command that may run one.
 
-This is no parser of pip's command line: it does not know which options take a value. So where an
-argument can be read in two ways, it takes the one that reports an option. The caller decides what
-follows (`run/without_node.py`).
+This module does not know which of pip's options take a value. So an argument that could be either
+an option or a value is treated as an option. `run/without_node.py` decides whether a reported
+option stops the command.
 """
 
 from __future__ import annotations
@@ -74,7 +74,7 @@ _SAFE_LETTERS = re.compile(r"-[hIlqUuVv]*(?:[Ccdefiortw].*)?", re.DOTALL)
 _BUILD_OPTIONS = frozenset(
     {"-C", "--config-settings", "--build-option", "--global-option", "--install-option"}
 )
-"""Options whose values look like options."""
+"""Options whose value goes to the build backend, and may itself begin with a dash."""
 _PIP_ARGS_OPTIONS = frozenset({"--pip-args", "--extra-pip-args"})
 """Options of pip-tools, pipx and pipenv whose value is passed on to pip."""
 _HANDLED_VARIABLES = frozenset({"PIP_PROXY", "PIP_CONFIG_FILE"})
@@ -96,35 +96,35 @@ class PipOption(NamedTuple):
 
 def unsafe_options(command: ToolCommand) -> list[PipOption]:
     """Return the options that a pip of this command would get, except those known to be safe."""
-    pips = list(_pip_commands(command.argv))
-    if command.tool.reads_uv_settings and not command.may_start(PIP) and not pips:
+    pip_commands = list(_pip_commands(command.argv))
+    if command.tool.reads_uv_settings and not command.may_start(PIP) and not pip_commands:
         # The command is uv and starts no pip, and uv does not read pip's settings.
         return []
     options = [
         option
-        for arguments in pips
+        for arguments in pip_commands
         if not _is_local(arguments)
         for option in _options_in_arguments(arguments)
     ]
-    options += _options_in_settings(pips, command)
-    if pips:
+    options += _options_in_settings(pip_commands, command)
+    if pip_commands:
         for text in command.files.texts:
             options += _options_in_requirements(text)
     return [option for option in options if option.name not in SAFE]
 
 
-def first_unknown(options: Sequence[PipOption], command: ToolCommand) -> PipOption | None:
-    """Return the first of `options`, which dpip does not know, that pip may really have.
+def first_real_pip_option(options: Sequence[PipOption], command: ToolCommand) -> PipOption | None:
+    """Return the first of `options` that is meant for pip, or None. Raises PipMissing.
 
-    Raises PipMissing.
+    A command-line argument always is. A name from a variable or a file counts only if the installed
+    pip has an option of that name.
     """
-    # An argument is certainly meant for pip.
     if argument := next((option for option in options if option.is_argument), None):
         return argument
     # Other programs have variables such as PIP_VERSION, so only pip can tell which are its own.
-    pips = _pip_commands(command.argv)
+    pip_commands = _pip_commands(command.argv)
     environ = command.environ
-    pythons = (python for arguments in pips for python in _pythons(arguments, environ))
+    pythons = (python for arguments in pip_commands for python in _pythons(arguments, environ))
     python = next(filter(Path.is_file, pythons), None) or environment_python(environ)
     names = option_names(python, environ)
     return next((option for option in options if option.name in names), None)
@@ -181,8 +181,8 @@ def _options_in_arguments(arguments: Sequence[str]) -> Iterator[PipOption]:
     for previous, arg in pairwise(arguments[start:]):
         if not arg.startswith("-") or _SAFE_LETTERS.fullmatch(arg):
             continue
-        # In `-C --build-option=x`, the second argument is for the build backend. But `previous` may
-        # be a value itself, as in `--log -C --proxy=URL`, so what looks like a bypass counts.
+        # Skip the value of a build option, as in `-C --build-option=x`. But never skip a proxy
+        # option: in `--log -C --proxy=URL`, `-C` is the log's name, and pip obeys `--proxy`.
         looks_like_bypass = arg.startswith(("--pro", "--no-pro"))
         if previous in _BUILD_OPTIONS and not looks_like_bypass:
             continue
@@ -203,26 +203,28 @@ def _options_in_requirements(text: str) -> Iterator[PipOption]:
             yield PipOption(name, f"--{name} in a requirements file")
 
 
-def _options_in_settings(pips: Sequence[Sequence[str]], command: ToolCommand) -> list[PipOption]:
+def _options_in_settings(
+    pip_commands: Sequence[Sequence[str]], command: ToolCommand
+) -> list[PipOption]:
     """Return the options in pip's configuration files and variables.
 
-    `pips` has the arguments of each pip that was found in the command, and may be empty.
+    `pip_commands` has the arguments of each pip that was found in the command, and may be empty.
     """
     environ = command.environ
-    pythons = [python for arguments in pips for python in _pythons(arguments, environ)]
+    pythons = [python for arguments in pip_commands for python in _pythons(arguments, environ)]
     # If no Python of a pip is known, the command may still start the pip in the folder's `.venv`.
     environments = [*map(environment_of, pythons)] or [Path(venv_in(command.folder))]
     environment_files = [environment / PIP_FILE for environment in environments]
     # With this option pip ignores its variables, including the PIP_PROXY that dpip sets.
-    is_isolated = any("--isolated" in arguments for arguments in pips)
+    is_isolated = any("--isolated" in arguments for arguments in pip_commands)
 
     def is_proxy_replaced(path: Path) -> bool:
         """Return whether dpip overrides the `proxy` in a file, which is then no bypass."""
         if is_isolated:
             return False
         if path in environment_files:
-            # dpip sets PIP_PROXY only if it has found a proxy in pip's settings. It may miss that
-            # of an environment which is not active, as with `pip --python env install six`.
+            # dpip overrides the proxy with PIP_PROXY only if it has seen one in pip's settings. It
+            # may not have read this file, as with `pip --python env install six`.
             return _has_proxy(environ)
         return True
 
@@ -240,7 +242,9 @@ def _options_in_settings(pips: Sequence[Sequence[str]], command: ToolCommand) ->
             if variable.startswith("PIP_") and value and variable not in _HANDLED_VARIABLES:
                 configured[option_of(variable.removeprefix("PIP_"))] = value, variable
     return [
-        PipOption(name, shown) for name, (value, shown) in configured.items() if _is_on(name, value)
+        PipOption(name, shown)
+        for name, (value, shown) in configured.items()
+        if _may_take_effect(name, value)
     ]
 
 
@@ -252,11 +256,13 @@ def _options_in_file(path: Path) -> Iterator[tuple[str, str]]:
     # pip reports invalid files itself.
     with suppress(ValueError):
         for section in in_file(path).values():
-            yield from ((key, text) for key, text in section.items() if text and _is_on(key, text))
+            yield from (
+                (key, text) for key, text in section.items() if text and _may_take_effect(key, text)
+            )
 
 
-def _is_on(name: str, value: str) -> bool:
-    """Return whether a setting counts. Only `no-proxy-env` is known to be harmless if false.
+def _may_take_effect(name: str, value: str) -> bool:
+    """Return False only for `no-proxy-env` with a false value, which is known to be harmless.
 
     For an option that dpip does not know, "false" may be just what turns the proxy off.
     """
@@ -264,7 +270,7 @@ def _is_on(name: str, value: str) -> bool:
 
 
 def _pythons(arguments: Sequence[str], environ: Mapping[str, str]) -> Iterator[Path]:
-    """Yield the Python that a command of pip starts with, and the one that it is told to use."""
+    """Yield the Python that runs this pip, and any given by `--python` or PIP_PYTHON."""
     if program := find_program(arguments[0]):
         yield environment_program(environment_of(Path(program).absolute()))
     for value in filter(None, (*option_values(arguments, "--python"), environ.get("PIP_PYTHON"))):

@@ -37,8 +37,8 @@ if TYPE_CHECKING:
     from dpip.client.command.command_files import ToolCommand
 
 MAX_INDEXES = 32
-PROXIED_INDEX = "dpip-public"
-"""How the names of the indexes begin that `dpip setup` writes into uv's settings."""
+SETUP_INDEX_PREFIX = "dpip-public"
+"""The prefix of the index names that `dpip setup` writes into uv's settings."""
 _FILES_WITH_INDEXES = tuple(dict.fromkeys(name for tool in TOOLS for name, _ in tool.index_tables))
 _PIP_OPTIONS = ("index-url", "extra-index-url")
 _URL = re.compile(r"https?://[^\s\"']+", re.IGNORECASE)
@@ -50,13 +50,13 @@ def extra_indexes(command: ToolCommand) -> list[NamedIndex]:
 
     Finding too many does no harm: an index is asked only when the tool asks it.
     """
-    # The same index under another name, or in another file, is listed only once. So each key is an
-    # index without the fields that tell those apart.
+    # Remove duplicates. The key is the index with `name` and `read_by` blanked, so entries that
+    # differ only in those two fields count as one.
     indexes: dict[NamedIndex, NamedIndex] = {}
     for index in _all_indexes(command):
-        if index.name.startswith(PROXIED_INDEX):
-            # `dpip setup` has added this index. As the user has not chosen it, it must not count
-            # as a source that may be asked for a private name.
+        if index.name.startswith(SETUP_INDEX_PREFIX):
+            # `dpip setup` has added this index, not the user. Leave it out, so that dpip never
+            # sends it the name of a private project.
             continue
         if root := index_root(index.url):
             normalized = index._replace(url=root, file_origin=index_root(index.file_origin) or "")
@@ -81,13 +81,13 @@ def find_links(command: ToolCommand) -> list[str]:
 
 
 def user_indexes(folder: Path, environ: Mapping[str, str]) -> Iterator[NamedIndex]:
-    """Yield the indexes in variables and in the configuration of pip and uv, with credentials."""
+    """Yield the indexes in the user's variables and configuration. URLs keep their passwords."""
     yield from uv_indexes(settings_of_uv((), folder, environ), environ)
     yield from _non_uv_indexes(environ)
 
 
 def uv_indexes(settings: UvSettings, environ: Mapping[str, str]) -> Iterator[NamedIndex]:
-    """Yield the indexes in the variables and the settings of uv, with those only for `uv pip`."""
+    """Yield the indexes in uv's variables and settings, including those in the `pip` table."""
     for row in settings.indexes:
         url, name = str(row.get("url")), str(row.get("name", ""))
         yield NamedIndex(url, for_all_names=not row.get("explicit"), name=name, read_by=UV.name)
@@ -120,7 +120,7 @@ def _indexes_in_strings(strings: Iterable[tuple[str, str]]) -> Iterator[NamedInd
 def credentials_in_variables(
     folder: Path, environ: Mapping[str, str]
 ) -> dict[str, tuple[str, str]]:
-    """Return by index the user name and password that uv or poetry would use in a folder."""
+    """Map each index URL to the user name and password that uv or poetry would use for it."""
     # These variables may name their indexes, as in UV_INDEX="acme=https://index.example/simple".
     uv_variables = f"{environ.get('UV_INDEX', '')} {environ.get('UV_DEFAULT_INDEX', '')}"
     # Passwords are set by an index's name. If the project and the user give the same name to an

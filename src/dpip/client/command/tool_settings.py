@@ -83,7 +83,7 @@ def own_proxy(command: ToolCommand) -> tuple[str, Path | str] | None:
 
 
 def unknown_settings(command: ToolCommand) -> str:
-    """Return a sentence about a file with settings of a tool that dpip cannot parse; else ""."""
+    """Return an error message if dpip cannot parse a tool's settings file; else ""."""
     for tool in filter(command.may_start, TOOLS):
         for path in dict.fromkeys(tool.settings_files(command)):
             if reason := why_not_understood(path):

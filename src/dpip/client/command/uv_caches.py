@@ -38,7 +38,7 @@ if TYPE_CHECKING:
 
     from dpip.client.command.command_files import ToolCommand
 
-VARIABLE = "UV_CACHE_DIR"
+CACHE_DIR_VARIABLE = "UV_CACHE_DIR"
 
 
 def caches_of_command(command: ToolCommand) -> list[Path]:
@@ -51,8 +51,8 @@ def caches_of_command(command: ToolCommand) -> list[Path]:
 def caches_outside_project(command: ToolCommand) -> list[Path]:
     """Return the existing caches that are not trusted: outside the project that chose them.
 
-    Nothing may be deleted there. A cloned repository can name a folder with the user's own work,
-    and uv then marks that as a cache.
+    Nothing may be deleted there. A cloned repository can set `cache-dir` to a folder with the
+    user's own files. uv then writes its CACHEDIR.TAG there, so that tag proves nothing.
     """
     trusted = caches_of_command(command)
     others = (cache for cache, _ in _caches_with_trust(command) if cache not in trusted)
@@ -95,7 +95,7 @@ def _cache_settings(command: ToolCommand) -> Iterator[tuple[str, Path | None]]:
     """Yield each cache folder as it is written, with the file that sets it, or else None."""
     argv, folder, environ = command.argv, command.folder, command.environ
     # The variable may be an argument too, as in `env UV_CACHE_DIR=cache uv sync`.
-    for name in command.values("--cache-dir", VARIABLE):
+    for name in command.values("--cache-dir", CACHE_DIR_VARIABLE):
         yield name.strip("'\";"), None
     for name in command.values("XDG_CACHE_HOME"):
         yield f"{name}/uv", None
@@ -106,10 +106,10 @@ def _cache_settings(command: ToolCommand) -> Iterator[tuple[str, Path | None]]:
     # cache in the variables or the settings counts as well.
     if is_variable_on(environ, "UV_NO_CACHE"):
         return
-    if environ.get(VARIABLE):
-        yield environ[VARIABLE], None
+    if environ.get(CACHE_DIR_VARIABLE):
+        yield environ[CACHE_DIR_VARIABLE], None
         return
-    # There are two readings of the settings if uv runs a program, which may start a second uv.
+    # If uv runs a program, that may start a second uv with other settings. Check both.
     for settings in readings(argv, folder, environ):
         files = (path for path, values in settings.files.items() if values.get("cache-dir"))
         yield _configured_cache(settings, environ), next(files, None)
@@ -126,10 +126,10 @@ def _is_chosen_by_user(cache: Path, file: Path, command: ToolCommand) -> bool:
 
 
 def caches_of_user(environ: Mapping[str, str]) -> list[Path]:
-    """Return the caches that uv uses outside of any project, in this shell and in others."""
+    """Return uv's caches outside of any project: UV_CACHE_DIR, and the one used without it."""
     # Seen from the root of the file system, the current project and its settings do not count.
     settings = settings_of_uv((), Path(Path.cwd().anchor), environ)
-    names = (environ.get(VARIABLE), _configured_cache(settings, environ))
+    names = (environ.get(CACHE_DIR_VARIABLE), _configured_cache(settings, environ))
     return _real_paths(Path(os.path.expanduser(name)) for name in names if name)  # noqa: PTH111
 
 
@@ -164,12 +164,13 @@ def remember_caches(home: Path, caches: Iterable[Path]) -> None:
 
 
 def known_caches(home: Path) -> list[Path]:
-    """Return the recorded caches. If machines share the home, also those of the primary one."""
+    """Return the recorded caches, including the primary machine's if the home is shared."""
     records = {path.name: path for folder in _record_folders(home) for path in folder.glob("*")}
     caches = []
     for _, record in sorted(records.items()):
-        # A record without its NUL byte was cut off by a full disk, and raises ValueError. Older
-        # records have the path of a uv after that byte, and that path is ignored.
+        # A record is the cache's path and a NUL byte. Older records go on with the path of the uv
+        # program, which is ignored. If a full disk has cut off the NUL, unpacking raises
+        # ValueError.
         with contextlib.suppress(OSError, ValueError):
             folder, _ = os.fsdecode(record.read_bytes()).split("\0")
             # Only real paths are recorded. A `git pull` may have put a link there since.

@@ -8,8 +8,8 @@ of its release are used. If there are none, pip's cache is searched. That cache 
 hash of their URL, so each cached file with the right size is hashed, and compared with the hashes
 on the project's page. Those pages are in the *catalog*, dpip's database of what indexes list.
 
-The store has two layers. The *downloads* (`content_store.files`) are the complete files as they
-came from an index. The *content store* lists the archives that have been given a root.
+`content_store.files` holds every downloaded file. A file gets its root only when
+`content_store.add` is called for it, and `content_store.find` knows only such files.
 """
 
 from __future__ import annotations
@@ -58,8 +58,8 @@ if TYPE_CHECKING:
     from dpip.store.catalog.catalog import Catalog
     from dpip.store.catalog.file_records import FileRecord
 
-    FilterUpstream = Callable[[ConfiguredIndex, Path, Catalog], PageFetcher]
-    """Takes the default index, the home and its catalog, and applies a mirror's rules to pages."""
+    MirrorRulesWrapper = Callable[[ConfiguredIndex, Path, Catalog], PageFetcher]
+    """Wraps the default index, so that the user's mirror rules filter its pages."""
 
 
 class InstalledArchives(NamedTuple):
@@ -94,7 +94,7 @@ def installed() -> dict[Release, str | None]:
 
 
 async def _fetch_missing_pages(
-    settings: Settings, names: Iterable[str], apply_mirror_rules: FilterUpstream
+    settings: Settings, names: Iterable[str], apply_mirror_rules: MirrorRulesWrapper
 ) -> None:
     """Fetch the pages that the catalog lacks, for projects from the default index (upstream).
 
@@ -118,7 +118,7 @@ async def _fetch_missing_pages(
 
 
 def archives_of(
-    settings: Settings, content_store: Archives, apply_mirror_rules: FilterUpstream
+    settings: Settings, content_store: Archives, apply_mirror_rules: MirrorRulesWrapper
 ) -> InstalledArchives:
     """Find the archives of the installed releases, and import those that only pip's cache has."""
     releases = installed()
@@ -133,8 +133,8 @@ def archives_of(
         to_import = []
         for files in files_by_release.values():
             if not any(_is_stored(content_store, file) for file in files):
-                # `OWN_INDEX` is the index that dpip's server offers. Files of other indexes may be
-                # private, and only the server can mark them so.
+                # Import only files of the node's own index. A file of any other index may be
+                # private, and this command cannot mark it as private: only the node can.
                 to_import += [file for file in files if file.index_url == OWN_INDEX]
         if to_import:
             result.from_pip_cache.extend(_import_cached(to_import, content_store.files, catalog))
@@ -266,7 +266,7 @@ def _import_cached(
 
 
 def _cached_files(cache: Path, sizes: Container[int | None] | None) -> Iterator[bytes]:
-    """Yield the contents of the files in pip's cache with one of the sizes; of all, for None."""
+    """Yield the contents of the cached files whose size is in `sizes`. None allows any size."""
     for body in all_bodies(cache):
         if sizes is None or body.size in sizes:
             with contextlib.suppress(OSError):

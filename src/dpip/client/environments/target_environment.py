@@ -51,8 +51,8 @@ _VERSION = r"(?m)^(?:version(?:_info)?\s*=\s*|python-)(\d\.\d{1,2}(?:\.\d{1,2})?
 _QUOTED_PYTHON = rb'"((?:/|[A-Za-z]:\\)[^"\n]*(?:python|pypy)[\w.]*)"'
 _UNQUOTED_PYTHON = rb"((?:/|[A-Za-z]:\\)\S*(?:python|pypy)[\w.]*)"
 _INTERPRETER = re.compile(rb"(?:#! ?|'''exec' )(?:%s|%s)\s" % (_QUOTED_PYTHON, _UNQUOTED_PYTHON))
-"""The Python that a script names: in its first line, in the second if the path is long or has a
-space, and on Windows after the launcher."""
+"""Finds the interpreter of a console script. It is in the shebang, or in the `exec` line that pip
+writes for a long path or one with spaces. On Windows, the shebang follows the launcher's code."""
 _ENVIRONMENT_MARKERS = ("pyvenv.cfg", "conda-meta")
 """A folder with one of these is an environment."""
 STAGING_FOLDER = ".dpip-staging"
@@ -102,9 +102,10 @@ def pip_command(
             hint="activate it if you trust it, or create another one",
         )
     _require_python_3(python, version_from_files(python))
-    if name == "lock" and _cannot_lock(python):
-        # Debian 12 puts pip 23.0 into a new environment. dpip's own pip then works on it.
-        if _cannot_lock(_own_python()):
+    if name == "lock" and _pip_lacks_lock_command(python):
+        # The environment's pip is too old for `pip lock`, as on Debian 12. dpip's own pip is used
+        # below, if that is new enough.
+        if _pip_lacks_lock_command(_own_python()):
             raise PipMissing("`pip lock` needs pip 25.1 or later", hint="run `dpip install -U pip`")
     elif has_pip(python):
         return [str(python), "-m", "pip", *arguments]
@@ -138,7 +139,7 @@ def _for_named_python(name: str, arguments: Sequence[str], environ: Mapping[str,
     if not version or version >= _oldest_python_for_pip_of(pips_python):
         return unchanged_command
     # The named Python is too old for the pip that would work on it, so its own pip has to run.
-    if not has_pip(python) or (name == "lock" and _cannot_lock(python)):
+    if not has_pip(python) or (name == "lock" and _pip_lacks_lock_command(python)):
         raise _no_usable_pip(python, version)
     return [str(python), "-m", "pip", *other_arguments]
 
@@ -157,7 +158,7 @@ def _without_python_option(name: str, arguments: Sequence[str]) -> tuple[str, li
     return python, [*others, *remaining]
 
 
-def _cannot_lock(python: Path) -> bool:
+def _pip_lacks_lock_command(python: Path) -> bool:
     """Return whether a Python has a pip from before `pip lock`."""
     folder = pip_of(python)
     return folder is not None and not (folder / "_internal/commands/lock.py").is_file()
@@ -175,8 +176,8 @@ def pip_process(
     """
     python, _, _, *arguments = command
     target = named_python(arguments)
-    # `target` is from the first two arguments, `--python PROGRAM`. But of several `--python`, which
-    # may be abbreviated, pip takes the last.
+    # pip obeys the last `--python`, which may be abbreviated. `target` is the first one, so the
+    # second pip is started directly only if no other follows.
     later_options = {arg.partition("=")[0] for arg in arguments[2:]}
     is_last = later_options.isdisjoint({"--py", "--pyt", "--pyth", "--pytho", "--python"})
     if target and is_last and python == sys.executable:
@@ -192,12 +193,13 @@ def pip_process(
 def named_python(arguments: Sequence[str]) -> str | None:
     """Return the program that pip would start if its arguments begin with `--python PROGRAM`.
 
-    It stays as it is spelled: Python keeps the `..` of a relative path in `sys.executable`, and so
-    it gets into the first line of scripts.
+    The path is not normalized, because pip does not normalize it either. It becomes
+    `sys.executable`, and from there the shebang of installed scripts, which must match pip's.
     """
     if len(arguments) < 2 or arguments[0] != "--python":
         return None
-    # A name without a folder is left to pip, which looks for it here, but starts the one on PATH.
+    # Leave a bare name such as `python3` to pip. pip checks that it exists in the current folder,
+    # but then runs the program of that name on PATH.
     has_folder = Path(arguments[1]).name != arguments[1]
     return arguments[1] if has_folder and Path(arguments[1]).is_file() else None
 
@@ -247,7 +249,7 @@ def _require_python_3(python: Path, version: tuple[int, ...]) -> None:
 
 
 def _no_usable_pip(python: Path, version: tuple[int, ...]) -> PipMissing:
-    """Return the error for a Python that is too old for dpip's pip, and has none for the job."""
+    """Return the error for a Python that is too old for dpip's pip, and lacks a usable own pip."""
     too_old = "that of dpip does not support Python {}.{}".format(*version)
     if has_pip(python):
         return PipMissing(
@@ -300,7 +302,7 @@ def _local_python(*, for_pip: bool) -> Path | None:
     is_environment = any(os.access(Path(folder, mark), os.F_OK) for mark in _ENVIRONMENT_MARKERS)
     if is_environment and (python := _python_in(folder)):
         return python
-    # Otherwise the packages would go to another Python than the project has named.
+    # The path is no environment. pip must fail here, and not install into some other Python.
     if for_pip:
         raise NoEnvironment(
             "the file .venv does not hold the path of an environment",
@@ -324,8 +326,9 @@ def _first_on_path(environ: Mapping[str, str]) -> Path | None:
     # A relative entry would let the current folder choose.
     for folder in filter(os.path.isabs, users_path(environ.get("PATH", "")).split(os.pathsep)):
         names = ["pip", "pip3"]
-        # In an environment, its Python will do if it has no pip. The staging folder counts too:
-        # while dpip replaces pip, or after a kill at that moment, the scripts of pip are missing.
+        # If the folder belongs to an environment, accept its Python when pip is missing. Treat a
+        # prefix with dpip's staging folder the same way: dpip is replacing pip there, or was killed
+        # while doing so, and pip's scripts may be gone.
         marks = (*_ENVIRONMENT_MARKERS, STAGING_FOLDER)
         if any(os.access(Path(folder).parent / mark, os.F_OK) for mark in marks):
             names += ["python", "python3"]
@@ -347,7 +350,7 @@ def _python_of(program: Path, environ: Mapping[str, str], *, starts_shims: bool)
             python = Path(os.fsdecode(quoted or unquoted))
             if python.is_file():
                 return python
-        elif shim := _python_command(program, script, environ):
+        elif shim := _python_launcher_for(program, script, environ):
             if not starts_shims:
                 return Path(shim)
             # Only the shim knows which Python it starts, so that Python is asked for its path.
@@ -360,7 +363,7 @@ def _python_of(program: Path, environ: Mapping[str, str], *, starts_shims: bool)
     raise NoEnvironment(f"cannot find the Python of {program}, which is the first pip on PATH")
 
 
-def _python_command(pip: Path, script: bytes, environ: Mapping[str, str]) -> str | None:
+def _python_launcher_for(pip: Path, script: bytes, environ: Mapping[str, str]) -> str | None:
     """Return the program that starts the Python of a `pip` script which has no path to one."""
     if env_shebang := re.match(rb"#! ?\S*/env ((?:python|pypy)[\w.]*)", script):
         return find_program(env_shebang[1].decode(), absolute_search_path(environ))
@@ -394,7 +397,7 @@ def target_version(environ: Mapping[str, str]) -> str | None:
 
 
 def is_free_threaded(python: Path) -> bool:
-    """Return whether the Python of an environment is built without the GIL. It does not run."""
+    """Return whether an environment's Python is free-threaded, judging by its files alone."""
     folder = environment_of(python)
     return any(folder.glob("lib/python3.*t")) or any(python.parent.glob("python3.*t.exe"))
 

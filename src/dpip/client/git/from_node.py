@@ -70,9 +70,10 @@ class NodeRepositories:
         self._folder = Home(home.absolute()).repositories
 
     def find(self, project: str, skip: int = 0) -> StoredFile | None:
-        """Return a file of a `git-…` project, after the first `skip`; None if there is none.
+        """Return one of the files that are stored under a `git-…` project name, or None.
 
-        The node also looks in its offline bundles (snapshots), and asks its team server.
+        `skip` is the number of files to pass over: 0 gives the first. The node also looks in its
+        offline bundles (snapshots), and asks its team server.
         """
         file = Admin(self._home, self._link.node).get(REPOSITORY, project=project, skip=skip)
         return StoredFile(**file) if file else None
@@ -136,7 +137,7 @@ class NodeRepositories:
 
     @contextmanager
     def temporary_folder(self) -> Iterator[Path]:
-        """Yield a temporary folder, after deleting the repositories that were not used for long.
+        """Yield a temporary folder. First delete the repositories unused for `KEPT_SECONDS`.
 
         It is in the home, because the node may see another /tmp, and /tmp may be small.
         """
@@ -165,7 +166,7 @@ class NodeRepositories:
             raise RepositoryUnusable(f"cannot get {stored.filename}: {error}") from None
 
     def unpacked(self, commits: Collection[StoredCommit]) -> Path:
-        """Return a verified bare repository with some commits. An earlier one is reused."""
+        """Return a verified bare repository that has `commits`. A cached one is reused."""
         digest = hashlib.sha256(repr(sorted(commits)).encode()).hexdigest()
         repository = self._folder / digest[:32]
         with suppress(OSError):

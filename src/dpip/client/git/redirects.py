@@ -99,8 +99,8 @@ class Redirects:
         self._environ = environ
         self._report = report
         self._sources: dict[GitSource, StoredCommit | None] = {}
-        """All sources so far, each with the stored commit that replaces it. None means that git
-        asks the host: that answers, or nothing is stored, or what is stored is invalid."""
+        """Every source seen so far, with the stored commit that replaces it. The value is None if
+        the host is reachable, or if no valid commit is stored. git then contacts the host."""
         self._repositories: dict[str, Path] = {}
         """The unpacked repositories, by the location that each replaces."""
         self._errors: dict[str, str] = {}
@@ -126,8 +126,8 @@ class Redirects:
         self._add_with_dependencies(
             [source for source in indirect_sources if source.location not in own_remotes]
         )
-        # Even if nothing is redirected, the log of git's calls may be needed: it shows whether an
-        # error concerns this command, and which repositories `dpip prefetch` has to store.
+        # The wrapper's log is also needed without redirects. A broken stored copy is reported only
+        # if the command has used that repository, and `dpip prefetch` stores what git has fetched.
         needs_wrapper = self._repositories or self._errors or self._report.is_recording
         if not needs_wrapper:
             self._add_to_report(named_locations)
@@ -249,7 +249,7 @@ class Redirects:
 
     def _unpack(self, location: str, stored_commit: StoredCommit) -> list[GitSource]:
         """Make the repository that replaces a location; return a commit's git dependencies."""
-        # A URL can be redirected to only one repository, so that gets all its commits.
+        # git can redirect a URL to only one repository, so unpack all of its commits into one.
         repository = self._node.unpacked(self._commits_at(location))
         self._repositories[location] = repository
         # Without a lock file, only the commit's own files name its git dependencies.
@@ -307,7 +307,7 @@ def _remotes_of(folder: Path) -> set[str]:
 
 
 def configuration(targets: Mapping[str, Path]) -> str:
-    """Return a configuration file by which git reads each URL from a folder. Pure."""
+    """Return the text of a git configuration that redirects each URL to its local repository."""
     rules = []
     for written_url, repository in targets.items():
         base = written_url.rstrip("/").removesuffix(".git")
@@ -315,12 +315,14 @@ def configuration(targets: Mapping[str, Path]) -> str:
             rules.append(_UrlRule(repository.as_uri(), "insteadOf", url))
             # A push still goes to the host.
             rules.append(_UrlRule(url, "pushInsteadOf", url))
-    # A rule applies to all URLs that begin with its own, and the longest one counts. So `lamp-`,
-    # `lamps` and so on are each replaced by themselves, which leaves `lamp-shade` to its host.
+    # `insteadOf` matches by prefix, so the rule for `…/lamp` would also catch `…/lamp-shade`. But
+    # git uses the longest match. So for each character that can follow, add a rule that changes
+    # nothing, such as `…/lamp-` to `…/lamp-`. Other repositories then keep their URLs.
     urls = {rule.url for rule in rules}
     longer = {url + character for url in urls for character in _NAME_CHARACTERS}
     rules += [_UrlRule(url, "insteadOf", url) for url in sorted(longer - urls)]
-    # The value of a variable in a URL could otherwise end the line, and add a setting.
+    # Drop URLs with quotes, backslashes or white space. An expanded variable could use them to
+    # inject a setting into the file.
     safe = [rule for rule in rules if not re.search(r'["\\\s]', rule.url)]
     sections = [f'[url "{target}"]\n{key} = "{url}"\n' for target, key, url in safe]
     # Pruning is turned off only in the clones that have a redirected remote.
@@ -352,18 +354,18 @@ def unreachable(sources: Collection[GitSource], environ: Mapping[str, str]) -> l
     return [source for source in sources if not has_answered[source.plain_url]]
 
 
-def missing_lines(report: ProxyReport, advice: str) -> list[str]:
+def missing_dependency_messages(report: ProxyReport, advice: str) -> list[str]:
     """Return a message for each git dependency that is neither reachable nor stored."""
     fetched_projects = {source.project for source in report.fetched_repositories}
-    # These repositories have a revision that is known to matter: it is pinned, or was replaced.
-    settled_locations = {source.location for source in report.missing_commits if source.commit}
-    settled_locations |= report.stored_repositories
+    # The repositories whose commit is known: the command pins it, or a stored one was used.
+    locations_with_commit = {source.location for source in report.missing_commits if source.commit}
+    locations_with_commit |= report.stored_repositories
     missing = []
     for source in dict.fromkeys(report.missing_commits):
         # A pyproject.toml may name a branch, and its lock file the commit. Only the commit matters
         # then, so the branch is reported only if git was asked for it.
-        is_other_branch = not source.commit and source.location in settled_locations
-        if is_other_branch and source.project not in fetched_projects:
+        is_superseded_branch = not source.commit and source.location in locations_with_commit
+        if is_superseded_branch and source.project not in fetched_projects:
             continue
         missing.append(source)
     lines = []

@@ -3,7 +3,7 @@
 The proxy stands between a package tool and its indexes. It sends requests for an index to the node,
 dpip's caching server, and all others to their hosts. There are three kinds of connections:
 
-- `serve_index`: a CONNECT to an index. The proxy ends TLS itself, and reads the requests.
+- `serve_index`: a CONNECT to an index. The proxy terminates TLS itself, and reads the requests.
 - `serve_tunnel`: any other CONNECT. The proxy only copies bytes.
 - `serve_plain`: plain HTTP requests, each with a whole URL.
 
@@ -11,9 +11,7 @@ The node may decline a request with the status `PASS_THROUGH`, and the host then
 *server* is whichever of the two gets a request. The *user's proxy* is the one that the tool would
 have used without dpip, such as a company's.
 
-Each connection has a thread that waits in system calls, so that a large file costs little Python.
-Bodies of responses are not parsed: a client sends nothing before it has the whole response, so data
-from the client means that the response is complete.
+Each connection has a thread with blocking sockets, so copying a large file takes little CPU time.
 """
 
 from __future__ import annotations
@@ -33,12 +31,12 @@ from dpip.base.http.urls import origin_of
 from dpip.base.system.sockets import client_commands, send_together
 from dpip.client.proxy.messages import CONNECTED, ProxiedRequest, ResponseStart, own_response
 from dpip.client.proxy.node_requests import (
-    NodeAnswer,
+    NodeExchange,
     describe_source,
-    is_content,
-    note_answer_of_host,
-    note_answer_of_node,
+    is_successful_download,
     note_status,
+    record_host_response,
+    record_node_response,
     request_for_node,
 )
 from dpip.ipc.relay_protocol import PASS_THROUGH
@@ -62,7 +60,8 @@ def is_tool(proxy: Proxy, client: socket.socket, request: ProxiedRequest) -> boo
     if user_agent(agent.decode("latin-1")).tool.is_known:
         return True
     if request.is_from_git:
-        # The process must not decide here: poetry has a built-in git client.
+        # Do not look at the client's process: poetry's built-in git client runs inside poetry, but
+        # its requests are not for an index.
         return False
     # Python's HTTP clients send no User-Agent with a CONNECT, so look at the client's process.
     if commands := list(client_commands(client.getpeername(), client.getsockname(), proxy.url)):
@@ -74,7 +73,7 @@ def is_tool(proxy: Proxy, client: socket.socket, request: ProxiedRequest) -> boo
 
 def serve_plain(proxy: Proxy, client: socket.socket, request: ProxiedRequest) -> None:
     """Answer plain HTTP, as in `GET http://host/simple/flask/`. Each request names its host."""
-    _Requests(proxy, client, None).serve(request)
+    _ClientConnection(proxy, client, None).serve(request)
 
 
 def serve_index(
@@ -86,7 +85,7 @@ def serve_index(
         try:
             secure.do_handshake()
         except ssl.SSLError as error:
-            # The tool itself has ended the handshake, as with TLSV1_ALERT_UNKNOWN_CA. It has
+            # The tool itself has aborted the handshake, as with TLSV1_ALERT_UNKNOWN_CA. It has
             # certificates of its own, as poetry has with `certificates.NAME.cert`.
             if "ALERT" in str(error.reason):
                 proxy.note_rejection(origin)
@@ -97,7 +96,7 @@ def serve_index(
         finally:
             # A connection without any request may also mean that the certificate was rejected.
             proxy.note_use(origin, has_request=request is not None)
-        _Requests(proxy, secure, origin).serve(request)
+        _ClientConnection(proxy, secure, origin).serve(request)
 
 
 def serve_tunnel(
@@ -115,16 +114,16 @@ def serve_tunnel(
         return
     with host:
         if request.is_from_git:
-            proxy.routing.report.repositories.add(origin.host)
+            proxy.routing.report.git_hosts.add(origin.host)
         else:
-            proxy.routing.report.unseen.add(origin.host)
+            proxy.routing.report.hosts_bypassing_node.add(origin.host)
         client.sendall(CONNECTED)
         # A thread for each direction, because both sides may send at the same time.
         threading.Thread(target=_copy, args=(host, client), daemon=True).start()
         _copy(client, host)
 
 
-class _Requests:
+class _ClientConnection:
     """The requests of one client, one after the other.
 
     `origin` is the origin that the client is connected to; None if each request names its own.
@@ -134,9 +133,9 @@ class _Requests:
         self._proxy = proxy
         self._client = client
         self._origin = origin
-        # With an `origin`, the proxy has ended TLS, which it does only for package tools.
+        # With an `origin`, the proxy has terminated TLS, which it does only for package tools.
         self._is_tool = True if origin else None
-        """Whether the client is a package tool. None until needed: it takes a process search."""
+        """Whether the client is a package tool; None until first needed, as the check is slow."""
         self._server: socket.socket | None = None
         self._server_host: tuple[Origin, ConnectionSettings] | None = None
         """The host that `_server` is connected to, with the settings used; None for the node."""
@@ -163,12 +162,12 @@ class _Requests:
         settings = proxy.routing.settings.of(agent)
 
         is_for_node = self._is_for_node(origin, request)
-        # The node only reads. An upload, as by `uv publish`, goes to the host itself.
+        # Only requests that read go to the node. An upload, as by `uv publish`, goes to the host.
         if is_for_node and request.only_reads:
             response = self._ask_node(request, origin, path, settings)
             if response.status != PASS_THROUGH:
-                answer = NodeAnswer(request.method, agent, response.status, response.headers)
-                note_answer_of_node(proxy.routing, origin, path, answer)
+                answer = NodeExchange(request.method, agent, response.status, response.headers)
+                record_node_response(proxy.routing, origin, path, answer)
                 return self._relay(request, response.data)
             note_status(proxy.routing, origin, path, response.status)
             # The rest of the node's response is not read, so the connection cannot be used again.
@@ -185,17 +184,17 @@ class _Requests:
         except ssl.SSLCertVerificationError:
             # The tool may trust the host by a setting that dpip has not found. A redirect to the
             # same URL makes it connect again, and this time it gets a tunnel.
-            if not proxy.routing.leave_to_tools(origin):
+            if not proxy.routing.stop_intercepting(origin):
                 raise
             self._client.sendall(own_response(307, "connect again", f"Location: {url}"))
             return False
         if response.status:
             note_status(proxy.routing, origin, path, response.status)
-        if is_content(request.method, response.status):
+        if is_successful_download(request.method, response.status):
             if request.is_from_git:
-                proxy.routing.report.repositories.add(origin.host)
+                proxy.routing.report.git_hosts.add(origin.host)
             else:
-                note_answer_of_host(proxy.routing, origin, was_for_node=is_for_node)
+                record_host_response(proxy.routing, origin, was_for_node=is_for_node)
         return self._relay(request, response.data)
 
     def _ask_node(
@@ -215,7 +214,8 @@ class _Requests:
     def _is_for_node(self, origin: Origin, request: ProxiedRequest) -> bool:
         proxy = self._proxy
         if proxy.routing.node.is_at(origin):
-            # Any program that names the node gets its answer, with private packages.
+            # A request for the node's own address always goes to the node, even if the client is no
+            # package tool. The response may include private packages.
             return True
         if not proxy.routing.may_intercept(origin):
             return False
@@ -247,6 +247,8 @@ class _Requests:
         self._server = self._open_connection(host)
         if self._server is None:
             if host:
+                # Only a connection to the node can be None. So this host is the node's own address,
+                # and there is no other server to fall back to.
                 raise ConnectionRefusedError("the node does not run")
             # The command goes on without a node, as if the node had left the request to the host.
             return ResponseStart(PASS_THROUGH, {}, b"")
@@ -303,8 +305,8 @@ class _Requests:
                     # whole response.
                     return True
                 elif sent := client.recv(PIECE):
-                    # More of an upload. Its end must be found, or the next request would reach
-                    # this server too, with the password of the proxy.
+                    # More of an upload's body. Track where it ends. Otherwise the client's next
+                    # request would be copied to this server too, with its Proxy-Authorization.
                     request.note_body(sent)
                     server.sendall(sent)
                 else:

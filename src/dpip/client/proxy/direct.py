@@ -14,12 +14,12 @@ from dpip.base.errors import DpipError
 from dpip.base.http.transport import RelayGone
 from dpip.base.http.urls import origin_of
 from dpip.client.proxy.node_requests import (
-    NodeAnswer,
+    NodeExchange,
     describe_source,
-    is_content,
-    note_answer_of_host,
-    note_answer_of_node,
+    is_successful_download,
     note_status,
+    record_host_response,
+    record_node_response,
     request_for_node,
 )
 from dpip.ipc.relay_protocol import PASS_THROUGH
@@ -37,7 +37,7 @@ class NodeRelay:
 
     For each request, the client calls `request_for`, sends the result over a connection from
     `connect`, and passes the response to `accepts`. If the request is not for the node, or the
-    node declines it, the client asks the host itself, and then calls `note_answer_of_host`.
+    node declines it, the client asks the host itself, and then calls `record_host_response`.
     """
 
     def __init__(self, routing: Routing) -> None:
@@ -76,20 +76,20 @@ class NodeRelay:
             self._note_status(response)
             return False
         path = urlsplit(response.url)._replace(scheme="", netloc="", fragment="").geturl()
-        answer = NodeAnswer(method, headers["User-Agent"], response.status, response.headers)
-        note_answer_of_node(self._routing, origin_of(response.url), path, answer)
+        answer = NodeExchange(method, headers["User-Agent"], response.status, response.headers)
+        record_node_response(self._routing, origin_of(response.url), path, answer)
         return True
 
     def describe(self, response: Response) -> str:
         """Return where the node has got a response from, for the debug log."""
         return describe_source(response.status, response.headers)
 
-    def note_answer_of_host(self, method: str, response: Response) -> None:
+    def record_host_response(self, method: str, response: Response) -> None:
         """Note a response that came from the host itself, and so is not cached."""
         self._note_status(response)
-        if is_content(method, response.status):
+        if is_successful_download(method, response.status):
             was_for_node = self._is_for_node(response.url)
-            note_answer_of_host(self._routing, origin_of(response.url), was_for_node=was_for_node)
+            record_host_response(self._routing, origin_of(response.url), was_for_node=was_for_node)
 
     def _note_status(self, response: Response) -> None:
         path = urlsplit(response.url).path

@@ -54,9 +54,9 @@ class ProxyOptions(NamedTuple):
     """What the proxy has to know about the command that uses it."""
 
     other_urls: Collection[str] = ()
-    """URLs for which tools must ask the proxy too, although they are none of its indexes."""
+    """More URLs for which tools must use the proxy: direct indexes, `--find-links`, the node."""
     expects_tools: bool = True
-    """Whether a client counts as a package tool if there is no way to tell."""
+    """Whether to treat a client as a package tool if the proxy cannot identify its program."""
     may_run_long: bool = False
     """Whether the command may outlast a certificate, as a notebook server does."""
 
@@ -81,9 +81,11 @@ def running_proxy(
     """
     pip_config = settings_on(("proxy", "cert"), environ)
     bundles = _ca_bundles(environ, pip_config.get("cert"))
-    # A *bundle* is a file of trusted certificates. Variables that name the same bundle, as most do,
-    # share one copy. In reverse order, the first of these variables wins, and names the copy.
-    copy_names = {bundle: name for name, bundle in reversed(bundles.items())}
+    # A *bundle* is a file of trusted certificates. Each distinct bundle is copied once, and the
+    # copy is named after the first variable that refers to it.
+    copy_names: dict[str, str] = {}
+    for name, bundle in bundles.items():
+        copy_names.setdefault(bundle, name)
     # With `proxy` in pip.conf, pip ignores HTTPS_PROXY. Only PIP_PROXY overrides that setting.
     is_in_pip_config = any(section.get("proxy") for section in pip_config.values.values())
     has_pip_proxy = bool(environ.get("PIP_PROXY")) or is_in_pip_config
@@ -92,9 +94,9 @@ def running_proxy(
         hosts = {index.host for index in routing.index_origins}
         # A cached certificate saves time at the start. But the key that has signed it is gone, so
         # it cannot be renewed, and no further host can get a certificate.
-        cache = None if routing.takes_all_hosts or options.may_run_long else directory
+        cache = None if routing.intercepts_all_hosts or options.may_run_long else directory
         certificates = ProxyCertificates(
-            hosts, folder, cache, for_all_hosts=routing.takes_all_hosts
+            hosts, folder, cache, for_all_hosts=routing.intercepts_all_hosts
         )
         for bundle, name in copy_names.items():
             (folder / f"{name}.pem").write_bytes(_extended_bundle(name, bundle, certificates.path))
@@ -114,7 +116,7 @@ def running_proxy(
         )
         for name, bundle in bundles.items():
             changed[name] = str(folder / f"{copy_names[bundle]}.pem")
-        if routing.takes_all_hosts:
+        if routing.intercepts_all_hosts:
             # An index that dpip has not found may well have an http:// URL.
             changed |= dict.fromkeys(_HTTP_VARIABLES, proxy.url)
         if has_pip_proxy:
@@ -138,12 +140,11 @@ def _in_new_folder(
     DiskFull, HomeNotWritable and the errors of `prepare`.
     """
     try:
-        # `parent` is preferred: in /tmp, another user could put their own certificates where
-        # ours have been.
+        # Prefer `parent`. Once a folder in /tmp has been removed, another user could recreate it
+        # with their own certificates, which a program that is still running would then trust.
         return _in_folder_below(parent, prepare)
     except (DiskFull, HomeNotWritable):
-        # `parent` is in dpip's data directory, which has packages to serve even if it is full or
-        # read-only.
+        # A full or read-only data directory can still serve cached packages, so do not fail.
         return _in_folder_below(None, prepare)
 
 
@@ -245,16 +246,16 @@ def proxy_variables(
     `NO_PROXY`, so the tools' `NO_PROXY` names at most loopback.
     """
     changed = dict.fromkeys(_HTTPS_VARIABLES, url)
-    is_plain = any(index.scheme == "http" for index in indexes)
-    has_own_plain_proxy = any(
+    has_http_index = any(index.scheme == "http" for index in indexes)
+    user_has_http_proxy = any(
         environ.get(name) for name in (*_HTTP_VARIABLES, "ALL_PROXY", "all_proxy")
     )
     # Plain HTTP is left alone unless an index uses it, or the user has a proxy for it. NO_PROXY is
     # replaced below, so only dpip's proxy still knows which hosts are exempt from the user's.
-    if is_plain or has_own_plain_proxy:
+    if has_http_index or user_has_http_proxy:
         changed |= dict.fromkeys(_HTTP_VARIABLES, url)
-    # Programs reach local servers directly, as in `dpip run -- pytest`. But if an index is on this
-    # machine, such as a devpi at localhost:3141, that would take tools past the node.
+    # Exempt loopback from the proxy, so that `dpip run -- pytest` reaches its local servers. Do not
+    # if an index is local, such as devpi at localhost:3141: tools would bypass the node.
     has_local_index = any(index.host in _LOOPBACK for index in indexes)
     no_proxy = "" if has_local_index else ",".join(_LOOPBACK)
     return changed | dict.fromkeys(("NO_PROXY", "no_proxy"), no_proxy)
@@ -281,7 +282,9 @@ def as_activated(program: str, environ: Mapping[str, str]) -> Mapping[str, str]:
     return environ
 
 
-def without_setup(node_url: str, upstream: str, environ: Mapping[str, str]) -> dict[str, str]:
+def variables_replacing_pip_config(
+    node_url: str, upstream: str, environ: Mapping[str, str]
+) -> dict[str, str]:
     """Return variables that replace pip's configuration, if `dpip setup` has put the node there.
 
     pipenv and pip-compile copy settings into their files, even those that a variable overrides.

@@ -50,7 +50,7 @@ HASHES_IN_HEADER = 100
 _STALE = "x-dpip-stale"
 
 
-class NodeAnswer(NamedTuple):
+class NodeExchange(NamedTuple):
     """The method and the User-Agent of a request, and the head of the node's response."""
 
     method: str
@@ -68,7 +68,8 @@ def request_for_node(
     The headers replace Host and Authorization. `credentials` is the original Authorization, or "".
     """
     node = routing.node
-    # The node has another name and other passwords than the index.
+    # Address the node, and authenticate with its token. The index's credentials, if any, are
+    # forwarded in the header INDEX_AUTHORIZATION.
     headers = [("host", urlsplit(node.url).netloc), ("authorization", f"Bearer {node.token}")]
     if node.is_at(origin):
         return path, headers
@@ -105,7 +106,7 @@ def request_for_node(
         headers.append((ASKED_SERVERS, "1"))
     if credentials:
         headers.append((INDEX_AUTHORIZATION, credentials))
-    locked = routing.locked_for(path, named_file.sha256)
+    locked = routing.locked_hashes_for(path, named_file.sha256)
     for start in range(0, len(locked), HASHES_IN_HEADER):
         hashes = locked[start : start + HASHES_IN_HEADER]
         headers.append((LOCKED_HASHES, " ".join(hashes)))
@@ -113,7 +114,7 @@ def request_for_node(
     return f"/upstream/{urlsplit(origin.url).netloc}{path}", headers
 
 
-def note_answer_of_node(routing: Routing, origin: Origin, path: str, answer: NodeAnswer) -> None:
+def record_node_response(routing: Routing, origin: Origin, path: str, answer: NodeExchange) -> None:
     """Note which archives and indexes the command uses, and what the user must be told."""
     report, url = routing.report, origin.url + path
     _note_warnings(report, OWN_NODE if routing.node.is_at(origin) else origin.host, answer.headers)
@@ -129,7 +130,7 @@ def note_answer_of_node(routing: Routing, origin: Origin, path: str, answer: Nod
         # pip may now take the file from its own cache, so that the node never sees it. After the
         # command, the node looks there for the files of these projects.
         if user_agent(answer.agent).has_pip_cache and _STALE not in answer.headers:
-            report.read_by_pip.add(project)
+            report.projects_read_by_pip.add(project)
     elif answer.status in REDIRECTS:
         routing.note_redirect(url, answer.headers.get("location", ""))
 
@@ -137,9 +138,10 @@ def note_answer_of_node(routing: Routing, origin: Origin, path: str, answer: Nod
 def note_status(
     routing: Routing, origin: Origin, path: str, status: int, *, is_own_error: bool = False
 ) -> None:
-    """Note whether a response of the node or of a host may mean that a firewall blocks the host.
+    """Record in the report that a request has been answered, and whether it failed.
 
-    `is_own_error` means that the node has made the error itself, and has not just passed it on.
+    `blocked_pypi.py` uses the failed URLs to guess whether a firewall blocks the index.
+    `is_own_error` means that the error comes from the node itself, and not from the host.
     """
     report, url = routing.report, _without_query(origin, path)
     report.awaited_urls.pop(url, None)
@@ -160,15 +162,15 @@ def _without_query(origin: Origin, path: str) -> str:
 
 def _note_warnings(report: ProxyReport, host: str, headers: Mapping[str, str]) -> None:
     if _STALE in headers:
-        # With OWN_SOURCE, the page is from a source of the node's own, such as a team's server. The
-        # warning must not call the host unreachable then: that source may have refused the node.
-        report.stale.add(OWN_NODE if OWN_SOURCE in headers else host)
+        # OWN_SOURCE marks a page that the node fetches with its own credentials, from a team's
+        # server. That server may be up and have rejected them, so do not report it as unreachable.
+        report.stale_hosts.add(OWN_NODE if OWN_SOURCE in headers else host)
     notes_by_header = {
-        WITHHELD_RELEASES: report.withheld,
-        ROUTED: report.routed,
+        WITHHELD_RELEASES: report.withheld_releases,
+        ROUTED: report.rerouted_projects,
         OLDER_PAGE: report.older_pages,
         OLDER_RELEASE: report.older_releases,
-        FOLLOWED_PROJECT: report.followed,
+        FOLLOWED_PROJECT: report.followed_projects,
     }
     for header, values in notes_by_header.items():
         values.update(map(unquote, headers.get(header, "").split()))
@@ -187,17 +189,17 @@ def describe_source(status: int, headers: Mapping[str, str]) -> str:
     return "the node has asked no index"
 
 
-def is_content(method: str, status: int) -> bool:
+def is_successful_download(method: str, status: int) -> bool:
     """Return whether a response has content that a user would expect dpip to cache."""
     return method == "GET" and status in {200, 206}
 
 
-def note_answer_of_host(routing: Routing, origin: Origin, *, was_for_node: bool) -> None:
+def record_host_response(routing: Routing, origin: Origin, *, was_for_node: bool) -> None:
     """Note that a host has sent content itself, which is therefore not cached.
 
     `was_for_node` means that the request was routed to the node, which has declined it.
     """
     if was_for_node:
-        routing.report.passed_through.add(origin.host)
+        routing.report.hosts_declined_by_node.add(origin.host)
     else:
-        routing.report.unseen.add(origin.host)
+        routing.report.hosts_bypassing_node.add(origin.host)

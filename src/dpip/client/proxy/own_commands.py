@@ -4,7 +4,8 @@
 their HTTP client sends these requests to the node (`direct.py`). So lock files name no node, and
 the node connects as the command would have: with its proxy, its certificates and its credentials.
 
-Unlike for a tool such as pip, the node is asked first for every host.
+These commands send every request to the node, whatever its host. For a tool such as pip, usually
+only the requests for its indexes go there.
 
 The node's *upstream* is its main index, and an *extra index* is any other index of a command. A
 *route* is a rule that ties a project name to one source, such as the team's server or the private
@@ -39,7 +40,7 @@ if TYPE_CHECKING:
 
     from dpip.base.http.connection_settings import ConnectionSettings
     from dpip.base.http.urls import Origin
-    from dpip.client.command.locked_hashes import Pins
+    from dpip.client.command.locked_hashes import ProjectHashes
     from dpip.ipc.answers import ProxyPlan
     from dpip.ipc.process import RunningNode
     from dpip.resolver.search.facts import CandidateFile
@@ -53,7 +54,7 @@ class HomeNode:
         self.settings = settings
         # If the node ends, the command must not go on without it: it would mix the node's answers
         # with those of the hosts.
-        self.link = NodeLink(settings, node, may_go_without=lambda _error: False)
+        self.link = NodeLink(settings, node, may_continue_without_node=lambda _error: False)
         self.url = self.link.node.url
         self.index_url = f"{self.url}/simple/"
         """The node's own index."""
@@ -63,14 +64,17 @@ class HomeNode:
         """The node's upstream, with its credentials; empty if the node has found none."""
         # A node of an older version does not send it.
         self.sources_digest = self._upstream.get("sources_digest", "")
-        """A hash of all who may answer in the place of an index, such as a team's server. It is
-        part of the key under which a command caches what it cannot verify."""
+        """A hash of the sources that the node may use in place of an index, such as a team.
 
-    def has_default_index(self) -> bool:
-        """Return whether upstream is the index of a command that names none."""
+        It is part of the cache key for unverified metadata and for built wheels, so that these are
+        not reused after the sources have changed.
+        """
+
+    def upstream_is_default_index(self) -> bool:
+        """Return whether the node's upstream is the index to use when no index is specified."""
         return is_upstream(self.settings, self.url, self._upstream)
 
-    def answers_for(self) -> set[str | None]:
+    def served_index_urls(self) -> set[str | None]:
         """Return the node's own indexes, such as upstream, each normalized by `index_root`."""
         urls = control.indexes(self.settings.home, self.url)["urls"]
         return set(map(index_root, (*urls, self.index_url)))
@@ -85,8 +89,8 @@ class HomeNode:
             return self.index_url
         source = self.routes.source_of(name)
         if self.routes.extends(name):
-            # The project comes from upstream, but files may have been uploaded to it. A lock file
-            # has one index for all files of a package, so the source of the uploads decides.
+            # The project comes from upstream, but also has private uploads, such as extra wheels. A
+            # lock file names one index for each package, so name the one that has the uploads.
             source = self.routes.source_of(uploads_of(name))
             if source == PRIVATE:
                 return self.index_url
@@ -125,8 +129,11 @@ class OwnRelay(NodeRelay):
             connect=node.link.connect,
             is_own_command=True,
         )
-        # No host is exempt from the node, so that no rule of the home can be missed.
-        super().__init__(Routing(access, (), ToolSettings(connection), has_rules=True, exempt=()))
+        # `exempt_urls=()` sends all hosts to the node, and `has_rules=True` forbids falling back to
+        # a direct connection. Both are set even without rules, so that no rule can be missed.
+        super().__init__(
+            Routing(access, (), ToolSettings(connection), has_rules=True, exempt_urls=())
+        )
         self._node = node
         self.connection = connection
         self.named_files = self._routing.named_files
@@ -138,14 +145,15 @@ class OwnRelay(NodeRelay):
         """Add extra indexes. The node trusts only declared indexes to describe their files."""
         roots = set(map(index_root, urls)) - {index_root(self._node.upstream_url)}
         indexes = [NamedIndex(root, for_all_names=True) for root in roots if root]
-        # An offline command does without the plan, because the node may ask its upstream for it.
+        # Ask the node on which hosts the indexes keep their files. Skip this when offline, because
+        # the node may contact its upstream to find out.
         if not offline:
             plan = self._ask_for_plan(index.url for index in indexes)
             self._upstream_hosts = set(map(origin_of, plan["origins"]))
             indexes = with_file_hosts(indexes, plan["file_origins"])
         self._routing.add_extra(indexes, self._upstream_hosts)
 
-    def set_locked(self, pins: Pins, links: Iterable[str]) -> None:
+    def set_locked(self, pins: ProjectHashes, links: Iterable[str]) -> None:
         """Tell the node which hashes the command allows. `links` are its `--find-links`."""
         sources = [*links, *(url for urls in self._routing.extra.values() for url in urls)]
         # A hash from a private source may be that of a company's file. The node must not ask its
@@ -173,8 +181,8 @@ class OwnRelay(NodeRelay):
         return mirror_hint(self._routing.report)
 
     def wait_for_pages(self) -> None:
-        """Wait until the node has stored the pages that it has sent, which it does afterwards."""
-        # The node answers this query only when that is done.
+        """Wait until the node has stored all pages. It sends a page first, and stores it later."""
+        # The node finishes its pending writes before it returns a plan. The plan is not needed.
         self._ask_for_plan(())
 
     def _ask_for_plan(self, indexes: Iterable[str]) -> ProxyPlan:

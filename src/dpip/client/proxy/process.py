@@ -201,7 +201,7 @@ def _is_used(proxy: Proxy, read_end: int) -> bool:
 
 
 def _detach() -> None:
-    """Leave the terminal, and let go of inherited files: dpip's caller may wait for their end."""
+    """Leave the terminal and close inherited files, on which dpip's caller may wait for EOF."""
     if sys.platform == "linux":
         os.setsid()
     null = os.open(os.devnull, os.O_RDWR)

@@ -96,5 +96,5 @@ class Proxy:
 
     def note_rejection(self, origin: Origin) -> None:
         """Note that a tool does not trust the certificate of the proxy for a host."""
-        self.routing.report.rejected.add(origin.host)
-        self.routing.leave_to_tools(origin)
+        self.routing.report.hosts_with_rejected_certificate.add(origin.host)
+        self.routing.stop_intercepting(origin)

@@ -29,8 +29,9 @@ if TYPE_CHECKING:
 MAX_NAMED = 5
 """The most hosts or releases that one line names."""
 MAX_OLDER = 20
-"""The most releases that the line about `older_releases` names. It is higher than MAX_NAMED,
-because pinned releases, which are most of them, must not crowd out a release that is not pinned."""
+"""The most releases that the line about `older_releases` names. Only those that are not pinned
+matter to the user, and a limit as low as MAX_NAMED would often cut them off.
+"""
 LONG_WAIT = 0.9
 """Seconds after which a request counts as unanswered. Tools' time-outs are usually far longer."""
 OWN_NODE = "the node"
@@ -48,17 +49,17 @@ class ProxyReport:
         self.is_recording = is_recording
 
         # What was answered from the cache, and what has bypassed it.
-        self.stale: set[str] = set()
+        self.stale_hosts: set[str] = set()
         """Unreachable hosts, or `OWN_NODE`, for which the node has sent stored pages instead."""
         self.older_pages: set[str] = set()
         """Projects of which the index has sent an older page than the node has."""
-        self.passed_through: set[str] = set()
+        self.hosts_declined_by_node: set[str] = set()
         """Hosts that have answered a request themselves, because the node has declined it."""
-        self.unseen: set[str] = set()
+        self.hosts_bypassing_node: set[str] = set()
         """Hosts that were reached without the node, and so without its rules."""
 
         # Git dependencies.
-        self.repositories: set[str] = set()
+        self.git_hosts: set[str] = set()
         """Hosts that git has reached. Only `dpip prefetch` and snapshots store repositories."""
         self.stored_repositories: set[str] = set()
         """Unreachable repositories for which git got the node's copy, as "git.example/lamp"."""
@@ -76,25 +77,28 @@ class ProxyReport:
         """Names of the wheels and source archives that the node has sent."""
         self.archive_urls: set[str] = set()
         """The URLs of those archives. They may have secrets, and are noted only if recording."""
-        self.read_by_pip: set[str] = set()
+        self.projects_read_by_pip: set[str] = set()
         """Projects whose current page pip has read. Their files may have come from its cache."""
         self.older_releases: set[str] = set()
-        """The newest releases offered during an outage, as in "lamp 1.0 (the index has 2.0)"."""
-        self.not_stored: set[str] = set()
+        """Stored releases that were offered during an outage although the index has a newer one.
+
+        For example "lamp 1.0 (the index has 2.0)".
+        """
+        self.storage_errors: set[str] = set()
         """What the node has failed to store, and why, as in "storing a page failed: …"."""
-        self.withheld: set[str] = set()
+        self.withheld_releases: set[str] = set()
         """Releases that rules have removed from pages, such as "flask 3.1 (cooldown)"."""
-        self.followed: set[str] = set()
+        self.followed_projects: set[str] = set()
         """Projects with files that only a followed index has, and which a tool may have locked."""
         self.has_made_up_urls = False
         """Whether the command's uv.lock already had a URL that the node has made up."""
-        self.routed: set[str] = set()
+        self.rerouted_projects: set[str] = set()
         """Projects that a tool has requested from another index than the one of their route."""
 
         # Failures.
-        self.refused: set[str] = set()
-        """Hosts that the proxy has refused, since tools could reach them only without the node."""
-        self.rejected: set[str] = set()
+        self.refused_hosts: set[str] = set()
+        """Hosts for which TLS interception has failed, and for which a tunnel is not allowed."""
+        self.hosts_with_rejected_certificate: set[str] = set()
         """Hosts for which a tool has not accepted the certificate of the proxy."""
         self.node_errors: set[str] = set()
         """Why the node could not be reached."""
@@ -102,7 +106,7 @@ class ProxyReport:
         """URLs, without their query, whose request has failed."""
         self.awaited_urls: dict[str, float] = {}
         """For each URL whose response has not begun yet, the `time.monotonic` of its request."""
-        self.missing = ""
+        self.offline_message = ""
         """A line that says what a failed command could not get offline, and how to prefetch it."""
 
         # Facts that decide how the notes are worded.
@@ -141,23 +145,23 @@ class ProxyReport:
             )
         if self.older_pages:
             lines.append(f"warning: {self._about_older_pages()}; `--no-node` takes the index's")
-        if hosts := self.passed_through | self.unseen:
+        if hosts := self.hosts_declined_by_node | self.hosts_bypassing_node:
             lines.append(f"not cached: responses from {_join(hosts)}")
-            if self.has_rules and self.unseen:
-                lines[-1] += f"; your rules do not apply to {_join(self.unseen)}"
-        lines += (f"not cached: {_join({failure})}" for failure in sorted(self.not_stored))
+            if self.has_rules and self.hosts_bypassing_node:
+                lines[-1] += f"; your rules do not apply to {_join(self.hosts_bypassing_node)}"
+        lines += (f"not cached: {_join({failure})}" for failure in sorted(self.storage_errors))
         lines += self._about_repositories()
-        if self.followed and self.has_snapshots:
+        if self.followed_projects and self.has_snapshots:
             lines.append(
-                f"warning: files of {_join(self.followed)} come from a snapshot or a followed"
-                " index, so dpip does not know their real index and URLs. A lock file that was"
-                " written now may not work on other machines: before you share it, undo the"
+                f"warning: files of {_join(self.followed_projects)} come from a snapshot or a"
+                " followed index, so dpip does not know their real index and URLs. A lock file that"
+                " was written now may not work on other machines: before you share it, undo the"
                 " change, and repeat it on a connected machine that uses no snapshot"
             )
-        elif self.followed:
+        elif self.followed_projects:
             lines.append(
-                f"warning: files of {_join(self.followed)} come from a followed index; a lock file"
-                " with them works only after `dpip index use`, and through `dpip run`"
+                f"warning: files of {_join(self.followed_projects)} come from a followed index; a"
+                " lock file with them works only after `dpip index use`, and through `dpip run`"
             )
         elif self.has_made_up_urls:
             lines.append(
@@ -165,22 +169,22 @@ class ProxyReport:
                 " their URLs lead nowhere on other machines: restore it, or delete it and lock"
                 " again on a connected machine"
             )
-        if self.refused:
+        if self.refused_hosts:
             lines.append(
-                f"refused: {_join(self.refused)}, because your rules or settings need a TLS"
+                f"refused: {_join(self.refused_hosts)}, because your rules or settings need a TLS"
                 " connection that both the tool and dpip can verify; `--no-node` bypasses the node,"
                 " and with it your rules and settings"
             )
-        if self.rejected:
+        if hosts := self.hosts_with_rejected_certificate:
             lines.append(
-                f"a tool did not accept dpip's certificate for {_join(self.rejected)}; after"
+                f"a tool did not accept dpip's certificate for {_join(hosts)}; after"
                 " `dpip setup`, plain pip and uv use the node without one"
             )
         if self.node_errors:
             # Without a node, one such error explains the failure, and the notes below add nothing.
             return [*lines, _join({min(self.node_errors)})]
-        if self.missing:
-            lines.append(self.missing)
+        if self.offline_message:
+            lines.append(self.offline_message)
         if failure:
             # The general notes about rules are left out. If a rule is the cause, `failure` says so.
             return [*lines, failure]
@@ -195,14 +199,14 @@ class ProxyReport:
         warnings = [] if offline else [text for _, text in self._about_stored_pages()]
         if self.older_pages:
             warnings.append(self._about_older_pages())
-        if self.withheld:
+        if self.withheld_releases:
             warnings.append(self._about_withheld_releases())
         return warnings
 
     def _about_stored_pages(self) -> list[tuple[str, str]]:
         """Return the label and the text of each line about pages that may be out of date."""
-        hosts = self.stale - {OWN_NODE}
-        if self.has_snapshots and self.stale:
+        hosts = self.stale_hosts - {OWN_NODE}
+        if self.has_snapshots and self.stale_hosts:
             unreached = _join(hosts) or "the index"
             # Snapshots are meant for use without a network, so this is no cause for a warning.
             text = f"{unreached} not reached, so dpip used its snapshots and stored packages"
@@ -213,7 +217,7 @@ class ProxyReport:
         texts = []
         if hosts:
             texts.append(f"{_join(hosts)} not reached, so dpip used what it had stored; {effect}")
-        if OWN_NODE in self.stale:
+        if OWN_NODE in self.stale_hosts:
             # The node itself was reached. Its source is down or, like a team server, refuses it.
             texts.append(
                 "the node could not ask its index or its team for updates, so it used"
@@ -228,14 +232,14 @@ class ProxyReport:
         )
 
     def _about_withheld_releases(self) -> str:
-        releases = _join(self.withheld.copy())
+        releases = _join(self.withheld_releases.copy())
         return f"hidden from the resolver: {releases}; see `dpip rules explain NAME`"
 
     def _about_repositories(self) -> list[str]:
         lines = []
         will_be_stored = self.is_recording and self.fetched_repositories
-        if self.repositories and not will_be_stored:
-            lines.append(f"not cached: git repositories at {_join(self.repositories)}")
+        if self.git_hosts and not will_be_stored:
+            lines.append(f"not cached: git repositories at {_join(self.git_hosts)}")
         if self.stored_repositories:
             lines.append(
                 f"note: {_join(self.stored_repositories)} not reached, so git was given dpip's"
@@ -252,12 +256,12 @@ class ProxyReport:
 
     def _about_rules(self) -> list[str]:
         lines = []
-        if self.routed:
+        if self.rerouted_projects:
             lines.append(
-                f"routed to another source than the tool's index: {_join(self.routed)};"
+                f"routed to another source than the tool's index: {_join(self.rerouted_projects)};"
                 " see `dpip rules route list`"
             )
-        if self.withheld:
+        if self.withheld_releases:
             lines.append(self._about_withheld_releases())
         return lines
 

@@ -16,7 +16,7 @@ expects. So the `Routing` also keeps these facts, and `node_requests.py` sends t
 1. pip asks for https://index.example/simple/lamp/. `may_intercept` says that the node answers for
    that origin, and `note_page` remembers that the page of lamp came from this index.
 2. pip asks for lamp-1.0.tar.gz. `expected` returns that index, in whose page the node can look up
-   the file's hash. If the command has a lock file, `locked_for` adds what that allows.
+   the file's hash. If the command has a lock file, `locked_hashes_for` adds what that allows.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ if TYPE_CHECKING:
     from dpip.client.command.tool_settings import ToolSettings
     from dpip.tools import NamedIndex
 
-MAX_READ_FROM = 32
+MAX_INDEXES_PER_REQUEST = 32
 """The most indexes that a request to the node names for one project."""
 MAX_LOCKED = 400
 """The most hashes that a request to the node names for one project."""
@@ -56,15 +56,19 @@ class NodeAccess(NamedTuple):
     connect: Callable[[], socket.socket | None]
     """Opens a connection on which the node has proved its identity, see `NodeLink.connect`."""
     started: float | None = None
-    """When a single install began. Pages that upstream has confirmed since then are current."""
+    """The start time of a `pip install`, a `pip download` or one of dpip's own commands.
+
+    The node does not revalidate a page that it has validated since then. None for other commands.
+    """
     is_own_command: bool = False
     """Whether the only client is dpip itself, see `own_commands.py`."""
     is_offline: bool = False
     replaced_origins: frozenset[Origin] = frozenset()
     """The origins of PyPI, if the node answers for them from another index."""
     sources_digest: str = ""
-    """A hash of all who may answer in the place of an index, such as a team's server. It is part
-    of the key under which a command caches what it cannot verify."""
+    """A hash of the sources that the node may use in place of an index, such as a team's server. It
+    is part of the cache key for unverified metadata and for built wheels.
+    """
 
     def is_at(self, origin: Origin) -> bool:
         """Return whether an origin is the node's. A node on 0.0.0.0 is also on loopback."""
@@ -83,13 +87,15 @@ class Routing:
 
     Args:
         node: The node, and how to connect to it.
-        indexes: URLs on the hosts of the node's own indexes, such as "https://index.example".
+        origin_urls: The origins of the node's own indexes, and of the files that the command names,
+            such as "https://index.example".
         settings: The proxy and certificates with which each tool would connect without dpip.
         extra: The command's other indexes for which the node answers.
         report: Collects what the user is told after the command.
         has_rules: Whether tools must never reach these hosts without the node.
-        exempt: If not None, the node answers for all hosts except those of these URLs.
-        expects_any_url: Whether the command may require archives that are not in `named_files`.
+        exempt_urls: With None, only known origins go to the node. With a collection, even an empty
+            one, all origins go to the node except those of these URLs.
+        expects_any_url: Whether the command may have requirements by URL that dpip has not found.
         named_files: The files that the command names by their URL, with their hashes.
         locked: The hashes in the command's lock files.
     """
@@ -97,13 +103,13 @@ class Routing:
     def __init__(
         self,
         node: NodeAccess,
-        indexes: Collection[str],
+        origin_urls: Collection[str],
         settings: ToolSettings,
         extra: Iterable[NamedIndex] = (),
         *,
         report: ProxyReport | None = None,
         has_rules: bool = False,
-        exempt: Collection[str] | None = None,
+        exempt_urls: Collection[str] | None = None,
         expects_any_url: bool = False,
         named_files: NamedFiles | None = None,
         locked: LockedHashes | None = None,
@@ -112,23 +118,23 @@ class Routing:
         self.settings = settings
         self.report = report or ProxyReport()
         self.has_rules = self.report.has_rules = has_rules
-        self.takes_all_hosts = exempt is not None
+        self.intercepts_all_hosts = exempt_urls is not None
         self.expects_any_url = expects_any_url
         self.named_files = named_files or NamedFiles()
         self.locked = locked or LockedHashes()
         self.extra: dict[Origin, dict[str, bool]] = {}
         """The extra indexes that have pages or files on each origin: {origin: {index URL: bool}}.
         The bool is True if tools ask the index for every project, and not only for chosen ones."""
-        self.add_extra(extra, {*map(origin_of, indexes)})
-        self.index_origins = {*map(origin_of, indexes), *self.extra}
+        self.add_extra(extra, {*map(origin_of, origin_urls)})
+        self.index_origins = {*map(origin_of, origin_urls), *self.extra}
         """The origins of the indexes that are known at the start of the command."""
         self.known_origins = {origin_of(node.url), *self.index_origins}
-        """The node's origin and `index_origins`, less those that `leave_to_tools` has removed."""
-        self._left_to_tools: set[Origin] = {*map(origin_of, exempt or ())}
-        """Origins that tools reach by themselves: exempt ones, and those of `leave_to_tools`."""
-        self._read_from: dict[str, frozenset[str]] = {}
+        """The node's origin and `index_origins`, less any that `stop_intercepting` has removed."""
+        self._left_to_tools: set[Origin] = {*map(origin_of, exempt_urls or ())}
+        """Origins that tools reach by themselves: exempt ones, and those of `stop_intercepting`."""
+        self._page_indexes_by_project: dict[str, frozenset[str]] = {}
         """By project, the indexes from which tools have got its page."""
-        self._noting = threading.Lock()
+        self._lock = threading.Lock()
 
     def add_extra(self, extra: Iterable[NamedIndex], upstream: Collection[Origin]) -> None:
         """Add extra indexes, each under its own origin and under the origin of its files.
@@ -152,14 +158,14 @@ class Routing:
         """Return the URLs of the extra indexes that tools ask for every project."""
         # A copy, because another thread may add a host.
         urls = {url for indexes in self.extra.copy().values() for url in indexes if indexes[url]}
-        return tuple(sorted(urls))[:MAX_READ_FROM]
+        return tuple(sorted(urls))[:MAX_INDEXES_PER_REQUEST]
 
-    def leave_to_tools(self, origin: Origin) -> bool:
+    def stop_intercepting(self, origin: Origin) -> bool:
         """Let tools connect to an origin themselves from now on; return False if not allowed."""
         if self.has_rules or self.node.is_offline or origin in self.node.replaced_origins:
-            # A blocked release would pass through a tunnel, or a stranger's package from PyPI in
-            # place of the company's. The command fails, and dpip says why.
-            self.report.refused.add(origin.host)
+            # A tunnel would bypass the rules, reach the network in offline mode, or reach the real
+            # PyPI in place of the company's index. So the request fails, and dpip says why.
+            self.report.refused_hosts.add(origin.host)
             return False
         self.known_origins.discard(origin)
         self._left_to_tools.add(origin)
@@ -169,7 +175,7 @@ class Routing:
         """Return whether package tools reach a host through the node."""
         if origin in self.known_origins:
             return True
-        return self.takes_all_hosts and origin not in self._left_to_tools
+        return self.intercepts_all_hosts and origin not in self._left_to_tools
 
     def note_page(self, url: str) -> str:
         """Note that a tool may now request the files on the page at `url`; return its project."""
@@ -177,20 +183,20 @@ class Routing:
         # It is not looked up among the known indexes, because a script may name any other.
         parent, _, name = url.partition("?")[0].removesuffix("/").rpartition("/")
         project, index = normalize(unquote(name)), index_root(parent)
-        with self._noting:
-            indexes = self._read_from.get(project, frozenset())
-            if index and len(indexes) < MAX_READ_FROM:
-                self._read_from[project] = indexes | {index}
+        with self._lock:
+            indexes = self._page_indexes_by_project.get(project, frozenset())
+            if index and len(indexes) < MAX_INDEXES_PER_REQUEST:
+                self._page_indexes_by_project[project] = indexes | {index}
         return project
 
     def note_redirect(self, url: str, location: str) -> None:
         """Note where a page of `--find-links` has moved, as when it lacks its final slash."""
-        with self._noting:
+        with self._lock:
             if url in self.named_files.link_pages:
                 self.named_files.add_link_pages([urljoin(url, location)])
 
     def expected(self, url: str) -> tuple[tuple[str, ...], NamedFile]:
-        """Return what the node needs to know in order to tell which file a URL must have.
+        """Return where the node can find the expected hash of the file at `url`.
 
         That is the indexes from which tools have read the page of the file's project, and what the
         command itself says about the URL: its hash, and whether it is *direct*, which means that a
@@ -198,23 +204,23 @@ class Routing:
         """
         filename = unquote(url.partition("?")[0].rpartition("/")[2])
         project = project_from_filename(filename.removesuffix(".metadata"))
-        is_unlisted = False
+        is_undeclared_direct_url = False
         if self.expects_any_url and filename.endswith(ARCHIVE_SUFFIXES):
             may_be_from_page = (
-                project in self._read_from
+                project in self._page_indexes_by_project
                 or self.named_files.link_pages
                 or origin_of(url) in self.known_origins
             )
             # If the tool cannot have the URL from a page, it is from a requirement that dpip has
             # not found, as in a tox.ini.
-            is_unlisted = not may_be_from_page
-        named_file = self.named_files.get(url) or NamedFile("", is_direct=is_unlisted)
+            is_undeclared_direct_url = not may_be_from_page
+        named_file = self.named_files.get(url) or NamedFile("", is_direct=is_undeclared_direct_url)
         if project is None or named_file.is_direct:
             # If the command requires this very URL, no index page says what it must contain.
             return (), named_file
-        return tuple(self._read_from.get(project, ())), named_file
+        return tuple(self._page_indexes_by_project.get(project, ())), named_file
 
-    def locked_for(self, url: str, sha256: str) -> list[str]:
+    def locked_hashes_for(self, url: str, sha256: str) -> list[str]:
         """Return the locked hashes that the node is told with a request for `url`.
 
         For a page, these are the hashes of its project; for a file, `sha256` if that is locked.

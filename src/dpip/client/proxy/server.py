@@ -111,7 +111,7 @@ class ProxyServer:
         if not is_intercepted:
             serve_tunnel(proxy, client, origin, request)
             return
-        if origin in proxy.routing.known_origins or not proxy.routing.takes_all_hosts:
+        if origin in proxy.routing.known_origins or not proxy.routing.intercepts_all_hosts:
             context = self._certificates.context()
         else:
             # The command's certificate names only the hosts that were known at its start.

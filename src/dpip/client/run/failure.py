@@ -36,17 +36,17 @@ _NOT_STORED = frozenset({"project-not-found", "not-stored"})
 _UNPRINTABLE = re.compile(r"[\x00-\x20\x7f-\x9f\u2028\u2029]+")
 
 
-def failure_reason(began: float, *, says_offline: bool = True) -> str:
+def failure_reason(began: float, *, should_mention_offline: bool = True) -> str:
     """Return the most likely reason in one line; empty if the node knows none.
 
-    Pass `says_offline=False` if `missing_offline` has already told the user that the node is
-    offline and lacks something, so that this is not said twice.
+    Pass `should_mention_offline=False` if `offline_message` has already told the user that the node
+    is offline and lacks something, so that this is not said twice.
     """
-    reason = next(_reasons(began, says_offline=says_offline), "")
+    reason = next(_reasons(began, should_mention_offline=should_mention_offline), "")
     return _UNPRINTABLE.sub(" ", reason).strip()
 
 
-def missing_offline(began: float, command: ToolCommand) -> str:
+def offline_message(began: float, command: ToolCommand) -> str:
     """Return what the command could not get without a network, and how to prefetch it; or ""."""
     requirements = "\n".join(named_packages(command.argv).requirements)
     command_line = command_to_prefetch(command)
@@ -58,6 +58,8 @@ def missing_offline(began: float, command: ToolCommand) -> str:
     placeholder = _COMMAND_PLACEHOLDER if command_line else ""
     try:
         admin = control.admin(load_settings().home)
+        # The node lists what it has lacked since `began`. It words its advice on `dpip prefetch`
+        # from the requirements, the command line, or the name of a lock file that is still missing.
         line = admin.get(
             MISSING, since=began, named=requirements, program=placeholder, missing_lock=missing_lock
         )
@@ -119,7 +121,7 @@ def withheld_reason(home: Path, projects: Sequence[str]) -> str:
     return f"{notice['message']}; {notice['hint']}" if notice else ""
 
 
-def _reasons(began: float, *, says_offline: bool) -> Iterator[str]:
+def _reasons(began: float, *, should_mention_offline: bool) -> Iterator[str]:
     """Yield why a command may have failed; the most likely reason first."""
     home = load_settings().home
     try:
@@ -127,9 +129,9 @@ def _reasons(began: float, *, says_offline: bool) -> Iterator[str]:
         recent = Admin(home, node).get(REFUSAL, since=began)
         refusal = recent["refusal"]  # an error with which the node has answered a request, if any
         is_offline = control.is_offline(node.url)
-        has_other_refusal = refusal and refusal["error"] not in _NOT_STORED
-        if is_offline and not says_offline and not has_other_refusal:
-            return  # `missing_offline` has said all that there is to say.
+        has_error_besides_cache_miss = refusal and refusal["error"] not in _NOT_STORED
+        if is_offline and not should_mention_offline and not has_error_besides_cache_miss:
+            return  # `offline_message` has said all that there is to say.
         # The tool itself reports a project that does not exist, so only a hint would add anything.
         if refusal and (refusal["error"] != "project-not-found" or refusal["hint"]):
             yield "; ".join(filter(None, (refusal["message"], refusal["hint"])))

@@ -37,7 +37,7 @@ from dpip.base.http.public_hosts import PublicHosts
 from dpip.base.http.urls import index_root, origin_of
 from dpip.client import control
 from dpip.client.command.command_files import ToolCommand
-from dpip.client.command.locked_hashes import LockedHashes, pins_of_command
+from dpip.client.command.locked_hashes import LockedHashes, allowed_hashes
 from dpip.client.command.named_files import NamedFiles, named_files
 from dpip.client.command.pip_commands import INSTALLS, REMOTE
 from dpip.client.command.project_indexes import extra_indexes, find_links
@@ -50,8 +50,8 @@ from dpip.client.proxy.environment import (
     as_activated,
     check_certificates,
     running_proxy,
+    variables_replacing_pip_config,
     with_file_hosts,
-    without_setup,
 )
 from dpip.client.proxy.routing import NodeAccess, Routing
 from dpip.client.run.failure import command_to_prefetch
@@ -92,7 +92,10 @@ class _NodeFacts(NamedTuple):
     has_recordings: bool
     """Whether `dpip prefetch` has recorded a command or a build for the project."""
     indirect_repositories: list[str]
-    """The node's names for prefetched git dependencies that the command's files do not show."""
+    """Prefetched git dependencies that the project's files do not list, such as transitive ones.
+
+    Each is given by the project name under which the node stores it.
+    """
 
 
 class _RoutingChoices(NamedTuple):
@@ -105,7 +108,7 @@ class _RoutingChoices(NamedTuple):
     files: NamedFiles
     """The files that the command names by their URL."""
     find_links: list[str]
-    takes_all_hosts: bool
+    intercepts_all_hosts: bool
     """Whether all other hosts go through the node too, except those of the `direct_indexes`."""
     expects_any_url: bool
     """Whether the node is also asked for archives whose URLs the command does not name."""
@@ -114,7 +117,7 @@ class _RoutingChoices(NamedTuple):
 @contextlib.contextmanager
 def open_node_session(
     argv: Sequence[str],
-    fallback: str,
+    fallback_message: str,
     variables: Mapping[str, str],
     report: ProxyReport,
     additions: ToolAdditions,
@@ -125,8 +128,8 @@ def open_node_session(
     about the node's answers.
 
     The node is started if necessary. If it cannot be used, print a warning that ends with the text
-    `fallback`, and yield None. But if the user has rules or settings that only the node applies,
-    raise the error instead.
+    `fallback_message`, and yield None. But if the user has rules or settings that only the node
+    applies, raise the error instead.
     """
     settings = load_settings(for_node=True)
     # A pip reads the pip.conf of its own environment, even if that environment is not active.
@@ -138,7 +141,7 @@ def open_node_session(
         check_bypasses(command, connection_settings, settings, additions)
         node = _ask_node(command, settings, additions)
     except DpipError as error:
-        go_without_node_or_raise(settings, additions, error, fallback)
+        go_without_node_or_raise(settings, additions, error, fallback_message)
         yield None
         return
     # pip fails if a configured CA bundle is missing. dpip's own installer must then fail too,
@@ -220,7 +223,7 @@ def _note_snapshots(command: ToolCommand, node: _NodeFacts, report: ProxyReport)
     path `FOLLOWED_FILES`. A lock file with such a URL does not work on other machines.
     """
     report.has_snapshots = node.plan["has_snapshots"]
-    # Only uv has `uses_proxy_indexes`: it may ask the node in the place of a host.
+    # Only uv.lock is checked. `uses_proxy_indexes` is true for uv alone.
     if report.has_snapshots and command.tool.uses_proxy_indexes and command.uses_project:
         # `uv sync` may have written the lock file outside of dpip, where the node could not warn.
         report.has_made_up_urls = FOLLOWED_FILES in command.uv_lock().text
@@ -229,7 +232,7 @@ def _note_snapshots(command: ToolCommand, node: _NodeFacts, report: ProxyReport)
 def _ask_what_was_prefetched(
     folder: Path, settings: Settings, link: NodeLink
 ) -> tuple[bool, list[str]]:
-    """Return `has_recordings` and `indirect_repositories` of `_NodeFacts` for a project folder."""
+    """Return whether `dpip prefetch` has recorded a project, and its indirect git dependencies."""
     # A node of an older version has no such query.
     with contextlib.suppress(DpipError):
         answer = Admin(settings.home, link.node).get(PREFETCHED, folder=os.path.realpath(folder))
@@ -266,17 +269,19 @@ def _choose_routing(
     plan = node.plan
     # The tool's own certificates are a reason to let it connect directly. But not in offline mode:
     # the node then connects to nobody, and a tool must not do so either.
-    has_own_tls = has_own_certificates(command) and not plan.get("is_offline")
+    tool_has_certificates = has_own_certificates(command) and not plan.get("is_offline")
     relayed = [
         index
         for index in node.extra_indexes
-        if _is_relayed(index, settings, plan, has_own_tls=has_own_tls)
+        if _is_relayed(index, settings, plan, tool_has_certificates=tool_has_certificates)
     ]
     direct = {index.url for index in node.extra_indexes} - {index.url for index in relayed}
     files = named_files(command)
     links = find_links(command)
     files.add_link_pages(links)
-    file_hosts = _hosts_of_files(files, settings, direct, has_own_tls=has_own_tls)
+    file_hosts = _hosts_of_files(
+        files, settings, direct, tool_has_certificates=tool_has_certificates
+    )
     is_recorded = is_recording or node.has_recordings
     return _RoutingChoices(
         relayed_indexes=relayed,
@@ -284,15 +289,24 @@ def _choose_routing(
         origins=[*plan["origins"], *file_hosts],
         files=files,
         find_links=links,
-        takes_all_hosts=_takes_all_hosts(
-            settings, node, files, is_recorded=is_recorded, has_own_tls=has_own_tls
+        intercepts_all_hosts=_intercepts_all_hosts(
+            settings,
+            node,
+            files,
+            is_recorded=is_recorded,
+            tool_has_certificates=tool_has_certificates,
         ),
         expects_any_url=_expects_any_url(command, settings, node, is_recorded=is_recorded),
     )
 
 
-def _takes_all_hosts(
-    settings: Settings, node: _NodeFacts, files: NamedFiles, *, is_recorded: bool, has_own_tls: bool
+def _intercepts_all_hosts(
+    settings: Settings,
+    node: _NodeFacts,
+    files: NamedFiles,
+    *,
+    is_recorded: bool,
+    tool_has_certificates: bool,
 ) -> bool:
     """Return whether the node also answers for hosts that dpip has not found in the command.
 
@@ -306,7 +320,7 @@ def _takes_all_hosts(
         return False
     if node.plan["has_rules"]:
         return True
-    if has_own_tls:
+    if tool_has_certificates:
         return False
     # Recorded files may be on any host. So may the files that a `--find-links` page links to.
     return is_recorded or bool(files.link_pages)
@@ -315,7 +329,7 @@ def _takes_all_hosts(
 def _expects_any_url(
     command: ToolCommand, settings: Settings, node: _NodeFacts, *, is_recorded: bool
 ) -> bool:
-    """Return whether the node is asked for archives whose URLs the command does not name."""
+    """Return whether to treat an archive URL that no page has listed as a direct requirement."""
     if not settings.cache_extra_indexes:
         return False
     if is_recorded:
@@ -325,12 +339,12 @@ def _expects_any_url(
 
 
 def _is_relayed(
-    index: NamedIndex, settings: Settings, plan: ProxyPlan, *, has_own_tls: bool
+    index: NamedIndex, settings: Settings, plan: ProxyPlan, *, tool_has_certificates: bool
 ) -> bool:
     """Return whether the tool reaches an extra index through the node, rather than directly."""
     if plan["has_routes"] and index.for_all_names:
-        # As with `--extra-index-url`, the tool would ask it for private names too, and a stranger
-        # may own them there. Only the node prevents that, so this holds whatever the settings are.
+        # The tool would look up private projects on this index too, which allows dependency
+        # confusion. Only the node prevents that, so relay whatever the settings are.
         return True
     if plan.get("is_offline"):
         # The node connects to nobody, and a tool must not do so either.
@@ -342,18 +356,24 @@ def _is_relayed(
         return True
     # The node cannot connect in place of a tool with certificates of its own, such as those in
     # poetry's auth.toml. The cache alone is not worth a failed install.
-    needs_tools_certificates = has_own_tls and index.url.startswith("https:")
+    needs_tools_certificates = tool_has_certificates and index.url.startswith("https:")
     return not needs_tools_certificates
 
 
 def _hosts_of_files(
-    files: NamedFiles, settings: Settings, direct_indexes: Collection[str], *, has_own_tls: bool
+    files: NamedFiles,
+    settings: Settings,
+    direct_indexes: Collection[str],
+    *,
+    tool_has_certificates: bool,
 ) -> list[str]:
     """Return the origins of the files that a command names, if the node is to answer for them."""
     if not settings.cache_extra_indexes:
         return []
     # As in `_is_relayed`, the cache alone is not worth a failed install.
-    usable = [url for url in files.origins if not (has_own_tls and url.startswith("https:"))]
+    usable = [
+        url for url in files.origins if not (tool_has_certificates and url.startswith("https:"))
+    ]
     return [url for url in usable if origin_of(url) not in map(origin_of, direct_indexes)]
 
 
@@ -397,7 +417,7 @@ def _make_routing(
         with_file_hosts(choices.relayed_indexes, node.plan["file_origins"]),
         report=report,
         has_rules=run.has_rules,
-        exempt=choices.direct_indexes if choices.takes_all_hosts else None,
+        exempt_urls=choices.direct_indexes if choices.intercepts_all_hosts else None,
         expects_any_url=choices.expects_any_url,
         named_files=choices.files,
         locked=_locked_hashes(run, node, choices.find_links),
@@ -407,7 +427,7 @@ def _make_routing(
 def _locked_hashes(run: ToolRun, node: _NodeFacts, find_links: Sequence[str]) -> LockedHashes:
     """Return the hashes that the command's lock files and `--hash` options allow."""
     extra_indexes = [index.url for index in node.extra_indexes]
-    read_pins = partial(pins_of_command, run.command, [*node.plan["urls"], *extra_indexes])
+    read_pins = partial(allowed_hashes, run.command, [*node.plan["urls"], *extra_indexes])
     # The node may ask its peers for a hash only if the file cannot be from a private source.
     sources = [*find_links, *extra_indexes]
     if not sources:
@@ -439,19 +459,23 @@ def _add_tool_variables(
     user_environ = command.environ
     pip_command = next((arg for arg in command.argv if arg in REMOTE), "")
     # `dpip setup` writes the node's URL into pip.conf, and that URL must stay out of lock files.
-    # `without_setup` returns variables that replace pip.conf if it has that URL, and else none.
-    # Variables that are set already, by the user or for the proxy, take precedence.
+    # `variables_replacing_pip_config` returns variables that replace pip.conf if it has that URL,
+    # and else none. Variables that are set already, by the user or for the proxy, take precedence.
     if command.tool.copies_pip_settings:
-        for name, value in without_setup(node_url, upstream_url, user_environ).items():
+        for name, value in variables_replacing_pip_config(
+            node_url, upstream_url, user_environ
+        ).items():
             environ.setdefault(name, value)
-    elif pip_command == "lock" and without_setup(node_url, upstream_url, user_environ):
-        # `pip lock` writes down the links of its index. If it asks upstream's URL through the
-        # proxy, it gets upstream's links, and the files still come from the node.
+    elif pip_command == "lock" and variables_replacing_pip_config(
+        node_url, upstream_url, user_environ
+    ):
+        # `pip lock` records the file URLs that its index lists. Point it at upstream, so that it
+        # records upstream's URLs. The proxy still serves the files from the node.
         # https://github.com/pypa/pip/blob/main/src/pip/_internal/utils/pylock.py
         environ.setdefault("PIP_INDEX_URL", upstream_url)
     if _turns_pip_cache_off(command):
-        # Without its cache, pip gets each page fresh from the index. Its requests do not say so,
-        # and the node would answer from its own cache.
+        # With its cache off, pip expects fresh pages, but sends no Cache-Control header for that.
+        # Make it send one, or the node would answer from its own cache.
         environ |= REFRESH_ALL
     # Through the proxy, `uv sync` would open too many connections at once.
     environ |= fewer_downloads(command)
@@ -479,7 +503,7 @@ def _wait_until_stored(settings: Settings, report: ProxyReport, began: float) ->
     """Wait for the node to store what it has sent: a container may end with this command."""
     # A node that has ended, or is of an older version, has nothing left to store.
     with contextlib.suppress(DpipError):
-        report.not_stored.update(control.admin(settings.home).post(END_COMMAND, since=began))
+        report.storage_errors.update(control.admin(settings.home).post(END_COMMAND, since=began))
 
 
 def _store_files_from_pip_cache(
@@ -487,7 +511,7 @@ def _store_files_from_pip_cache(
 ) -> None:
     """Let the node store the files from pip's own cache (`node/for_commands/pip_cache.py`)."""
     # If pip has read a project's page but downloaded no file, it may have had the file cached.
-    projects = report.read_by_pip.difference(map(project_from_filename, report.archives))
+    projects = report.projects_read_by_pip.difference(map(project_from_filename, report.archives))
     # pip reads its own page after each command, to look for a new version of itself.
     if not projects - {"pip"}:
         return

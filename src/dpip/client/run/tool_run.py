@@ -16,7 +16,7 @@ from dpip.base.system.children import run
 from dpip.client.command.command_files import ToolCommand, read_text
 from dpip.client.proxy.blocked_pypi import mirror_hint
 from dpip.client.proxy.report import ProxyReport
-from dpip.client.run.failure import command_to_prefetch, failure_reason, missing_offline
+from dpip.client.run.failure import command_to_prefetch, failure_reason, offline_message
 from dpip.client.run.node_session import NodeSession
 from dpip.client.run.tool_environment import open_node_session
 from dpip.tools import CommandLine, lock_files_of
@@ -34,7 +34,7 @@ _STOPPED = frozenset({129, 130, 143})
 
 def run_through_node(
     command: Sequence[str],
-    fallback: str,
+    fallback_message: str,
     additions: ToolAdditions,
     launch: Callable[[Sequence[str], NodeSession], int] | None = None,
     *,
@@ -62,7 +62,7 @@ def run_through_node(
     report = report or ProxyReport()
     start = launch or _run_behind_proxy
     locks_before = _lock_texts(parsed)
-    with open_node_session(arguments, fallback, variables, report, additions) as session:
+    with open_node_session(arguments, fallback_message, variables, report, additions) as session:
         began = time.time()
         if session:
             code = start(arguments, session)
@@ -71,37 +71,43 @@ def run_through_node(
             code = start(command, NodeSession({**os.environ, **tool_variables}))
     reason = ""
     if code != 0 and code not in _STOPPED and session:
-        report.missing = missing_offline(began, parsed)
-        reason = mirror_hint(report) or failure_reason(began, says_offline=not report.missing)
+        report.offline_message = offline_message(began, parsed)
+        reason = mirror_hint(report) or failure_reason(
+            began, should_mention_offline=not report.offline_message
+        )
         if report.missing_commits:
             _print_missing_commits(parsed, report)
-    # `report.followed` has the projects with files from a snapshot or another published index, for
-    # which the node makes up URLs. It leads to a warning that a lock file may now work only through
-    # dpip. The warning is dropped in the three cases where that cannot have happened.
+    # `report.followed_projects` has the projects with files from a snapshot or another published
+    # index, for which the node makes up URLs. It leads to a warning that a lock file may now work
+    # only through dpip. The warning is dropped in the three cases where that cannot have happened.
     if not {"--locked", "--frozen"}.isdisjoint(own_arguments(command)):
         # With these options uv writes no lock file.
         # https://docs.astral.sh/uv/concepts/projects/sync/
-        report.followed.clear()
+        report.followed_projects.clear()
         report.is_locked = code == 0
-    elif report.followed and locks_before is not None and _lock_texts(parsed) == locks_before:
+    elif (
+        report.followed_projects
+        and locks_before is not None
+        and _lock_texts(parsed) == locks_before
+    ):
         # No lock file has changed.
-        report.followed.clear()
+        report.followed_projects.clear()
     elif not parsed.tool.lock_has_urls and not report.has_snapshots:
-        # The tool's lock file has no URLs of files. With snapshots the warning stays: the file does
-        # name the index of each package, and a snapshot answers for whichever index is asked first.
-        report.followed.clear()
+        # The tool's lock file has no URLs of files. With snapshots the warning stays: the lock file
+        # names each package's index, and a snapshot answers for any index, so that may be wrong.
+        report.followed_projects.clear()
     sys.stderr.writelines(f"dpip: {line}\n" for line in report.lines(reason))
     return code
 
 
 def _print_missing_commits(command: ToolCommand, report: ProxyReport) -> None:
     """Tell the user which git dependencies the node lacks, and how to store them."""
-    from dpip.client.git.redirects import missing_lines  # noqa: PLC0415 - rarely needed
+    from dpip.client.git.redirects import missing_dependency_messages  # noqa: PLC0415 - rarely needed
 
     advice = "`dpip prefetch` or `dpip snapshot create`"
     if command_line := command_to_prefetch(command):
         advice = f"`dpip prefetch -- {command_line}`, before any `dpip snapshot create`,"
-    lines = missing_lines(report, f"run {advice} on a connected machine")
+    lines = missing_dependency_messages(report, f"run {advice} on a connected machine")
     sys.stderr.writelines(f"dpip: {line}\n" for line in lines)
 
 

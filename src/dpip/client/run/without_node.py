@@ -27,7 +27,7 @@ from dpip.base.errors import DpipError, HomeOfAnotherUser, PortTaken, UsageError
 from dpip.base.http.pip_config import is_public_index
 from dpip.base.system import users
 from dpip.client import control
-from dpip.client.command.pip_bypasses import BYPASSES, first_unknown, unsafe_options
+from dpip.client.command.pip_bypasses import BYPASSES, first_real_pip_option, unsafe_options
 from dpip.client.command.tool_settings import (
     ToolSettings,
     own_proxy,
@@ -97,7 +97,7 @@ def _check_pip_options(command: ToolCommand, settings: Settings, additions: Tool
     # worst that such an option can do is to miss the cache, which is no reason to refuse it.
     if not options or not _needs_node(settings, additions):
         return
-    if unknown := first_unknown(options, command):
+    if unknown := first_real_pip_option(options, command):
         raise BypassesNode(
             f"dpip does not know pip's option {unknown.shown}, which may bypass your rules or"
             " settings",
@@ -112,23 +112,23 @@ def _refuse_or_warn(settings: Settings, additions: ToolAdditions, message: str, 
 
 
 def go_without_node_or_raise(
-    settings: Settings, additions: ToolAdditions, error: DpipError, fallback: str
+    settings: Settings, additions: ToolAdditions, error: DpipError, fallback_message: str
 ) -> None:
     """Warn that the command runs without the node because of an error, or raise that error.
 
-    `fallback` ends the warning, and tells the user what happens instead.
+    `fallback_message` ends the warning, and tells the user what happens instead.
     """
     if may_go_without_node(settings, additions, error):
         debug_log.debug("going on without the node: %s", error, error=error)
         label = "not cached" if isinstance(error, BypassesNode) else "no node"
-        sys.stderr.write(f"dpip: {label} ({error.message}): {fallback}\n")
+        sys.stderr.write(f"dpip: {label} ({error.message}): {fallback_message}\n")
         if isinstance(error, control.StartFailed):
             sys.stderr.write(f"dpip: hint: {error.hint}\n")
-    elif lost := _lost_without_node(settings, additions):
+    elif ignored_settings := _describe_ignored_settings(settings, additions):
         # Name the option in the hint. Without it, a node that cannot start would leave the user no
         # way to install anything.
-        hint = f"`{NO_NODE}` bypasses the node, and so ignores {lost}"
-        if control.needs_port(settings.home):
+        hint = f"`{NO_NODE}` bypasses the node, and so ignores {ignored_settings}"
+        if control.has_fixed_port(settings.home):
             # After `dpip setup`, the tool's own settings lead to the node too.
             hint += ", after `dpip setup --undo`"
         if error.hint:
@@ -139,17 +139,17 @@ def go_without_node_or_raise(
 
 
 def may_go_without_node(settings: Settings, additions: ToolAdditions, error: DpipError) -> bool:
-    """Return whether tools give the same result without the node, which `error` has ruled out."""
-    # PortTaken: `dpip setup` has told pip this port, so pip's own settings lead to the stranger who
-    # has it now. SettingsDiffer: the user has asked for something like DPIP_OFFLINE=1, which the
-    # tool alone would ignore.
+    """Return whether it is safe to run without the node, after `error` has made it unusable."""
+    # PortTaken: `dpip setup` has written the node's port into pip.conf, and another program now
+    # listens there. SettingsDiffer: the user has asked for a setting, such as DPIP_OFFLINE=1, that
+    # the tool would ignore without the node.
     if isinstance(error, PortTaken | control.SettingsDiffer):
         return False
     # A home of another user fails every command, and a warning would lack the hint that fixes it.
     if isinstance(error, HomeOfAnotherUser):
         return False
     # After `dpip setup`, the user's own settings lead to the very node that has not started.
-    if isinstance(error, control.StartFailed) and control.needs_port(settings.home):
+    if isinstance(error, control.StartFailed) and control.has_fixed_port(settings.home):
         return False
     return not _needs_node(settings, additions)
 
@@ -178,25 +178,25 @@ def inherited_settings(home: Path, owner: int, additions: ToolAdditions) -> Inhe
             has_rules = additions.has_rules_besides_team(settings)
         else:
             has_rules = additions.rules_in_force(settings).forbids_bypass
-        lost, index_url = _lost_and_index_url(settings, has_rules=has_rules)
-        return json.dumps([lost, index_url, settings.team, settings.url])
+        ignored_settings, index_url = _ignored_settings_and_index_url(settings, has_rules=has_rules)
+        return json.dumps([ignored_settings, index_url, settings.team, settings.url])
 
     try:
         # Read in a child process that runs as the owner, because even reading a database creates
         # files beside it, and those must not belong to root.
-        lost, index_url, team, node_url = json.loads(users.call_as(owner, read_as_json))
+        ignored_settings, index_url, team, node_url = json.loads(users.call_as(owner, read_as_json))
     except ChildProcessError as error:
         problem = f"root cannot tell whether it has rules: {error}"
     else:
         has_own_index = index_url and not is_public_index(index_url)
-        # An index or a team chooses the code that root installs. The owner may choose it if they
-        # have run sudo, or if root has their HOME, whose pip.conf would choose it anyway. Any other
-        # account, such as that of a service, may not.
+        # Whoever sets the index or the team controls what root installs. Trust the owner only if
+        # they have run sudo, or if root runs with their HOME and so obeys their pip.conf anyway. Do
+        # not trust any other account, such as that of a service.
         if (has_own_index or team) and not users.is_in_session_of(owner):
-            lost = lost or "its index"
-        if not lost:
+            ignored_settings = ignored_settings or "its index"
+        if not ignored_settings:
             return InheritedSettings(index_url, team, node_url)
-        problem = f"root would ignore {lost}"
+        problem = f"root would ignore {ignored_settings}"
     name = users.name_of(owner)
     raise HomeOfAnotherUser(
         f"the data directory {home} belongs to {name}, and {problem}",
@@ -206,20 +206,20 @@ def inherited_settings(home: Path, owner: int, additions: ToolAdditions) -> Inhe
 
 
 def _needs_node(settings: Settings, additions: ToolAdditions) -> bool:
-    return bool(_lost_without_node(settings, additions))
+    return bool(_describe_ignored_settings(settings, additions))
 
 
-def _lost_without_node(settings: Settings, additions: ToolAdditions) -> str:
+def _describe_ignored_settings(settings: Settings, additions: ToolAdditions) -> str:
     """Return what a tool would not obey without the node, such as "its rules"; "" if nothing."""
     has_rules = additions.rules_in_force(settings).forbids_bypass
-    lost, index_url = _lost_and_index_url(settings, has_rules=has_rules)
+    ignored_settings, index_url = _ignored_settings_and_index_url(settings, has_rules=has_rules)
     # `dpip setup` always sets `index_url`. If it names PyPI, the node replaces nothing.
     if index_url and not is_public_index(index_url):
         return "its setting index_url"
-    return lost
+    return ignored_settings
 
 
-def _lost_and_index_url(settings: Settings, *, has_rules: bool) -> tuple[str, str]:
+def _ignored_settings_and_index_url(settings: Settings, *, has_rules: bool) -> tuple[str, str]:
     """Return what a tool would ignore without the node, and the home's setting `index_url`.
 
     The first value is a phrase for messages, such as "its rules", or "" if nothing is lost. It is
@@ -244,10 +244,10 @@ def update_no_rules_mark(home: Path, additions: ToolAdditions) -> None:
     no rule depends on the node. If dpip is gone and the mark exists, the script that each new shell
     runs (`setup/shell_check.py`) lets uv use its index directly.
     """
-    # None removes the mark. A home that cannot be read may have rules, and a home without `dpip
-    # setup` needs no mark.
+    # `RulesInForce.NONE` creates the mark, and None removes it. Remove it if the home cannot be
+    # read, since it may have rules, and if `dpip setup` has not been run.
     rules = None
     with contextlib.suppress(DpipError):
-        if control.needs_port(home) and not _needs_node(saved(home), additions):
+        if control.has_fixed_port(home) and not _needs_node(saved(home), additions):
             rules = RulesInForce.NONE
     mark_for_shells(Home(home), rules, may_create=True)

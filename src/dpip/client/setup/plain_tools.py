@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 SETUP = "run `dpip setup`"
 FIRST_UV_WITH_PROXIES = (0, 13, 13)
-"""The first uv with proxy indexes. Older ones stop at a configuration file that has one."""
+"""The first uv with proxy indexes. Older ones fail on a configuration file that has one."""
 FIRST_UV_TEXT = ".".join(map(str, FIRST_UV_WITH_PROXIES))
 FIRST_UV_WITH_INDEXES = (0, 4, 23)
 """The first uv that can read the key `index` in a configuration file."""
@@ -32,17 +32,17 @@ PROXY_VARIABLE = "UV_PROXY_INDEX"
 """uv's proxy indexes, each as NAME=URL. An older uv ignores it."""
 
 
-class PlainTool(NamedTuple):
-    """Whether a tool uses the node without dpip; if not, `reason` says why, and what to do."""
+class ToolVerdict(NamedTuple):
+    """Whether a tool uses the node when run without dpip. `reason` has any problem and remedy."""
 
     tool: str
     uses_node: bool
     reason: str = ""
 
-    def unless(self, obstacle: str) -> PlainTool:
+    def unless(self, obstacle: str) -> ToolVerdict:
         """Return this verdict, but turn a yes into a no if `obstacle` gives a reason for that."""
         if self.uses_node and obstacle:
-            return PlainTool(self.tool, uses_node=False, reason=obstacle)
+            return ToolVerdict(self.tool, uses_node=False, reason=obstacle)
         return self
 
 
@@ -62,7 +62,7 @@ class UvProgram(NamedTuple):
         return f"uv {'.'.join(map(str, self.version or ()))} at {self.path}"
 
 
-def broken_uv(program: UvProgram, documents: Sequence[Mapping[str, Any]]) -> PlainTool | None:
+def broken_uv(program: UvProgram, documents: Sequence[Mapping[str, Any]]) -> ToolVerdict | None:
     """Return the verdict on a uv that is too old for its parsed configuration files; else None."""
     if not program.is_older_than(FIRST_UV_WITH_PROXIES):
         return None
@@ -72,16 +72,16 @@ def broken_uv(program: UvProgram, documents: Sequence[Mapping[str, Any]]) -> Pla
         f"{program.name} stops at the key proxy-index in uv.toml: update it to {FIRST_UV_TEXT} or"
         " later, or run `dpip setup --uv variables`"
     )
-    return PlainTool("uv", uses_node=False, reason=reason)
+    return ToolVerdict("uv", uses_node=False, reason=reason)
 
 
-def bypassing_uv(program: UvProgram) -> PlainTool:
+def bypassing_uv(program: UvProgram) -> ToolVerdict:
     """Return the verdict on a uv that is too old for proxy indexes, and so bypasses the node."""
     reason = (
         f"it is older than {FIRST_UV_TEXT}, so it works as before and bypasses the node and its"
         " rules: update it, or use `dpip run`"
     )
-    return PlainTool(program.name, uses_node=False, reason=reason)
+    return ToolVerdict(program.name, uses_node=False, reason=reason)
 
 
 def proxy_variable(name: str, key: str) -> str:
@@ -89,7 +89,7 @@ def proxy_variable(name: str, key: str) -> str:
     return f"{PROXY_VARIABLE}_{name}_{key}".upper().replace("-", "_")
 
 
-def plain_pip(pip: PipSettings, node_url: str, *, overridden_by: str = "") -> PlainTool:
+def plain_pip(pip: PipSettings, node_url: str, *, overridden_by: str = "") -> ToolVerdict:
     """Return whether pip uses the node.
 
     `overridden_by` names a variable or a file with an index that wins over that of `dpip setup`.
@@ -105,9 +105,11 @@ def plain_pip(pip: PipSettings, node_url: str, *, overridden_by: str = "") -> Pl
         reason = f"it uses {without_credentials(index)}: remove {overridden_by}"
     elif not _is_url_of_node(node_url, index):
         reason = f"it uses {without_credentials(index)}, see `pip config debug`: {SETUP}"
+    elif extra_indexes:
+        reason = f"it also uses {extra_indexes}: see `dpip rules route`"
     else:
-        reason = f"it also uses {extra_indexes}: see `dpip rules route`" if extra_indexes else ""
-    return PlainTool("pip", uses_node=not reason, reason=reason)
+        reason = ""
+    return ToolVerdict("pip", uses_node=not reason, reason=reason)
 
 
 def plain_uv(
@@ -116,23 +118,24 @@ def plain_uv(
     node_url: str,
     *,
     program: UvProgram | None = None,
-    script: str = "",
-) -> PlainTool:
+    source_command: str = "",
+) -> ToolVerdict:
     """Return whether uv uses the node.
 
-    `documents` are uv's parsed configuration files, in order of falling priority. `script` is the
-    shell command that sets the variables of `dpip setup`, or "" if it has written no variables.
+    `documents` are uv's parsed configuration files, in order of falling priority. `source_command`
+    is the shell command that sets the variables of `dpip setup`, or "" if it has written no
+    variables.
     """
     proxies: list[dict[str, Any]] = []
     for entry in environ.get(PROXY_VARIABLE, "").split():
         name, _, url = entry.partition("=")
         proxies.append({"url": url, "proxy-for": environ.get(proxy_variable(name, "proxy-for"))})
     if is_variable_on(environ, "UV_NO_CONFIG"):
-        # Without its configuration files, uv knows only the public index, and stops at a proxy for
+        # Without its configuration files, uv knows only the public index, and fails on a proxy for
         # any other. So only a single proxy can work.
         if len(proxies) != 1:
             reason = "UV_NO_CONFIG turns its configuration off"
-            return PlainTool("uv", uses_node=False, reason=reason)
+            return ToolVerdict("uv", uses_node=False, reason=reason)
         documents = ()
     proxies += [row for document in documents for row in rows(document, "proxy-index")]
     proxied_indexes = {
@@ -145,22 +148,22 @@ def plain_uv(
         # The user has chosen a default index for which the node is no proxy.
         if _is_url_of_node(node_url, default_index):
             reason = "its lock files will name the node: use `dpip run -- uv` instead"
-            return PlainTool("uv", uses_node=True, reason=reason)
+            return ToolVerdict("uv", uses_node=True, reason=reason)
         reason = f"it uses {without_credentials(default_index)}: use `dpip run -- uv`"
-        return PlainTool("uv", uses_node=False, reason=reason)
+        return ToolVerdict("uv", uses_node=False, reason=reason)
 
     if program is not None and program.is_older_than(FIRST_UV_WITH_PROXIES):
         reason = f"{program.name}: {bypassing_uv(program).reason}"
     elif proxied_indexes:
         reason = ""
-    elif script:
+    elif source_command:
         reason = (
-            f"this shell lacks the variables of `dpip setup`: run `{script}`. If a new"
+            f"this shell lacks the variables of `dpip setup`: run `{source_command}`. If a new"
             f" terminal lacks them too, its startup files have changed: {SETUP}"
         )
     else:
         reason = f"it is not set up: {SETUP}, or use `dpip run -- uv`"
-    return PlainTool("uv", uses_node=not reason, reason=reason)
+    return ToolVerdict("uv", uses_node=not reason, reason=reason)
 
 
 def _default_index_of_uv(
@@ -174,11 +177,11 @@ def _default_index_of_uv(
     return next((str(url) for url in urls if url), None)
 
 
-def plain_poetry(document: Mapping[str, Any], node_url: str, *, has_plugin: bool) -> PlainTool:
+def plain_poetry(document: Mapping[str, Any], node_url: str, *, has_plugin: bool) -> ToolVerdict:
     """Return whether poetry uses the node; `document` is its configuration file."""
     url = str(table(document, "plugins", "pypi_mirror").get("url"))
     uses_node = has_plugin and _is_url_of_node(node_url, url)
-    return PlainTool("poetry", uses_node, "" if uses_node else "use `dpip run -- poetry`")
+    return ToolVerdict("poetry", uses_node, "" if uses_node else "use `dpip run -- poetry`")
 
 
 def proxy_problem(environ: Mapping[str, str], node_url: str, pip: PipSettings | None = None) -> str:

@@ -11,11 +11,11 @@ Lock files must not name the node, or they would not work on other machines. So:
 - poetry gets the node as a mirror, through a plugin.
 - uv gets the node as a *proxy index*: it fetches from the node, but locks the real index's URLs.
 
-uv can be told of a proxy index in two ways (`UvWay`, decision 46). Environment variables reach only
-the programs that a shell starts, but an older uv safely ignores them. Keys in `uv.toml` reach every
-uv, but an older uv stops with an error when it reads them.
+uv can be told of a proxy index in two ways (`UvConfigMethod`, decision 46). Environment variables
+reach only the programs that a shell starts, but an older uv safely ignores them. Keys in `uv.toml`
+reach every uv, but an older uv stops with an error when it reads them.
 
-Two things need care throughout. The current folder may have come with a repository, so nothing in
+Two things need care throughout. The current folder may be an untrusted clone, so no program in
 it is run. And `dpip setup` may have run before, so a file is judged by what the user has written:
 `restore` returns the text without dpip's lines (`base/config_lines.py`). `add` and `add_line`
 replace the lines of an earlier run, while `add_more` and `prepend` keep what dpip has added.
@@ -55,7 +55,7 @@ from dpip.base.system.programs import find_program
 from dpip.base.system.venv_file import venv_in
 from dpip.client.command.command_files import read_text
 from dpip.client.command.lock_files import LockText, packages_in
-from dpip.client.command.project_indexes import PROXIED_INDEX
+from dpip.client.command.project_indexes import SETUP_INDEX_PREFIX
 from dpip.client.environments.target_environment import is_ours
 from dpip.client.setup import shell_files
 from dpip.client.setup.plain_tools import (
@@ -63,7 +63,7 @@ from dpip.client.setup.plain_tools import (
     FIRST_UV_WITH_INDEXES,
     FIRST_UV_WITH_PROXIES,
     PROXY_VARIABLE,
-    PlainTool,
+    ToolVerdict,
     UvProgram,
     broken_uv,
     bypassing_uv,
@@ -89,8 +89,8 @@ if TYPE_CHECKING:
 
     from dpip.settings import Settings
 
-FILE_STOPS = f"stops every uv older than {FIRST_UV_TEXT}, also one that a project pins"
-"""The drawback of `UvWay.FILE`, as part of a sentence for the user."""
+UV_TOML_DRAWBACK = f"stops every uv older than {FIRST_UV_TEXT}, also one that a project pins"
+"""The drawback of `UvConfigMethod.FILE`, as part of a sentence for the user."""
 LOST_TEAM = "this machine had joined a team, but dpip's data directory was deleted or replaced"
 LOST_TEAM_HINT = (
     "join the team again, with `dpip join INVITATION`. To do without its rules and its private"
@@ -108,7 +108,7 @@ SHELLS = "shells"
 """The `ConfigChange.tool` of the files that new shells run."""
 
 
-class UvWay(enum.StrEnum):
+class UvConfigMethod(enum.StrEnum):
     """How uv is configured to use the node."""
 
     VARIABLES = "variables"
@@ -141,7 +141,12 @@ def toml_change(tool: str, path: Path, text: str, otherwise: str) -> ConfigChang
 
 
 def changes(
-    scope: str, environ: Mapping[str, str], url: str, *, indexes: Mapping[str, str], uv_way: UvWay
+    scope: str,
+    environ: Mapping[str, str],
+    url: str,
+    *,
+    indexes: Mapping[str, str],
+    uv_method: UvConfigMethod,
 ) -> Iterator[ConfigChange]:
     """Yield what has to change for this user ("user"), or for all users ("global").
 
@@ -151,7 +156,7 @@ def changes(
     if problem := proxy_problem(environ, url):
         raise UsageError(problem, hint="`dpip install` and `dpip run` work without this")
     planned = [_pip_change(scope, environ, url)]
-    planned += _uv_changes(scope, environ, url, indexes, way=uv_way)
+    planned += _uv_changes(scope, environ, url, indexes, method=uv_method)
     if scope == "user":
         # poetry is set up in the configuration of the user, so only for that scope.
         planned += _poetry_changes(environ, url)
@@ -206,23 +211,28 @@ def project_environment(folder: Path, environ: Mapping[str, str]) -> Path | None
     return None
 
 
-def current_uv_way(scope: str, environ: Mapping[str, str]) -> UvWay:
+def current_uv_way(scope: str, environ: Mapping[str, str]) -> UvConfigMethod:
     """Return `FILE` if the user has agreed to it for this scope before, else `VARIABLES`."""
     text = read(uv_configuration(scope, environ))
     # The key counts only if dpip has written it, and not the user.
     has_key = "\nproxy-index = " in text and "proxy-index" not in restore(text)
-    return UvWay.FILE if has_key else UvWay.VARIABLES
+    return UvConfigMethod.FILE if has_key else UvConfigMethod.VARIABLES
 
 
 def _uv_changes(
-    scope: str, environ: Mapping[str, str], url: str, indexes: Mapping[str, str], *, way: UvWay
+    scope: str,
+    environ: Mapping[str, str],
+    url: str,
+    indexes: Mapping[str, str],
+    *,
+    method: UvConfigMethod,
 ) -> Iterator[ConfigChange]:
-    if reason := _why_uv_cannot_be_set_up(scope, environ, way):
+    if reason := _why_uv_cannot_be_set_up(scope, environ, method):
         yield ConfigChange("uv", reason=reason)
         return
     path = uv_configuration(scope, environ)
     values = uv_values(url, scope, indexes)
-    if way is not UvWay.FILE:
+    if method is not UvConfigMethod.FILE:
         # The proxy indexes go into variables (`uv_variables`). The key `index` has to stay in the
         # file, because variables cannot replace it. Unlike the other keys, an older uv can read it.
         values = {"index": values["index"]}
@@ -273,26 +283,32 @@ def shell_changes(
         yield _if_regular_file(ConfigChange(SHELLS, path, add_line(read(path), *lines)))
 
 
-def _why_uv_cannot_be_set_up(scope: str, environ: Mapping[str, str], way: UvWay) -> str:
-    """Return why uv cannot be configured by `way`, and what to do instead; "" if it can."""
-    # All uvs read the same file, and an old one stops at a key that it does not know ("unknown
-    # field"). So one such uv is enough to leave the file alone, even with the user's consent.
-    minimum_version = FIRST_UV_WITH_PROXIES if way is UvWay.FILE else FIRST_UV_WITH_INDEXES
+def _why_uv_cannot_be_set_up(scope: str, environ: Mapping[str, str], method: UvConfigMethod) -> str:
+    """Return why uv cannot be configured by `method`, and what to do instead; "" if it can."""
+    # Every installed uv reads the same uv.toml, and an old one fails on a key that it does not
+    # know. So if any uv is too old, do not change the file, even with `--uv file`.
+    minimum_version = (
+        FIRST_UV_WITH_PROXIES if method is UvConfigMethod.FILE else FIRST_UV_WITH_INDEXES
+    )
     for uv in _all_uvs(environ):
         if uv.is_older_than(minimum_version):
             alternative = "dpip run -- uv"
             has_startup_files = bool(shell_files.startup_files(scope, environ))
-            if way is UvWay.FILE and has_startup_files and can_each_uv_read_indexes(environ):
+            if (
+                method is UvConfigMethod.FILE
+                and has_startup_files
+                and can_each_uv_read_indexes(environ)
+            ):
                 alternative = "--uv variables"
             return (
                 f"{uv.name} could not read the settings: update it to {FIRST_UV_TEXT} or later, or"
                 f" use `{alternative}`"
             )
-    if way is UvWay.FILE:
+    if method is UvConfigMethod.FILE:
         return ""
     if not shell_files.startup_files(scope, environ):
         return (
-            f"here that takes a key in uv.toml, which {FILE_STOPS}. To write it, run"
+            f"here that takes a key in uv.toml, which {UV_TOML_DRAWBACK}. To write it, run"
             f" `dpip setup --{scope} --uv file`; otherwise use `dpip run -- uv`"
         )
     proxy_name, _, _ = environ.get(PROXY_VARIABLE, "").partition("=")
@@ -358,7 +374,7 @@ def _uv_tables(
     # uv refuses a proxy for an index that it does not know. So the public index is declared too,
     # for projects that have another default index.
     index_tables: list[dict[str, object]] = [
-        {"name": PROXIED_INDEX, "url": public_url, "explicit": True}
+        {"name": SETUP_INDEX_PREFIX, "url": public_url, "explicit": True}
     ]
     proxy_tables = [public_proxy]
     for root, files_url in indexes.items():
@@ -367,13 +383,13 @@ def _uv_tables(
         # The name must not depend on the credentials. A new invitation to a team changes them, and
         # the variables of shells that are already open must still match uv.toml.
         digest = hashlib.sha256(without_credentials(root).encode()).hexdigest()[:8]
-        name = f"{PROXIED_INDEX}-{digest}"
+        name = f"{SETUP_INDEX_PREFIX}-{digest}"
         index_table = {"name": name, "url": root, "explicit": True, "artifact-base-url": files_url}
         proxy_table = {
             "name": f"{proxy_name}-{digest}",
             "url": f"{url}/upstream/{location_of(without_credentials(root))}",
-            # Refer to the index by name. Given a URL, uv would take a project's own entry for that
-            # index, and miss the `artifact-base-url`.
+            # Refer to the index by name. With a URL, uv might match the project's own `[[index]]`
+            # entry instead of ours, and that entry has no `artifact-base-url`.
             "proxy-for": name,
             "artifact-base-url": f"{url}/upstream/{location_of(files_url)}",
         }
@@ -409,7 +425,7 @@ def uv_programs(environ: Mapping[str, str]) -> list[UvProgram]:
 
 
 def project_uvs(folder: Path) -> list[UvProgram]:
-    """Return each version of uv that a project has in its `.venv` or its lock file, as for tox."""
+    """Return the versions of uv in a project's `.venv` or uv.lock. tox-uv, say, installs one."""
     locked = packages_in(LockText("uv.lock", read_text(folder / "uv.lock")))
     versions = (package.version for package in locked if package.name == "uv")
     found_in = dict.fromkeys(map(_version_in, versions), "uv.lock")
@@ -462,7 +478,7 @@ def has_mirror_plugin(program: Path) -> bool:
     return any(any(root.glob(pattern)) for pattern in patterns)
 
 
-def plain_tools(folder: Path, environ: Mapping[str, str], node_url: str) -> Iterator[PlainTool]:
+def plain_tools(folder: Path, environ: Mapping[str, str], node_url: str) -> Iterator[ToolVerdict]:
     """Yield for each installed tool whether it uses the node when run in `folder` without dpip."""
     environment = project_environment(folder, environ)
     pip = pip_settings(environ, environment=environment)
@@ -478,11 +494,11 @@ def plain_tools(folder: Path, environ: Mapping[str, str], node_url: str) -> Iter
         yield plain_poetry(document, node_url, has_plugin=has_plugin).unless(problem)
     for tool in TOOLS:
         if tool.needs_dpip_run and find_program(tool.name, path=environ.get("PATH")):
-            yield PlainTool(tool.name, uses_node=False, reason=f"use `dpip run -- {tool.name}`")
+            yield ToolVerdict(tool.name, uses_node=False, reason=f"use `dpip run -- {tool.name}`")
 
 
 def _overriding_index(environment: Path | None, environ: Mapping[str, str]) -> str:
-    """Return where pip has an index that running `dpip setup` again cannot replace; or ""."""
+    """Describe the variable or file whose index-url overrides that of `dpip setup`; else ""."""
     if environ.get("PIP_INDEX_URL"):
         return "the variable PIP_INDEX_URL"
     paths = []
@@ -516,8 +532,11 @@ def has_lost_team(settings: Settings, environ: Mapping[str, str]) -> bool:
     return is_for_member(read(check_path).split("\n"), home)
 
 
-def _plain_uvs(folder: Path, environ: Mapping[str, str], node_url: str) -> Iterator[PlainTool]:
-    """Yield whether the shell's uv uses the node; if it does, also each other uv that does not."""
+def _plain_uvs(folder: Path, environ: Mapping[str, str], node_url: str) -> Iterator[ToolVerdict]:
+    """Yield the verdict on the first uv on PATH.
+
+    If that one uses the node, also yield a verdict for each other uv that is too old to use it.
+    """
     documents = [*settings_of_uv((), folder, environ).files.values()]
     on_path = uv_programs(environ)
     programs = [*on_path, *project_uvs(folder)]
@@ -529,7 +548,7 @@ def _plain_uvs(folder: Path, environ: Mapping[str, str], node_url: str) -> Itera
             return
     shell_uv = on_path[0] if on_path else None
     script = _command_for_variables(environ)
-    verdict = plain_uv(documents, environ, node_url, program=shell_uv, script=script)
+    verdict = plain_uv(documents, environ, node_url, program=shell_uv, source_command=script)
     yield verdict
     if verdict.uses_node:
         yield from (bypassing_uv(uv) for uv in programs if uv.is_older_than(FIRST_UV_WITH_PROXIES))

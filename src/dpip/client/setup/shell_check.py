@@ -41,13 +41,15 @@ _HOME_ASSIGNMENT = re.compile(f"^dpip_home={_VALUE}", re.MULTILINE)
 _SCRIPT = r"""
 say() { printf 'dpip: %s\n' "$@" >&2; }
 
-# A login bash runs this twice, from .profile and from .bashrc, but should show a note once.
+# A login bash runs this twice, from .profile and from .bashrc, but should show a note once. So the
+# file $last_shell records the calling shell: its PID and start time, and then " late" if it has
+# waited for the node in vain. Succeeds if the record is this shell followed by $1, and sets $shell.
 has_seen_note() {
     shell="$PPID $(cut -d ' ' -f 22 "/proc/$PPID/stat" 2> /dev/null)"
     test "$(cat "$last_shell" 2> /dev/null)" = "$shell$1"
 }
 
-say_only_once() {
+mute_if_second_run() {
     if has_seen_note; then
         say() { :; }
     fi
@@ -57,19 +59,20 @@ say_only_once() {
 ask_to_sign_in() {
     # Without a terminal nobody would read the note, and it would only fill logs.
     test -e "$renewal_refused_mark" && test -t 2 || return
-    say_only_once
+    mute_if_second_run
     say "Your access to the team cannot be renewed. To sign in again, run \`dpip join\`." \
         "Once it has ended, pip and uv get no new blocks and no new private releases."
 }
 
 is_installed() { "$python" -P -m dpip --version > /dev/null 2>&1; }
 
+# Succeeds if the node's process exists. Sets $pid, and $state (T means suspended).
 node_runs() {
     test -f "$node_record" && read -r record < "$node_record" || return 1
     pid=${record#*'"pid": '}; pid=${pid%%,*}
     kill -0 "$pid" 2> /dev/null || return 1
     test -r "/proc/$pid/stat" || return 0
-    # After a reboot, another process may have this ID. Its start time tells.
+    # After a reboot, another process may have this PID, so compare the start times too.
     started=${record#*'"started": "'}; started=${started%%'"'*}
     read -r stat < "/proc/$pid/stat"
     set -- ${stat##*') '}
@@ -77,6 +80,7 @@ node_runs() {
     test "$state" != Z && test "${20}" = "$started"
 }
 
+# Tries to start the node. Fails only if dpip is not installed, and not if the start fails.
 start_node() {
     # Variables for another Python can break dpip's own, which would then seem to be uninstalled.
     is_installed || { unset PYTHONHOME PYTHONPATH; is_installed; } || return
@@ -84,8 +88,9 @@ start_node() {
     return 0
 }
 
-# Prints the messages of start_node, and then a line with the outcome, or "= late" if time is up
-# first. The start then goes on, so it must not hold the terminal or any pipe of the shell.
+# Runs start_node in the background. Prints its messages, and then "= installed", "= uninstalled"
+# or, after $seconds, "= late". A late start keeps running, so it must not inherit the terminal or a
+# pipe of the calling shell.
 start_and_report() {
     sleep "$seconds" > /dev/null &
     timer=$!
@@ -96,7 +101,7 @@ start_and_report() {
     wait "$timer" && printf '\n= late\n'
 }
 
-# Shows those messages, and prints the outcome as soon as there is one.
+# Shows those messages except the ones on progress, and prints the outcome as soon as there is one.
 read_outcome() {
     while IFS= read -r line; do
         case $line in
@@ -111,7 +116,7 @@ has_no_rules() {
     # A home that was deleted has taken its rules with it, but not those of its team.
     test -z "$team" || return 1
     test -e "$dpip_home" || return 0
-    # These two files can get rules without any command of dpip, for example in an editor.
+    # Editing $config or $mirror_config can add rules, and leaves the mark in place.
     test -f "$no_rules_mark" && ! test "$config" -nt "$no_rules_mark" && ! test -e "$mirror_config"
 }
 
@@ -142,7 +147,7 @@ elif test "$outcome" != uninstalled; then
     exit 1
 fi
 
-say_only_once
+mute_if_second_run
 if has_no_rules; then
     remove_proxy_key
     say "dpip was uninstalled, but pip is still set up to use its node. uv works without it."
@@ -161,7 +166,7 @@ say "If you have only removed dpip's Python, install dpip again: nothing else is
 node_runs && say "The node is still running. To stop it, run \`kill $pid\`."
 exit $result
 """
-"""The script below its variables, which `ShellCheck.lines` writes. Its main part begins at
+"""The script, above which `ShellCheck.lines` writes its variables. Its main part begins at
 `test -O`, after the functions.
 
 `$node_record` is a line of JSON with the ID and the start time of the node's process. The script
@@ -226,7 +231,7 @@ class ShellCheck(NamedTuple):
 
 
 def is_for_member(lines: Sequence[str], home: Home) -> bool:
-    """Return whether the lines of a check script are for this home, when it had joined a team."""
+    """Return whether a check script was written for this home while it was a team member."""
     return starts_node_of(lines, home) and "team=yes" in lines
 
 

@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING
 
 from dpip.base.config_lines import add_more, append, restore
 from dpip.base.system.places import uv_configuration
-from dpip.client.command.project_indexes import PROXIED_INDEX
+from dpip.client.command.project_indexes import SETUP_INDEX_PREFIX
 from dpip.client.setup.setup import (
     ConfigChange,
     can_each_uv_read_indexes,
@@ -88,7 +88,7 @@ def _is_file_or_missing(path: Path) -> bool:
 def _with_uv_token(change: ConfigChange, team: Invitation) -> ConfigChange:
     if credentials_url(team) in change.text:
         return change  # The settings for the proxy index name the team's index already.
-    row = {"name": f"{PROXIED_INDEX}-team", "url": credentials_url(team), "explicit": True}
+    row = {"name": f"{SETUP_INDEX_PREFIX}-team", "url": credentials_url(team), "explicit": True}
     lines = ["[[index]]", *(f"{key} = {json.dumps(value)}" for key, value in row.items())]
     return _with_text_if_valid(change, append(change.text, lines))
 

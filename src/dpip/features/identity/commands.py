@@ -18,7 +18,7 @@ from dpip.cli.arguments import add_json
 from dpip.cli.output import Table, print_result
 from dpip.cli.streams import print_summary
 from dpip.client import changes, control
-from dpip.client.servers import note_on_member, on_the_server, warn_if_mirror_seems_to_bind
+from dpip.client.servers import note_on_member, on_the_server, warn_that_members_ignore_mirror_rules
 from dpip.features.identity.protocol import SignInUnavailable
 from dpip.features.identity.provider import discover
 from dpip.features.identity.rules import TrustRule
@@ -113,7 +113,7 @@ def _add(loaded: Settings, args: argparse.Namespace) -> None:
     line = f"Added {rule.name}: {_whom(rule)} with {_claims(rule)} may {rights}"
     print_result(added, line, as_json=args.json, is_prose=True)
     _warn_of_mistakes(rule)
-    warn_if_mirror_seems_to_bind(loaded.home)
+    warn_that_members_ignore_mirror_rules(loaded.home)
     # A service may have DPIP_PUBLIC_URL, which the administrator's shell lacks.
     admin = Admin.find(loaded.home)
     url = admin.get(NODE_SETTINGS)["public_url"] if admin else loaded.public_url

@@ -92,7 +92,7 @@ class PipBuilds:
             # The hooks have written these two files beside the wheel.
             direct_url = path.with_suffix(".json").read_text("utf-8")
             spelling = path.with_suffix(".name").read_text("utf-8")
-            built[package.record.name] = BuiltWheel(package, direct_url, spelling)
+            built[package.parsed.name] = BuiltWheel(package, direct_url, spelling)
         if len(built) != len(requirements):
             raise FallbackToPip("a build has not given one ordinary package")
         return built
@@ -116,7 +116,7 @@ class PipBuilds:
                 provides_extra=tuple(fields.get("provides_extra", ())),
             )
             record = dependencies_in(written, written.name)
-            described[record.name] = PackageMetadata(written=written, record=record, path=report)
+            described[record.name] = PackageMetadata(raw=written, parsed=record, path=report)
         return described
 
     def _run_pip(

@@ -77,7 +77,7 @@ def check_environment(options: PipOptions, python: PythonFacts, pip: PipFacts) -
         raise FallbackToPip("a virtual environment is required")
     if options.command == "download":
         return
-    if options.names_platform and not options.get(Option.TARGET):
+    if options.has_platform_options and not options.get(Option.TARGET):
         raise FallbackToPip("an install for another platform needs --target")
     if python.version < OLDEST_PYTHON or python.compiler is None:
         raise FallbackToPip(
@@ -85,7 +85,7 @@ def check_environment(options: PipOptions, python: PythonFacts, pip: PipFacts) -
         )
 
 
-def confirms_pages(options: PipOptions, pip: PipFacts, *, has_rules: bool) -> bool:
+def must_revalidate_pages(options: PipOptions, pip: PipFacts, *, has_rules: bool) -> bool:
     """Return whether each cached index page must be revalidated, even within its `max-age`.
 
     pip always did so before 26.3: https://github.com/pypa/pip/issues/13955
@@ -122,5 +122,5 @@ def check_sources(options: PipOptions, pip: PipFacts) -> None:
     only_wheels = formats == {(Option.ONLY_BINARY, ":all:")}
     is_in_files = any(option.source == "file" for option in format_options)
     needs_no_builds = options.get(Option.NO_DEPS) or (only_wheels and not is_in_files)
-    if options.names_platform and not needs_no_builds:
+    if options.has_platform_options and not needs_no_builds:
         raise FallbackToPip("another platform needs --only-binary :all: or --no-deps")

@@ -52,12 +52,12 @@ class Destination(NamedTuple):
         if folder not in self.sites():
             if self.kind == "user":
                 return False  # The user's site shadows the other folders.
-            raise FallbackToPip(f"{old.record.name} has to be removed from {folder}")
+            raise FallbackToPip(f"{old.parsed.name} has to be removed from {folder}")
         if old.path.suffix != ".dist-info" or not (old.path / "RECORD").is_file():
             raise FallbackToPip(f"{old.path.name} has to be replaced, and has no RECORD")
         if os.name == "nt":
             # On Windows, a file that a program has open cannot be moved, so an undo could fail.
-            raise FallbackToPip(f"{old.record.name} has to be replaced, on Windows")
+            raise FallbackToPip(f"{old.parsed.name} has to be replaced, on Windows")
         return True
 
 

@@ -37,10 +37,10 @@ class DirectUrl(NamedTuple):
 class PackageMetadata(NamedTuple):
     """The metadata of an installed distribution or of a wheel."""
 
-    written: CoreMetadata
+    raw: CoreMetadata
     """The fields of METADATA as they are written, unparsed."""
-    record: Dependencies
-    """The normalized name and version and the parsed requirements. This is not the RECORD file."""
+    parsed: Dependencies
+    """The normalized name and version and the parsed requirements."""
     path: Path
     """Its .dist-info or .egg-info, or the archive of a wheel."""
     has_headers: bool = False
@@ -49,15 +49,16 @@ class PackageMetadata(NamedTuple):
     """Whether it is a wheel whose modules go to `purelib`, and not to `platlib`."""
     unpacked_size: int = 0
     """For a wheel, the bytes of its files."""
-    is_unclear: bool = False
-    """Whether it is installed so that versions of pip may disagree about it: twice in one folder,
-    with an .egg-link, or with invalid requirements."""
+    is_ambiguous: bool = False
+    """Whether versions of pip may read this installed distribution differently. That is so if it is
+    installed twice in one folder, has an .egg-link, or has invalid requirements.
+    """
 
     @classmethod
     def parse(cls, text: bytes, path: Path) -> Self:
         """Parse METADATA. Raises BadMetadata."""
-        written = parse_metadata(text, path.name)
-        return cls(written=written, record=dependencies_in(written, path.name), path=path)
+        raw = parse_metadata(text, path.name)
+        return cls(raw=raw, parsed=dependencies_in(raw, path.name), path=path)
 
     def direct_url(self) -> DirectUrl:
         """Return where it was installed from. The URL is empty for a release from an index."""
@@ -86,20 +87,20 @@ def installed_in(folders: Iterable[str]) -> dict[str, PackageMetadata]:
                 unclear.add(normalize(path.stem))
             elif path.suffix.lower() in {".dist-info", ".egg-info"}:
                 package = _read_installed(path)
-                name = package.record.name
+                name = package.parsed.name
                 if not normalize(path.stem).startswith(name):
                     raise FallbackToPip(f"the installed {path.name} is not in order")
                 first = distributions.setdefault(name, package)
                 # `repaired` lists the invalid requirements that the parser has had to correct.
-                has_invalid_requirements = bool(first.record.repaired)
+                has_invalid_requirements = bool(first.parsed.repaired)
                 is_twice_in_folder = first.path != path and first.path.parent == folder
                 if has_invalid_requirements or is_twice_in_folder:
                     unclear.add(name)
-    missing = unclear - distributions.keys()
-    if missing:
-        raise FallbackToPip(f"the project that {min(missing)}.egg-link names is not in use")
+    dangling_links = unclear - distributions.keys()
+    if dangling_links:
+        raise FallbackToPip(f"the project that {min(dangling_links)}.egg-link names is not in use")
     return {
-        name: package._replace(is_unclear=name in unclear)
+        name: package._replace(is_ambiguous=name in unclear)
         for name, package in distributions.items()
         if name not in _IGNORED_BY_PIP
     }

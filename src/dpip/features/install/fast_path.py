@@ -12,14 +12,17 @@
    (`staging.py`), and print what pip would print (`messages.py`).
 
 No result is printed before the end, and the last step can be undone. So any step may give up by
-raising FallbackToPip, and pip then runs the command from the start. `run` turns other errors into
-FallbackToPip too, with three exceptions: a full disk, where pip would stop half-way; a hostile
-wheel, which would write outside the environment, and which older pips would install; and an invalid
-hash or an unsafe path in the user's own files.
+raising FallbackToPip, and pip then runs the command from the start. `run` turns most other errors
+into FallbackToPip too. Only these end the command:
 
-The resolver's result is one `PipChoice` for each project: its version and requirements (`record`),
-and the `file` to download. A choice has no file if its installed version stays, or if it is a
-direct requirement.
+- A full disk, because pip would stop half-way through the install.
+- A wheel that would write outside the environment, because older pips would install it.
+- An invalid hash or an unsafe path in the user's own files.
+- A failure to repair the environment (RepairFailed).
+
+The resolver's result is one `PipChoice` for each project: its version and requirements
+(`metadata`), and the `file` to download. A choice has no file if its installed version stays, or if
+it is a direct requirement.
 """
 
 from __future__ import annotations
@@ -91,11 +94,12 @@ VERBOSE, INFO, WARNING, ERROR = 1, 0, -1, -2
 """The lowest verbosity at which pip prints a message. Each `-q` is one less."""
 
 
-def run(examined: ExaminedCommand, kept: KeptBuilds) -> None:
+def run(examined: ExaminedCommand, kept_builds: KeptBuilds) -> None:
     """Carry out a command that `decision.py` has accepted.
 
-    `examined` has the command's options, and the facts about the user's Python and its pip. `kept`
-    keeps the wheels that pip builds, so that a fallback to pip need not build them again.
+    `examined` has the command's options, and the facts about the user's Python and its pip.
+    `kept_builds` keeps the wheels that pip builds, so that a fallback to pip need not build them
+    again.
 
     Raises FallbackToPip, CannotWrite, RepairFailed, UnsafeWheel, InvalidHash and UnsafePath.
     """
@@ -112,7 +116,7 @@ def run(examined: ExaminedCommand, kept: KeptBuilds) -> None:
         decision.check_options(wanted.options)
         decision.check_sources(wanted.options, examined.pip)
         examined = examined._replace(options=wanted.options)
-        builds = PipBuilds(examined, kept)
+        builds = PipBuilds(examined, kept_builds)
         # The builds come before the staging folder is created. The destination may be inside a
         # project, whose build must not find that folder among its files.
         built = _build_direct(examined, wanted, builds) if destination and wanted.direct else {}
@@ -171,7 +175,7 @@ def _build_direct(
     Builds take long, so the reasons to fall back to pip are checked first.
     """
     options, python, pip = examined.options, examined.python, examined.pip
-    if options.get(Option.REQUIRE_HASHES) or options.names_platform:
+    if options.get(Option.REQUIRE_HASHES) or options.has_platform_options:
         raise FallbackToPip("a path or a URL is wanted with hashes, or for another platform")
     always_builds = any(
         map(options.get, (Option.TARGET, Option.IGNORE_INSTALLED, Option.FORCE_REINSTALL))
@@ -264,7 +268,7 @@ class _Job:
             for name, path in paths.items()
             if name not in self._built
         }
-        self._record_metadata(choices, wheels)
+        self._check_metadata_and_add_warnings(choices, wheels)
         # The files were downloaded into a staged folder, from which they now move into `target`.
         fetcher.chosen_folder.mkdir(exist_ok=True)
         self._transaction.add(fetcher.chosen_folder)
@@ -299,19 +303,19 @@ class _Job:
         ):
             requirements = [*self._wanted.named, *self._add_direct(built)]
             request = self._pip_request(requirements, fetcher.sources)
-            # Wheels that arrive during the next two steps are unpacked before they are chosen.
+            # Start unpacking any wheel that is downloaded while resolving; most will be installed.
             preparation.start_early({required.requirement.name for required in requirements})
             fetcher.download_locked(request, preparation.is_prepared)
             choices = fetcher.choose(request, self._build_sdists)
             new = self._fetch_new(choices, fetcher, preparation)
             trees = preparation.finish(new, self._spellings)
         for choice in choices:
-            name = choice.record.name
+            name = choice.metadata.name
             if name not in new:
                 location = _display_path(self._installed[name].path.parent)
                 self._add_message(
                     f"Requirement already satisfied: {self._as_required(choice)}"
-                    f" in {location} ({choice.record.version})"
+                    f" in {location} ({choice.metadata.version})"
                 )
         if new:
             # The link mode says whether files were copied, cloned or hard-linked from the cache.
@@ -346,8 +350,8 @@ class _Job:
         """Hand the wheels that are to be installed to `preparation`; return their choices."""
         new = {}
         for choice in choices:
-            name = choice.record.name
-            if name in self._installed and self._installed[name].is_unclear:
+            name = choice.metadata.name
+            if name in self._installed and self._installed[name].is_ambiguous:
                 raise FallbackToPip(f"{name} is installed twice, or in an old way")
             if choice.file or name in self._direct_urls:
                 new[name] = choice
@@ -356,10 +360,12 @@ class _Job:
             url = self._direct_urls.get(name, "")
             preparation.add(NewWheel(self._built[name], bool(new[name].by_user), direct_url=url))
         wheels = [choice for name, choice in new.items() if name not in self._built]
-        self._record_metadata(choices, fetcher.fetch_each(wheels, preparation.fetch))
+        self._check_metadata_and_add_warnings(
+            choices, fetcher.fetch_each(wheels, preparation.fetch)
+        )
         return new
 
-    def _record_metadata(
+    def _check_metadata_and_add_warnings(
         self, choices: Sequence[PipChoice], wheels: Mapping[str, PackageMetadata]
     ) -> None:
         """Store the metadata of the fetched wheels, check the extras, and add pip's warnings."""
@@ -379,7 +385,7 @@ class _Job:
             self._add_message(line, WARNING)
 
     def _check_extras(self, choices: Sequence[PipChoice]) -> None:
-        """Raise FallbackToPip if an older pip would stumble over the extras in a result."""
+        """Raise FallbackToPip if the user's pip is too old to resolve these extras as dpip has."""
         if self._pip.release < pip_versions.FIRST_TO_NORMALIZE_EXTRAS:
             direct = [each.given.value for each in self._wanted.direct]
             spelling.check_extras([*self._wanted.lines, *direct], choices, self._packages)
@@ -414,8 +420,8 @@ class _Job:
             python=".".join(map(str, python_version(options) or self._python.version)),
             tags={tag: rank for rank, tag in enumerate(self._pip.tags)},
             # The resolver takes a built package as it is, and looks for no other version of it.
-            present={name: package.record for name, package in self._built.items()},
-            installed={name: package.record for name, package in installed.items()},
+            present={name: package.parsed for name, package in self._built.items()},
+            installed={name: package.parsed for name, package in installed.items()},
             to_upgrade=frozenset(to_upgrade),
             locked=self._wanted.locked,
             only_binary=frozenset(only_binary),
@@ -449,11 +455,12 @@ class _Job:
             if name not in built:
                 raise FallbackToPip("dpip cannot tell which package was built from which path")
             if any(named.requirement.name == name for named in self._wanted.named):
-                # If pip meets the name first, it fails unless an index has a matching version.
+                # pip's result depends on the order here: if it processes the named requirement
+                # first, it looks for the project on the index, and fails if no version matches.
                 raise FallbackToPip(f"{name} is required both by name and by a path or a URL")
             self._built[name] = built[name].package
             self._direct_names.append(built[name].spelling)
-            if not self._keeps_installed(direct, built[name].package.record):
+            if not self._keeps_installed(direct, built[name].package.parsed):
                 self._direct_urls[name] = built[name].direct_url
             by_name = Requirement(name, extras=direct.requirement.extras)
             requirements.append(replace(direct, requirement=by_name))
@@ -467,7 +474,7 @@ class _Job:
         is_editable = installed.direct_url().is_editable
         url = _url_of(direct)
         is_local_source = url.startswith("file:") and not url.endswith(".whl")
-        is_same_version = Version(installed.record.version) == Version(record.version)
+        is_same_version = Version(installed.parsed.version) == Version(record.version)
         # pip always reinstalls a local project or source archive, and replaces an editable install.
         return is_same_version and not is_editable and not is_local_source
 
@@ -478,7 +485,7 @@ class _Job:
         releases = {file: release for file in files if (release := release_of(file.filename))}
         lacks_hash = options.get(Option.REQUIRE_HASHES) and not all(file.sha256 for file in files)
         has_unparsed_filename = len(releases) != len(files)
-        if has_unparsed_filename or lacks_hash or options.names_platform:
+        if has_unparsed_filename or lacks_hash or options.has_platform_options:
             raise FallbackToPip(f"dpip cannot have {files[0].filename} built")
         requirements = [archive_requirement(name, file) for file, (name, _) in releases.items()]
         if options.command == "install":
@@ -488,9 +495,9 @@ class _Job:
             self._built |= self._builds.describe(requirements)
         for file, (name, version) in releases.items():
             built = self._built.get(name)
-            if not built or not admits(Requirement(name, f"=={version}"), built.record.version):
+            if not built or not admits(Requirement(name, f"=={version}"), built.parsed.version):
                 raise FallbackToPip(f"{file.filename} has another name or version inside")
-        return {file: self._built[name].record for file, (name, _) in releases.items()}
+        return {file: self._built[name].parsed for file, (name, _) in releases.items()}
 
     # Installing
 
@@ -521,10 +528,10 @@ class _Job:
         for warning in warnings:
             self._add_message(f"WARNING: {warning}", WARNING)
         for package in replaced.values():
-            release = f"{package.written.name}-{package.record.version}"
+            release = f"{package.raw.name}-{package.parsed.version}"
             self._add_message(f"Successfully uninstalled {release}")
         releases = sorted(
-            (self._spellings[name][0], self._packages[name].record.version) for name in trees
+            (self._spellings[name][0], self._packages[name].parsed.version) for name in trees
         )
         listing = " ".join(f"{name}-{version}" for name, version in releases)
         self._add_message(f"Successfully installed {listing}")
@@ -548,7 +555,7 @@ class _Job:
             self._add_message(messages.not_on_path(scripts, scripts_path), WARNING)
 
     def _display_name(self, choice: PipChoice) -> str:
-        return self._spellings[choice.record.name][0]
+        return self._spellings[choice.metadata.name][0]
 
     def _as_required(self, choice: PipChoice) -> str:
         """Return a project's name with the user's version specifier, if any, as in "flask>=3"."""

@@ -40,7 +40,7 @@ from dpip.base.threads import in_parallel
 from dpip.base.units import format_size
 from dpip.cli.output import Progress
 from dpip.client.proxy.direct import NodeRelay
-from dpip.features.install.decision import confirms_pages
+from dpip.features.install.decision import must_revalidate_pages
 from dpip.features.install.option_names import Option
 from dpip.features.install.options import FallbackToPip
 from dpip.home import Home
@@ -72,7 +72,7 @@ if TYPE_CHECKING:
 Result = TypeVar("Result")
 PIP_TIMEOUT = "15"
 """pip's default, in seconds."""
-WHOLE_UP_TO = 16 * 2**20
+MAX_FULL_DOWNLOAD_SIZE = 16 * 2**20
 """If an index has no metadata file for a wheel, a wheel of up to this many bytes is downloaded
 whole: it will probably be installed anyway. The metadata of a larger wheel is read with range
 requests, because the resolver may still reject that version."""
@@ -84,7 +84,7 @@ def progress(options: PipOptions, label: str, *, is_bytes: bool = False) -> Prog
     return Progress(label, unit="B" if is_bytes else "", quiet=is_off)
 
 
-class AwaitedPackages:
+class CombinedProgress:
     """Shows the total progress of several packages, and the first unfinished one. Thread-safe.
 
     `sizes` has the amount of work for each package, in the unit of the progress line, such as
@@ -100,9 +100,9 @@ class AwaitedPackages:
         self._show()
 
     def advance(self, name: str, size: int, done: int, _awaited: str) -> None:
-        """Note how far the work on a package has come.
+        """Record that `done` of a package's `size` units are complete.
 
-        The last three arguments are those that `Resolver.download` passes to its progress callback.
+        `_awaited` is ignored. It is there to match the progress callback of `Resolver.download`.
         """
         with self._lock:
             if name in self._unfinished:
@@ -181,7 +181,7 @@ class PipFetcher:
         self.on_early_wheel: Callable[[CandidateFile, Path], object] = lambda _file, _path: None
         """Called, in any thread, with each verified wheel that arrives before `choose` returns."""
         self._on_download_progress: Callable[[str, int, int, str], None] = lambda *_: None
-        """`_in_parallel` sets this to `AwaitedPackages.advance` of its progress line."""
+        """`_in_parallel` sets this to `CombinedProgress.advance` of its progress line."""
         indexes = options.indexes(pip.default_index)
         find_links = options.values(Option.FIND_LINKS)
         for location in find_links:
@@ -194,7 +194,7 @@ class PipFetcher:
         routing = examined.command.session.routing
         assert routing is not None, "without a node, pip does the job"
         transport = _pip_transport(examined, indexes, routing)
-        refresh = confirms_pages(options, pip, has_rules=routing.has_rules)
+        refresh = must_revalidate_pages(options, pip, has_rules=routing.has_rules)
         # No default indexes are needed: the search names the index in each request for a page.
         config = IndexConfig(
             indexes=(),
@@ -203,11 +203,12 @@ class PipFetcher:
             relay_kind=RelayKind.FILTER,
             sources_digest=routing.node.sources_digest,
             may_build=False,
-            whole_up_to=WHOLE_UP_TO,
+            whole_up_to=MAX_FULL_DOWNLOAD_SIZE,
         )
         home = Home(find_home(environ=environ))
-        # The answer "304 Not Modified" has no Content-Type for `_PipTransport` to check. So
-        # commands that accept only JSON pages have a cache file of their own.
+        # --uploaded-prior-to needs JSON pages. An HTML page cached by another command would be
+        # revalidated with a 304, which has no Content-Type for `_PipTransport` to reject. So
+        # commands with that option use a separate cache file.
         filename = f"json-{FILE_NAME}" if transport.needs_upload_times else FILE_NAME
         cache = ResolveCache(home.resolver_cache / filename, warn=lambda _line: None)
         self._resolve_progress = progress(options, "resolving")
@@ -232,9 +233,9 @@ class PipFetcher:
         self._request_counts = (requested, received)
 
     def _show_large_download(self, filename: str, size: int) -> None:
-        """Count a chunk of `size` bytes, and show it if a download for metadata gets large."""
+        """Count `size` more bytes of a file fetched while resolving; show its total once large."""
         self._received_bytes[filename] += size
-        if self._received_bytes[filename] > WHOLE_UP_TO:
+        if self._received_bytes[filename] > MAX_FULL_DOWNLOAD_SIZE:
             received = format_size(self._received_bytes[filename])
             self._resolve_progress.show(*self._request_counts, f"{received} of {filename}")
 
@@ -302,7 +303,7 @@ class PipFetcher:
         Each file is passed with its SHA-256, which has been checked against the user's `--hash`
         options. `fetch` is expected to call `download` or `confirm`.
         """
-        by_name = {choice.record.name: choice for choice in choices}
+        by_name = {choice.metadata.name: choice for choice in choices}
         files = {name: choice.file for name, choice in by_name.items() if choice.file}
         return self._in_parallel(
             files, lambda name: fetch(by_name[name], self._with_hash(by_name[name]))
@@ -315,7 +316,7 @@ class PipFetcher:
         # The largest file starts first, so that the install does not end up waiting for it alone.
         names = sorted(files, key=lambda name: files[name].size or 0, reverse=True)
         with progress(self._options, "downloading", is_bytes=True) as line:
-            awaited = AwaitedPackages(line, {name: files[name].size or 0 for name in names})
+            awaited = CombinedProgress(line, {name: files[name].size or 0 for name in names})
             self._on_download_progress = awaited.advance
 
             def fetch_one(name: str) -> tuple[str, Result]:
@@ -339,20 +340,20 @@ class PipFetcher:
                 if hash_of(existing) != file.sha256:
                     raise FallbackToPip(f"the folder has another {file.filename}")
                 return existing
-        name = choice.record.name
+        name = choice.metadata.name
         pin = Pin(
             name=name,
-            version=choice.record.version,
+            version=choice.metadata.version,
             file=file,
             files=(file,),
-            record=choice.record,
+            record=choice.metadata,
             read_from=file,
         )
         on_progress = partial(self._on_download_progress, name)
         (path,) = self._resolver.download([pin], self.chosen_folder, on_progress)
         return path
 
-    def confirm(self, file: CandidateFile) -> bool:
+    def node_would_serve(self, file: CandidateFile) -> bool:
         """Return whether the node would serve a file now, with the expected SHA-256.
 
         An install asks this before it uses a cached wheel in place of a download, so that a file
@@ -362,7 +363,8 @@ class PipFetcher:
         rules, records the download, and fetches and verifies the file if it lacks it. Its ETag is
         the hash. Any other answer, such as one that does not come from a node, proves nothing.
         """
-        # For a local or already downloaded file, `download` makes no request, so it costs less.
+        # Return False for a local or already downloaded file, so that the caller uses `download`.
+        # That makes no request for such a file, and so is cheaper than this check.
         is_fetched = self._resolver.downloads.cached(file.sha256, file.filename)
         if file.url.startswith("file:") or is_fetched:
             return False

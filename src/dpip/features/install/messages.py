@@ -43,9 +43,9 @@ def not_on_path(scripts: Sequence[str], folder: str) -> str:
 def warnings(choices: Sequence[PipChoice], *, with_extras: bool) -> Iterator[str]:
     """Yield the warnings about extras that do not exist, and about yanked files."""
     for choice in choices:
-        name, version, file = choice.record.name, choice.record.version, choice.file
+        name, version, file = choice.metadata.name, choice.metadata.version, choice.file
         if with_extras:
-            for extra in sorted(choice.extras.difference(choice.record.extras)):
+            for extra in sorted(choice.extras.difference(choice.metadata.extras)):
                 yield f"WARNING: {name} {version} does not provide the extra '{extra}'"
         if file is not None and file.yanked is not None:
             yield (
@@ -67,23 +67,23 @@ def conflicts(
     missing, incompatible = [], []
     for name, package in packages.items():
         # This first test ignores markers. It saves parsing the metadata of most packages again.
-        may_require_new = any(required.name in new for required in package.record.requires)
+        may_require_new = any(required.name in new for required in package.parsed.requires)
         if name in new or not may_require_new:
             continue
-        lines = {parse_dependency(line): line for line in package.written.requires_dist}
+        lines = {parse_dependency(line): line for line in package.raw.requires_dist}
         requirements = [required for required in lines if applies(required, markers, ())]
         if not any(required.name in new for required in requirements):
             continue
         for required in sorted(requirements, key=str):
             dependency = packages.get(required.name)
-            if dependency is not None and admits(required, dependency.record.version):
+            if dependency is not None and admits(required, dependency.parsed.version):
                 continue
             from packaging.requirements import Requirement  # noqa: PLC0415 - slow, rarely needed
 
-            start = f"{name} {package.record.version} requires {Requirement(lines[required])}"
+            start = f"{name} {package.parsed.version} requires {Requirement(lines[required])}"
             if dependency is None:
                 missing.append(f"{start}, which is not installed.")
             else:
-                installed = f"{required.name} {dependency.record.version}"
+                installed = f"{required.name} {dependency.parsed.version}"
                 incompatible.append(f"{start}, but you have {installed} which is incompatible.")
     return [CONFLICTS, *missing, *incompatible] if missing or incompatible else []

@@ -36,7 +36,7 @@ _OTHER_SPELLINGS: dict[str, str] = {
     **ALIASES,
 }
 """The option that each short form, or alternative long name, stands for."""
-_VALUES: dict[str, str] = {
+_VALUE_PATTERNS: dict[str, str] = {
     Option.TIMEOUT: r"\d{1,6}(\.\d*)?",
     Option.RETRIES: r"\d{1,6}",
     Option.PROGRESS_BAR: "on|off",
@@ -50,8 +50,8 @@ _VALUES: dict[str, str] = {
     Option.REFRESH_PACKAGE: r"[\w:][\w.,:-]*",
 }
 """For options that do not accept just any text: a pattern of the values that dpip can obey."""
-_NO_OPTIONS = frozenset({"config-file", "version", "help"})
-"""Variables such as PIP_VERSION, which pip does not take for options."""
+_IGNORED_SETTINGS = frozenset({"config-file", "version", "help"})
+"""PIP_CONFIG_FILE, PIP_VERSION and PIP_HELP look like settings, but do not set an option."""
 
 Source = Literal["setting", "argument", "file"]
 """Where an option is given: in pip's settings, on the command line, or in a requirements file."""
@@ -90,7 +90,7 @@ class GivenOption(NamedTuple):
     @property
     def has_known_value(self) -> bool:
         """Whether the value is one that dpip can obey."""
-        return re.fullmatch(_VALUES.get(self.name, ".+"), self.value) is not None
+        return re.fullmatch(_VALUE_PATTERNS.get(self.name, ".+"), self.value) is not None
 
     def argv(self) -> list[str]:
         """Return the option as arguments for pip."""
@@ -134,7 +134,7 @@ class PipOptions(NamedTuple):
         return bool(self.get(Option.COMPILE, "1"))
 
     @property
-    def names_platform(self) -> bool:
+    def has_platform_options(self) -> bool:
         """Whether wheels are chosen by `--platform`, `--python-version` or a similar option."""
         return any(map(self.get, FOR_TAGS))
 
@@ -209,13 +209,16 @@ def parse_argv(argv: Iterable[str], source: Source) -> Iterator[GivenOption]:
 
 
 def with_settings(options: PipOptions, sections: Iterable[Mapping[str, str]]) -> PipOptions:
-    """Put pip's settings before its arguments. Of the `sections`, the last has priority."""
+    """Return `options` with the values from pip.conf and `PIP_*` variables added.
+
+    They go first, so that the command line overrides them. Later `sections` override earlier ones.
+    """
     # pip ignores a setting that only its other command has, such as `upgrade` in a download.
     of_other_command = (HANDLED["install"] | HANDLED["download"]) - HANDLED[options.command]
     from_settings: list[GivenOption] = []
     for setting in combine(sections):
         name, value = setting.name, setting.value
-        if name in _NO_OPTIONS or name in of_other_command:
+        if name in _IGNORED_SETTINGS or name in of_other_command:
             continue
         if name not in FLAGS:
             from_settings.append(GivenOption(name, value, "setting"))

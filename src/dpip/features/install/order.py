@@ -59,17 +59,17 @@ def _graph(
     choices: Sequence[PipChoice], new: Collection[str], markers: Mapping[str, str]
 ) -> dict[_Node, set[_Node]]:
     """Return pip's graph: for each node, the nodes that it depends on."""
-    by_name = {choice.record.name: choice for choice in choices}
+    by_name = {choice.metadata.name: choice for choice in choices}
     nodes: set[_Node] = {(name, frozenset()) for name in by_name}
     nodes |= {_node(each) for choice in choices for each in choice.requires}
     graph: dict[_Node, set[_Node]] = {_PYTHON: set()}
     for name, extras in nodes:
         choice = by_name[name]
-        provided = extras.intersection(choice.record.extras)
+        provided = extras.intersection(choice.metadata.extras)
         children = {_node(each) for each in choice.requires if applies(each, markers, provided)}
         if extras:
             children.add((name, frozenset()))
-        elif name in new and choice.record.requires_python:
+        elif name in new and choice.metadata.requires_python:
             children.add(_PYTHON)
         graph[name, extras] = children
     return graph

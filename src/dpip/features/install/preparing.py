@@ -27,7 +27,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, NamedTuple, Self
 
 from dpip.base.system.files import NO_SPACE
-from dpip.features.install.fetching import AwaitedPackages, progress
+from dpip.features.install.fetching import CombinedProgress, progress
 from dpip.features.install.options import FallbackToPip
 from dpip.features.install.reuse import WheelReuse
 from dpip.features.install.trees import NewWheel, TreeWriter
@@ -164,14 +164,18 @@ class Preparation:
         # Skip the download only if the cached metadata equals what the resolver has seen, and the
         # node (dpip's caching server) confirms that the file has not been blocked since. Otherwise
         # download it, so that any problem is reported as it would be without the cache.
-        if package is None or package.record != choice.record or not self._fetcher.confirm(file):
+        if (
+            package is None
+            or package.parsed != choice.metadata
+            or not self._fetcher.node_would_serve(file)
+        ):
             package = self._read_metadata(file, self._fetcher.download(choice, file))
         self.add(NewWheel(package, bool(choice.by_user), file, prepared))
         return package
 
     def add(self, wheel: NewWheel) -> None:
         """Register a chosen wheel, and begin its tree unless it has a matching early tree."""
-        name = wheel.package.record.name
+        name = wheel.package.parsed.name
         with self._lock:
             self._chosen_wheels[name] = wheel
             early = self._early_trees.get(name)
@@ -211,7 +215,7 @@ class Preparation:
             if self._chosen_wheels[name].package.has_headers:
                 self._start_tree(self._chosen_wheels[name], spellings[name])
         with progress(self._options, "installing") as line:
-            awaited = AwaitedPackages(line, dict.fromkeys(choices, 1))
+            awaited = CombinedProgress(line, dict.fromkeys(choices, 1))
             for name, choice in choices.items():
                 if isinstance(self._trees[name].exception(), FilesChanged):
                     # The prepared wheel in the cache is damaged, so begin again from the archive.
@@ -224,7 +228,7 @@ class Preparation:
 
     def _replace_damaged_wheel(self, choice: PipChoice) -> NewWheel:
         """Delete a damaged prepared wheel from the cache, and download its archive instead."""
-        wheel = self._chosen_wheels[choice.record.name]
+        wheel = self._chosen_wheels[choice.metadata.name]
         assert wheel.file is not None, "only a wheel with a hash is in the cache"
         self._reuse.discard(wheel.file)
         package = self._read_metadata(wheel.file, self._fetcher.download(choice, wheel.file))
@@ -232,7 +236,7 @@ class Preparation:
 
     def _start_tree(self, wheel: NewWheel, spellings: Sequence[str]) -> None:
         layout = _layout(wheel.package, spellings, self._destination.scheme)
-        name = wheel.package.record.name
+        name = wheel.package.parsed.name
         self._trees[name] = self._workers.start(self._write_tree, wheel, layout)
 
     def _write_tree(self, wheel: NewWheel, layout: Layout) -> Path:

@@ -200,7 +200,7 @@ class WantedPackages:
         """Add the packages of a pylock.toml, as pins with hashes whose files are known."""
         from dpip.resolver.locking import select_as_pip  # noqa: PLC0415 - slow, rarely needed
 
-        if self._pip.release < pip_versions.FIRST_WITH_PYLOCK or options.names_platform:
+        if self._pip.release < pip_versions.FIRST_WITH_PYLOCK or options.has_platform_options:
             raise FallbackToPip(f"dpip does not know how this pip reads {path.name}")
         try:
             selected = select_as_pip(self._read_file(str(path)), self._pip.markers, self._pip.tags)

@@ -42,7 +42,7 @@ def spellings(
         spellings.setdefault(normalize(name), [name])
     named_by_user = set(spellings)
     for choice in choices:
-        for line in packages[choice.record.name].written.requires_dist:
+        for line in packages[choice.metadata.name].raw.requires_dist:
             required = parse_dependency(line)
             if required in choice.requires and required.name not in named_by_user:
                 spellings.setdefault(required.name, []).append(_NAME.findall(line)[0])
@@ -57,7 +57,7 @@ def check_extras(
     An older pip may then take the two spellings for different extras.
     """
     used_extras = {extra for choice in choices for extra in choice.extras}
-    all_metadata = [packages[choice.record.name].written for choice in choices]
+    all_metadata = [packages[choice.metadata.name].raw for choice in choices]
     requirements = [*lines, *(line for metadata in all_metadata for line in metadata.requires_dist)]
     # Extras are written in brackets, in markers and in Provides-Extra.
     mentions = [" ".join(groups) for line in requirements for groups in _EXTRAS.findall(line)]

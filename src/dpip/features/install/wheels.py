@@ -75,20 +75,20 @@ def _refuse_hostile(files: wheel_install.ZippedWheel, filename: str) -> None:
 
 def encode_metadata(package: PackageMetadata) -> bytes:
     """Serialize a wheel's metadata for its entry in the cache of unpacked wheels (`reuse.py`)."""
-    fields = package.written, package.record, package.has_headers, package.is_purelib
+    fields = package.raw, package.parsed, package.has_headers, package.is_purelib
     return msgspec.msgpack.encode(fields)
 
 
 def read_prepared(prepared: PreparedWheel) -> PackageMetadata | None:
     """Return the metadata that `encode_metadata` has cached; None if it has another format."""
     try:
-        written, record, has_headers, is_purelib = msgspec.msgpack.decode(
+        raw, parsed, has_headers, is_purelib = msgspec.msgpack.decode(
             prepared.manifest.metadata, type=tuple[CoreMetadata, Dependencies, bool, bool]
         )
     except msgspec.DecodeError:
         return None
     path = Path(prepared.folder, prepared.summary.filename)
-    return PackageMetadata(written, record, path, has_headers, is_purelib)
+    return PackageMetadata(raw, parsed, path, has_headers, is_purelib)
 
 
 def _read_metadata(files: wheel_install.ZippedWheel, path: Path) -> tuple[PackageMetadata, str]:
@@ -101,7 +101,7 @@ def _read_metadata(files: wheel_install.ZippedWheel, path: Path) -> tuple[Packag
         is_purelib=bool(re.search(r"(?im)^Root-Is-Purelib:[ \t]*true\r?$", wheel_text)),
         unpacked_size=sum(files.sizes.values()),
     )
-    if not normalize(info).startswith(package.record.name):
+    if not normalize(info).startswith(package.parsed.name):
         return package, f"its metadata is in {info}"
     if not _WHEEL_VERSION.match(wheel_text):
         return package, "its format is not 1.0"

@@ -27,7 +27,7 @@ from dpip.cli.arguments import add_json, seconds, size
 from dpip.cli.commands.config import apply, change
 from dpip.cli.output import Progress, print_result
 from dpip.cli.streams import print_summary
-from dpip.client.servers import note_only_here, warn_if_mirror_seems_to_bind
+from dpip.client.servers import note_only_here, warn_that_members_ignore_mirror_rules
 from dpip.features.mirror import mirror
 from dpip.features.mirror.sync import queue
 from dpip.features.mirror.sync.sync import SyncLimits
@@ -175,7 +175,7 @@ def _init(config: Settings, args: argparse.Namespace) -> int:
             "warning: this mirrors every project, which is many terabytes for PyPI;"
             " choose projects with --allow or --requirements\n"
         )
-    warn_if_mirror_seems_to_bind(config.home)
+    warn_that_members_ignore_mirror_rules(config.home)
     sys.stdout.write(f"{path}\n")
     print_summary("Wrote the rules of the mirror; `dpip mirror sync` fills it")
     return 0
@@ -184,7 +184,7 @@ def _init(config: Settings, args: argparse.Namespace) -> int:
 def _sync(config: Settings, args: argparse.Namespace) -> int:
     limits = SyncLimits(workers=max(1, args.workers), recheck=args.recheck)
     mirror.read(config.home)
-    warn_if_mirror_seems_to_bind(config.home)  # The rules may have been written by hand.
+    warn_that_members_ignore_mirror_rules(config.home)  # The rules may have been written by hand.
     with mirror.sync_lock(config.home), _index_for_node(args.index_url):
         while True:
             code = _one_round(config, limits, args)

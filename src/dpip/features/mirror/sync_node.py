@@ -50,7 +50,7 @@ def node_for_sync(settings: Settings) -> Iterator[Admin]:
                     hint="run `dpip node stop`, and sync again",
                 )
             # A node that has started by itself ignores variables such as PIP_INDEX_URL.
-            with control.node_with_pips_index(settings) as node:
+            with control.node_with_full_environ(settings) as node:
                 yield Admin(home, node)
         else:
             yield Admin(home, node)

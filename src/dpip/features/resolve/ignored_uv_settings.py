@@ -230,7 +230,9 @@ def _is_asked(index: _Index, given: CommandInputs) -> bool:
         return True
     if _stands_for_default(index.url, given):
         return True
-    return given.node is not None and index_root(index.url) in given.node.answers_for() - {None}
+    return given.node is not None and index_root(index.url) in given.node.served_index_urls() - {
+        None
+    }
 
 
 def _has_same_order(indexes: list[_Index], given: CommandInputs) -> bool:

@@ -92,7 +92,7 @@ def default_index(options: ResolveOptions) -> DefaultIndex:
         if index_url and index_url != pip_config.pip_index(loaded.url, os.environ):
             return DefaultIndex(index_url, connection, node)
     # A node that started by itself ignores pip's variables; any other has another shell's.
-    if node is not None and node.has_default_index():
+    if node is not None and node.upstream_is_default_index():
         return DefaultIndex(node.upstream_url, connection, node, is_upstream=True)
     return DefaultIndex(upstream_of(loaded).index_url, connection, node)
 
@@ -274,7 +274,7 @@ def way_to_indexes(
     # The user wants extra indexes to be reached directly. But the resolver has one connection for
     # all its indexes: either all go through the node, or none does.
     if not (loaded.cache_extra_indexes or is_offline):
-        known = node.answers_for()
+        known = node.served_index_urls()
         extra = [url for url in urls if index_root(url) not in known]
         if extra and not rules.changes_pages:
             return direct

@@ -33,8 +33,8 @@ from dpip.cli.arguments import add_json
 from dpip.cli.commands import config, setup
 from dpip.cli.output import print_result
 from dpip.client import changes, control
-from dpip.client.servers import note_on_member, warn_if_mirror_seems_to_bind
-from dpip.client.setup.setup import SHELLS, UvWay, current_uv_way, plain_tools, write
+from dpip.client.servers import note_on_member, warn_that_members_ignore_mirror_rules
+from dpip.client.setup.setup import SHELLS, UvConfigMethod, current_uv_way, plain_tools, write
 from dpip.features.guard.guarantees import GAPS_HINT
 from dpip.features.guard.rules import Action, short_line
 from dpip.features.identity.client import sign_in
@@ -124,7 +124,7 @@ def _invite(args: argparse.Namespace) -> Result:
         notes.append("warning: without HTTPS, the network can read the token and private packages")
     sys.stderr.writelines(f"{note}\n" for note in notes)
     note_on_member(loaded)
-    warn_if_mirror_seems_to_bind(loaded.home)
+    warn_that_members_ignore_mirror_rules(loaded.home)
     text = Invitation(url, key, token["secret"]).text
     return {"invitation": text, "id": token["id"], "expires": token["expires"]}, [text]
 
@@ -180,9 +180,9 @@ def _join(args: argparse.Namespace) -> Result:
     if not args.no_setup:
         # Tools that were set up before still need the credentials, or those of a new invitation.
         record.is_for_team = record.is_for_team or wants_setup
-        uv_way = _uv_way(args.uv, signed_in)
+        uv_method = _uv_way(args.uv, signed_in)
         as_service = wants_setup and not args.no_service
-        done = setup.set_up(settings.load(), record, as_service=as_service, uv_way=uv_way)
+        done = setup.set_up(settings.load(), record, as_service=as_service, uv_method=uv_method)
         lines += _about_tools(done)
     # With --no-setup, the settings of tools may still have the earlier token.
     if loaded.team not in {"", invitation.text} and (done or not record.files):
@@ -205,13 +205,13 @@ def _join(args: argparse.Namespace) -> Result:
     }, lines
 
 
-def _uv_way(chosen: str | None, signed_in: sign_in.SignedIn | None) -> UvWay | None:
+def _uv_way(chosen: str | None, signed_in: sign_in.SignedIn | None) -> UvConfigMethod | None:
     """Return how `dpip join` sets up uv; None for the default of `dpip setup`."""
     if chosen:
-        return UvWay(chosen)
+        return UvConfigMethod(chosen)
     # The later steps of a job read no startup file, so plain uv would bypass the rules there.
     # But the key in the file stops an old uv, and jobs with an invitation may still have one.
-    return UvWay.FILE if signed_in and signed_in.is_job else None
+    return UvConfigMethod.FILE if signed_in and signed_in.is_job else None
 
 
 @contextmanager
@@ -404,7 +404,7 @@ def _remove_credentials(record: setup.SetupRecord) -> list[str]:
     for name, scope in record.files.items():
         if scope == "user" and Path(name).is_file():
             write(Path(name), record.original_text(Path(name)))
-    done = setup.set_up(settings.load(), record, as_service=False, uv_way=way)
+    done = setup.set_up(settings.load(), record, as_service=False, uv_method=way)
     lines = [
         "Your own `dpip setup` still applies, without the team's credentials",
         *done["warnings"],

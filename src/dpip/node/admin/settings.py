@@ -48,7 +48,7 @@ class LiveSettings:
     async def reload_settings(self, name: str) -> ReloadedSettings:
         """Read `config.toml` again after the setting `name` was changed. Raises UsageError."""
         wanted = self._load()
-        of_commands = {each: getattr(wanted, each) for each in settings.OF_COMMANDS}
+        of_commands = {each: getattr(wanted, each) for each in settings.COMMAND_ONLY_SETTINGS}
         self._current = self._current._replace(**of_commands)
         for names, apply in self._appliers.items():
             updated = self._current._replace(**{each: getattr(wanted, each) for each in names})

@@ -67,7 +67,7 @@ if TYPE_CHECKING:
 class PipChoice(msgspec.Struct, frozen=True):
     """A project in pip's result."""
 
-    record: Dependencies
+    metadata: Dependencies
     """The name, version and requirements of the chosen release."""
     file: CandidateFile | None
     """None for one of `PipRequest.present`, and for an installed version that stays."""

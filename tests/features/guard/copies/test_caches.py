@@ -25,7 +25,11 @@ from dpip.client.command.uv_caches import caches_of_command, remember_caches
 from dpip.features.guard.copies.checked_run import _is_offline
 from dpip.features.guard.copies.copies import Copy, Fault, Judgement, installed_copy
 from dpip.features.guard.copies.environments import used_environments
-from dpip.features.guard.copies.installs import Installs, named_environments, reused_environments
+from dpip.features.guard.copies.installs import (
+    PackageInventory,
+    named_environments,
+    reused_environments,
+)
 from dpip.features.guard.copies.uv_cache import UvCache, UvCacheNotCleaned
 
 # ruff: noqa: F811 - the fixtures above
@@ -211,9 +215,9 @@ def test_installs_are_found_wherever_the_command_puts_them(
     Path("app/.venv/pyvenv.cfg").touch()
     Path("uv.toml").write_text('pip.target = "configured"')
     arguments, environ = ["sh", "-c", args], {**os.environ, "PATH": f"{tmp_path}/python/bin"}
-    before = Installs(arguments, environ, [])
+    before = PackageInventory(arguments, environ, [])
     Path(site.format(home=tmp_path), "demo-2.0.dist-info").mkdir(parents=True)
-    [copy] = Installs(arguments, environ, []).since(before)
+    [copy] = PackageInventory(arguments, environ, []).since(before)
     assert (copy.project, copy.version) == ("demo", "2.0")
 
 
@@ -254,9 +258,9 @@ def test_a_file_names_the_environment(tmp_path: Path, monkeypatch: pytest.Monkey
     assert Path.cwd() / "environments/one" in used_environments([], {})
     argv = ["sh", "-c", "cd app && make"]
     assert Path.cwd() / "app/environments/one" in named_environments(argv, {})
-    before = Installs(argv, {}, [])
+    before = PackageInventory(argv, {}, [])
     Path("app/environments/one/lib/python3.12/site-packages/demo-2.0.dist-info").mkdir(parents=True)
-    assert [copy.project for copy in Installs(argv, {}, []).since(before)] == ["demo"]
+    assert [copy.project for copy in PackageInventory(argv, {}, []).since(before)] == ["demo"]
 
 
 def test_variables_name_the_environment(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -315,7 +319,7 @@ def test_a_wheel_is_not_believed_about_itself(tmp_path: Path) -> None:
     for name, is_own in (("Demo", True), ("application", False)):
         (tmp_path / "pyproject.toml").write_text(f"project.name = '{name}'")
         copy = installed_copy("demo", "2.0", info, tmp_path)
-        assert (copy.version, copy.is_own_build) == ("3.0", is_own)
+        assert (copy.version, copy.may_be_own_build) == ("3.0", is_own)
 
 
 def test_an_archive_whose_name_says_no_project_is_found_by_its_hash(tmp_path: Path) -> None:

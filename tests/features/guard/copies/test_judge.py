@@ -67,7 +67,7 @@ def faults(home: GuardedHome, release: str, are_new: bool = True, **fields: Any)
 
 def test_a_block_of_a_release_holds_for_each_copy(guarded: GuardedHome) -> None:
     guarded.policy.add(entry("lamp==1.0"))
-    assert faults(guarded, "lamp 1.0", is_own_build=True) == [Fault.BLOCKED]
+    assert faults(guarded, "lamp 1.0", may_be_own_build=True) == [Fault.BLOCKED]
     assert faults(guarded, "lamp 2.0") == []
 
 
@@ -108,7 +108,7 @@ def test_a_copy_with_a_private_name_must_be_on_its_page(guarded: GuardedHome) ->
     assert faults(guarded, "acme 1.0", url=elsewhere, hashes=[UNKNOWN]) == [Fault.FOREIGN]
     assert faults(guarded, "acme 1.0", url=elsewhere, hashes=[ACME.sha256]) == []
     assert faults(guarded, "acme 1.0", url=url_of(ACME)) == []
-    assert faults(guarded, "acme 99", is_own_build=True) == []
+    assert faults(guarded, "acme 99", may_be_own_build=True) == []
 
 
 @pytest.mark.parametrize("readable", [Freshness.STORED, Freshness.RECENT, None])
@@ -135,7 +135,7 @@ def test_only_a_name_that_is_known_to_be_public_is_looked_up(guarded: GuardedHom
         "in-folder": "file:///wheels/a.whl",
     }
     copies, core = [Copy(name, "1", "", url=url) for name, url in urls.items()], core_of(guarded)
-    copies.append(Copy("six", "1", "", is_own_build=True))
+    copies.append(Copy("six", "1", "", may_be_own_build=True))
     ask(guarded, lambda judge: judge.examine(copies, {"seen": url_of(OLD)}, are_new=True), core)
     asked = {call.args[0].name for call in core.pages.of_source().get.call_args_list}
     assert asked == {"of-upstream", "of-pypi", "seen", "requests"}
@@ -184,7 +184,7 @@ def test_the_cooldown_holds_for_new_copies(guarded: GuardedHome) -> None:
     assert faults(guarded, "lamp 3.0") == [Fault.UNCHECKED]
     assert faults(guarded, "lamp 1.0") == faults(guarded, "acme 1.0") == []
     assert faults(guarded, "lamp 2.0", are_new=False) == []
-    assert faults(guarded, "lamp 2.0", is_own_build=True) == []
+    assert faults(guarded, "lamp 2.0", may_be_own_build=True) == []
 
 
 def test_a_copy_of_unknown_age_does_not_pass_the_cooldown_silently(guarded: GuardedHome) -> None:

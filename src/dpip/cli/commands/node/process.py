@@ -147,7 +147,7 @@ def _start_for_shell(home: Path) -> None:
             f"pip and uv need dpip's node, but its data directory {home} cannot be read",
             hint=f"run `chmod u+rwx {shlex.quote(str(home))}`",
         )
-    if not control.needs_port(home):
+    if not control.has_fixed_port(home):
         # A new home would have another port, and none of the rules.
         if setup.has_lost_team(settings.saved(home), os.environ):
             raise NotRunning(setup.LOST_TEAM, hint=setup.LOST_TEAM_HINT)

@@ -1,4 +1,4 @@
-"""Tells whether an installed package was built from an sdist, or is the blocked wheel beside it.
+"""Tells whether an installed package came from a blocked wheel, or was built from the sdist.
 
 If the user blocks only the wheel of a release, by its hash, pip and uv build the sdist instead.
 The installed package (a *copy*, see `copies.py`) then has the version and often the tags of that

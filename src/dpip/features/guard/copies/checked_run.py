@@ -21,7 +21,7 @@ from dpip.features.guard.copies import built_copies
 from dpip.features.guard.copies.copies import COOLDOWN, Fault, NodeJudge
 from dpip.features.guard.copies.environments import remember_environments, used_environments
 from dpip.features.guard.copies.installs import (
-    Installs,
+    PackageInventory,
     archives_to_run,
     copies_in,
     named_environments,
@@ -65,22 +65,22 @@ class CheckedRun:
             if cooldown:
                 for cache in uv_caches:
                     cache.remove_recent_pages(cooldown)
-        self._before = Installs(command, os.environ, uv_caches)
+        self._before = PackageInventory(command, os.environ, uv_caches)
 
     def judge_result(
         self,
         admin: Admin,
         home: Path,
         environments: Collection[Path],
-        warned: Collection[str],
-        sent: Collection[str],
+        warned_projects: Collection[str],
+        served_filenames: Collection[str],
     ) -> PackageBlocked | None:
         """Warn of each package that breaks the rules or cannot be checked, after the command's run.
 
         Returns the error for the command if it has installed a blocked package. Packages that its
-        `environments` had before cause only warnings. `home` is dpip's data directory. `warned` are
-        the projects about which the user already has a warning. `sent` are the names of the files
-        that the node has sent to the command.
+        `environments` had before cause only warnings. `home` is dpip's data directory.
+        `warned_projects` are the projects about which the user already has a warning.
+        `served_filenames` are the names of the files that the node has sent to the command.
         """
         judge = NodeJudge(admin)
         # A `UvCache` shows the folder as it was when it was read, so the caches are read again.
@@ -88,23 +88,25 @@ class CheckedRun:
 
         new_copies = self._new_copies(home, caches)
         new_judgements = judge.examine(new_copies, urls_in(caches, new_copies), are_new=True)
-        new_judgements = self._without_builds(new_judgements, judge, sent)
+        new_judgements = self._drop_false_wheel_blocks(new_judgements, judge, served_filenames)
         # What the node has sent to this command says nothing about an earlier install.
-        old_judgements = self._without_builds(
-            self._judge_old(judge, environments, new_copies), judge, sent=()
+        old_judgements = self._drop_false_wheel_blocks(
+            self._judge_old(judge, environments, new_copies), judge, served_filenames=()
         )
 
-        for line in dict.fromkeys(_warning_lines([*new_judgements, *old_judgements], warned)):
+        for line in dict.fromkeys(
+            _warning_lines([*new_judgements, *old_judgements], warned_projects)
+        ):
             sys.stderr.write(f"dpip: warning: {line}\n")
         for judgement in new_judgements:
             # The user's own project may be a fork that fixes the blocked release.
-            if judgement.fault is Fault.BLOCKED and not judgement.copy.is_own_build:
+            if judgement.fault is Fault.BLOCKED and not judgement.copy.may_be_own_build:
                 return self._error_for(judgement)
         return None
 
     def _new_copies(self, home: Path, caches: Sequence[UvCache]) -> list[Copy]:
         """Return the packages that the command has installed, or has run without installing."""
-        new_copies = Installs(self._command, os.environ, caches).since(self._before)
+        new_copies = PackageInventory(self._command, os.environ, caches).since(self._before)
         # The environments are recorded, so that a later block can find their packages. Those in
         # uv's cache need no record, because the node searches the whole cache (`uv_sweeper.py`).
         in_caches = {folder for cache in caches for folder in cache.environments}
@@ -130,30 +132,34 @@ class CheckedRun:
         cannot be checked. For other environments that report would be noise, so they are only
         searched for forbidden releases.
         """
-        to_examine, to_search = [], []
+        for_full_check, for_short_check = [], []
         own_environment = _own_environment()
         for copy in copies_in(environments):
             if copy in new_copies:
                 continue
-            # dpip's own environment only provides the pip that installs into another one.
+            # dpip's own environment is listed when its pip installs into another environment. The
+            # command has not used its other packages, so they get only the short check.
             if copy.place == own_environment:
-                to_search.append(copy)
+                for_short_check.append(copy)
             else:
-                to_examine.append(copy)
+                for_full_check.append(copy)
         # The command line names these environments, but the command may not have used them.
         mentioned = set(named_environments(self._command, os.environ)).difference(environments)
-        to_search += [copy for copy in copies_in(sorted(mentioned)) if copy not in new_copies]
+        for_short_check += [copy for copy in copies_in(sorted(mentioned)) if copy not in new_copies]
         # No URLs from uv's cache are passed: reading them for each installed package is too slow.
-        return [*judge.examine(to_examine, seen_at={}, are_new=False), *judge.forbidden(to_search)]
+        return [
+            *judge.examine(for_full_check, seen_at={}, are_new=False),
+            *judge.forbidden(for_short_check),
+        ]
 
-    def _without_builds(
-        self, judgements: Sequence[Judgement], judge: Judge, sent: Collection[str]
+    def _drop_false_wheel_blocks(
+        self, judgements: Sequence[Judgement], judge: Judge, served_filenames: Collection[str]
     ) -> list[Judgement]:
         """Drop the judgements that mistake a package built from an sdist for its blocked wheel.
 
-        The package counts as built if the node has `sent` its sdist to the command, or if pip's
-        cache has the wheel of that build. Without such evidence, the judgement is kept and marked
-        as uncertain.
+        The package counts as built if the node has `served_filenames` its sdist to the command, or
+        if pip's cache has the wheel of that build. Without such evidence, the judgement is kept and
+        marked as uncertain.
         """
         kept = []
         for judgement in judgements:
@@ -161,7 +167,7 @@ class CheckedRun:
             if judgement.fault is not Fault.BLOCKED or not built_copies.may_be_built(copy, judge):
                 kept.append(judgement)
                 continue
-            if built_copies.is_among_sources(copy, sent):
+            if built_copies.is_among_sources(copy, served_filenames):
                 continue
             if built_copies.was_built_by_pip(copy, self._tool):
                 continue
@@ -210,14 +216,16 @@ def _own_environment() -> str:
     return "" if own in map(os.path.realpath, used_by_default) else own
 
 
-def _warning_lines(judgements: Sequence[Judgement], warned: Collection[str]) -> Iterator[str]:
+def _warning_lines(
+    judgements: Sequence[Judgement], warned_projects: Collection[str]
+) -> Iterator[str]:
     """Yield a line for each judgement, but one for all copies that a rule could not check.
 
-    The projects in `warned` already have a warning, and get no second one for the lesser faults.
+    A project in `warned_projects` gets no further warning of the kinds COOLDOWN and UNCHECKED.
     """
     unchecked_by_rule: dict[str, list[str]] = {}
     for copy, fault, message, _ in judgements:
-        if fault in {Fault.COOLDOWN, Fault.UNCHECKED} and copy.project in warned:
+        if fault in {Fault.COOLDOWN, Fault.UNCHECKED} and copy.project in warned_projects:
             continue
         if fault is Fault.UNCHECKED:
             # The message of such a judgement is the name of the rule, such as "the cooldown".
@@ -231,10 +239,11 @@ def _warning_lines(judgements: Sequence[Judgement], warned: Collection[str]) -> 
         yield f"not checked against {rule}, as the node does not know the files: {listed}"
 
 
-def refuse_caches(caches: Sequence[Path]) -> None:
-    """Raise UvCacheNotCleaned if a project has named any `caches` for uv outside its own folder.
+def refuse_untrusted_caches(caches: Sequence[Path]) -> None:
+    """Raise UvCacheNotCleaned unless `caches` is empty.
 
-    A cloned project could name any folder of the user as uv's cache, so dpip deletes nothing there.
+    `caches` are the caches of uv that a project has configured outside its own folder. A cloned
+    project could name any folder of the user that way, so dpip must not delete anything there.
     """
     if caches:
         raise UvCacheNotCleaned(

@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 
 MAX_READ = 2**16
 """Bytes that are read of a file that describes a copy."""
-SOURCE_TREE = frozenset({"PKG-INFO", "pyproject.toml", "setup.py"})
+SOURCE_TREE_MARKERS = frozenset({"PKG-INFO", "pyproject.toml", "setup.py"})
 """A folder with one of these files is a project."""
 SHA256 = re.compile(r"[0-9a-f]{64}")
 
@@ -51,9 +51,10 @@ class Copy(NamedTuple):
     url: str = ""
     """The URL of its file, without credentials; empty if that is not recorded."""
     hashes: Sequence[str] = ()
-    """Candidates for the SHA-256 of its file: all texts of that form that were found with it."""
-    is_own_build: bool = False
-    """Whether it may have been built from a folder of this machine, as a project of the user is."""
+    """Possible SHA-256 hashes of its file: computed from a local archive, or found as 64 hex
+    digits in `direct_url.json`, in the URL, or in uv's record of the download."""
+    may_be_own_build: bool = False
+    """Whether the user may have built it from source, in which case only blocks apply to it."""
 
 
 class Fault(enum.StrEnum):
@@ -61,7 +62,7 @@ class Fault(enum.StrEnum):
 
     BLOCKED = "blocked"
     FOREIGN = "foreign"
-    """Its name may come only from one source, such as a private index, which does not list it."""
+    """The project is tied to one index, which does not list this copy (dependency confusion)."""
     COOLDOWN = "cooldown"
     """Its file was uploaded more recently than the user allows."""
     UNCHECKED = "unchecked"
@@ -79,7 +80,7 @@ class Judgement(NamedTuple):
 
 
 class Suspects(NamedTuple):
-    """What the rules may forbid. A caller with thousands of copies can skip all others."""
+    """A pre-filter: only copies that match one of these fields can be blocked or foreign."""
 
     names: Sequence[str]
     """Projects of which some release or file is blocked."""
@@ -185,15 +186,15 @@ def _with_direct_url(copy: Copy, info: Path) -> Copy:
     # The key "dir_info" would say that the package was built from a folder. But a wheel can bring
     # its own `direct_url.json`, so the folder itself is examined.
     source_folder = Path(path, str(direct_url.get("subdirectory", "")))
-    is_own_build = _is_folder_of(copy.project, source_folder)
+    may_be_own_build = _is_folder_of(copy.project, source_folder)
     # uv records no hash for a local archive, so the file is hashed if it still exists.
     hashes = hashes or _hashes_of(Path(path))
-    return copy._replace(url=url, hashes=hashes, is_own_build=is_own_build)
+    return copy._replace(url=url, hashes=hashes, may_be_own_build=may_be_own_build)
 
 
 def _is_folder_of(project: str, folder: Path) -> bool:
     """Return whether a folder is a source tree whose pyproject.toml names no other project."""
-    if not any(os.path.isfile(folder / name) for name in SOURCE_TREE):  # noqa: PTH113
+    if not any(os.path.isfile(folder / name) for name in SOURCE_TREE_MARKERS):  # noqa: PTH113
         return False
     declared_name = table(read_toml(folder / "pyproject.toml"), "project").get("name", project)
     return normalize(str(declared_name)) == project

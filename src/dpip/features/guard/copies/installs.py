@@ -8,8 +8,8 @@ came. Nor does it know which options name a folder. It tries each argument of th
 environment variable of pip and uv, as a path. A wrong guess only costs a look into a folder.
 
 For example, for `pip install --target libs lamp` it tries `install`, `libs` and `lamp` among
-others, and finds that `libs` is a folder. One `Installs` lists the packages there before the
-command, and another one after it. `Installs.since` returns the difference.
+others, and finds that `libs` is a folder. One `PackageInventory` lists the packages there before
+the command, and another one after it. `PackageInventory.since` returns the difference.
 """
 
 from __future__ import annotations
@@ -42,8 +42,8 @@ if TYPE_CHECKING:
     from dpip.features.guard.copies.copies import Copy
     from dpip.features.guard.copies.uv_cache import UvCache
 
-MAX_BASES = 8
-"""How many folders are tried as the start of a command's relative paths, as after a `cd`."""
+MAX_BASE_FOLDERS = 8
+"""The most folders against which relative paths are resolved; see `_possible_paths`."""
 _ENVIRONMENT_PATTERNS = ("*/pyvenv.cfg", ".[tn]ox/*/pyvenv.cfg")
 """Patterns that find the environments in a project's folder, including those of tox and nox."""
 _PIP_PATH_OPTIONS = ("target", "prefix", "root", "dest", "wheel-dir", "python")
@@ -69,7 +69,7 @@ class _PackageKey(NamedTuple):
     changed_at_ns: int
 
 
-class Installs:
+class PackageInventory:
     """The packages at one moment in all folders that a command may write to."""
 
     def __init__(
@@ -112,7 +112,7 @@ class Installs:
             key = _PackageKey(os.path.realpath(package.path), status.st_ino, status.st_ctime_ns)
             self._packages.setdefault(key, package)
 
-    def since(self, earlier: Installs) -> list[Copy]:
+    def since(self, earlier: PackageInventory) -> list[Copy]:
         """Return the packages that were not there at an earlier moment."""
         copies = []
         for key, (project, version, path, environment) in self._packages.items():
@@ -212,21 +212,29 @@ def archives_to_run(command: Sequence[str], environ: Mapping[str, str]) -> list[
 
 
 def _with_expanded_variables(command: Sequence[str], environ: Mapping[str, str]) -> list[str]:
-    """Return a command's arguments, and then those with a `$` again, as a shell expands them."""
+    """Return the arguments, plus an expanded copy of each one that has `$VAR` or `$(pwd)`."""
     values = {**environ, "PWD": str(Path.cwd())}
     strings = (arg.replace("$(pwd)", "${PWD}") for arg in command if "$" in arg)
     return [*command, *(Template(text).safe_substitute(values) for text in strings)]
 
 
 def _possible_paths(arguments: Iterable[str]) -> list[Path]:
-    """Return each argument as a path from the current folder, and from each folder among them."""
+    """Return the paths that the arguments might refer to.
+
+    Each argument is resolved against the current folder, and against each argument that is a
+    folder. So `sh -c "cd app && pip install -t libs lamp"` also gives `app/libs`.
+    """
     paths = [Path(os.path.expanduser(arg)) for arg in arguments]  # noqa: PTH111
-    bases = _existing_folders([Path(), *paths])[:MAX_BASES]
+    bases = _existing_folders([Path(), *paths])[:MAX_BASE_FOLDERS]
     return [base / path for base in bases for path in paths]
 
 
 def _split_arguments(command: Sequence[str]) -> list[str]:
-    """Return the arguments of a command, also within `sh -c`, `--option=VALUE` and `-tVALUE`."""
+    """Return every piece of a command line that could be a word or a value, without duplicates.
+
+    Besides the arguments, these are the words inside `sh -c "..."`, and the VALUE of
+    `--option=VALUE` and `-tVALUE`.
+    """
     # Each argument, and what follows its first "=".
     arguments = [part for arg in command for part in (arg, arg.partition("=")[2])]
     # The words of a shell command, and then its quoted strings, which may contain spaces.
@@ -249,7 +257,7 @@ def _target_folders(command: Sequence[str], environ: Mapping[str, str]) -> list[
     for document in possible_settings(command, Path.cwd(), environ).files.values():
         texts += [value for value in table(document, "pip").values() if isinstance(value, str)]
     paths = _possible_paths(texts)
-    # Any file among the paths may be a program, and so may any file in a folder of PATH.
+    # The command may install into the environment of any program that it names or finds on PATH.
     program_folders = [path.parent for path in paths if os.path.isfile(path)]  # noqa: PTH113
     program_folders += map(Path, os.get_exec_path(environ))
 
@@ -262,7 +270,7 @@ def _target_folders(command: Sequence[str], environ: Mapping[str, str]) -> list[
         for config_file in _glob(folder, pattern)
     ]
     folders += [Path(venv_in(folder)) for folder in folders]
-    # A program belongs to the environment above its `bin`, or on Windows to the one that it is in.
+    # A program's environment is the parent of its folder, or on Windows perhaps that folder.
     folders += program_folders
     folders += [folder.parent for folder in program_folders]
     folders += used_environments(command, environ)

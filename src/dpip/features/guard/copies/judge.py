@@ -72,7 +72,9 @@ class _BlockedHashes(NamedTuple):
 class RulesJudge:
     """Judges copies by the node's rules, for one query. It implements `copies.Judge`.
 
-    A guard applies the rules to the files of one index; `guards.main` is that of the node's own.
+    Each index has a `Guard`, which applies the rules to its files. `guards.main` is the guard of
+    the index that the node itself serves.
+
     Create the judge in the event loop, but call its methods in a thread, because they block.
     """
 
@@ -113,7 +115,7 @@ class RulesJudge:
         block_checks = [self._judge_blocks(copy, blocked_hashes.projects) for copy in copies]
         blocked = [judgement for judgement in block_checks if judgement]
         # No index lists what the user has built from a local folder.
-        downloaded = [copy for copy in copies if not copy.is_own_build]
+        downloaded = [copy for copy in copies if not copy.may_be_own_build]
         return blocked + self._judge_sources(downloaded)
 
     def examine(
@@ -129,7 +131,7 @@ class RulesJudge:
             # Only a page gives the age and the hash of a file, so fetch the pages that are missing.
             urls = {}
             for copy in copies:
-                if not copy.is_own_build and not _on_pages(self._candidate_files(copy)):
+                if not copy.may_be_own_build and not _on_pages(self._candidate_files(copy)):
                     urls[copy.project] = copy.url or seen_at.get(copy.project, "")
             # For old copies a recent page is enough. Otherwise, a copy that no page will ever list
             # would cost a request in each command.
@@ -139,7 +141,7 @@ class RulesJudge:
         judgements = self.forbidden(copies)
         unlisted_hashes = self._blocked_hashes().unlisted
         for copy in copies:
-            if copy.is_own_build or any(judgement.copy is copy for judgement in judgements):
+            if copy.may_be_own_build or any(judgement.copy is copy for judgement in judgements):
                 continue
             if has_cooldown and (cooldown_judgement := self._judge_cooldown(copy)):
                 judgements.append(cooldown_judgement)
@@ -186,7 +188,7 @@ class RulesJudge:
 
         `with_blocked_file` are the projects that have a file whose hash is blocked.
         """
-        # The empty hash checks the blocks of the name and of the version.
+        # With "" as the hash, `rules.block` checks only the blocks by name and by version.
         hashes = ["", *copy.hashes]
         # Listing the files decodes a page, so it is done only where it can change the answer.
         if copy.project in with_blocked_file:
@@ -198,8 +200,9 @@ class RulesJudge:
                 return Judgement(copy, Fault.BLOCKED, notice.message)
 
         if quarantine := self._covering_quarantine(copy):
-            # The rules are asked only for the message. A quarantine that has ended would need the
-            # name of the file, which the copy may not record. So it is passed as an active one.
+            # The copy is known to be covered; `rules.block` is called only to word the message. An
+            # ended quarantine still blocks the files that the index deleted, but matches them by
+            # file name or hash, which the copy may lack. Clearing `ended_at` makes it match.
             rules = replace(rules, quarantine=structs.replace(quarantine, ended_at=None))
             if notice := rules.block(copy.version):
                 return Judgement(copy, Fault.BLOCKED, notice.message)
@@ -211,11 +214,11 @@ class RulesJudge:
         An index can quarantine only its own files (`policy/quarantines.py`), so the question is
         which index the copy has come from.
         """
-        # `policy.quarantines` has those of all indexes. `scope` picks the one that applies.
         name, scope = copy.project, self._guard.quarantines
         if not self._guard.policy.quarantines.of_project(name):
+            # No index at all has quarantined this project.
             return None
-        # The quarantine by the project's source, usually PyPI, and not by an extra index.
+        # First look at the index that the project normally comes from, usually PyPI.
         quarantine = scope.of_project(name)
         if quarantine and any(quarantine.has_listed(sha256=sha256) for sha256 in copy.hashes):
             return quarantine
@@ -229,27 +232,31 @@ class RulesJudge:
     def _covers_copy_without_url(self, quarantine: Quarantine, copy: Copy) -> bool:
         """Return whether the quarantine of a project's source covers a copy of unknown origin."""
         catalog = self._guard.catalog
-        covered = [file for file in quarantine.files if _is_of_release(file.filename, copy)]
+        quarantined_files = [
+            file for file in quarantine.files if _is_of_release(file.filename, copy)
+        ]
         is_listed = any(_is_of_release(file.filename, copy) for file in catalog.files(copy.project))
         # After its end, a quarantine covers only the releases that the index has deleted.
-        if not quarantine.is_active and (is_listed or not covered):
+        if not quarantine.is_active and (is_listed or not quarantined_files):
             return False
-        # The copy does not record its index, but the node's store shows what has been downloaded.
-        # The copy is spared only if the store has this release from another index alone. A covered
-        # file has a `url_digest` if the quarantining index itself has listed it.
-        if catalog.stored_keys(file.sha256 for file in covered if file.url_digest):
+        # The copy does not record its index, so that is inferred from what the node has downloaded.
+        # If the node has a file that the quarantining index has listed (only those have a
+        # `url_digest`), the copy is assumed to be from that file.
+        if catalog.stored_keys(file.sha256 for file in quarantined_files if file.url_digest):
             return True
+        # Otherwise the copy is covered, unless the node has this release from another index.
         files_of_others = self._guard.quarantines.files_of_others(quarantine)
         keys = (file.key for file in files_of_others if _is_of_release(file.filename, copy))
         return not catalog.stored_keys(keys)
 
     def _indexes_of_download(self, copy: Copy) -> list[str]:
-        """Return the URLs of the extra indexes whose pages link to a download in uv's cache.
+        """Return the extra indexes that list the URL from which uv downloaded a cached file.
 
-        The download's own URL may be on a CDN, and then does not show its index. An index could
-        link to a file that is not its own, but that would only make uv download the file again.
+        The URL may be on a CDN, so its host does not identify the index. A hostile index could
+        list another index's URL to get that file quarantined. The only effect is that the file is
+        deleted from uv's cache and downloaded again.
         """
-        # uv records a download in a small file. Installed and unpacked packages are folders.
+        # For a download, `place` is uv's record of it, a file. For other copies it is a folder.
         is_download = not copy.tags and os.path.isfile(copy.place)  # noqa: PTH113 - never raises
         if not is_download:
             return []
@@ -289,20 +296,24 @@ class RulesJudge:
         ]
 
     def _is_listed(self, copy: Copy, page: Page | None) -> bool:
-        """Return whether a page lists a copy's file. For a copy without a URL, its version does."""
+        """Return whether a page lists the copy's file, or its version if the copy has no URL."""
 
         def is_file_of_copy(file: File) -> bool:
             if not copy.url:
                 return _is_of_release(file.filename, copy)
             is_at_url = without_credentials(file.url) == copy.url
-            return file.sha256 in copy.hashes or is_at_url or self._stands_in_for(file, copy)
+            return (
+                file.sha256 in copy.hashes
+                or is_at_url
+                or self._was_served_from_snapshot(file, copy)
+            )
 
         # Reading `project` decodes the page, which may be invalid.
         with contextlib.suppress(DpipError):
             return page is not None and any(map(is_file_of_copy, page.content.project.files))
         return False
 
-    def _stands_in_for(self, file: File, copy: Copy) -> bool:
+    def _was_served_from_snapshot(self, file: File, copy: Copy) -> bool:
         """Return whether the node has sent this private file when a tool asked for the copy's URL.
 
         A snapshot is an offline bundle of packages. A node that has one answers for an unreachable
@@ -314,14 +325,14 @@ class RulesJudge:
         if not self._core.index.has_snapshots():
             return False
         if DigestPath.of(copy.url.partition("?")[0]):
-            # The URL has the form of PyPI's, where a package with a private name is a stranger's.
+            # This is a PyPI-style URL. A private name on PyPI is someone else's package.
             return False
         # If the node has reached the URL after all, it must have got this same file from there.
         last_download = last_content(self._guard.catalog, copy.url)
         return last_download is None or last_download.sha256 == file.sha256
 
     def _judge_cooldown(self, copy: Copy) -> Judgement | None:
-        """Return COOLDOWN if a copy may be from a file that is too new; UNCHECKED without ages."""
+        """Return COOLDOWN if the copy's file may be too new, or UNCHECKED if its age is unknown."""
         name, files = copy.project, _on_pages(self._candidate_files(copy))
         is_age_unknown = not files and bool(self._guard.rules(name).cooldown)
         # Each index has its own upload times, and so its own guard.
@@ -345,11 +356,11 @@ class RulesJudge:
         return any(file.sha256 for file in self._candidate_files(copy))
 
     async def _fetch_public_pages(self, urls: Mapping[str, str], freshness: Freshness) -> None:
-        """Bring the pages of projects into the catalog, but only if their names are no secret.
+        """Fetch project pages into the catalog, skipping names that may be confidential.
 
-        `urls` maps each project to the URL of one of its files, or to "". A name is no secret if
-        it is that of a popular project, or if its file is from upstream or PyPI. Any other name,
-        such as that of a wheel in a local folder, may be one that no index must learn.
+        Requesting a page reveals the name to the index. So a page is fetched only for a popular
+        project, or for one whose file came from upstream or PyPI. `urls` maps each project to the
+        URL of one of its files, or to "".
         """
         defaults, upstream_origin = self._core.defaults, origin_of(self._core.index.upstream.url)
         # `index_root` returns nothing for a text that is no HTTP URL.

@@ -1,4 +1,4 @@
-"""Keeps pip from installing a file that the user has blocked out of pip's own cache.
+"""Keeps pip from using its own cache to install a file that the user has blocked.
 
 Blocks are enforced by the node, dpip's caching server. But for a direct URL or a pylock.toml, pip
 reads no project page, and with the file in its cache it makes no request at all. The command cannot

@@ -51,7 +51,7 @@ def guarded_run(run: ToolRun) -> Iterator[None]:
         if run.has_rules:
             from dpip.features.guard.copies import checked_run, pip_cache  # noqa: PLC0415 - rarely needed
 
-            checked_run.refuse_caches(caches_outside_project(run.command))
+            checked_run.refuse_untrusted_caches(caches_outside_project(run.command))
             admin = Admin(home, run.link.node)
             checked = checked_run.CheckedRun(run.command, caches, admin)
             stack.enter_context(pip_cache.empty_cache_if_blocked(run, admin))

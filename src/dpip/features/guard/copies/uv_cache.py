@@ -12,15 +12,15 @@ cache, and recognizes packages by the standard files of packaging, wherever they
     PKG-INFO             an unpacked source distribution
     NAME-1.0-….whl       a wheel that uv has built
 
-Any other file is called a *note* here: one of uv's own records, such as a cached project page or
-the URL and hash of a download. Notes are not parsed, but only searched for URLs and hashes. A match
-can cause more to be deleted, but never saves a package from deletion.
+Any other file is one of uv's own *records*, such as a cached project page or the URL and hash of a
+download. Records are not parsed, but only searched for URLs and hashes. A match can cause more to
+be deleted, but never saves a package from deletion.
 
 `UvCache.forbidden` describes each suspect package as a `Copy` (`copies.py`), and asks a `Judge`,
 which has the node's rules. `UvCache.remove` then deletes the packages that the judge has named.
 
-uv downloads or builds again what it misses. Other projects are not touched, except that an
-environment with a forbidden package is deleted as a whole.
+If uv needs a deleted package later, it gets it again. Other projects are not touched, except that
+an environment with a forbidden package is deleted as a whole.
 
 A cloned repository can name one of its own folders as the cache. So only paths that the walk has
 found are deleted, and the walk follows no link. `uv cache clean` must not be used: it follows them.
@@ -42,7 +42,7 @@ from dpip.base.http.pip_config import public_index
 from dpip.base.http.urls import filename_in, without_credentials
 from dpip.features.guard.copies.copies import (
     SHA256,
-    SOURCE_TREE,
+    SOURCE_TREE_MARKERS,
     Copy,
     Fault,
     Judgement,
@@ -60,13 +60,13 @@ if TYPE_CHECKING:
     from dpip.features.guard.copies.copies import Judge
 
 MAX_DEPTH = 8
-MAX_NOTE = 2**12
-"""Bytes in a note about one download. Larger notes are pages and metadata."""
+MAX_RECORD_SIZE = 2**12
+"""Bytes in a record about one download. Larger records are pages and metadata."""
 MAX_PAGE = 2**20
 """Bytes of a page that are searched for a host."""
 _BUCKETS = "*-v[0-9]*"
-"""The top folders of a cache, such as `wheels-v5`. By uv's manual, each of them has a version."""
-# Finds the URL of an archive, but not that of its `.metadata` file. Notes are binary, so any byte
+"""Glob for the cache's top folders, such as `wheels-v5`. uv calls them buckets."""
+# Finds the URL of an archive, but not that of its `.metadata` file. Records are binary, so any byte
 # may follow the URL. A plain `.tar` is thus not accepted: it would also be found in `lamp.target`.
 _ARCHIVE_URL = re.compile(rf"https?://[!-~]{{1,2000}}?(?!\.tar[^.]){ARCHIVE_PATTERN}(?!\.metadata)")
 _ARCHIVE = re.compile(rf"{ARCHIVE_PATTERN}\b")
@@ -96,8 +96,8 @@ class UvCache:
         self.folder = folder
         self.entries: list[Entry] = []
         self.environments: set[Path] = set()
-        self.notes: list[str] = []
-        """The paths of the notes. They are strings: tens of thousands of `Path`s would be slow."""
+        self.record_files: list[str] = []
+        """The paths of the records, as strings: tens of thousands of `Path`s would be slow."""
         # A project can name any folder as its cache, and have links in it. So a folder without the
         # marker of a cache is ignored, and so are links.
         if first_bytes(folder / "CACHEDIR.TAG"):
@@ -114,7 +114,7 @@ class UvCache:
         is_environment = "pyvenv.cfg" in children
         if is_environment or any(name.endswith(".dist-info") for name in children):
             self._add_unpacked(Path(folder), children, is_environment=is_environment)
-        elif not SOURCE_TREE.isdisjoint(children):
+        elif not SOURCE_TREE_MARKERS.isdisjoint(children):
             self._add_unpacked_sdist(Path(folder))
         else:
             for name, child in children.items():
@@ -127,7 +127,7 @@ class UvCache:
                         Entry(project=project, version=version, path=Path(child.path))
                     )
                 elif child.is_file(follow_symlinks=False):
-                    self.notes.append(child.path)
+                    self.record_files.append(child.path)
 
     def _add_unpacked(self, folder: Path, names: Collection[str], *, is_environment: bool) -> None:
         """Add the packages of an environment or an unpacked wheel. `names` are its children."""
@@ -152,31 +152,31 @@ class UvCache:
     def downloads(
         self, is_wanted: Callable[[str], bool], hashes: Collection[str] = ()
     ) -> Iterator[Copy]:
-        """Yield each download in uv's notes whose project `is_wanted` or whose hash is given."""
-        for path in self.notes:
-            # Reading all notes takes long, and those of a project are below a folder of its name.
-            # So the names of the two folders above the note are checked first.
+        """Yield each download in uv's records whose project `is_wanted` or whose hash is given."""
+        for path in self.record_files:
+            # Reading every record is slow. uv keeps a project's records in a folder named after the
+            # project, so check the names of the two enclosing folders first.
             parent_names = path.rsplit(os.sep, 3)[1:3]
             may_be_wanted = any(map(is_wanted, parent_names))
             if not (may_be_wanted or hashes):
                 continue
-            text = first_bytes(Path(path), MAX_NOTE).decode("latin-1")
-            urls, noted_hashes = set(_ARCHIVE_URL.findall(text)), SHA256.findall(text)
-            if len(text) == MAX_NOTE or len(urls) != 1:
-                # The note of a download is short, and has the URL of exactly one archive.
+            text = first_bytes(Path(path), MAX_RECORD_SIZE).decode("latin-1")
+            urls, recorded_hashes = set(_ARCHIVE_URL.findall(text)), SHA256.findall(text)
+            if len(text) == MAX_RECORD_SIZE or len(urls) != 1:
+                # The record of a download is short, and has the URL of exactly one archive.
                 continue
             url = without_credentials(urls.pop())
             filename = filename_in(url)
             project = project_from_filename(filename)
-            has_wanted_hash = any(sha256 in hashes for sha256 in noted_hashes)
+            has_wanted_hash = any(sha256 in hashes for sha256 in recorded_hashes)
             if project and (has_wanted_hash or is_wanted(project)):
                 version = version_in(filename, project)
                 yield Copy(
-                    project=project, version=version, place=path, url=url, hashes=noted_hashes
+                    project=project, version=version, place=path, url=url, hashes=recorded_hashes
                 )
             elif has_wanted_hash:
-                # A file name such as v1.0.tar.gz names no project. The packages that uv has built
-                # from the file do, and they are in the folder of the note.
+                # A file name such as v1.0.tar.gz has no project name. Take the name and version
+                # from the packages that uv built from it, which are stored beside this record.
                 for entry in self.entries:
                     if entry.path.is_relative_to(Path(path).parent):
                         yield Copy(
@@ -184,7 +184,7 @@ class UvCache:
                             version=entry.version,
                             place=path,
                             url=url,
-                            hashes=noted_hashes,
+                            hashes=recorded_hashes,
                         )
 
     def forbidden(self, judge: Judge) -> list[Judgement]:
@@ -205,7 +205,7 @@ class UvCache:
         return [*judge.forbidden(copies), *self._public_pages_of_private_names(routes)]
 
     def _copy(self, entry: Entry) -> Copy:
-        """Describe an entry for the judge. `is_own_build` exempts it from all rules but blocks."""
+        """Describe an entry for the judge. With `may_be_own_build`, only blocks apply to it."""
         copy = Copy(project=entry.project, version=entry.version, place=str(entry.path))
         if entry.info is not None:
             copy = installed_copy(entry.project, entry.version, entry.info, entry.path)
@@ -213,12 +213,12 @@ class UvCache:
             # A URL that is no archive is a repository that the user has named, so the package is
             # exempt. If the environment were deleted, uv would only build the same package again.
             is_repository = bool(copy.url) and not _ARCHIVE.search(copy.url)
-            return copy._replace(is_own_build=True) if is_repository else copy
-        # This package is only unpacked. A `direct_url.json` in it was not written by an installer,
-        # and may be a lie, so its URL and hashes are dropped. The package may then be the user's
-        # build of a private project as well as a stranger's wheel, and is exempt. A stranger's
-        # wheel is still found: its download has a note with its URL, and that note is judged.
-        return copy._replace(url="", hashes=(), is_own_build=True)
+            return copy._replace(may_be_own_build=True) if is_repository else copy
+        # This entry is not installed, so any `direct_url.json` came with the package and cannot be
+        # trusted: drop the URL and hashes. Without them, the user's own build of a private project
+        # looks like an attacker's wheel of that name, so apply only blocks to this entry. An
+        # attacker's wheel is still caught, through uv's record of its download.
+        return copy._replace(url="", hashes=(), may_be_own_build=True)
 
     def _public_pages_of_private_names(self, routes: Routes) -> Iterator[Judgement]:
         """Yield a judgement for each cached page from PyPI whose name has since become private.
@@ -227,8 +227,9 @@ class UvCache:
         """
         if routes.sources == {DEFAULT_SOURCE}:
             return
-        for path in self.notes:
-            # A page is called PROJECT.rkyv. Other notes have a fixed name, or a version in it.
+        for path in self.record_files:
+            # A cached project page is named PROJECT.rkyv. Other records have a fixed name, or have
+            # a version in their name.
             filename = path.rpartition(os.sep)[2]
             name, _, suffix = filename.partition(".")
             if suffix != "rkyv" or routes.source_of(name) == DEFAULT_SOURCE:
@@ -247,7 +248,7 @@ class UvCache:
         it may stay. Raises UvCacheNotCleaned.
         """
         since = time.time() - seconds
-        for page in (Path(path) for path in self.notes if path.endswith(".rkyv")):
+        for page in (Path(path) for path in self.record_files if path.endswith(".rkyv")):
             try:
                 if page.stat().st_mtime >= since:
                     page.unlink()
@@ -270,8 +271,8 @@ class UvCache:
             if entry.project in names and Subject(entry.project, entry.version).key in releases:
                 paths.add(entry.path)
         if names:
-            # With the note of a download, uv would build the release again from sources that it has
-            # kept. Without it, uv asks the node, which then knows the file that is installed.
+            # Delete the download records too, or uv would rebuild the release from its cached
+            # sources. Without them, uv must request the file from the node, which checks it.
             for download in self.downloads(names.__contains__):
                 if Subject(download.project, download.version).key in releases:
                     paths.add(Path(download.place))

@@ -228,7 +228,7 @@ def _connected(
 ) -> Iterator[_Downloads]:
     """Connect to the node. Without `cache_extra_indexes`, everything is looked up on upstream."""
     node = HomeNode(settings, ensure_current(settings))
-    upstream, known = index_root(node.upstream_url), node.answers_for()
+    upstream, known = index_root(node.upstream_url), node.served_index_urls()
 
     def is_relayed(url: str) -> bool:
         # For the others that it knows, such as the public index, the node's own index stands in.

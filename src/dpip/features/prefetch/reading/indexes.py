@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from dpip.base.http.urls import index_root, split_credentials
 from dpip.client.command.project_indexes import (
-    PROXIED_INDEX,
+    SETUP_INDEX_PREFIX,
     project_indexes,
     user_indexes,
     uv_indexes,
@@ -140,7 +140,7 @@ def _as_pip(
     of_uv = [each for each in configured if each.for_all_names]
     defaults = {indexes.default, default_index(UV, folder, os.environ)}
     has_extra_index = any(
-        index_root(each.url) not in defaults and not each.name.startswith(PROXIED_INDEX)
+        index_root(each.url) not in defaults and not each.name.startswith(SETUP_INDEX_PREFIX)
         for each in of_uv
     )
     strategy = uv_strategy(folder, os.environ, for_uv_pip=True)

@@ -80,7 +80,7 @@ class _Run(NamedTuple):
     @property
     def other_hosts(self) -> set[str]:
         """The hosts that have sent something that the node does not keep."""
-        return self.report.passed_through | self.report.unseen
+        return self.report.hosts_declined_by_node | self.report.hosts_bypassing_node
 
 
 @dataclass(frozen=True, slots=True)

@@ -235,7 +235,7 @@ def _urls_of_upstream(settings: Settings, catalog: Catalog) -> set[str | None]:
         settings.index_url
         or settings.followed_indexes
         or not mirror
-        or control.needs_port(settings.home)
+        or control.has_fixed_port(settings.home)
     ):
         with suppress(PipMissing):
             urls.append(public_index_url())

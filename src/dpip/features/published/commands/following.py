@@ -133,7 +133,7 @@ def serve(config: settings.Settings, address: str | None, command: str) -> None:
         return
     host, port = parse_address(address)
     port = port or config.port or settings.Settings(home=config.home).port
-    if port != config.port and control.needs_port(config.home):
+    if port != config.port and control.has_fixed_port(config.home):
         raise UsageError(
             f"plain pip and uv know this node by the port {config.port}, so it keeps that",
             hint=f"leave out the port, or run `dpip setup --port {port}` first",
