@@ -162,7 +162,7 @@ def _is_uv_tied_to_node(command: Sequence[str]) -> bool:
     from dpip.client.setup import setup  # noqa: PLC0415 - as above
     from dpip.tools.uv import UV  # noqa: PLC0415 - as above
 
-    if setup.current_uv_way("user", os.environ) is not setup.UvConfigMethod.FILE:
+    if setup.current_uv_method("user", os.environ) is not setup.UvConfigMethod.FILE:
         return False
     return ToolCommand(command, Path.cwd(), os.environ).may_start(UV)
 

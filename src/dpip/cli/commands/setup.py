@@ -99,7 +99,7 @@ def add_uv_option(parser: argparse.ArgumentParser) -> None:
     """Declare `--uv`, whose value is that of a `UvConfigMethod`."""
     parser.add_argument(
         "--uv",
-        choices=[way.value for way in UvConfigMethod],
+        choices=[method.value for method in UvConfigMethod],
         help="Configure uv with environment variables (default), or only in the file uv.toml."
         f" That needs no shell, but {UV_TOML_DRAWBACK}",
     )
@@ -163,7 +163,7 @@ def set_up(
     if problem := port_problem(config):
         raise PortTaken(problem, hint=control.SETUP_HINT)
     if uv_method is None:
-        uv_method = _default_uv_way(scope, may_ask=not dry_run)
+        uv_method = _default_uv_method(scope, may_ask=not dry_run)
     if not dry_run:
         _repair_marks(record, scope)
     plan = _plan(config, scope, uv_method)
@@ -307,15 +307,15 @@ def _has_uv_variables(scope: str) -> bool:
     return PROXY_VARIABLE in read(shell_files.script_path(scope, os.environ))
 
 
-def _default_uv_way(scope: str, *, may_ask: bool) -> UvConfigMethod:
+def _default_uv_method(scope: str, *, may_ask: bool) -> UvConfigMethod:
     """Return the way that the user has agreed to. Where only the file can serve, ask a person."""
-    way = setup.current_uv_way(scope, os.environ)
-    if way is UvConfigMethod.FILE or shell_files.startup_files(scope, os.environ):
-        return way
+    method = setup.current_uv_method(scope, os.environ)
+    if method is UvConfigMethod.FILE or shell_files.startup_files(scope, os.environ):
+        return method
     if not (may_ask and find_program("uv")):
-        return way
+        return method
     note = f"here, uv needs a key in uv.toml to use the node. It {UV_TOML_DRAWBACK}."
-    return UvConfigMethod.FILE if confirm(note, "Write that key?") else way
+    return UvConfigMethod.FILE if confirm(note, "Write that key?") else method
 
 
 def confirm(note: str, question: str) -> bool:
@@ -327,10 +327,10 @@ def confirm(note: str, question: str) -> bool:
     return sys.stdin.readline().strip().lower() in {"y", "yes"}
 
 
-def _about_uv(scope: str, way: UvConfigMethod, indexes: Mapping[str, str]) -> dict[str, Any]:
+def _about_uv(scope: str, method: UvConfigMethod, indexes: Mapping[str, str]) -> dict[str, Any]:
     """Return the way, the `command` that sets its variables or None, and `notes` on what holds."""
-    if way is UvConfigMethod.FILE:
-        return {"way": way, "command": None, "notes": [f"the key in uv.toml {UV_TOML_DRAWBACK}"]}
+    if method is UvConfigMethod.FILE:
+        return {"way": method, "command": None, "notes": [f"the key in uv.toml {UV_TOML_DRAWBACK}"]}
     command = shell_files.command_for(shell_files.script_path(scope, os.environ))
     shells, option = ("login shells", " --global") if scope == "global" else ("shells", "")
     reach = (
@@ -348,7 +348,7 @@ def _about_uv(scope: str, way: UvConfigMethod, indexes: Mapping[str, str]) -> di
             "the variables name indexes in uv.toml, so `uv --no-config` works only after"
             f" `unset {PROXY_VARIABLE}`"
         )
-    return {"way": way, "command": command, "notes": notes}
+    return {"way": method, "command": command, "notes": notes}
 
 
 def about_open_shells(restored: Iterable[str]) -> list[str]:

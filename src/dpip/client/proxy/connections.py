@@ -166,8 +166,8 @@ class _ClientConnection:
         if is_for_node and request.only_reads:
             response = self._ask_node(request, origin, path, settings)
             if response.status != PASS_THROUGH:
-                answer = NodeExchange(request.method, agent, response.status, response.headers)
-                record_node_response(proxy.routing, origin, path, answer)
+                exchange = NodeExchange(request.method, agent, response.status, response.headers)
+                record_node_response(proxy.routing, origin, path, exchange)
                 return self._relay(request, response.data)
             note_status(proxy.routing, origin, path, response.status)
             # The rest of the node's response is not read, so the connection cannot be used again.

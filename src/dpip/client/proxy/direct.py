@@ -76,8 +76,8 @@ class NodeRelay:
             self._note_status(response)
             return False
         path = urlsplit(response.url)._replace(scheme="", netloc="", fragment="").geturl()
-        answer = NodeExchange(method, headers["User-Agent"], response.status, response.headers)
-        record_node_response(self._routing, origin_of(response.url), path, answer)
+        exchange = NodeExchange(method, headers["User-Agent"], response.status, response.headers)
+        record_node_response(self._routing, origin_of(response.url), path, exchange)
         return True
 
     def describe(self, response: Response) -> str:

@@ -114,25 +114,29 @@ def request_for_node(
     return f"/upstream/{urlsplit(origin.url).netloc}{path}", headers
 
 
-def record_node_response(routing: Routing, origin: Origin, path: str, answer: NodeExchange) -> None:
+def record_node_response(
+    routing: Routing, origin: Origin, path: str, exchange: NodeExchange
+) -> None:
     """Note which archives and indexes the command uses, and what the user must be told."""
     report, url = routing.report, origin.url + path
-    _note_warnings(report, OWN_NODE if routing.node.is_at(origin) else origin.host, answer.headers)
-    note_status(routing, origin, path, answer.status, is_own_error=OWN_ERROR in answer.headers)
+    _note_warnings(
+        report, OWN_NODE if routing.node.is_at(origin) else origin.host, exchange.headers
+    )
+    note_status(routing, origin, path, exchange.status, is_own_error=OWN_ERROR in exchange.headers)
     filename = unquote(path.partition("?")[0].rpartition("/")[2])
-    if (answer.method, answer.status) == ("GET", 200) and filename.endswith(ARCHIVE_SUFFIXES):
+    if (exchange.method, exchange.status) == ("GET", 200) and filename.endswith(ARCHIVE_SUFFIXES):
         report.archives.add(filename)
         if report.is_recording:
             report.archive_urls.add(url)
-    elif not filename and answer.status in {200, 304}:
+    elif not filename and exchange.status in {200, 304}:
         # The path ends with a slash, as that of a project's page does.
         project = routing.note_page(url)
         # pip may now take the file from its own cache, so that the node never sees it. After the
         # command, the node looks there for the files of these projects.
-        if user_agent(answer.agent).has_pip_cache and _STALE not in answer.headers:
+        if user_agent(exchange.agent).has_pip_cache and _STALE not in exchange.headers:
             report.projects_read_by_pip.add(project)
-    elif answer.status in REDIRECTS:
-        routing.note_redirect(url, answer.headers.get("location", ""))
+    elif exchange.status in REDIRECTS:
+        routing.note_redirect(url, exchange.headers.get("location", ""))
 
 
 def note_status(

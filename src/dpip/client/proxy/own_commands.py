@@ -64,10 +64,10 @@ class HomeNode:
         """The node's upstream, with its credentials; empty if the node has found none."""
         # A node of an older version does not send it.
         self.sources_digest = self._upstream.get("sources_digest", "")
-        """A hash of the sources that the node may use in place of an index, such as a team.
+        """A hash of the sources that the node may use in place of an index.
 
-        It is part of the cache key for unverified metadata and for built wheels, so that these are
-        not reused after the sources have changed.
+        A team's server is one. The hash is part of the cache key for unverified metadata and for
+        built wheels, so that these are not reused after the sources have changed.
         """
 
     def upstream_is_default_index(self) -> bool:
@@ -153,13 +153,13 @@ class OwnRelay(NodeRelay):
             indexes = with_file_hosts(indexes, plan["file_origins"])
         self._routing.add_extra(indexes, self._upstream_hosts)
 
-    def set_locked(self, pins: ProjectHashes, links: Iterable[str]) -> None:
+    def set_locked(self, hashes: ProjectHashes, links: Iterable[str]) -> None:
         """Tell the node which hashes the command allows. `links` are its `--find-links`."""
         sources = [*links, *(url for urls in self._routing.extra.values() for url in urls)]
         # A hash from a private source may be that of a company's file. The node must not ask its
         # peers for such a hash.
         are_public = all(map(PublicHosts(self._node.settings.public_hosts).lists, sources))
-        self._routing.set_locked(LockedHashes(lambda: pins, are_public=are_public))
+        self._routing.set_locked(LockedHashes(lambda: hashes, are_public=are_public))
 
     def add_file_hosts(self, files: Iterable[CandidateFile]) -> None:
         """Tell the node where indexes have these files, as the lock file of a tool would."""

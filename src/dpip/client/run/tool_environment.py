@@ -427,13 +427,13 @@ def _make_routing(
 def _locked_hashes(run: ToolRun, node: _NodeFacts, find_links: Sequence[str]) -> LockedHashes:
     """Return the hashes that the command's lock files and `--hash` options allow."""
     extra_indexes = [index.url for index in node.extra_indexes]
-    read_pins = partial(allowed_hashes, run.command, [*node.plan["urls"], *extra_indexes])
+    read_hashes = partial(allowed_hashes, run.command, [*node.plan["urls"], *extra_indexes])
     # The node may ask its peers for a hash only if the file cannot be from a private source.
     sources = [*find_links, *extra_indexes]
     if not sources:
-        return LockedHashes(read_pins, are_public=True)
+        return LockedHashes(read_hashes, are_public=True)
     public_hosts = PublicHosts(run.settings.public_hosts)
-    return LockedHashes(read_pins, are_public=all(map(public_hosts.lists, sources)))
+    return LockedHashes(read_hashes, are_public=all(map(public_hosts.lists, sources)))
 
 
 def _git_variables(
@@ -459,20 +459,19 @@ def _add_tool_variables(
     user_environ = command.environ
     pip_command = next((arg for arg in command.argv if arg in REMOTE), "")
     # `dpip setup` writes the node's URL into pip.conf, and that URL must stay out of lock files.
-    # `variables_replacing_pip_config` returns variables that replace pip.conf if it has that URL,
-    # and else none. Variables that are set already, by the user or for the proxy, take precedence.
+    # `replacements` is empty unless pip.conf has that URL. Variables that are set already, by the
+    # user or for the proxy, take precedence.
     if command.tool.copies_pip_settings:
-        for name, value in variables_replacing_pip_config(
-            node_url, upstream_url, user_environ
-        ).items():
+        replacements = variables_replacing_pip_config(node_url, upstream_url, user_environ)
+        for name, value in replacements.items():
             environ.setdefault(name, value)
-    elif pip_command == "lock" and variables_replacing_pip_config(
-        node_url, upstream_url, user_environ
-    ):
+    elif pip_command == "lock":
+        replacements = variables_replacing_pip_config(node_url, upstream_url, user_environ)
         # `pip lock` records the file URLs that its index lists. Point it at upstream, so that it
         # records upstream's URLs. The proxy still serves the files from the node.
         # https://github.com/pypa/pip/blob/main/src/pip/_internal/utils/pylock.py
-        environ.setdefault("PIP_INDEX_URL", upstream_url)
+        if replacements:
+            environ.setdefault("PIP_INDEX_URL", upstream_url)
     if _turns_pip_cache_off(command):
         # With its cache off, pip expects fresh pages, but sends no Cache-Control header for that.
         # Make it send one, or the node would answer from its own cache.

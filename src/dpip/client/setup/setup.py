@@ -15,8 +15,8 @@ uv can be told of a proxy index in two ways (`UvConfigMethod`, decision 46). Env
 reach only the programs that a shell starts, but an older uv safely ignores them. Keys in `uv.toml`
 reach every uv, but an older uv stops with an error when it reads them.
 
-Two things need care throughout. The current folder may be an untrusted clone, so no program in
-it is run. And `dpip setup` may have run before, so a file is judged by what the user has written:
+Two things need care throughout. The current folder may be an untrusted clone, so no program in it
+is run. And `dpip setup` may have run before, so a file is judged by what the user has written:
 `restore` returns the text without dpip's lines (`base/config_lines.py`). `add` and `add_line`
 replace the lines of an earlier run, while `add_more` and `prepend` keep what dpip has added.
 
@@ -211,7 +211,7 @@ def project_environment(folder: Path, environ: Mapping[str, str]) -> Path | None
     return None
 
 
-def current_uv_way(scope: str, environ: Mapping[str, str]) -> UvConfigMethod:
+def current_uv_method(scope: str, environ: Mapping[str, str]) -> UvConfigMethod:
     """Return `FILE` if the user has agreed to it for this scope before, else `VARIABLES`."""
     text = read(uv_configuration(scope, environ))
     # The key counts only if dpip has written it, and not the user.
@@ -287,24 +287,19 @@ def _why_uv_cannot_be_set_up(scope: str, environ: Mapping[str, str], method: UvC
     """Return why uv cannot be configured by `method`, and what to do instead; "" if it can."""
     # Every installed uv reads the same uv.toml, and an old one fails on a key that it does not
     # know. So if any uv is too old, do not change the file, even with `--uv file`.
-    minimum_version = (
-        FIRST_UV_WITH_PROXIES if method is UvConfigMethod.FILE else FIRST_UV_WITH_INDEXES
-    )
+    is_by_file = method is UvConfigMethod.FILE
+    minimum_version = FIRST_UV_WITH_PROXIES if is_by_file else FIRST_UV_WITH_INDEXES
     for uv in _all_uvs(environ):
         if uv.is_older_than(minimum_version):
             alternative = "dpip run -- uv"
             has_startup_files = bool(shell_files.startup_files(scope, environ))
-            if (
-                method is UvConfigMethod.FILE
-                and has_startup_files
-                and can_each_uv_read_indexes(environ)
-            ):
+            if is_by_file and has_startup_files and can_each_uv_read_indexes(environ):
                 alternative = "--uv variables"
             return (
                 f"{uv.name} could not read the settings: update it to {FIRST_UV_TEXT} or later, or"
                 f" use `{alternative}`"
             )
-    if method is UvConfigMethod.FILE:
+    if is_by_file:
         return ""
     if not shell_files.startup_files(scope, environ):
         return (

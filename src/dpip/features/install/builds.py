@@ -107,7 +107,7 @@ class PipBuilds:
         described = {}
         for item in json.loads(report.read_bytes())["install"]:
             fields = item["metadata"]
-            written = CoreMetadata(
+            raw = CoreMetadata(
                 metadata_version=fields["metadata_version"],
                 name=fields["name"],
                 version=fields["version"],
@@ -115,8 +115,8 @@ class PipBuilds:
                 requires_python=fields.get("requires_python"),
                 provides_extra=tuple(fields.get("provides_extra", ())),
             )
-            record = dependencies_in(written, written.name)
-            described[record.name] = PackageMetadata(raw=written, parsed=record, path=report)
+            parsed = dependencies_in(raw, raw.name)
+            described[parsed.name] = PackageMetadata(raw=raw, parsed=parsed, path=report)
         return described
 
     def _run_pip(

@@ -76,7 +76,7 @@ def installed_in(folders: Iterable[str]) -> dict[str, PackageMetadata]:
     BadMetadata, OSError, and FallbackToPip for forms that dpip does not read, such as eggs.
     """
     distributions: dict[str, PackageMetadata] = {}
-    unclear = set()
+    ambiguous = set()
     for folder in map(Path, dict.fromkeys(folders)):
         if folder.suffix == ".egg" or folder.is_file():
             raise FallbackToPip(f"packages are imported from {folder.name}")
@@ -84,7 +84,7 @@ def installed_in(folders: Iterable[str]) -> dict[str, PackageMetadata]:
             continue
         for path in sorted(folder.iterdir()):
             if path.suffix.lower() == ".egg-link":
-                unclear.add(normalize(path.stem))
+                ambiguous.add(normalize(path.stem))
             elif path.suffix.lower() in {".dist-info", ".egg-info"}:
                 package = _read_installed(path)
                 name = package.parsed.name
@@ -95,12 +95,12 @@ def installed_in(folders: Iterable[str]) -> dict[str, PackageMetadata]:
                 has_invalid_requirements = bool(first.parsed.repaired)
                 is_twice_in_folder = first.path != path and first.path.parent == folder
                 if has_invalid_requirements or is_twice_in_folder:
-                    unclear.add(name)
-    dangling_links = unclear - distributions.keys()
+                    ambiguous.add(name)
+    dangling_links = ambiguous - distributions.keys()
     if dangling_links:
         raise FallbackToPip(f"the project that {min(dangling_links)}.egg-link names is not in use")
     return {
-        name: package._replace(is_ambiguous=name in unclear)
+        name: package._replace(is_ambiguous=name in ambiguous)
         for name, package in distributions.items()
         if name not in _IGNORED_BY_PIP
     }

@@ -230,9 +230,9 @@ def _is_asked(index: _Index, given: CommandInputs) -> bool:
         return True
     if _stands_for_default(index.url, given):
         return True
-    return given.node is not None and index_root(index.url) in given.node.served_index_urls() - {
-        None
-    }
+    if given.node is None:
+        return False
+    return index_root(index.url) in given.node.served_index_urls() - {None}
 
 
 def _has_same_order(indexes: list[_Index], given: CommandInputs) -> bool:

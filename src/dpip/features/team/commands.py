@@ -34,7 +34,7 @@ from dpip.cli.commands import config, setup
 from dpip.cli.output import print_result
 from dpip.client import changes, control
 from dpip.client.servers import note_on_member, warn_that_members_ignore_mirror_rules
-from dpip.client.setup.setup import SHELLS, UvConfigMethod, current_uv_way, plain_tools, write
+from dpip.client.setup.setup import SHELLS, UvConfigMethod, current_uv_method, plain_tools, write
 from dpip.features.guard.guarantees import GAPS_HINT
 from dpip.features.guard.rules import Action, short_line
 from dpip.features.identity.client import sign_in
@@ -180,7 +180,7 @@ def _join(args: argparse.Namespace) -> Result:
     if not args.no_setup:
         # Tools that were set up before still need the credentials, or those of a new invitation.
         record.is_for_team = record.is_for_team or wants_setup
-        uv_method = _uv_way(args.uv, signed_in)
+        uv_method = _uv_method(args.uv, signed_in)
         as_service = wants_setup and not args.no_service
         done = setup.set_up(settings.load(), record, as_service=as_service, uv_method=uv_method)
         lines += _about_tools(done)
@@ -205,7 +205,7 @@ def _join(args: argparse.Namespace) -> Result:
     }, lines
 
 
-def _uv_way(chosen: str | None, signed_in: sign_in.SignedIn | None) -> UvConfigMethod | None:
+def _uv_method(chosen: str | None, signed_in: sign_in.SignedIn | None) -> UvConfigMethod | None:
     """Return how `dpip join` sets up uv; None for the default of `dpip setup`."""
     if chosen:
         return UvConfigMethod(chosen)
@@ -399,12 +399,12 @@ def _summary(rules: TeamRules) -> str:
 
 def _remove_credentials(record: setup.SetupRecord) -> list[str]:
     """Set up the user's tools anew, without the team; returns what the user has to know."""
-    way = current_uv_way("user", os.environ)
+    method = current_uv_method("user", os.environ)
     # A file that has nothing but the credentials would not be written again.
     for name, scope in record.files.items():
         if scope == "user" and Path(name).is_file():
             write(Path(name), record.original_text(Path(name)))
-    done = setup.set_up(settings.load(), record, as_service=False, uv_method=way)
+    done = setup.set_up(settings.load(), record, as_service=False, uv_method=method)
     lines = [
         "Your own `dpip setup` still applies, without the team's credentials",
         *done["warnings"],

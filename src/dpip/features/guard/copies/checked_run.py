@@ -157,9 +157,9 @@ class CheckedRun:
     ) -> list[Judgement]:
         """Drop the judgements that mistake a package built from an sdist for its blocked wheel.
 
-        The package counts as built if the node has `served_filenames` its sdist to the command, or
-        if pip's cache has the wheel of that build. Without such evidence, the judgement is kept and
-        marked as uncertain.
+        The package counts as built if its sdist is among `served_filenames`, or if pip's cache has
+        the wheel of that build. Without such evidence, the judgement is kept and marked as
+        uncertain.
         """
         kept = []
         for judgement in judgements:
