@@ -102,6 +102,8 @@ class Resolver:
         self._directory = directory
         self._progress = progress
         self._has_confirmed = False
+        self.unmet_build_requirements: list[str] = []
+        """The projects in each conflict that has kept a source archive from being built."""
         self._built: dict[str, Path] = {}
         self.transport = transport or Transport(
             (*config.indexes, *config.credentials),
@@ -374,6 +376,7 @@ class DependencyReaders:
         finally:
             facts.close()
         if not isinstance(solution, Solution):
+            self._resolver.unmet_build_requirements += solution.explanation.projects()
             reason = solution.explanation.cause[:MAX_REASON]
             raise BuildFailed(f"{where}: its build requirements cannot be met: {reason}")
         return [self._resolver.wheel(pin, inner) for pin in solution.pins]

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import re
+from itertools import pairwise
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.tools import pip_versions
-from dpip.tools.model import CommandLine, Tool, UserAgent
+from dpip.tools.model import CommandLine, Tool, UserAgent, option_values
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Mapping, Sequence
@@ -73,6 +74,20 @@ class _Pip(Tool):
 
 
 PIP = _Pip()
+
+
+def target_folders(argv: Sequence[str]) -> list[str]:
+    """Return the values of `--target` in a command line, however the option is written.
+
+    >>> target_folders(["pip", "install", "-Ut", "libs", "-tvendor", "--target=site"])
+    ['site', 'libs', 'vendor']
+    """
+    folders = list(option_values(argv, "--target", "-t"))
+    for arg, following in pairwise((*argv, "")):
+        # The letter may follow those of flags, and may have its value attached.
+        if match := re.fullmatch(r"-[IqUv]*t(.*)", arg):
+            folders.append(match[1] or following)
+    return list(dict.fromkeys(filter(None, folders)))
 
 
 def is_cache_off(arguments: Collection[str] = (), names: Collection[str] = ()) -> bool:

@@ -11,6 +11,7 @@ import shlex
 from collections import deque
 from functools import lru_cache
 from itertools import groupby
+from pathlib import PureWindowsPath
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
@@ -18,8 +19,7 @@ if TYPE_CHECKING:
 
 _SUBSTITUTION = r"\$\(([^()]*)\)|`([^`]*)`"
 """A command substitution of the shell. The inner command is in the first or the second group."""
-_WINDOWS_SEPARATOR = r"\\[\w.]"
-"""A backslash before a character that a script for a POSIX shell has no reason to escape."""
+_WINDOWS_SHELLS = frozenset({"cmd", "powershell", "pwsh"})
 
 
 def commands_in_scripts(argv: Sequence[str]) -> list[tuple[str, ...]]:
@@ -34,11 +34,10 @@ def commands_in_scripts(argv: Sequence[str]) -> list[tuple[str, ...]]:
 
 def possible_arguments(argv: Sequence[str]) -> list[Sequence[str]]:
     """Return the lists of arguments that a tool may get from a command line, likeliest first."""
-    text = " ".join(argv)
     # A split at spaces suits scripts of other kinds, such as those of `cmd /c`.
-    words = text.split()
+    words = " ".join(argv).split()
     commands = commands_in_scripts(argv)
-    if re.search(_WINDOWS_SEPARATOR, text):
+    if argv and PureWindowsPath(argv[0]).stem.lower() in _WINDOWS_SHELLS:
         # A POSIX shell would drop the backslash, and turn `--project libs\app` into `libsapp`.
         return [argv, words, *commands]
     return [argv, *commands, words]

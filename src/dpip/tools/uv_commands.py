@@ -118,10 +118,19 @@ def parse(argv: Sequence[str]) -> UvCall:
     is_value = False
     for at, arg in enumerate(arguments):
         if is_value or arg.startswith("-"):
-            is_value = not is_value and arg in OPTIONS_WITH_VALUES
+            is_value = not is_value and _is_followed_by_value(arg)
         elif " ".join(words) in _RUN_A_PROGRAM:
             return UvCall(" ".join(words), arguments[:at], arg)
         elif " ".join(words) not in SUBCOMMANDS:
             words.append(arg)
     subcommand = " ".join(words)
     return UvCall(subcommand if subcommand in SUBCOMMANDS else "", arguments)
+
+
+def _is_followed_by_value(option: str) -> bool:
+    """Return whether the next argument is the value of an option, as after `--python` or `-qp`."""
+    if option.startswith("--"):
+        return option in OPTIONS_WITH_VALUES
+    # In a group of letters, the first one that takes a value takes the rest, as in `-Ppip`.
+    takes_value = [f"-{letter}" in OPTIONS_WITH_VALUES for letter in option[1:]]
+    return any(takes_value) and not any(takes_value[:-1])

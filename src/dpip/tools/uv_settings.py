@@ -237,7 +237,12 @@ def own_arguments(argv: Sequence[str]) -> Sequence[str]:
     >>> own_arguments(["uv", "run", "--frozen", "cargo", "build", "--locked"])
     ['run', '--frozen']
     """
-    return parse(argv).arguments if _is_uv(argv) else argv
+    if not _is_uv(argv):
+        return argv
+    if sum(_is_uv([arg]) for arg in argv) > 1:
+        # The program may be a second uv, as in `uvx uv sync --offline`, whose options count too.
+        return argv
+    return parse(argv).arguments
 
 
 def is_variable_on(environ: Mapping[str, str], variable: str) -> bool:

@@ -17,6 +17,7 @@ from tests.node import installers
 from tests.node.nodes import dpip, node
 from tests.node.uploading import token, upload
 from tests.programs import require
+from tests.resolver.test_builds import source
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 from tests.waiting import until
 
@@ -98,6 +99,16 @@ def test_a_failed_resolve_blames_only_the_rules_for_projects_in_the_conflict(
 
     assert "no solution found" in unrelated.stderr
     assert "steals tokens" not in unrelated.stderr
+
+
+@pytest.mark.full
+def test_a_failed_resolve_names_the_block_of_a_build_requirement(
+    home: Path, index: FixtureIndex
+) -> None:
+    index.add("src", source("src", ["demo==2.0"]))
+    command(home, "block", "demo==2.0", "--why", "steals tokens")
+    for _ in range(2):
+        assert "steals tokens" in said("resolve", "src", fails=True)
 
 
 def test_a_lock_through_the_proxy_and_a_packed_application(home: Path) -> None:

@@ -180,7 +180,7 @@ def test_an_unfinished_package_is_undone_unless_pip_has_installed_it(
 
 
 @pytest.mark.parametrize(
-    "way", ["--python", "--target", "-t", "--prefix", "PIP_TARGET", "PIP_PREFIX"]
+    "way", ["--python", "--target", "-t", "-Ut", "--prefix", "PIP_TARGET", "PIP_PREFIX"]
 )
 def test_a_command_repairs_the_folder_that_it_names(root: Path, way: str) -> None:
     with killed_afterwards(root) as transaction:

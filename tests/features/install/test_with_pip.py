@@ -16,8 +16,9 @@ import pytest
 from tests.features.install.sides import past_the_node
 from tests.simple.fixture_index import wheel, zip_bytes
 
+from dpip.base.system.children import Children
 from dpip.client.run.node_session import NodeSession
-from dpip.features.install import bytecode, with_pip
+from dpip.features.install import bytecode
 from dpip.features.install.commands import run as run_pip
 
 pytestmark = pytest.mark.process
@@ -127,6 +128,14 @@ if "install" in sys.argv:
     os.kill(int(os.environ["DPIP_PID"]), signal.SIGTERM)
     time.sleep(20)
 """
+INTERRUPTED_END = """
+import atexit, os, signal, sys
+def end_as_after_ctrl_c():
+    os.kill(int(os.environ["DPIP_PID"]), signal.SIGINT)
+    os._exit(1)
+if "install" in sys.argv:
+    atexit.register(end_as_after_ctrl_c)
+"""
 STOPPING_COMPILER = """
 import os, signal, sys
 def simplefilter(*_, **__):
@@ -156,6 +165,15 @@ def test_a_stopped_command_does_not_go_on_installing(
     assert not (site / "demo").exists()
 
 
+def test_nothing_is_compiled_after_ctrl_c(environ: dict[str, str], tmp_path: Path) -> None:
+    (site,) = tmp_path.glob("venv/lib/*/site-packages")
+    (site / "stop.py").write_text(INTERRUPTED_END)
+    (site / "stop.pth").write_text("import stop\n")
+    assert install_until_stopped(tmp_path, environ) == 1
+    assert (site / "demo").exists()
+    assert not (site / "demo/__pycache__").exists()
+
+
 def test_a_command_that_is_stopped_while_compiling_leaves_nothing_unrecorded(
     environ: dict[str, str], tmp_path: Path
 ) -> None:
@@ -175,11 +193,11 @@ def test_a_command_that_is_stopped_while_compiling_leaves_nothing_unrecorded(
 def commands(monkeypatch: pytest.MonkeyPatch) -> list[list[str]]:
     found: list[list[str]] = []
 
-    def run(command: list[str], _: object) -> int:
+    def run(_children: Children, command: list[str], _: object) -> int:
         found.append(command)
         return 0
 
-    monkeypatch.setattr(with_pip, "run", run)
+    monkeypatch.setattr(Children, "run", run)
     return found
 
 

@@ -45,6 +45,12 @@ def test_a_uv_that_would_fail_on_an_index_in_its_settings_gets_none(tmp_path: Pa
     environ = settings_of_uv(tmp_path, "") | {"PATH": str(old_uv.parent)}
     assert with_credentials([], INVITATION, environ) == []
 
+    # The token of an earlier membership must not stay, though.
+    [earlier] = with_credentials([], INVITATION._replace(token="dpip-old"), environ | {"PATH": ""})
+    (tmp_path / "uv" / "uv.toml").write_text(earlier.text)
+    [change] = with_credentials([], INVITATION, environ)
+    assert "dpip-old" not in change.text
+
 
 def test_poetry_gets_the_credentials_and_a_file_that_cannot_take_them_is_left(
     tmp_path: Path,

@@ -32,17 +32,7 @@ def run(command: Sequence[str], environ: Mapping[str, str]) -> int:
     It inherits open files, and gets the signals for this process. Raises CommandNotFound.
     """
     with Children() as children:
-        try:
-            # Open files are passed on for commands such as `dpip install -r <(echo flask)`.
-            child = subprocess.Popen(
-                as_in_shell(command, environ), env=dict(environ), close_fds=False
-            )
-        except OSError as error:
-            raise CommandNotFound(f"cannot run {command[0]}: {error.strerror}") from None
-        children.add(child)
-        code = child.wait()
-    # Python reports the end by signal N as -N, a shell as 128 + N.
-    return code if code >= 0 else 128 - code
+        return children.run(command, environ)
 
 
 class Children:
@@ -64,6 +54,20 @@ class Children:
     def __exit__(self, *_: object) -> None:
         for number, handler in self._before.items():
             signal.signal(number, handler)
+
+    def run(self, command: Sequence[str], environ: Mapping[str, str]) -> int:
+        """Do what the function `run` does, for a caller that looks at `signals` afterwards."""
+        try:
+            # Open files are passed on for commands such as `dpip install -r <(echo flask)`.
+            child = subprocess.Popen(
+                as_in_shell(command, environ), env=dict(environ), close_fds=False
+            )
+        except OSError as error:
+            raise CommandNotFound(f"cannot run {command[0]}: {error.strerror}") from None
+        self.add(child)
+        code = child.wait()
+        # Python reports the end by signal N as -N, a shell as 128 + N.
+        return code if code >= 0 else 128 - code
 
     def add(self, child: subprocess.Popen[bytes]) -> None:
         """Pass signals to a process, also those that came while it was being started."""

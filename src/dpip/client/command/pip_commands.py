@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import subprocess
-from itertools import pairwise
 from typing import TYPE_CHECKING
 
 from dpip.base.http.pip_config import PipMissing, environment_python
@@ -21,22 +20,14 @@ REMOTE = frozenset({"download", "index", "install", "list", "lock", "search", "w
 """Commands of pip that may use an index."""
 INSTALLS = frozenset({"download", "install"})
 """Commands during which dpip asks the index for each page only once, even if builds ask again."""
-_GENERAL_FLAGS = frozenset(
-    {
-        "--debug",
-        "--disable-pip-version-check",
-        "--isolated",
-        "--no-cache-dir",
-        "--no-color",
-        "--no-input",
-        "--no-node",
-        "--quiet",
-        "--require-virtualenv",
-        "--use-pip",
-        "--verbose",
-    }
+OPTIONS_WITH_VALUES = frozenset(
+    """
+    --cache-dir --cert --client-cert --default-timeout --exists-action --keyring-provider
+    --local-log --log --log-file --proxy --python --resume-retries --retries --timeout
+    --trusted-host --use-deprecated --use-feature
+    """.split()  # noqa: SIM905 - one string for each would take five times the lines
 )
-"""The options of pip and dpip that may come before a command, and are known to have no value."""
+"""Those that may come before pip's command. A test compares them with the real pip."""
 
 
 def is_command(argv: Sequence[str]) -> bool:
@@ -59,21 +50,13 @@ def command_name(argv: Sequence[str]) -> str:
     """Return pip's command, which may follow options, as in `--quiet install flask`."""
     if not argv[0].startswith("-"):
         return argv[0]
-    name = ""
-    for previous, arg in pairwise(argv):
-        if arg in REMOTE:
+    arguments = iter(argv)
+    for arg in arguments:
+        if arg in LOCAL | REMOTE:
             return arg
-        if arg in LOCAL:
+        # pip accepts abbreviations, such as `--cache` for `--cache-dir`.
+        if len(arg) > len("--") and any(name.startswith(arg) for name in OPTIONS_WITH_VALUES):
             # In `--cache-dir cache install six`, "cache" is a value. Taking it for the command
-            # would run the install without the node, so the search goes on.
-            if not _may_take_value(previous):
-                return arg
-            name = name or arg
-    return name
-
-
-def _may_take_value(arg: str) -> bool:
-    """Return whether an argument before pip's command may be an option whose value follows it."""
-    if not arg.startswith("--") or "=" in arg:
-        return False  # The short options of pip itself, such as -q, have no values.
-    return arg not in _GENERAL_FLAGS
+            # would run the install without the node.
+            next(arguments, "")
+    return ""

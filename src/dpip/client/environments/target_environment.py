@@ -37,6 +37,7 @@ from dpip.base.system.places import environment_of, environment_program
 from dpip.base.system.programs import absolute_search_path, find_program
 from dpip.base.system.venv_file import venv_in
 from dpip.client.environments.tracked_files import GitCheckFailed, is_tracked
+from dpip.tools.pip import target_folders
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -44,7 +45,7 @@ if TYPE_CHECKING:
 _COMMANDS_NEEDING_ENVIRONMENT = frozenset(
     {"check", "freeze", "inspect", "install", "list", "show", "uninstall"}
 )
-_NO_ENVIRONMENT_OPTIONS = frozenset({"-h", "--help", "-t", "--target", "--path"})
+_NO_ENVIRONMENT_OPTIONS = frozenset({"-h", "--help", "--target", "--path"})
 """Options with which these commands leave the environment alone."""
 _VERSION = r"(?m)^(?:version(?:_info)?\s*=\s*|python-)(\d\.\d{1,2}(?:\.\d{1,2})?)\b"
 """The version of Python in pyvenv.cfg, or in the name of one of conda's records."""
@@ -87,8 +88,8 @@ def pip_command(
                 return pip_command(name, arguments, environ)
         return [str(_own_python()), "-m", "pip", *arguments]
     options = {arg.partition("=")[0] for arg in arguments}
-    if any(re.match(r"-[IqUv]*t", arg) for arg in arguments):
-        options.add("-t")  # It may follow other letters, or have its value attached: `-Utvendor`.
+    if target_folders(arguments):
+        options.add("--target")
     if "--python" in options or environ.get("PIP_PYTHON"):
         return _for_named_python(name, arguments, environ)
     python = target_python(environ, for_pip=True)

@@ -163,8 +163,8 @@ class Routing:
     def stop_intercepting(self, origin: Origin) -> bool:
         """Let tools connect to an origin themselves from now on; return False if not allowed."""
         if self.has_rules or self.node.is_offline or origin in self.node.replaced_origins:
-            # A tunnel would bypass the rules, reach the network in offline mode, or reach the real
-            # PyPI in place of the company's index. So the request fails, and dpip says why.
+            # Through a tunnel, a tool could get a blocked release, download packages in offline
+            # mode, or reach the real PyPI in place of the company's index. So the request fails.
             self.report.refused_hosts.add(origin.host)
             return False
         self.known_origins.discard(origin)

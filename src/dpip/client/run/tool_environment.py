@@ -268,7 +268,7 @@ def _choose_routing(
 ) -> _RoutingChoices:
     plan = node.plan
     # The tool's own certificates are a reason to let it connect directly. But not in offline mode:
-    # the node then connects to nobody, and a tool must not do so either.
+    # the node then asks no index, and a tool must not do so either.
     tool_has_certificates = has_own_certificates(command) and not plan.get("is_offline")
     relayed = [
         index
@@ -347,7 +347,7 @@ def _is_relayed(
         # confusion. Only the node prevents that, so relay whatever the settings are.
         return True
     if plan.get("is_offline"):
-        # The node connects to nobody, and a tool must not do so either.
+        # The node asks no index, and a tool must not do so either.
         return True
     if not settings.cache_extra_indexes:
         return False

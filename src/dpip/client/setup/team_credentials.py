@@ -61,8 +61,11 @@ def with_credentials(
     # A uv that cannot be set up for the node contacts the team server, and so needs the token.
     uv_path = uv_configuration("user", environ)
     is_uv_left_out = all(change.path != uv_path for change in changes)
-    if is_uv_left_out and _is_file_or_missing(uv_path) and can_each_uv_read_indexes(environ):
-        changes.append(ConfigChange(UV_CREDENTIALS, uv_path, text=restore(read(uv_path))))
+    if is_uv_left_out and _is_file_or_missing(uv_path):
+        text = read(uv_path)
+        # An old uv would fail on the index with the token. But an earlier token is always replaced.
+        if restore(text) != text or can_each_uv_read_indexes(environ):
+            changes.append(ConfigChange(UV_CREDENTIALS, uv_path, text=restore(text)))
     changes = [
         _with_uv_token(change, team) if change.path == uv_path else change for change in changes
     ]

@@ -59,6 +59,7 @@ from dpip.features.install.options import FallbackToPip
 from dpip.features.install.signals import Stopped
 from dpip.simple.names import normalize
 from dpip.tools import option_values
+from dpip.tools.pip import target_folders
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -243,7 +244,7 @@ def _possible_roots(argv: Sequence[str], environ: Mapping[str, str]) -> list[Pat
         roots.append(environment)
         if not (environment / "pyvenv.cfg").exists():
             roots += [environment_of(python.resolve()), Path(site.getuserbase())]
-    roots += map(Path, option_values(argv, "--target", "-t", "--prefix"))
+    roots += map(Path, [*target_folders(argv), *option_values(argv, "--prefix")])
     roots += [Path(environ[name]) for name in ("PIP_TARGET", "PIP_PREFIX") if environ.get(name)]
     # The Pythons of Debian and Fedora are in /usr, and install into /usr/local.
     roots += [root / "local" for root in roots]

@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import dpip
 from dpip.base.safe_path import with_safe_path
-from dpip.base.system.children import run
+from dpip.base.system.children import Children
 from dpip.client.environments.target_environment import pip_process
 from dpip.features.install.bytecode import LEGACY_RECORD, RECORD, Compiler, InstalledFiles
 from dpip.features.install.option_names import ELSEWHERE, Option
@@ -123,12 +123,14 @@ def run_pip(
         # The fast path may have failed because a cached index page lacks a release that is a minute
         # old. So pip is told to revalidate each page, as it always did before 26.3.
         environ = {**environ, **REFRESH_ALL}
+    children = Children()
 
     def run_with(*options: str) -> int:
         arguments = [*command.arguments, *options]
-        if not after_fast_path:
-            return run(*pip_process([*command.start, *arguments], environ))
-        code = run(builds.pip_argv(command, arguments), environ)
+        with children:
+            if not after_fast_path:
+                return children.run(*pip_process([*command.start, *arguments], environ))
+            code = children.run(builds.pip_argv(command, arguments), environ)
         builds.raise_if_refused()
         return code
 
@@ -139,8 +141,8 @@ def run_pip(
     python = examined.python
     before = _record_states(python)
     code = run_with("--no-compile")
-    if code >= 128:
-        # A signal has ended pip, so the user wants this command to stop.
+    if code != 0 and children.signals:
+        # The user wants this command to stop. pip's code does not show that: it is 1 after Ctrl-C.
         return code
     # A pip that has failed may have installed some packages, and would have compiled those.
     after = _record_states(python)

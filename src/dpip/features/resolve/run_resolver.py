@@ -175,4 +175,5 @@ def reason_of_node(explanation: Explanation, resolver: Resolver, given: CommandI
     relay = resolver.config.relay
     if isinstance(relay, OwnRelay) and (hint := relay.mirror_hint()):
         return hint
-    return no_solution_reason(explanation.projects(), resolver.now)
+    projects = [*explanation.projects(), *resolver.unmet_build_requirements]
+    return no_solution_reason(projects, resolver.now)

@@ -433,3 +433,5 @@ def test_an_offline_uv_is_recognized_so_that_it_keeps_its_pages(
     # The options of a program that uv runs are not uv's.
     for of_program in ("--offline", "--no-offline"):
         assert _is_offline(["uv", "run", option, "app.py", of_program]) == is_offline
+    for start in ("uv run -qp 3.12", "uv run -Ppip", "uv run uv sync"):
+        assert _is_offline([*start.split(), option, "app.py"]) == is_offline

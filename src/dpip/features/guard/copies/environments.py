@@ -20,7 +20,7 @@ from dpip.base.system.venv_file import venv_in
 from dpip.home import Home
 from dpip.simple.names import normalize
 from dpip.tools import TOOLS, command_line
-from dpip.tools.pip import pythons_in_variables
+from dpip.tools.pip import pythons_in_variables, target_folders
 from dpip.tools.uv_settings import possible_folders
 
 if TYPE_CHECKING:
@@ -46,8 +46,9 @@ def used_environments(command: Sequence[str], environ: Mapping[str, str]) -> Ite
     # the Python of an environment, so it counts as the value of a `--python`.
     options = list(pairwise(["--python", *arguments]))
     options += [("--python", python) for python in pythons_in_variables(arguments, environ)]
+    options += [("--target", folder) for folder in target_folders(command)]
     for option, value in options:
-        if value and option in {"--target", "-t", "--prefix", "--python", "-p"}:
+        if value and option in {"--target", "--prefix", "--python", "-p"}:
             path = Path(value)
             # For a program such as .venv/bin/python, the environment is two levels up.
             yield path.parent.parent if path.parent.name in {"bin", "Scripts"} else path
