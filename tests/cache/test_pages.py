@@ -312,6 +312,24 @@ def test_expired_page_is_requested_again_and_keeps_its_time(mirror: Mirror) -> N
     assert mirror.index.asked["thing"] == 3
 
 
+def test_expired_page_stays_expired_if_the_index_sends_an_older_one(mirror: Mirror) -> None:
+    old, new = (mirror.index.add("thing", f"thing-{n}.0.tar.gz", b"%d" % n) for n in (1, 2))
+    mirror.index.pages["thing"] = Project("thing", (old,), last_serial=9)
+    pages = mirror.pages()
+
+    async def story() -> None:
+        await pages.page("thing")
+        pages.cache.expire("thing")
+        # A CDN lags behind, and catches up while the stored page would still be fresh.
+        mirror.index.pages["thing"] = Project("thing", last_serial=8)
+        assert (await pages.page("thing")).stale
+        mirror.index.pages["thing"] = Project("thing", (old, new), last_serial=10)
+        mirror.clock.time += 60
+        assert b"thing-2.0" in (await pages.page("thing")).json
+
+    asyncio.run(story())
+
+
 def test_clock_set_back_does_not_keep_a_page_fresh(mirror: Mirror) -> None:
     async def story() -> None:
         mirror.index.add("thing", "thing-1.0.tar.gz", b"1")

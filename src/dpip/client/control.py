@@ -11,8 +11,9 @@ and records a digest of each. A command with other values restarts the node, unl
 is using it. For example, `DPIP_OFFLINE=1 dpip install` restarts the node offline.
 
 A *shared* node keeps its settings, because others rely on them: the user has started it, or it
-serves other machines. A command whose `DPIP_*` variables differ from those settings is refused. The
-same holds for any node after `dpip setup`, because plain pip and uv then use it too.
+serves other machines. A command whose `DPIP_*` variables differ from those settings is refused.
+After `dpip setup`, plain pip and uv use the node too. An automatic node may then still be
+restarted, but not with `DPIP_*` variables that differ from the saved settings.
 
 After an upgrade of dpip, the node runs other code than the command. It is then restarted too,
 unless it is in use. A shared node is restarted only if it runs in the background, and is not of a
@@ -210,7 +211,8 @@ def ensure_running(settings: Settings) -> RunningNode:
     home, variables = settings.home, _variable_digests(os.environ)
     with register_and_lock(home) as has_other_users:
         node = _usable_node(home)
-        if node and Home(home).has_secondaries():  # Other machines use the same home.
+        if node and Home(home).has_secondaries():
+            # Other machines mount this home too, and may have changed its rules.
             node = _wait_until_caught_up(home, node, with_pages=not has_other_users)
         if node is None:
             _check_settings_for_new_node(settings)
@@ -228,6 +230,7 @@ def ensure_running(settings: Settings) -> RunningNode:
             return node
 
         # Case 3. The node is automatic, and has other variables or other code than this command.
+        # After `dpip setup`, the first check keeps the command's variables from plain pip and uv.
         _check_settings_for_new_node(settings)
         if has_other_users:
             raise _in_use_error(node, variables)
@@ -551,27 +554,27 @@ def as_arguments(flags: Mapping[str, object]) -> list[str]:
 
 
 def stop_for_restart(
-    home: Path, admin: Admin, network: Mapping[str, str] | None = None
+    home: Path, admin: Admin, network_variables: Mapping[str, str] | None = None
 ) -> Callable[[], RunningNode]:
     """Stop a node, and return a function that starts it again with its flags and variables.
 
-    `network` replaces the node's network variables, such as HTTPS_PROXY. Raises the errors of
-    `stop`. Before stopping the node, it may raise NotRestartable, or UsageError if the settings are
-    invalid.
+    `network_variables` replaces the node's network variables, such as HTTPS_PROXY. Raises the
+    errors of `stop`. Before stopping the node, it may raise NotRestartable, or UsageError if the
+    settings are invalid.
     """
     if (launch := _flags_and_environ_of(home, admin)) is None:
         raise NotRestartable(
             f"the node (process {admin.node.pid}) runs in a terminal or under a service manager"
         )
     flags, environ = launch
-    if network is not None:
+    if network_variables is not None:
         is_automatic = STARTED_WITH in environ
         # Give an automatic node only the variables whose digests it records. Any other, such as
         # PIP_TRUSTED_HOST, would silently apply to later commands too. The exception is a node
         # after `dpip setup`: it serves plain pip and uv, and so gets all network variables.
         if is_automatic and not has_fixed_port(home):
-            network = pip_config.user_environment(network)
-        environ = {**pip_config.without_network_variables(environ), **network}
+            network_variables = pip_config.user_environment(network_variables)
+        environ = {**pip_config.without_network_variables(environ), **network_variables}
         if is_automatic:
             # Its digests must match its new variables.
             environ = {**environ, STARTED_WITH: json.dumps(_variable_digests(environ))}

@@ -123,6 +123,15 @@ def test_a_file_is_found_in_a_shell_script(script: str, filename: str, tmp_path:
     assert named_files(ToolCommand(["sh", "-c", script], tmp_path, {})).get(URL) == HASHED
 
 
+def test_a_url_in_a_script_gets_no_hash_of_another_requirement(tmp_path: Path) -> None:
+    def found_in(script: str) -> NamedFile | None:
+        return named_files(ToolCommand(["sh", "-c", script], tmp_path, {})).get(URL)
+
+    other = f"echo 'desk==1 --hash=sha256:{OTHER}' > r.txt"
+    assert found_in(f"pip install {URL} && {other}") == UNHASHED
+    assert found_in(f"echo 'lamp @ {URL} --hash=sha256:{HASH}' > a.txt; {other}") == HASHED
+
+
 def test_any_url_after_a_name_is_an_archive_but_no_repository(tmp_path: Path) -> None:
     command = ["pip", "install", f"lamp @ {TAG}", "desk @ git+https://git.example/desk"]
     found = named_files(ToolCommand(command, tmp_path, {}))

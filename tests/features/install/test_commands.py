@@ -36,6 +36,7 @@ OWN_PIP = Path(sysconfig.get_path("purelib"), "pip")
     ("line", "settings", "reason"),
     [
         ("install -qUr a.txt -c b.txt --pre lamp[red] --timeout=5", {}, ""),
+        ("install -q-pre lamp", {}, "-q takes no value"),
         ("download lamp -d out", {"root-user-action": "ignore", "version": "1"}, ""),
         ("install lamp", {"user": "no"}, ""),
         ("install lamp", {"dry-run": "yes"}, "the setting dry-run"),
@@ -48,7 +49,7 @@ OWN_PIP = Path(sysconfig.get_path("purelib"), "pip")
         ("install lamp --root folder", {}, "--root"),
         ("install lamp -d folder", {}, "--dest"),
         ("install lamp --timeout soon", {}, "this value of --timeout"),
-        ("install lamp -r", {}, "-r is not used"),
+        ("install lamp -r", {}, "-r needs a value"),
     ],
 )
 def test_only_known_options_are_handled(line: str, settings: dict[str, str], reason: str) -> None:

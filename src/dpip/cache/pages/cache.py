@@ -9,7 +9,8 @@ dpip's proxy has intercepted. Both kinds of request take the same steps:
 2. If not, the index is asked. Clients that would send the same request share a single one.
 3. The answer confirms the stored page, replaces it, or is refused because its serial (PyPI's
    counter of changes) is older.
-4. If there is no answer in time, the stored page is served as stale (`cache/outages.py`).
+4. If there is no answer in time, the stored page is served as stale (`cache/outages.py`). If
+   the host is down, that is also an *outage*, in which files cannot be downloaded either.
 
 A tool (`PageClient.is_tool`) believes that it talks to the index, so it is treated differently:
 
@@ -403,7 +404,7 @@ class PageCache:
 
         Such a page may be upstream's, from before the followed index had the project.
         """
-        # The error of a followed index says how the URLs of its own files begin.
+        # A followed index adds to its errors the prefix that the URLs of all its files have.
         url_prefix = error.context.get(ONLY_FILES_AT)
         if not url_prefix:
             return False
@@ -481,10 +482,13 @@ class PageCache:
         if isinstance(answer, ProjectNotFound):
             await self._store_refusal(lookup, answer)
             raise answer
-        if answer.is_modified:
-            page = await self._store_answer(lookup, answer)
-        else:
-            page = await self._confirm(lookup, answer)
+        store = self._store_answer if answer.is_modified else self._confirm
+        try:
+            page = await store(lookup, answer)
+        except DpipError:
+            if was_expired:
+                self._expired.add(name)  # The stored page has been neither replaced nor confirmed.
+            raise
         if answer.stale:
             # The index is another dpip node that cannot reach its own upstream. It may leave files
             # out meanwhile, so the next request asks again.
@@ -511,7 +515,7 @@ class PageCache:
         # A download may have added to the page meanwhile, or a peer may have sent a newer one.
         content = self.catalog.content(lookup.name) or stored.content
         if content.version != stored.content.version:
-            # But a tool must get the page that was confirmed to it, and not another tool's.
+            # If another tool's answer has replaced the page, this tool still gets its own.
             confirmed = stored.content.response
             if confirmed is not None and _was_overwritten(content, lookup.client, confirmed):
                 content = stored.content

@@ -191,7 +191,7 @@ def named_files(command: ToolCommand) -> NamedFiles:
         for lock in command.summaries(lock_texts(command, files)):
             result.add_locked(lock.files)
             for url, hashes in lock.archives:
-                _add_direct_urls(result, [url], set(hashes))
+                _add_direct_url(result, url, set(hashes))
     texts = list(project_texts(command))
     for script in files.scripts:
         texts += re.findall(_SCRIPT_METADATA, read_text(script))
@@ -204,7 +204,7 @@ def named_files(command: ToolCommand) -> NamedFiles:
         _add_urls_in_argument(result, argument, command.environ)
     for entry in files.requirements:
         if entry.requirement.url:
-            _add_direct_urls(result, [entry.requirement.url], set(entry.sha256_hashes))
+            _add_direct_url(result, entry.requirement.url, set(entry.sha256_hashes))
     return result
 
 
@@ -239,14 +239,18 @@ def _add_urls_in_argument(files: NamedFiles, argument: str, environ: Mapping[str
     for raw_line in argument.replace("\\\n", " ").splitlines():
         # Expand the environment variables that are set, and leave the others as they are.
         line = VARIABLE.sub(lambda match: environ.get(match[1], match[0]), raw_line)
-        _add_direct_urls(files, _archive_urls_in(line), set(re.findall(_HASH_OPTION, line)))
+        for url in _archive_urls_in(line):
+            # A line of a script may have several requirements. So only the hashes that directly
+            # follow a URL are its own.
+            options = re.match(rf"(?:\s+{_HASH_OPTION})*", line.partition(url)[2])
+            hashes = re.findall(_HASH_OPTION, options[0] if options else "")
+            _add_direct_url(files, url, set(hashes))
 
 
-def _add_direct_urls(files: NamedFiles, urls: Iterable[str], hashes: set[str]) -> None:
+def _add_direct_url(files: NamedFiles, url: str, hashes: set[str]) -> None:
     # If several hashes are allowed, there is no telling which one the file at a URL has.
     sha256 = next(iter(hashes)) if len(hashes) == 1 else ""
-    for url in urls:
-        files.add_direct(url, sha256)
+    files.add_direct(url, sha256)
 
 
 def _archive_urls_in(text: str) -> list[str]:

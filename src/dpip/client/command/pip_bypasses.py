@@ -116,8 +116,8 @@ def unsafe_options(command: ToolCommand) -> list[PipOption]:
 def first_real_pip_option(options: Sequence[PipOption], command: ToolCommand) -> PipOption | None:
     """Return the first of `options` that is meant for pip, or None. Raises PipMissing.
 
-    A command-line argument always is. A name from a variable or a file counts only if the installed
-    pip has an option of that name.
+    `options` are from `unsafe_options`. A command-line argument is always meant for pip. A name
+    from a variable or a file counts only if the installed pip has an option of that name.
     """
     if argument := next((option for option in options if option.is_argument), None):
         return argument
@@ -223,8 +223,9 @@ def _options_in_settings(
         if is_isolated:
             return False
         if path in environment_files:
-            # dpip overrides the proxy with PIP_PROXY only if it has seen one in pip's settings. It
-            # may not have read this file, as with `pip --python env install six`.
+            # This is the pip.conf of an environment that may not be active, as with `pip --python
+            # env install six`. `proxy/environment.py` does not read it, and so overrides its proxy
+            # with PIP_PROXY only if the settings that it does read have a proxy too.
             return _has_proxy(environ)
         return True
 
@@ -241,6 +242,7 @@ def _options_in_settings(
         for variable, value in environ.items():
             if variable.startswith("PIP_") and value and variable not in _HANDLED_VARIABLES:
                 configured[option_of(variable.removeprefix("PIP_"))] = value, variable
+    # The files' values have been filtered already, but not those of the variables.
     return [
         PipOption(name, shown)
         for name, (value, shown) in configured.items()

@@ -109,9 +109,9 @@ class GitWrapper:
         log = shlex.quote(str(self._log))
         self._programs.mkdir()
         script = self._programs / "git"
-        # `redirects.py` also puts the settings into the variables GIT_CONFIG_KEY_<n>, after any of
-        # the user's. git reads only the first GIT_CONFIG_COUNT of them, so with the user's own
-        # count it ignores those of dpip.
+        # A call that prunes branches runs without dpip's settings. `redirects.py` has also put
+        # those into the variables GIT_CONFIG_KEY_<n>, after any of the user's. git reads only the
+        # first GIT_CONFIG_COUNT of them, so restoring the user's count hides those of dpip.
         count = shlex.quote(environ.get("GIT_CONFIG_COUNT", "0"))
         run_without_settings = f'export GIT_CONFIG_COUNT={count}; exec {shlex.quote(program)} "$@"'
         script.write_text(
@@ -140,12 +140,14 @@ class GitWrapper:
 def fetched_sources(calls: Iterable[GitCall]) -> list[GitSource]:
     """Return the repositories and revisions that calls of git have asked for. Pure.
 
-    Tools fetch a revision in one of three ways:
+    Tools fetch a revision in one of four ways:
 
         pip           git clone URL FOLDER, and then in that folder: git show-ref REVISION
         uv            git fetch URL +refs/heads/REVISION:refs/remotes/origin/REVISION
+        uv, short id  git fetch URL +refs/heads/*:…, and then: git rev-parse REVISION^0
         pre-commit    git remote add origin URL, and then: git fetch origin REVISION
 
+    So a repository may be named in one call, and its revision in a later one in the same folder.
     A clone in which no revision is asked for stands for the default branch.
     """
     sources: list[GitSource] = []
@@ -158,6 +160,7 @@ def fetched_sources(calls: Iterable[GitCall]) -> list[GitSource]:
         folder, subcommand, operands, branch = _parse_call(call)
         fetches_origin = subcommand == "fetch" and (not operands or operands[0] == "origin")
         if fetches_origin and folder in remotes:
+            # From its first fetch on, a remote that was added is treated like a clone.
             awaiting_revision[folder] = remotes.pop(folder)
         match subcommand, operands:
             case "clone", [url, *rest]:

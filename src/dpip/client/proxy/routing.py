@@ -126,6 +126,7 @@ class Routing:
         """The extra indexes that have pages or files on each origin: {origin: {index URL: bool}}.
         The bool is True if tools ask the index for every project, and not only for chosen ones."""
         self.add_extra(extra, {*map(origin_of, origin_urls)})
+        # `may_intercept` reads only `known_origins`, and `_left_to_tools` for any other origin.
         self.index_origins = {*map(origin_of, origin_urls), *self.extra}
         """The origins of the indexes that are known at the start of the command."""
         self.known_origins = {origin_of(node.url), *self.index_origins}
@@ -234,7 +235,11 @@ class Routing:
         return sorted(self.locked.of(normalize(name)))[:MAX_LOCKED]
 
     def connect_to_node(self) -> socket.socket | None:
-        """Return a connection that has proved to lead to the node; None to go on without it."""
+        """Return a connection on which the node has proved its identity.
+
+        Returns None if the node has ended, and the command may reach its indexes directly instead.
+        Otherwise a lost node raises DpipError, whose message is also added to the report.
+        """
         try:
             return self.node.connect()
         except DpipError as error:

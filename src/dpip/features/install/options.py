@@ -195,8 +195,8 @@ def parse_argv(argv: Iterable[str], source: Source) -> Iterator[GivenOption]:
         if name not in KNOWN or spelling == Option.WARN_CONFLICTS:
             raise FallbackToPip(f"dpip does not know the option {shown}")
         if name in FLAGS:
-            if is_long and has_attached_value:
-                raise FallbackToPip(f"{shown} is not used as it should be")
+            if has_attached_value and (is_long or value.startswith("-")):
+                raise FallbackToPip(f"{shown} takes no value")
             yield GivenOption(name, "" if spelling in NEGATIONS else "1", source)
             if has_attached_value:
                 remaining.append(f"-{value}")  # the other letters of `-qUr`
@@ -205,7 +205,7 @@ def parse_argv(argv: Iterable[str], source: Source) -> Iterator[GivenOption]:
         elif remaining:
             yield GivenOption(name, remaining.pop(), source)
         else:
-            raise FallbackToPip(f"{shown} is not used as it should be")
+            raise FallbackToPip(f"{shown} needs a value")
 
 
 def with_settings(options: PipOptions, sections: Iterable[Mapping[str, str]]) -> PipOptions:
