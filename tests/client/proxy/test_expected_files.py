@@ -17,7 +17,7 @@ WHEEL, LOCKED = "oil_lamp-1.0%2Bcpu-py3-none-any.whl", "a" * 64
 @pytest.fixture
 def routing() -> Routing:
     locked = LockedHashes(lambda: [("Oil_Lamp", {LOCKED})])
-    return routing_for(INDEX, exempt=[EXEMPT], locked=locked)
+    return routing_for(INDEX, exempt_urls=[EXEMPT], locked=locked)
 
 
 @pytest.mark.parametrize(("takes_all", "guarded"), [(True, [INDEX, OTHER]), (False, [INDEX])])

@@ -329,9 +329,9 @@ def test_a_prepared_wheel_needs_a_confirmation_and_the_metadata_that_was_resolve
     for name in ("WheelReuse", "Workers", "TreeWriter", "read_wheel"):
         monkeypatch.setattr(preparing, name, Mock())
     monkeypatch.setattr(
-        preparing, "read_prepared", lambda _: Mock(record=SimpleNamespace(name=record))
+        preparing, "read_prepared", lambda _: Mock(parsed=SimpleNamespace(name=record))
     )
-    fetcher = Mock(confirm=lambda _: is_confirmed)
+    fetcher = Mock(node_would_serve=lambda _: is_confirmed)
     with preparing.Preparation(examined(), Mock(root=tmp_path), tmp_path, fetcher) as preparation:
-        preparation.fetch(Mock(record=SimpleNamespace(name="same")), Mock())
+        preparation.fetch(Mock(metadata=SimpleNamespace(name="same")), Mock())
     assert fetcher.download.called != is_reused
