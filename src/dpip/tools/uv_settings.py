@@ -208,9 +208,10 @@ def _settings(call: UvCall, folder: Path, environ: Mapping[str, str]) -> UvSetti
     if call.group not in {"tool", "self"}:
         project = project_of(call, folder, environ)
         files = _nearest_settings(workspace_root(project) or project)
-    for scope in (
-        ("user",) if is_variable_on(environ, "UV_NO_SYSTEM_CONFIG") else ("user", "global")
-    ):
+    scopes = ["user"]
+    if not is_variable_on(environ, "UV_NO_SYSTEM_CONFIG"):
+        scopes.append("global")
+    for scope in scopes:
         path = uv_configuration(scope, environ)
         files[path] = read_toml(path)
     return UvSettings(files)

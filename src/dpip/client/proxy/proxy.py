@@ -15,8 +15,8 @@ Other programs, such as git, npm or curl, are always tunnelled, even to the host
 have their own CA certificates, and want the host's own answer.
 
 If the user has *rules*, such as blocked releases, package tools are intercepted for every host: a
-script may name an index that dpip has not found. The same holds with a `--find-links` page, whose
-files may be anywhere.
+script may name an index that dpip has not found. The same holds in offline mode, and with a
+`--find-links` page, whose files may be anywhere.
 
 Where the node answers 421, the request is not for an index, and the host itself gets it.
 Connections to hosts use the proxy and the certificates that the user has configured. The proxy

@@ -5,7 +5,8 @@ command's `Routing`. Tools such as pip and uv send their requests to a proxy (`p
 own installer and resolver send theirs straight to the node (`direct.py`), and need no proxy.
 
 The node answers for the hosts of the command's indexes. If the user has rules, such as blocks or
-private names, it answers for all hosts, because a script may name an index that dpip has not found.
+private names, or is offline, it answers for all hosts, because a script may name an index that dpip
+has not found.
 
 The node's *upstream* is its main index, and an *extra index* is any other index of the command. A
 *page* is the list of a project's files on an index. An *origin* is a scheme, a host and a port.
