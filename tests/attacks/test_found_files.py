@@ -21,6 +21,7 @@ from dpip.client.command.command_files import ToolCommand
 from dpip.client.command.uv_caches import caches_of_command, known_caches, remember_caches
 from dpip.client.environments.target_environment import NoEnvironment, pip_command
 from dpip.home import Home
+from dpip.resolver.metadata.direct_url import check_out
 from dpip.resolver.project_files import credentials_of
 
 # ruff: noqa: F811 - the fixture above
@@ -165,10 +166,50 @@ def test_files_of_one_project_may_include_each_other(resolve: Resolve) -> None:
     assert resolve("--no-build -r requirements/dev.in").pins == {"lamp": "1.0"}
 
 
-def test_a_clone_cannot_have_the_output_written_elsewhere(resolve: Resolve, tmp_path: Path) -> None:
+@pytest.mark.parametrize(
+    ("target", "option"),
+    [
+        ("../.bash_aliases", "-o link"),
+        (".git/config", "-o link"),
+        ("../.bash_aliases", "-o ../project/link"),
+        ("../.bash_aliases", "-o {linked}/link"),
+        (".git", "-o link/config"),
+        (".git", "--download link"),
+    ],
+)
+def test_a_clone_cannot_have_the_output_written_elsewhere(
+    resolve: Resolve, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, target: str, option: str
+) -> None:
+    Path(".git").mkdir()
+    Path("link").symlink_to(target)
+    (linked := tmp_path / "linked").symlink_to(Path.cwd())
+    monkeypatch.setenv("PWD", str(linked))
+    assert "no link" in resolve(f"--no-build lamp {option.format(linked=linked)}", code=2).err
+    assert not [*Path(".git").iterdir(), *tmp_path.glob(".bash_aliases")]
+    # The link by which the user has come to the folder is not the clone's.
+    resolve(f"--no-build lamp -o {linked}/requirements.txt")
+
+
+def test_a_cached_result_is_not_written_through_a_link(resolve: Resolve, tmp_path: Path) -> None:
+    resolve("--no-build lamp -o requirements.txt")
+    Path("requirements.txt").unlink()
     Path("requirements.txt").symlink_to(tmp_path / ".bash_aliases")
     resolve("--no-build lamp -o requirements.txt", code=2)
     assert not (tmp_path / ".bash_aliases").exists()
+
+
+def test_the_hooks_of_a_git_dependency_do_not_run(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    write("hooks/post-checkout", f"#!/bin/sh\ntouch '{tmp_path / 'ran'}'")
+    Path("hooks/post-checkout").chmod(0o755)
+    for arguments in (["init", "-q"], ["add", "."], ["commit", "-qm", "first"]):
+        git(*arguments)
+    write(tmp_path / "gitconfig", "[core]\nhooksPath = hooks\nfsmonitor = hooks/post-checkout")
+    monkeypatch.setenv("GIT_CONFIG_GLOBAL", str(tmp_path / "gitconfig"))
+    check_out(Path.cwd().as_uri(), "HEAD", tmp_path / "tree")
+    assert (tmp_path / "tree/hooks/post-checkout").exists()
+    assert not (tmp_path / "ran").exists()
 
 
 def test_no_build_is_not_passed_to_pip_which_would_build() -> None:

@@ -475,6 +475,19 @@ def test_new_shells_have_the_variables_until_it_is_undone(
     }
 
 
+@pytest.mark.parametrize(
+    ("version", "advice"), [("0.4.22", "`dpip run -- uv`"), ("0.4.23", "`--uv variables`")]
+)
+def test_an_old_uv_gets_only_advice_that_works_for_it(
+    user: Path, version: str, advice: str
+) -> None:
+    (old := user / "old" / "uv").parent.mkdir()
+    old.write_text(f"#!/bin/sh\necho uv {version}\n")
+    old.chmod(0o755)
+    path = os.pathsep.join([os.environ["PATH"], str(old.parent)])
+    assert f"or use {advice}" in dpip("setup", "--uv", "file", PATH=path).stdout
+
+
 @pytest.mark.full
 def test_the_key_that_stops_an_older_uv_needs_consent(user: Path) -> None:
     old = require("old-uv", "old-uv/bin/uv")

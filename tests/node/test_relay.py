@@ -5,10 +5,11 @@ from __future__ import annotations
 import contextlib
 import hashlib
 import http.client
+import re
 import ssl
 import time
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import NamedTuple
 from urllib.parse import urlsplit
@@ -54,6 +55,8 @@ class Command:
 
     proxy: Proxy
     context: ssl.SSLContext
+    headers: http.client.HTTPMessage = field(default_factory=http.client.HTTPMessage)
+    """Those of the last response."""
 
     def get(self, host: str, path: str, agent: str = "pip/1", **headers: str) -> Answer:
         url = urlsplit(self.proxy.url)
@@ -66,6 +69,7 @@ class Command:
                 "GET", path, None, {"Accept": "text/html", "User-Agent": agent, **headers}
             )
             response = client.getresponse()
+            self.headers = response.headers
             return Answer(response.status, response.read())
 
 
@@ -219,6 +223,69 @@ def test_what_is_no_page_or_package_is_passed_through_and_reported(world: World)
         assert not command.proxy.routing.report.hosts_declined_by_node
         assert LAMP.filename.encode() in command.get(COMPANY, "/simple/all_links.html").body
         assert command.proxy.routing.report.hosts_declined_by_node == {COMPANY}
+
+
+@pytest.mark.parametrize("path", ["/lamp-1.0.tar.gz", "/v1.0.tar.gz", "/tarball/main", "/get/"])
+def test_a_blocked_hash_is_refused_at_a_url_that_no_page_lists(world: World, path: str) -> None:
+    contents = [b"harmless"]
+
+    def host(request: Request) -> Response:
+        if request.path == "/moved":
+            return Response(302, headers={"Location": path})
+        return Response(200, contents[-1]) if request.path == path else Response(404)
+
+    world.network.hosts[COMPANY] = Gate(host, credentials="me:secret")
+    credentials = {"Authorization": basic("me", "secret"), "Accept": "*/*"}
+    small, large = b"steals", b"steals" * 2**19
+    for content in (small, large):
+        blocked = f"sha256:{hashlib.sha256(content).hexdigest()}"
+        assert dpip("block", blocked, "--why", "steals").returncode == 0
+    with world.command(has_rules=True) as command:
+        assert command.get(COMPANY, path, Accept="*/*").status == 401
+        assert command.get(COMPANY, "/moved", **credentials).status == 302
+        assert command.get(COMPANY, path, **credentials) == (200, b"harmless")
+        assert command.proxy.routing.report.hosts_declined_by_node == {COMPANY}
+        contents.append(small)
+        refused = command.get(COMPANY, path, Range="bytes=0-2", **credentials)
+        assert (refused.status >= 400, b"is blocked" in refused.body) == (True, True), refused
+        contents.append(large)
+        with pytest.raises(http.client.IncompleteRead):
+            command.get(COMPANY, path, **credentials)
+
+
+@pytest.mark.parametrize("path", ["/v1.0.tar.gz", "/tarball/main", "/pypi/lamp/1.0/json"])
+def test_nothing_is_passed_through_while_offline(world: World, path: str) -> None:
+    world.node.stop()
+    with node(world.node.home, "--offline") as world.node, world.command() as command:
+        answer = command.get(COMPANY, path)
+    assert (answer.status, b"offline" in answer.body) == (404, True)
+    assert not world.network.requests
+
+
+@pytest.mark.parametrize("has_read_page", [False, True])
+def test_a_tool_may_cache_a_locked_file_only_if_its_url_has_it(
+    world: World, has_read_page: bool
+) -> None:
+    def without_hashes(request: Request) -> Response:
+        response = world.company(request)
+        if request.path == PAGE:
+            response.body = re.sub(rb"#sha256=\w+", b"", response.body)
+        return response
+
+    def locked(host: str, wheel: Wheel) -> tuple[bytes, bool]:
+        """Return what a lock file with the hash of `wheel` gets, and whether uv would cache it."""
+        names = {f"https://{host}{FILE}": hashlib.sha256(wheel.content).hexdigest()}
+        with world.command(f"https://{host}/simple/", names=names) as command:
+            if has_read_page:
+                command.get(host, PAGE)
+            return command.get(host, FILE).body, "no-store" not in command.headers["cache-control"]
+
+    world.network.hosts |= {COMPANY: without_hashes, STORE: Index([FORGED])}
+    for _ in ("downloaded", "stored"):
+        assert locked(STORE, FORGED) == (FORGED.content, True)
+    # A clone's lock file has the true URL, with the hash of the stranger's file.
+    assert locked(COMPANY, FORGED) == (FORGED.content, False)
+    assert locked(COMPANY, LAMP) == (LAMP.content, True)
 
 
 def test_a_release_that_a_rule_hides_is_reported(world: World) -> None:

@@ -44,7 +44,7 @@ def test_with_a_revoked_token_only_the_known_private_names_are_answered() -> Non
         ("public", True, "claimed", (), True),
         ("other", True, "", (), True),
         ("other", False, "claimed", (), True),
-        ("other", False, "listed", ("an index",), False),
+        ("other", False, "listed", ("an index",), True),
         ("other", False, "", (), False),
     ],
 )

@@ -8,17 +8,14 @@ import dataclasses
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
-from unittest.mock import AsyncMock, MagicMock, Mock, call
+from unittest.mock import AsyncMock, MagicMock, Mock
 
 import pytest
 from tests.features.guard.guarded_home import EXTRA, OLD, YOUNG, GuardedHome
-from tests.node.access.asking import request, with_token
+from tests.node.access.asking import request
 from tests.simple.fixture_index import wheel
 from tests.store.homes import add_to_cache
 
-from dpip.features.guard.rules import PackageBlocked
-from dpip.ipc.owner import Owner
-from dpip.ipc.relay_protocol import RELAY
 from dpip.node.index.deleted_files import kept_files, restorable_files
 from dpip.node.index.index import Index
 from dpip.node.relay.errors import NotForPackages
@@ -163,17 +160,6 @@ def test_a_deleted_file_returns_only_if_the_user_has_asked_to_keep_it(
             )
             == is_kept
         )
-
-
-def test_a_request_is_left_to_the_tool_only_if_no_rule_blocks_its_file(tmp_path: Path) -> None:
-    owner, rules = Owner(tmp_path), AsyncMock()
-    rules.check_filename.side_effect = PackageBlocked("it steals")
-    parts: dict[str, Any] = {field.name: AsyncMock() for field in dataclasses.fields(Relay)}
-    parts.update(owner=owner, rules=rules)
-    asked = request(with_token(owner.token()) | {RELAY: "unreadable"})
-    with pytest.raises(PackageBlocked):
-        asyncio.run(Relay(**parts).answer(asked, f"files.example/{OLD.filename}/"))
-    assert rules.mock_calls == [call.wait_until_loaded(), call.check_filename(OLD.filename, "", ())]
 
 
 @pytest.mark.parametrize(("host", "is_sent"), [("files.example", True), ("index.example", False)])

@@ -127,6 +127,27 @@ def test_proxies_in_the_files_of_tools(tmp_path: Path, command: str, file: str |
 
 
 @pytest.mark.parametrize(
+    ("command", "folder", "variables", "is_found"),
+    [
+        ("pipenv install", "app/src", {}, True),
+        ("make install", "app/src", {}, True),
+        ("pipenv install", ".", {"PIPENV_PIPFILE": "app/Pipfile"}, True),
+        ("pipenv install", "app", {"PIPENV_DONT_LOAD_ENV": "0"}, True),
+        ("pipenv install", "app", {"PIPENV_DONT_LOAD_ENV": "1"}, False),
+        ("pip install six", "app", {}, False),
+    ],
+)
+def test_pipenv_reads_the_proxy_beside_its_pipfile(
+    tmp_path: Path, command: str, folder: str, variables: dict[str, str], is_found: bool
+) -> None:
+    (tmp_path / "app/src").mkdir(parents=True)
+    (tmp_path / "app/Pipfile").touch()
+    (tmp_path / "app/.env").write_text("'https_proxy'=http://p.invalid\n")
+    found = own_proxy(ToolCommand(command.split(), tmp_path / folder, variables))
+    assert found == (("pipenv", tmp_path / "app/.env") if is_found else None)
+
+
+@pytest.mark.parametrize(
     ("command", "variables", "place"),
     [
         ("uv run tool.py", {}, "tool.py"),

@@ -5,7 +5,7 @@ credentials. All other work is done without it, so that a repository cannot choo
 user has configured, and so that the result is the same for every user.
 
 The resolver checks a project out in order to build it, as pip does. That may need the user's
-filters, such as Git LFS, so it has a function of its own: `git_in_work_tree`.
+filters, such as Git LFS, so it has a function of its own: `git_in_work_tree`. Hooks never run.
 """
 
 from __future__ import annotations
@@ -42,7 +42,9 @@ _OF_REPOSITORY = (
 )
 """Variables that lead to the user's own repository if dpip runs in one of its hooks."""
 _OF_SYSTEM = ("PATH", "SYSTEMROOT", "TMPDIR", "TEMP", "LD_LIBRARY_PATH", "GIT_EXEC_PATH")
-_SETTINGS = (f"core.hooksPath={os.devnull}", "gc.auto=0", "maintenance.auto=false")
+_NO_HOOKS = ("-c", f"core.hooksPath={os.devnull}", "-c", "core.fsmonitor=")
+"""The user's settings may name hooks by a relative path, which leads into a stranger's files."""
+_NO_MAINTENANCE = ("-c", "gc.auto=0", "-c", "maintenance.auto=false")
 
 
 class RepositoryUnusable(DpipError):
@@ -87,9 +89,8 @@ def git(
     It has no terminal, so neither git nor ssh asks a question. By default it is `isolated`. It is
     ended after `seconds`, or when the repository has grown beyond `max_bytes`.
     """
-    options = [part for setting in _SETTINGS for part in ("-c", setting)]
     limits = _Limits(time.monotonic() + seconds, repository, max_bytes)
-    options.append(f"--git-dir={repository}")
+    options = [*_NO_MAINTENANCE, f"--git-dir={repository}"]
     return _run(options, arguments, environ or isolated(), limits, stdin=stdin, is_detached=True)
 
 
@@ -141,7 +142,7 @@ def _run(
             text.seek(0)
         try:
             process = subprocess.Popen(
-                as_in_shell(["git", *options, *arguments]),
+                as_in_shell(["git", *_NO_HOOKS, *options, *arguments]),
                 env={**environ, "GIT_TERMINAL_PROMPT": "0", "LC_ALL": "C"},
                 stdin=text if isinstance(stdin, str) else stdin,
                 stdout=subprocess.PIPE,

@@ -39,6 +39,8 @@ ASKED_SERVERS = "dpip-asked"
 that the node has asked for that request, separated by commas."""
 PASS_THROUGH = 421
 """The status with which the node tells the proxy to ask the host itself."""
+PASSED_ON = "dpip-passed-on"
+"""Header of a host's response that the node has only checked for blocks, and has not stored."""
 SETUP_PREFIX = "/dpip"
 """What `dpip setup` puts before the node's paths, so that the errors of tools mention dpip."""
 INDEX_FOR_LOCKS = "/upstream/lock/simple/"

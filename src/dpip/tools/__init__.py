@@ -23,6 +23,7 @@ import-contracts.toml keeps all others private.
 
     files                           TOML files that may be missing or invalid
     pip, uv, poetry, pdm, pipenv    for code that exists for one tool, such as a reader of its files
+    pip_tools                       where pip-tools looks for its settings
     pip_cache                       the downloads in pip's cache
     pip_versions                    the versions of pip whose behaviour differs
     uv_settings                     the configuration that uv uses

@@ -212,6 +212,10 @@ class Tool:
         """
         return None
 
+    def pip_arguments(self, command: CommandLine) -> Iterable[tuple[Path, str]]:
+        """Return the options that its settings pass on to pip: each file, and the text in it."""
+        return ()
+
     def settings_files(self, command: CommandLine) -> Iterator[Path]:
         """Yield the TOML files that may say where it gets packages from. Some may not exist."""
         for name, _ in self.index_tables:

@@ -3,17 +3,21 @@
 from __future__ import annotations
 
 import re
-from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from dpip.tools.files import Table, read_toml, rows, text_of
+from dpip.tools.files import Table, nearest, read_toml, rows, text_of
 from dpip.tools.model import CommandLine, IndexChoice, Tool
 from dpip.tools.pip import LOCKING_MARK
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
+    from pathlib import Path
 
-_PROXY_VARIABLE = r"(?im)^\s*(?:export\s+)?(?:https?|no|pip)_proxy\s*="
+_PROXY_VARIABLE = (
+    r"(?im)^[ \t]*(?:export\s+)?'?"
+    r"(?:(?:https?|no|pip)_proxy|pip_no_proxy_env|pip_isolated|pip_config_file)'?\s*="
+)
+"""A line of `.env` that replaces dpip's proxy, or makes pip take its proxy from elsewhere."""
 
 
 class _Pipenv(Tool):
@@ -48,10 +52,20 @@ class _Pipenv(Tool):
 
     def own_proxy(self, command: CommandLine, scripts: Mapping[Path, Table]) -> Path | None:
         environ = command.environ
-        if command.tool is not self or environ.get("PIPENV_DONT_LOAD_ENV"):
+        if environ.get("PIPENV_DONT_LOAD_ENV", "").lower() in {"1", "true", "yes", "on"}:
             return None
-        path = Path(environ.get("PIPENV_DOTENV_LOCATION") or command.project / ".env")
-        return path if re.search(_PROXY_VARIABLE, text_of(path)) else None
+        named = environ.get("PIPENV_PIPFILE")
+        pipfile = command.folder / named if named else nearest(self.project_file, command.folder)
+        # Many programs have a `.env`. A script is expected to run pipenv only in its projects.
+        if command.tool is not self and not (pipfile and command.may_start(self)):
+            return None
+        if location := environ.get("PIPENV_DOTENV_LOCATION"):
+            paths = [command.folder / location]
+        else:
+            # pipenv reads the one beside the Pipfile. If that is too far up for it to find, it
+            # reads the one in the working folder.
+            paths = [command.folder / ".env", *([pipfile.with_name(".env")] if pipfile else [])]
+        return next((path for path in paths if re.search(_PROXY_VARIABLE, text_of(path))), None)
 
     def default_indexes(self, folder: Path, environ: Mapping[str, str]) -> list[Any]:
         sources = rows(read_toml(folder / self.project_file), "source")

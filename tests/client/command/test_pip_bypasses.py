@@ -26,6 +26,10 @@ def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     Path("direct.conf").write_text("[install]\nno_proxy_env = yes\n")
     Path("sections.conf").write_text("[global]\nno-proxy-env = no\n[install]\nno-proxy-env = 1\n")
     Path("empty.conf").touch()
+    Path("app").mkdir()
+    Path("app/requirements.in").touch()
+    Path("app/pyproject.toml").write_text("[tool.pip-tools]\npip-args = '--proxy http://p.invalid'")
+    Path("other.toml").write_text("[tool.pip-tools.sync]\nPIP_ARGS_STR = '--no-proxy-env'")
     Path("outer.txt").write_text("-r inner.txt  # not --proxy\nsix \\\n  --hash=sha256:00\n")
     Path("inner.txt").write_text("--pre --direct\n")
 
@@ -61,6 +65,11 @@ def found(line: str) -> list[str]:
         ("""sh -c 'cd a&&python -m pip install "--no-proxy-env" six; ls --all'""", "no-proxy-env"),
         ("pip-compile --pip-args '--retries 1 --no-proxy-env'", "no-proxy-env"),
         ("pipenv sync --extra-pip-args=--no-proxy-env", "no-proxy-env"),
+        ("""pip-compile --pip-args "'--no-proxy-env'" """, "no-proxy-env"),
+        ("pip-compile --pip-args '--log show --no-proxy-env'", "no-proxy-env"),
+        ("pip-compile app/requirements.in", "proxy"),
+        ("pip-sync --config other.toml", "no-proxy-env"),
+        ("sh -c 'python -m piptools compile app/requirements.in'", "proxy"),
         ("PIP_NO_PROXY_ENV=1 make", "no-proxy-env"),
         ("PIP_no_proxy_env=1 uv run make", "no-proxy-env"),
         ("PIP_USE_PROXY=0 pip install six", "use-proxy"),

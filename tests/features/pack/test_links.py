@@ -9,6 +9,7 @@ from unittest.mock import Mock
 import msgspec
 import pytest
 
+from dpip.base.http.public_hosts import PublicHosts
 from dpip.features.pack.wheels import WheelReader
 from dpip.installer.download import AnonymousClient
 from dpip.resolver.search.facts import CandidateFile
@@ -31,6 +32,7 @@ PUBLIC = CandidateFile(
         {"url": "https://files.example/a?token=secret"},
         {"url": "https://me:secret@files.example/a"},
         {"url": "https://files.example/login"},
+        {"url": "https://index.example/secret/a", "index": "https://index.example/secret/simple/"},
         {"url": "file:///a"},
         {"url": "http://localhost:4747/a"},
     ],
@@ -41,7 +43,10 @@ def test_which_wheels_get_a_link(monkeypatch: pytest.MonkeyPatch, change: dict[s
 
     monkeypatch.setattr(AnonymousClient, "open", answer)
     reader = WheelReader(
-        Mock(config=Mock(offline=False)), include=False, local_url="http://localhost:4747"
+        Mock(config=Mock(offline=False)),
+        PublicHosts([]),
+        include=False,
+        local_url="http://localhost:4747",
     )
     assert reader._link(Mock(url="", file=msgspec.structs.replace(PUBLIC, **change))) == (
         "" if change else PUBLIC.url

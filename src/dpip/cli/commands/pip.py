@@ -53,7 +53,7 @@ All options of pip work too. This is pip's help:
 def run_raw(argv: Sequence[str], command_table: CommandTable) -> int:
     """Run pip with these arguments; returns its exit code. Raises NoEnvironment, PipMissing."""
     arguments = [arg for arg in argv if arg not in {NO_NODE, USE_PIP}]
-    name = command_name(argv)
+    name = command_name(arguments)
     start_debug_log(verbosity_in(argv))
     if "--no-build" in argv:
         raise UsageError(

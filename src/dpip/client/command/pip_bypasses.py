@@ -5,7 +5,7 @@ server, which enforces the user's rules, such as blocked releases. Without the p
 
 New versions of pip add options, so this module lists the options that are known to be safe, and
 reports all others. It looks wherever pip reads options: on its command line, in variables, in its
-configuration and in requirements files.
+configuration, in requirements files, and in the settings of tools that start it.
 
 pip is not always the command itself. It may be a part of it, as in `uv run pip install six` or
 `sh -c 'pip install six'`, or be started by a program that dpip cannot see into, such as `make`.
@@ -37,7 +37,7 @@ from dpip.base.system.places import PIP_FILE, environment_of, environment_progra
 from dpip.base.system.programs import find_program
 from dpip.base.system.venv_file import venv_in
 from dpip.client.command.pip_commands import LOCAL, REMOTE
-from dpip.tools import commands_in_scripts, option_values, package_tool
+from dpip.tools import TOOLS, commands_in_scripts, option_values, package_tool
 from dpip.tools.pip import PIP
 from dpip.tools.uv import mentions_uv, mentions_uv_run
 
@@ -106,6 +106,14 @@ def unsafe_options(command: ToolCommand) -> list[PipOption]:
         if not _is_local(arguments)
         for option in _options_in_arguments(arguments)
     ]
+    tools = filter(command.may_start, TOOLS)
+    # Several tools may read the same file.
+    for path, text in dict.fromkeys(each for tool in tools for each in tool.pip_arguments(command)):
+        pip_commands.append(passed_on := _passed_on(text))
+        options += [
+            option._replace(shown=f"{option.shown} in {path}")
+            for option in _options_in_arguments(passed_on)
+        ]
     options += _options_in_settings(pip_commands, command)
     if pip_commands:
         for text in command.files.texts:
@@ -142,10 +150,16 @@ def _pip_commands(command: Sequence[str]) -> Iterator[Sequence[str]]:
             name, _, value = arg.partition("=")
             if before in _PIP_ARGS_OPTIONS:
                 # pip-compile --pip-args '--retries 1'
-                yield ["pip", *arg.split()]
+                yield _passed_on(arg)
             elif name in _PIP_ARGS_OPTIONS:
                 # pipenv sync --extra-pip-args=--pre
-                yield ["pip", *value.split()]
+                yield _passed_on(value)
+
+
+def _passed_on(text: str) -> list[str]:
+    """Return the command of pip that gets the options in a text, as that of `--pip-args`."""
+    # The tools split the text like a shell, so quotes must not hide an option.
+    return ["pip", "install", *re.sub(r"""['"\\]""", "", text).split()]
 
 
 def _trailing_pip_command(arguments: Sequence[str]) -> Sequence[str]:

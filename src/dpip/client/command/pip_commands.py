@@ -48,7 +48,7 @@ def is_command(argv: Sequence[str]) -> bool:
 
 def command_name(argv: Sequence[str]) -> str:
     """Return pip's command, which may follow options, as in `--quiet install flask`."""
-    if not argv[0].startswith("-"):
+    if argv and not argv[0].startswith("-"):
         return argv[0]
     arguments = iter(argv)
     for arg in arguments:

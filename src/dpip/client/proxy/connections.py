@@ -12,6 +12,8 @@ The node may decline a request with the status `PASS_THROUGH`, and the host then
 have used without dpip, such as a company's.
 
 Each connection has a thread with blocking sockets, so copying a large file takes little CPU time.
+Bodies of responses are not parsed: a client sends nothing before it has the whole response, so data
+from the client means that the response is complete.
 """
 
 from __future__ import annotations

@@ -30,6 +30,7 @@ from dpip.ipc.relay_protocol import (
     OWN_ERROR,
     OWN_SOURCE,
     PASS_THROUGH,
+    PASSED_ON,
     RELAY,
     ROUTED,
     WITHHELD_RELEASES,
@@ -124,7 +125,10 @@ def record_node_response(
     )
     note_status(routing, origin, path, exchange.status, is_own_error=OWN_ERROR in exchange.headers)
     filename = unquote(path.partition("?")[0].rpartition("/")[2])
-    if (exchange.method, exchange.status) == ("GET", 200) and filename.endswith(ARCHIVE_SUFFIXES):
+    if PASSED_ON in exchange.headers:
+        if is_successful_download(exchange.method, exchange.status):
+            record_host_response(routing, origin, was_for_node=True)
+    elif (exchange.method, exchange.status) == ("GET", 200) and filename.endswith(ARCHIVE_SUFFIXES):
         report.archives.add(filename)
         if report.is_recording:
             report.archive_urls.add(url)
@@ -184,6 +188,8 @@ def describe_source(status: int, headers: Mapping[str, str]) -> str:
     """Return where the node has got a response from, for the debug log; "" if it does not say."""
     if status == PASS_THROUGH:
         return "the node leaves this request to the host"
+    if PASSED_ON in headers:
+        return "the node has asked the host, and has only checked its response for blocks"
     if _STALE in headers:
         return "node cache: a stale page, because its index has not answered"
     if ASKED_SERVERS not in headers:

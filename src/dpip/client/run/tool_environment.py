@@ -179,9 +179,9 @@ def open_node_session(
         proxy_options = ProxyOptions(
             other_urls=other_urls,
             # This decides about clients that the proxy cannot identify. A package tool that is
-            # taken for another program misses the cache and the rules. Another program that is
-            # taken for a package tool may fail.
-            expects_tools=command.tool.is_known or run.has_rules,
+            # taken for another program misses the cache, the rules and offline mode. Another
+            # program that is taken for a package tool may fail.
+            expects_tools=command.tool.is_known or run.has_rules or access.is_offline,
             may_run_long=command.runs_other_programs,
         )
         certificate_folder = home.tools

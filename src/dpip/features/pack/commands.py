@@ -8,9 +8,11 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
+from dpip import settings
 from dpip.base import output
 from dpip.base.errors import UsageError
 from dpip.base.file_arguments import refuse_file
+from dpip.base.http.public_hosts import PublicHosts
 from dpip.base.units import format_size
 from dpip.cli.output import Progress
 from dpip.features.pack import archive
@@ -76,11 +78,12 @@ def run(args: argparse.Namespace) -> int:
             open_resolver(given, progress.show, locked=lock.hashes() if lock else ()) as engine,
         ):
             engine.facts.prefetch(given.names())
+            public_hosts = PublicHosts(settings.load().public_hosts)
             # The node alone has its private packages.
             on_node = f"{given.node.url}/" if given.node else None
 
             def make_plan() -> PackPlan:
-                wheels = WheelReader(engine, include=args.include, local_url=on_node)
+                wheels = WheelReader(engine, public_hosts, include=args.include, local_url=on_node)
                 request = partial(_request, given, lock)
                 planner = PackPlanner(engine, wheels, request, program, pythons)
                 others_if_pure = platforms == [None] and not args.platform

@@ -1,9 +1,9 @@
 """The wheels of an application: what is in them, and whether the archive has to include them.
 
 A wheel is only linked if the first start will be able to download it: it comes from an index, with
-a hash, and is sent to a client without credentials. The last is found out by trying, with the
-client that the first start uses. Linked wheels are not downloaded; range requests read their lists
-of files.
+a hash, from a URL without a secret, and is sent to a client without credentials. The last is found
+out by trying, with the client that the first start uses. Linked wheels are not downloaded; range
+requests read their lists of files.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING
 from urllib.error import HTTPError
 from urllib.parse import urlsplit
 
+from dpip.base.http.urls import may_hold_token
 from dpip.base.threads import in_parallel
 from dpip.features.pack.errors import CannotPack
 from dpip.installer import wheel_install
@@ -29,6 +30,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
     from contextlib import AbstractContextManager
 
+    from dpip.base.http.public_hosts import PublicHosts
     from dpip.resolver import Pin, Resolver
     from dpip.resolver.search.facts import CandidateFile
 
@@ -56,11 +58,20 @@ class PackedWheel:
 class WheelReader:
     """Downloads, builds or looks into wheels, each once. With `include`, none is linked.
 
-    Nor is one whose URL begins with `local_url`: only this machine could download it.
+    Nor is one whose URL begins with `local_url`: only this machine could download it. The URLs
+    below `public_hosts` are known to have no secret.
     """
 
-    def __init__(self, resolver: Resolver, *, include: bool, local_url: str | None = None) -> None:
+    def __init__(
+        self,
+        resolver: Resolver,
+        public_hosts: PublicHosts,
+        *,
+        include: bool,
+        local_url: str | None = None,
+    ) -> None:
         self._resolver = resolver
+        self._public_hosts = public_hosts
         self._local_url = local_url
         self._include = include or resolver.config.offline
         self._client = AnonymousClient()
@@ -126,6 +137,9 @@ class WheelReader:
         is_local = self._local_url is not None and url.startswith(self._local_url)
         # A query is a signature that expires, or a token.
         if parts.scheme not in {"http", "https"} or parts.query or parts.username or is_local:
+            return ""
+        # The path of an index may be a token too. The trial below would pass because of it.
+        if may_hold_token(url, file.index) and not self._public_hosts.lists(url):
             return ""
         key = parts.netloc, pin.name
         if key not in self._is_public:

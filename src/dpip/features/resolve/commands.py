@@ -294,11 +294,12 @@ def _complete(args: argparse.Namespace) -> None:
     args.requirement = [each for each in args.requirement if each not in files]
     args.requirements = [*files, *args.requirements]
     args.files_without_output = []
+    if args.no_build:
+        for path in filter(None, (args.output, args.download)):
+            output_file.refuse_links(path)
     if args.output == "-":
         args.output = None
     elif args.output:
-        if args.no_build:
-            output_file.refuse_link_to_outside(args.output)
         output.check(args.output)
     else:
         args.files_without_output = files
@@ -404,6 +405,8 @@ def _watched_states(args: argparse.Namespace) -> dict[str, str] | None:
     """Return the states of the configuration files; None if nothing must be cached."""
     if args.no_cache or args.download or args.verbose or debug_log.is_on():
         return None
+    if args.no_build and args.output:
+        return None  # A cached result is written without the check for links.
     # Projects and scripts depend on files that may not exist yet.
     has_project = any(is_project(path) or is_script(path) for path in args.requirements)
     if has_project or args.group or args.requirements_from_script:

@@ -7,8 +7,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.base.file_arguments import names_file
-from dpip.resolver.inputs import PROJECT_FILE, is_project
+from dpip.resolver.inputs import is_project
 from dpip.tools.files import read_toml, table
+from dpip.tools.pip_tools import usual_settings_files
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -32,8 +33,7 @@ def is_input_file(argument: str) -> bool:
 
 def pip_tools_files(inputs: Sequence[str]) -> list[Path]:
     """Return the files in which pip-compile would look for its settings."""
-    folders = dict.fromkeys([Path(), *(Path(each).parent for each in inputs if "://" not in each)])
-    return [folder / name for folder in folders for name in (".pip-tools.toml", PROJECT_FILE)]
+    return usual_settings_files(Path(), inputs)
 
 
 def about_pip_tools_settings(inputs: Sequence[str]) -> Iterator[str]:

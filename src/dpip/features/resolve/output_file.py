@@ -187,16 +187,28 @@ def about_losses(
         yield f"{path} loses its hashes; --generate-hashes keeps them"
 
 
-def refuse_link_to_outside(path: str) -> None:
-    """Raise UsageError if a path in the working folder leads out of it through a link.
+def refuse_links(path: str) -> None:
+    """Raise UsageError if a path to write has a symbolic link that may be part of a clone.
 
-    A clone can have `requirements.txt` as a link to `~/.bashrc`, and chooses much of the output.
+    A clone can have `requirements.txt` as a link to `~/.bashrc` or to its own `.git/config`, and
+    chooses much of the output. Nothing says where a clone begins, so every link counts as part of
+    one, except those that `_is_users_link` knows.
     """
-    working = Path.cwd().resolve()
-    written = Path(os.path.normpath(working / path))
-    real = Path(os.path.realpath(path))
-    if written.is_relative_to(working) and not real.is_relative_to(working):
-        raise UsageError(
-            f"{path} leads to {real}, and --no-build writes through no link out of this folder",
-            hint="delete the link, or name the other file itself",
-        )
+    given = Path(path)
+    # Unlike `Path.is_symlink`, `islink` raises no error for a folder that cannot be searched.
+    for link in filter(os.path.islink, (*reversed(given.parents), given)):
+        if not _is_users_link(link):
+            raise UsageError(
+                f"{link} is a link to {os.path.realpath(link)}, and --no-build writes through no"
+                " link",
+                hint="delete the link, or name its target instead",
+            )
+
+
+def _is_users_link(link: Path) -> bool:
+    """Return whether a link is the system's, or is on the way to the user's home or this folder."""
+    # These folders have links such as /tmp on macOS, /dev/stdout and /dev/fd/3.
+    if re.fullmatch(r"/|/dev|/proc|/proc/\d+/fd", os.path.realpath(link.parent)):
+        return True
+    folders = os.environ.get("HOME", ""), os.environ.get("PWD", "")
+    return link.is_absolute() and any(Path(folder).is_relative_to(link) for folder in folders)

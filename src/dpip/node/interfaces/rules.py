@@ -26,6 +26,11 @@ class ReleaseRules:
         """Whether a tool that bypasses the node could install something that is withheld."""
         return False
 
+    @property
+    def blocks_hashes(self) -> bool:
+        """Whether a file may be blocked for its content, whatever its name and its URL are."""
+        return False
+
     async def wait_until_loaded(self) -> None:
         """Wait until a new node knows its rules."""
 

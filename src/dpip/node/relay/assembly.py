@@ -15,6 +15,7 @@ from dpip.node.relay.files.serving import RelayedFiles
 from dpip.node.relay.host_paths import HostPaths
 from dpip.node.relay.json_api import RelayedJson
 from dpip.node.relay.pages import RelayedPages
+from dpip.node.relay.pass_through import PassThrough
 from dpip.node.relay.public_indexes import PublicIndexes
 from dpip.node.relay.relay import Relay
 from dpip.node.relay.snapshot_fallback import SnapshotFallback
@@ -70,7 +71,6 @@ def build_relay(core: NodeCore, own: HostPaths) -> Relay:
         owner=core.owner,
         index=core.index,
         defaults=core.defaults,
-        rules=core.rules,
         own_index=own,
         own_pages=core.pages,
         connections=connections,
@@ -81,6 +81,9 @@ def build_relay(core: NodeCore, own: HostPaths) -> Relay:
             core.index, core.defaults, core.rules, connections, pages=core.pages, own=own
         ),
         snapshots=snapshots,
+        pass_through=PassThrough(
+            rules=core.rules, connections=connections, is_offline=core.settings.offline
+        ),
         public_hosts=PublicIndexes(
             core.index,
             core.defaults,

@@ -119,19 +119,23 @@ class ToolConnections:
 
     def client(self, request: ToolRequest, *, accept: str = "") -> IndexClient:
         """Return a client with the credentials and the connection settings of a tool."""
-        host, headers = self._host(request), {"Accept": accept} if accept else {}
+        transport = self.transport(request, accept=accept)
+        return _ToolIndexClient(request.url, transport, self.health(request), self._settings)
+
+    def transport(self, request: ToolRequest, *, accept: str = "") -> AsyncTransport:
+        """Return the HTTP client of `client`, for a URL that is neither a page nor a package."""
+        headers = {"Accept": accept} if accept else {}
         if agent := header(request.http, b"user-agent"):
             headers["User-Agent"] = agent
-        transport = AsyncTransport(
+        return AsyncTransport(
             request.url,
             request.context.connection,
             timeout=max(self._settings.upstream_timeout, request.context.timeout),
-            pool=host.pool,
+            pool=self._host(request).pool,
             credentials=FixedCredentials(request.url, request.authorization),
             headers=headers,
             cookie=request.cookie,
         )
-        return _ToolIndexClient(request.url, transport, host.health, self._settings)
 
     def _host(self, request: ToolRequest) -> _Host:
         key = origin_of(request.url), request.context.connection

@@ -14,6 +14,14 @@ class NotForPackages(DpipError):
     http_status = PASS_THROUGH
 
 
+class UnreadableCommand(DpipError):
+    """The node and the command are of different versions of dpip."""
+
+    slug = "unreadable-command"
+    http_status = 400
+    default_hint = "run `dpip node restart`, and then the command again"
+
+
 class NotOnThisIndex(DpipError):
     """A lock file would say that a private package comes from PyPI."""
 

@@ -12,8 +12,7 @@ This module only decides which handler gets a request:
     a project page   `pages.py`; for a page of --find-links also `link_pages.py`
     a file           `files/`
     the JSON API     `json_api.py`
-    anything else    NotForPackages is raised. Its status, PASS_THROUGH, tells the proxy to ask the
-                     host itself. That never happens for a file that the user has blocked.
+    anything else    `pass_through.py`, which usually tells the proxy to ask the host itself
 
 The node also has an index of its own, in which each project name has exactly one *source*: private
 uploads, a team server, an index that the user has routed the name to, or else *upstream*, which is
@@ -40,7 +39,7 @@ from dpip.node.access.sessions import has_token
 from dpip.node.index.default_indexes import project_in_json_api
 from dpip.node.index.extended_pages import ExtendedPages
 from dpip.node.index.private_index import PrivateIndex, require_credentials
-from dpip.node.relay.errors import NotForPackages, OtherSource
+from dpip.node.relay.errors import NotForPackages, OtherSource, UnreadableCommand
 from dpip.node.relay.files.model import RequestKind
 from dpip.node.relay.responses import relayed_page, unchanged_response, with_routed_header
 from dpip.node.relay.tool_request import ToolRequest
@@ -60,7 +59,6 @@ if TYPE_CHECKING:
     from dpip.node.index.default_indexes import DefaultIndexes
     from dpip.node.index.index import Index, NamedSource
     from dpip.node.index.pages import Pages
-    from dpip.node.interfaces.rules import ReleaseRules
     from dpip.node.relay.command_start import CommandStart
     from dpip.node.relay.connections import ToolConnections
     from dpip.node.relay.files.direct_urls import DirectUrls
@@ -68,6 +66,7 @@ if TYPE_CHECKING:
     from dpip.node.relay.host_paths import HostPaths
     from dpip.node.relay.json_api import RelayedJson
     from dpip.node.relay.pages import PageAddress, RelayedPages
+    from dpip.node.relay.pass_through import PassThrough
     from dpip.node.relay.public_indexes import PublicIndexes
     from dpip.node.relay.snapshot_fallback import SnapshotFallback
 
@@ -81,8 +80,6 @@ class Relay:
     """The sources of packages, and which of them is the source of each name."""
     defaults: DefaultIndexes
     """The indexes that tools use by default: upstream, and the public index."""
-    rules: ReleaseRules
-    """The user's blocks and other rules about releases."""
     own_index: HostPaths
     """Serves the node's own index, including private packages, at the URLs of another host."""
     own_pages: Pages
@@ -94,6 +91,7 @@ class Relay:
     """Handles the files that a command names by their URL, as in `lamp @ URL`."""
     json_api: RelayedJson
     snapshots: SnapshotFallback
+    pass_through: PassThrough
     public_hosts: PublicIndexes
     """Answers clients without a proxy for the hosts in the setting `public_hosts`."""
     command_start: CommandStart
@@ -110,37 +108,35 @@ class Relay:
             return uncached_json(await self.defaults.describe(self.own_pages.upstream))
         if context_header is None or not has_token(self.owner, http):
             return await self.answer_without_proxy(self.own_index, http, location)
-        request = None
         try:
-            # The default indexes are loaded when a command starts, but the node may have been
-            # restarted since.
-            await self.defaults.load()
             request = ToolRequest(http, msgspec.json.decode(context_header, type=RelayContext))
-            if not location:
-                # A command asks for `/upstream/` itself before it starts its proxy.
-                return uncached_json(await self.command_start.prepare(request.context.indexes))
-            # Pass on the hashes from the command's lock file. The node asks its peers for these
-            # hashes, so it accepts them only from the owner's proxy, and never from other clients.
-            http.scope[LOCKED_FILES] = request.locked
-            # New pages are written to disk when the node is idle. This marks it as busy until the
-            # whole response has been sent.
-            resources(http).enter_context(self.own_pages.writes.answering())
+        except msgspec.DecodeError as error:
+            raise UnreadableCommand(
+                f"the node cannot read this command's request: {error}"
+            ) from None
+        # The default indexes are loaded when a command starts, but the node may have been
+        # restarted since.
+        await self.defaults.load()
+        if not location:
+            # A command asks for `/upstream/` itself before it starts its proxy.
+            return uncached_json(await self.command_start.prepare(request.context.indexes))
+        # Pass on the hashes from the command's lock file. The node asks its peers for these
+        # hashes, so it accepts them only from the owner's proxy, and never from other clients.
+        http.scope[LOCKED_FILES] = request.locked
+        # New pages are written to disk when the node is idle. This marks it as busy until the
+        # whole response has been sent.
+        resources(http).enter_context(self.own_pages.writes.answering())
+        try:
             # A file that a page of --find-links lists is treated as if the command named its URL.
             request = await self.pages.links.as_direct_request(request)
             # For its debug log, a command can ask which servers the node has contacted.
             with noting_asked_servers() as asked:
                 response = await self._answer(request)
-            if header(http, ASKED_SERVERS.encode()):
-                response.headers[ASKED_SERVERS] = self._describe_servers(asked)
-            return await self._with_cache_control(request, response)
-        except (NotForPackages, msgspec.DecodeError) as error:
-            # The proxy will ask the host itself, so this is the last chance to refuse a blocked
-            # file: `check_filename` raises an error for one.
-            await self.rules.wait_until_loaded()
-            filename = location.rstrip("/").rpartition("/")[2]
-            url, indexes = (request.url, request.context.indexes) if request else ("", ())
-            await self.rules.check_filename(filename, url, indexes)
-            raise NotForPackages(str(error)) from None
+        except NotForPackages as error:
+            return await self.pass_through.answer(request, error.message)
+        if header(http, ASKED_SERVERS.encode()):
+            response.headers[ASKED_SERVERS] = self._describe_servers(asked)
+        return await self._with_cache_control(request, response)
 
     async def answer_without_proxy(
         self, own_index: HostPaths, http: Request, location: str
@@ -179,12 +175,10 @@ class Relay:
         The node finds a file by the hash that the command gives, and that hash may be wrong.
         """
         context = request.context
-        if context.is_direct and not self._has_fixed_content(request):
-            # The command has named the URL itself, as in `lamp @ URL`.
+        # The command has named the URL itself, as in `lamp @ URL`, or its lock file has.
+        is_named_by_command = context.is_direct or bool(context.sha256)
+        if is_named_by_command and not self._has_fixed_content(request):
             await self.direct_urls.limit_caching(request, response)
-        elif context.sha256 and not context.read_from:
-            # The command has read no page of the project, so only its lock file gives the hash.
-            response.headers["cache-control"] = "no-cache"
         return response
 
     def _has_fixed_content(self, request: ToolRequest) -> bool:

@@ -91,6 +91,37 @@ def test_offline_mode_holds_for_an_index_that_only_a_script_names(
     assert not network.requests
 
 
+def test_offline_mode_holds_for_a_client_whose_process_cannot_be_found(
+    network: Network, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    home = tmp_path / "offline-home"
+    monkeypatch.setenv("DPIP_HOME", str(home))
+    # Without the proxy in its variables, dpip does not find the process, as is usual on a Mac.
+    pip = f'env -i {sys.executable} -m pip --proxy "$https_proxy" --cert "$SSL_CERT_FILE"'
+    with node(home, "--offline"):
+        done = script(f"{pip} download --no-cache-dir -i https://{STORE}/simple/ desk")
+    assert done.returncode != 0
+    assert not network.requests
+
+
+def test_an_option_of_dpip_as_a_value_does_not_hide_the_command(network: Network) -> None:
+    url = f"https://{STORE}/packages/{DESKS[1].filename}"
+    blocked = dpip("--log", "--use-pip", "cache", "download", url)
+    assert (blocked.returncode, "steals" in blocked.stderr) == (1, True), blocked.stderr
+
+
+def test_a_command_is_locked_only_by_an_option_of_uv(network: Network, tmp_path: Path) -> None:
+    program = f"pip download --no-deps -i https://{COMPANY}/simple/ lamp"
+    command = "run", "--", str(require("uv")), "run", "--no-project", "sh", "-c"
+    assert dpip(*command, f"{sys.executable} -m {program}").returncode == 0
+    network.is_down = True
+    try:
+        done = dpip(*command, f"{sys.executable} -m {program}", "--locked")
+    finally:
+        network.is_down = False
+    assert "newer releases may exist" in done.stderr
+
+
 def test_rules_hold_for_the_pip_of_dpip_on_a_host_that_dpip_has_not_found(network: Network) -> None:
     blocked = dpip("download", f"https://{STORE}/packages/{DESKS[1].filename}")
     assert (blocked.returncode, "steals" in blocked.stderr) == (1, True), blocked.stderr

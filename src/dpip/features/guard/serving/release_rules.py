@@ -46,6 +46,11 @@ class GuardRules(ReleaseRules):
         """Whether there is a cooldown, or anything that may block a release."""
         return self._policy.has_rules
 
+    @property
+    def blocks_hashes(self) -> bool:
+        """Whether any block names a hash."""
+        return bool(self._policy.by_hash)
+
     async def wait_until_loaded(self) -> None:
         """Wait until a new node has tried to load its malware feeds."""
         await self._policy.wait_for_feeds()

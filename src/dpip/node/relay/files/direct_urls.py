@@ -20,6 +20,7 @@ from dpip.base.errors import DpipError
 from dpip.node.relay.errors import NotForPackages
 from dpip.node.relay.files.model import LastDownload
 from dpip.simple.repository import AccessDenied, FileNotFound, NoResponse, UpstreamUnavailable
+from dpip.store.catalog.file_records import OWN_INDEX
 from dpip.store.catalog.url_contents import (
     has_had_credentials,
     last_content,
@@ -107,11 +108,24 @@ class DirectUrls:
             response.headers["cache-control"] = "no-store"
 
     async def _may_be_from_elsewhere(self, request: ToolRequest, sha256: str) -> bool:
+        if sha256 in request.location:
+            return False  # The URL names its content, as those of a team's server do.
         last = last_content(self._catalog, request.url, verify_tls=request.verify_tls)
         if last is not None and last.sha256 == sha256:
+            return False
+        if await asyncio.to_thread(self._is_listed_at_url, request, sha256):
             return False
         if self._catalog.is_stored(sha256):
             return True
         # It is still arriving: from its URL, unless the node has a team or peers.
         has_team = any(source.url for source in self._index.named_sources.values())
         return has_team or await self._pages.has_peers()
+
+    def _is_listed_at_url(self, request: ToolRequest, sha256: str) -> bool:
+        """Return whether one of the command's indexes has this file at the requested URL."""
+        indexes = {OWN_INDEX, *request.context.indexes, *request.context.read_from}
+        return any(
+            request.is_for(file.url)
+            for index in indexes
+            for file in self._catalog.for_index(index).files_with_hash(sha256)
+        )
