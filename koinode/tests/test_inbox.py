@@ -99,7 +99,7 @@ def test_a_long_queue_is_left_on_the_disk(queue: Queue, monkeypatch: pytest.Monk
     names = [str(n) for n in range(60)]
     queue.add(*names)
     assert queue.take().kobj.rid.reference == "0"
-    assert len(queue.inbox._loaded) == 7
+    assert len(queue.inbox._main.loaded) == 7
     queue.add("60")
     assert queue.rest() == [*names[1:], "60"]
 
@@ -147,7 +147,7 @@ def test_strangers_share_one_quota(queue: Queue, monkeypatch: pytest.MonkeyPatch
     queue.inbox.is_stranger = lambda sender: sender != friend
     rid = RID.from_string("orn:a.b:c")
     unsigned = KnowledgeObject(rid, source=KnowledgeSource.External)
-    queue.add("a", "b", "c")
+    queue.inbox.add([unsigned] * 2)
     for refused in (unsigned, KnowledgeObject(rid, sender=KoiNetNode("y", "2"))):
         with pytest.raises(QueueFull):
             queue.inbox.add([refused])
@@ -155,6 +155,15 @@ def test_strangers_share_one_quota(queue: Queue, monkeypatch: pytest.MonkeyPatch
     queue.add("the node's own")
     queue.rest()
     queue.inbox.add([unsigned])
+
+
+def test_the_two_lanes_take_turns_and_keep_their_order_through_a_crash(queue: Queue) -> None:
+    queue.inbox.is_stranger = lambda _: True
+    rids = [RID.from_string(f"orn:a.b:{name}") for name in "xyz"]
+    queue.inbox.add([KnowledgeObject(rid, source=KnowledgeSource.External) for rid in rids])
+    queue.add("a", "b")
+    queue.crash()
+    assert queue.rest() == ["a", "x", "b", "y", "z"]
 
 
 def test_one_message_cannot_exceed_the_quota(queue: Queue, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -13,7 +13,7 @@ from tests import programs
 from dpip.ipfs import ipns
 from dpip.ipfs.cid import CID
 from dpip.ipfs.codecs import dagcbor
-from dpip.ipfs.codecs.protobuf import blob, number
+from dpip.ipfs.codecs.protobuf import blob, fields, number
 from dpip.ipfs.errors import InvalidCid, InvalidKey, InvalidRecord, IpfsError
 from dpip.ipfs.ipns.keys import PrivateKey, parse_name
 
@@ -65,6 +65,19 @@ def test_the_best_has_the_highest_sequence_then_the_latest_expiry() -> None:
     assert ipns.best([low, high]) is high
     assert ipns.best([longer, high]) is longer
     assert ipns.best([]) is None
+
+
+@pytest.mark.parametrize(
+    "appended",
+    [number(2**40, 1), blob(7, b""), blob(2, b"\xff" * 64), blob(10, b"x")],
+    ids=["huge field number", "empty key", "other old signature", "unknown field"],
+)
+def test_nobody_can_spoil_a_record_with_bytes_that_are_not_signed(appended: bytes) -> None:
+    stored = signed(1, LATER)
+    spoiled = ipns.verify(stored.raw + appended, KEY.name, NOW)
+    assert ipns.best([stored, spoiled]) is stored
+    # Whoever gets the spoiled record first hands out only fields that other programs accept.
+    assert [field for field, _, _ in fields(spoiled.raw)] == [1, 2, 3, 4, 5, 6, 8, 9]
 
 
 def test_republishing_is_due_at_half_life() -> None:

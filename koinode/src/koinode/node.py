@@ -72,7 +72,8 @@ class NodeInterface:
         policy: Decides which objects of other nodes are accepted.
         is_stranger: Returns whether a node is a stranger; it gets None for one that does not sign.
             As anybody can create keys, all strangers together get small quotas for their queued
-            events and for their responses. Default: no node is one.
+            events and for their responses. Their events must be complete, because nothing is
+            fetched for them. Default: no node is one.
         successors: The new RIDs of rebuilt nodes, by their old RID.
         allowed_networks: Additional networks in which it may contact other nodes, such as
             "10.0.0.0/8".
@@ -182,8 +183,8 @@ class NodeInterface:
         self.inbox = self.processor.inbox
         if is_stranger is not None:
             self.inbox.is_stranger = is_stranger
-            self.network.outbox.is_stranger = is_stranger
-            self.network.caller.is_stranger = is_stranger
+            is_unproven = partial(self._is_stranger_or_unproven, is_stranger)
+            self.network.outbox.is_stranger = self.network.caller.is_stranger = is_unproven
         interest = rid_types_of_interest
         self.processor.rid_types_of_interest = None if interest is None else list(interest)
         self.network.on_found = self.processor.accept
@@ -199,6 +200,15 @@ class NodeInterface:
             for successor in nodes:
                 self.network.successors.add(predecessor, successor)
                 self.network.cursors.remove(successor)
+
+    def _is_stranger_or_unproven(
+        self, is_stranger: Callable[[KoiNetNode | None], bool], node: KoiNetNode | None
+    ) -> bool:
+        # A message proves who has sent it. But a profile may be made up, with the public key of a
+        # friend, another name, and a stranger's URL.
+        return is_stranger(node) or (
+            node is not None and node.names_key and not self.graph.has_agreed(node)
+        )
 
     def hand_over(self, predecessor: KoiNetNode, successor: KoiNetNode) -> None:
         """Let a node change and forget the objects that another one introduced here.

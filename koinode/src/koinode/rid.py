@@ -12,6 +12,7 @@ only empty parts and malformed types are errors.
 
 from __future__ import annotations
 
+import json
 import sys
 from functools import lru_cache
 from hashlib import sha256
@@ -358,7 +359,7 @@ class KoiNetNode(ORN):
     @property
     def names_key(self) -> bool:
         """Whether the id has the form of a key's hash, so that the node must have that key."""
-        return len(self.id) == 64 and set(self.id) <= _HEX
+        return _is_sha256(self.id)
 
     @classmethod
     def generate(cls, name: str) -> KoiNetNode:
@@ -389,3 +390,22 @@ class KoiNetEdge(ORN):
             target: The node that subscribes to them.
         """
         return cls(sha256(f"{source}{target}".encode()).hexdigest())
+
+    def fits(self, source: RID, target: RID) -> bool:
+        """Return False if the id is a SHA-256, but not that of these two nodes.
+
+        Anybody can compute the RID that a subscription will have, and could take it beforehand.
+
+        Args:
+            source: The node that provides the events.
+            target: The node that subscribes to them.
+        """
+        if not _is_sha256(self.id) or self == self.generate(source, target):
+            return True
+        # Protocol 1.0 hashes a JSON object.
+        ends = json.dumps({"source": str(source), "target": str(target)})
+        return self.id == sha256(ends.encode()).hexdigest()
+
+
+def _is_sha256(text: str) -> bool:
+    return len(text) == 64 and set(text) <= _HEX

@@ -67,7 +67,7 @@ CREATE TABLE tombstone (
   PRIMARY KEY (rid, sender)
 ) WITHOUT ROWID;
 CREATE TABLE inbox (
-  id INTEGER PRIMARY KEY AUTOINCREMENT,
+  id INTEGER PRIMARY KEY AUTOINCREMENT,  -- negative for the events of strangers
   knowledge BLOB NOT NULL
 );
 CREATE TABLE outbox (

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 
 from dpip.features.peers.discovery.koi import PeerGraph
 from dpip.settings import Settings
+from koinode import Bundle, KnowledgeSource, KoiNetNode
 from koinode.testing import Ring
 
 if TYPE_CHECKING:
@@ -18,3 +19,16 @@ def test_nodes_are_found_with_their_keys(tmp_path: Path) -> None:
         graph = PeerGraph(lambda: ring[1], Settings(tmp_path, trusted_nodes=(friend.id,)))
         assert sorted(graph.ordered_peers(None)) == ["http://node0", "http://node2", "http://node3"]
         assert [one.rid for one in graph.locations() if one.is_trusted] == [str(friend)]
+
+
+def test_a_made_up_profile_with_a_trusted_key_is_not_trusted(tmp_path: Path) -> None:
+    with Ring(3, tmp_path) as ring:
+        friend, stranger = ring[1].identity, ring[2].identity
+        contents = friend.bundle.contents | {"base_url": stranger.profile.base_url}
+        forged = Bundle.generate(KoiNetNode("twin", friend.rid.id), contents, now=ring.clock())
+        ring[0].processor.handle(
+            bundle=forged, source=KnowledgeSource.External, sender=stranger.rid
+        )
+        ring[0].processor.flush_kobj_queue()
+        graph = PeerGraph(lambda: ring[0], Settings(tmp_path, trusted_nodes=(friend.rid.id,)))
+        assert [one.url for one in graph.locations() if one.is_trusted] == ["http://node1"]

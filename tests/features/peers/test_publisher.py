@@ -25,7 +25,7 @@ class Heard:
 
     def __init__(self) -> None:
         self.projects: list[str] = []
-        self.queue_size = 0
+        self.queue_size_without_strangers = 0
 
     def accept(self, kobjs: Iterable[KnowledgeObject]) -> None:
         self.projects += [each.rid.reference for each in kobjs]
@@ -87,9 +87,9 @@ def test_the_publisher_waits_for_a_long_queue_and_skips_nothing(
 ) -> None:
     change(catalog, "a", "b")
     teller, heard = telling(catalog, database, tmp_path)
-    heard.queue_size = publisher.SHORT_QUEUE
+    heard.queue_size_without_strangers = publisher.SHORT_QUEUE
     assert teller.step() == 0
-    heard.queue_size = 0
+    heard.queue_size_without_strangers = 0
     teller.step()
     assert heard.projects == ["a", "b"]
 

@@ -8,6 +8,7 @@ from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
+from msgspec import structs
 from tests.features.peers.own_index import PrivateNames
 from tests.timeouts import patient
 
@@ -26,6 +27,7 @@ from dpip.store.state.state import State
 from koinode import RID, Bundle, EventType, KnowledgeObject, KnowledgeSource, KoiNetNode
 from koinode.cache import Record
 from koinode.processor.policy import Facts
+from koinode.testing import Ring
 
 FRIEND, STRANGER = KoiNetNode("friend", "a" * 64), KoiNetNode("stranger", "b" * 64)
 UUID = KoiNetNode("friend", "a0b1")
@@ -140,9 +142,11 @@ def test_a_blocked_node_is_not_heard_through_others(tmp_path: Path) -> None:
     trust = dataclasses.replace(TRUST, blocked=blocked)
     rule = PypiSignedRule(FRIEND.id, "demo")
     for rid in (rule, FRIEND):
-        message = Mock(rid=rid, sender=STRANGER, source=KnowledgeSource.External)
-        assert TrustPolicy(TRUST, others=Mock()).admits(message, facts(None))
-        assert not TrustPolicy(trust, others=Mock()).admits(message, facts(None))
+        bundle = Bundle.generate(rid, {}, now=NOW)
+        message = KnowledgeObject.from_bundle(bundle, EventType.NEW, KnowledgeSource.External)
+        message.sender = STRANGER
+        assert TrustPolicy(TRUST).admits(message, facts(None))
+        assert not TrustPolicy(trust).admits(message, facts(None))
 
 
 @pytest.mark.parametrize(
@@ -184,3 +188,47 @@ def test_stored_events_change_no_page_that_has_got_another_source(
     )
     asyncio.run(importer._import(name))
     assert records.project.called == is_read
+
+
+@pytest.mark.parametrize(
+    ("event_type", "is_known", "has_true_hash", "is_admitted"),
+    [
+        (EventType.NEW, False, True, True),
+        (EventType.NEW, False, False, False),
+        (EventType.UPDATE, True, True, False),
+        (EventType.FORGET, True, True, False),
+    ],
+)
+@pytest.mark.parametrize("node", [FRIEND, KoiNetNode("provider", "d" * 64)], ids=lambda n: n.name)
+def test_a_stranger_may_only_introduce_a_trusted_node_or_a_provider(
+    node: KoiNetNode, event_type: EventType, is_known: bool, has_true_hash: bool, is_admitted: bool
+) -> None:
+    profile = Bundle.generate(node, {"base_url": "http://friend.example"}, now=NOW)
+    contents = profile.contents if has_true_hash else {"base_url": "http://stranger.example"}
+    kobj = KnowledgeObject(
+        node, profile.manifest, contents, event_type, KnowledgeSource.External, sender=STRANGER
+    )
+    known = facts(STRANGER if is_known else None)
+    known = structs.replace(known, keyed={node}, is_provider=node != FRIEND)
+    assert TrustPolicy(TRUST).admits(kobj, known) == is_admitted
+    assert TrustPolicy(TRUST).admits(dataclasses.replace(kobj, sender=node), known)
+
+
+@pytest.mark.parametrize(("padding", "is_admitted"), [(0, True), (2**20, False)])
+def test_a_stranger_cannot_pad_a_signed_rule(padding: int, is_admitted: bool) -> None:
+    bundle = Bundle.generate(PypiSignedRule(FRIEND.id, "lamp"), {"padding": "x" * padding})
+    kobj = KnowledgeObject.from_bundle(bundle, EventType.NEW, KnowledgeSource.External)
+    kobj.sender = STRANGER
+    assert TrustPolicy(TRUST).admits(kobj, facts(None)) == is_admitted
+
+
+@pytest.mark.parametrize("is_trusted", [True, False])
+def test_no_subscriber_depends_on_a_stranger_for_a_block(tmp_path: Path, is_trusted: bool) -> None:
+    with Ring(3, tmp_path, rid_types=[PypiSignedRule]) as ring:
+        me, sender, subscriber = ring[0], ring[1].identity.rid, ring[2].identity.rid
+        trust = Trust(key_hashes([sender.id] if is_trusted else []), PrivateNames())
+        heads = IndexHeads(ipns.DiskRecords(tmp_path / "records"), list, int)
+        handlers = EventHandlers(trust, heads, on_event=print, on_hint=print)
+        block = KnowledgeObject(PypiSignedRule(FRIEND.id, "lamp"), sender=sender)
+        handlers.limit_recipients(me.processor, block)
+        assert block.network_targets == (set() if is_trusted else {subscriber})

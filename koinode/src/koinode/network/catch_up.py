@@ -123,7 +123,7 @@ class CatchUp:
         self, peer: Endpoint, node: KoiNetNode, rid_types: Sequence[RIDType], page: Page
     ) -> None:
         changed = [manifest for manifest in page.changed if type(manifest.rid) in rid_types]
-        await self._fetch(peer, node, self._wanted(changed))
+        await self._fetch(peer, node, self._wanted(node, changed))
         gone = [one for one in page.forgotten if type(one.rid) in rid_types]
         self._accept([event for one in gone for event in self._forget_event(node, one)])
 
@@ -149,17 +149,17 @@ class CatchUp:
         before = self._records.introduced_by(node, rid_types)
         request = FetchManifests(rid_types=list(rid_types))
         state = await self._caller.ask(peer, FETCH_MANIFESTS_PATH, request, ManifestsPayload)
-        await self._fetch(peer, node, self._wanted(state.manifests))
+        await self._fetch(peer, node, self._wanted(node, state.manifests))
         # koi-net lists an object as not found while it is writing the object's file.
         listed = {*(manifest.rid for manifest in state.manifests), *state.not_found}
         self._accept([_forget(node, rid) for rid in before if rid not in listed])
 
-    def _wanted(self, manifests: Iterable[Manifest]) -> list[RID]:
+    def _wanted(self, node: KoiNetNode, manifests: Iterable[Manifest]) -> list[RID]:
         wanted = []
         for manifest in manifests:
             mine = self._cached(manifest.rid)
             if manifest.rid != self._caller.identity.rid and (
-                mine is None or self._is_newer(manifest, mine)
+                mine is None or self._is_newer(node, manifest, mine)
             ):
                 wanted.append(manifest.rid)
         return wanted
@@ -168,8 +168,9 @@ class CatchUp:
         record = self._records.record(rid)
         return None if record is None else record.manifest
 
-    def _is_newer(self, theirs: Manifest, mine: Manifest) -> bool:
-        if type(theirs.rid) in self._undated:
+    def _is_newer(self, node: KoiNetNode, theirs: Manifest, mine: Manifest) -> bool:
+        # A node knows its own profile best, whatever time a forwarded copy has.
+        if type(theirs.rid) in self._undated or theirs.rid == node:
             return theirs.sha256_hash != mine.sha256_hash
         return mine.timestamp < theirs.timestamp
 

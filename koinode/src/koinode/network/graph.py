@@ -176,6 +176,16 @@ class NetworkGraph:
         rid = self.edge_between(source, target)
         return self._edges.get(rid) if rid is not None and rid in self._vouched else None
 
+    def has_agreed(self, node: KoiNetNode) -> bool:
+        """Return whether a node has subscribed to this one, or has approved its subscription.
+
+        Only that node can have sent such an edge. So this shows that it really uses this RID.
+        """
+        me = self.identity.rid
+        incoming = self.vouched_edge(node, me)
+        has_approved = incoming is not None and incoming.status == EdgeStatus.APPROVED
+        return has_approved or self.vouched_edge(me, node) is not None
+
     def edge_between(self, source: KoiNetNode, target: KoiNetNode) -> KoiNetEdge | None:
         """Return the RID of the edge from one node to another."""
         data = self._pairs.get((source, target))

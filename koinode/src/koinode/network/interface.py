@@ -304,7 +304,11 @@ class NetworkInterface:
         profile = None if sender is None else self.graph.get_node_profile(sender)
         if sender is not None and profile is not None and profile.node_type == NodeType.FULL:
             return [sender]
-        return self.get_state_providers(type(rid))
+        providers = self.get_state_providers(type(rid))
+        if sender is None:
+            return providers
+        # The answer will count as the sender's own.
+        return [node for node in providers if not self.caller.is_stranger(node)]
 
     async def _try(self, node: KoiNetNode, path: str, request: Any, kind: type[T]) -> T | None:
         try:

@@ -99,7 +99,7 @@ def edge_negotiation_handler(processor: Processor, kobj: KnowledgeObject) -> Out
     if edge is None:
         return STOP_CHAIN
     if edge.target == processor.identity.rid and edge.status == EdgeStatus.APPROVED:
-        _approved(processor, kobj, edge)
+        _approved(processor, edge)
     if edge.source != processor.identity.rid or edge.status != EdgeStatus.PROPOSED:
         return None
     if kobj.sender is not None and kobj.sender != edge.target:
@@ -122,7 +122,7 @@ def edge_negotiation_handler(processor: Processor, kobj: KnowledgeObject) -> Out
     return None
 
 
-def _approved(processor: Processor, kobj: KnowledgeObject, edge: EdgeProfile) -> None:
+def _approved(processor: Processor, edge: EdgeProfile) -> None:
     """Synchronise with a provider again after it has approved this node's subscription.
 
     The first synchronisation was at the time of the proposal. Events between that and the
@@ -131,9 +131,7 @@ def _approved(processor: Processor, kobj: KnowledgeObject, edge: EdgeProfile) ->
     """
     known = processor.network.graph.get_edge_profile(source=edge.source, target=edge.target)
     provider = processor.network.graph.get_node_profile(edge.source)
-    # Without the proposal, a copy that another node forwards can arrive first, and counts too.
-    starts = known is None or kobj.sender in {None, edge.source}
-    if starts and provider and provider.node_type == NodeType.FULL:
+    if provider and provider.node_type == NodeType.FULL:
         asked = {*types_of_interest(processor, provider), *(known.rid_types if known else ())}
         rid_types = [kind for kind in edge.rid_types if kind in asked]
         processor.network.catch_up(edge.source, rid_types, after=APPROVAL_DELAY)

@@ -1,9 +1,13 @@
-"""Incoming event queue: accepted objects that are not processed yet, first in, first out.
+"""Incoming event queue: accepted objects that are not processed yet, in the order of arrival.
 
 A message is accepted in one transaction, together with its signature or sequence numbers, so that
 a copy is recognised. Each event is a row. It is deleted in the transaction that contains its
 effects, or in a later one: after a crash, some events are processed again, which has no further
 effect.
+
+There are two lanes: one for strangers, and one for all other nodes and this node itself. Each has
+its own quota and its own order, and they take turns. So whatever strangers send, it takes no room
+from the others, and at most half of the processing time.
 """
 
 from __future__ import annotations
@@ -30,11 +34,12 @@ if TYPE_CHECKING:
     from ..store import Store
 
 MAX_QUEUED = 200_000
+"""The number of objects in one lane."""
 MAX_PER_SENDER = 50_000
 MAX_QUEUED_BYTES = 256 << 20
-"""The size of the queue, in bytes, that no message of another node may exceed."""
+"""The size of the main lane, in bytes, that no message of another node may exceed."""
 MAX_UNTRUSTED_BYTES = 16 << 20
-"""The size of the queue, in bytes, that no message of an unknown sender may exceed."""
+"""The same for the lane of strangers."""
 LOAD_BATCH_SIZE = 100
 LOAD_BATCH_BYTES = 256 << 10
 """Decoded objects can take thirty times the size of their rows."""
@@ -70,27 +75,82 @@ class Item(msgspec.Struct, eq=False, gc=False):
     size: int = 0
     sender: KoiNetNode | None = None
 
+    @property
+    def is_of_stranger(self) -> bool:
+        """Whether it is in the lane of strangers."""
+        return self.id < 0
+
+
+class _Lane:
+    """The rows of one lane. Their ids count up from 1, or for strangers down from -1."""
+
+    def __init__(self, store: Store, *, is_for_strangers: bool) -> None:
+        self._store = store
+        self.is_for_strangers = is_for_strangers
+        self._rows_after = "id<? ORDER BY id DESC" if is_for_strangers else "id>? ORDER BY id"
+        self.loaded: deque[Item] = deque()
+        self.taken: set[int] = set()
+        self._last_id = 0
+        self.count()
+
+    def count(self) -> None:
+        """Initialise the counters from the database, after a start or a failed transaction."""
+        self.loaded.clear()
+        self._loaded_id = 0
+        totals = "count(*), total(length(knowledge)), ifnull(max(abs(id)), 0)"
+        row = self._store.row(f"SELECT {totals} FROM inbox WHERE {self._rows_after}", (0,))
+        self.size, self.bytes = int(row[0]), int(row[1])
+        self._last_id = max(self._last_id, row[2])
+
+    def insert(self, connection: sqlite3.Connection, blobs: Sequence[bytes]) -> None:
+        """Write the rows of some objects; the caller counts them once that has succeeded."""
+        sign = -1 if self.is_for_strangers else 1
+        rows = [(sign * number, blob) for number, blob in enumerate(blobs, self._last_id + 1)]
+        connection.executemany("INSERT INTO inbox (id, knowledge) VALUES (?, ?)", rows)
+        self._last_id += len(rows)
+
+    @property
+    def waiting(self) -> bool:
+        """Whether there is an object that has not been taken."""
+        return self.size > len(self.taken)
+
+    def first(self) -> Item | None:
+        """Return the oldest object that has not been taken, or None."""
+        while not self.loaded and self.waiting:
+            query = f"SELECT id, knowledge FROM inbox WHERE {self._rows_after} LIMIT ?"
+            values = (self._loaded_id, LOAD_BATCH_SIZE)
+            rows = self._store.rows_up_to(LOAD_BATCH_BYTES, query, values)
+            if not rows:
+                return None
+            self._loaded_id = rows[-1][0]
+            self.loaded.extend(_item(*row) for row in rows if row[0] not in self.taken)
+        return self.loaded[0] if self.loaded else None
+
 
 class Inbox:
     """The queue; raises QueueFull if the sender should retry later. Thread-safe."""
 
     def __init__(self, store: Store) -> None:
         self._store = store
-        self._loaded: deque[Item] = deque()
-        self._taken: set[int] = set()
+        self._main = _Lane(store, is_for_strangers=False)
+        self._strangers = _Lane(store, is_for_strangers=True)
+        self._turns = [self._main, self._strangers]
+        """The lane that is asked first for the next object, and then the other one."""
+        self._rollbacks = store.rollbacks
         self._of_sender: Counter[KoiNetNode] = Counter()
         self.is_stranger: Callable[[KoiNetNode | None], bool] = lambda _: False
         """Returns True for senders that share one quota, because anyone can create new keys."""
         self._seen: int = store.row("SELECT count(*) FROM seen")[0]
-        self._count()
 
-    def _count(self) -> None:
-        """Initialise the counters from the database, after a start or a failed transaction."""
-        self._rollbacks = self._store.rollbacks
-        self._loaded.clear()
-        self._after = 0
-        count, size = self._store.row("SELECT count(*), total(length(knowledge)) FROM inbox")
-        self.size, self._bytes = int(count), int(size)
+    @property
+    def size(self) -> int:
+        """The number of objects that are not processed yet."""
+        return self._main.size + self._strangers.size
+
+    @property
+    def size_without_strangers(self) -> int:
+        """The same for the main lane."""
+        return self._main.size
 
     # Accepting
 
@@ -101,11 +161,15 @@ class Inbox:
         token: bytes = b"",
         batch: SequenceRange | None = None,
         later: bool = False,
+        caused_by: Item | None = None,
     ) -> bool:
         """Queue objects; they are durable when this returns, unless `later` is set.
 
         Returns False for a copy: the `token` of the signature, or all sequence numbers of the
         `batch`, were accepted before. Raises QueueFull.
+
+        `caused_by` is the object whose handlers have made these. They join its lane, so that they
+        keep their order, and a stranger cannot fill the main lane with this node's reactions.
         """
         with self._store.lock:
             if token and self.has_seen(token):
@@ -115,48 +179,48 @@ class Inbox:
                 kobjs = kobjs[max(0, known - batch.first + 1) :]
                 if known >= batch.last:
                     return False
-            rows = self._encode_within_quota(kobjs) if kobjs else []
+            lane = self._lane_for(kobjs, caused_by)
+            blobs = self._encode_within_quota(kobjs, lane) if kobjs else []
             with self._store.change(later=later) as connection:
                 if token:
                     self._store_token(connection, token)
                 if batch is not None:
                     row = (batch.queue, batch.last)
                     connection.execute("INSERT OR REPLACE INTO mark VALUES (?, ?)", row)
-                connection.executemany(
-                    "INSERT INTO inbox (knowledge) VALUES (?)", [(blob,) for blob, _ in rows]
-                )
-            self.size += len(rows)
-            for blob, sender in rows:
-                self._bytes += len(blob)
-                if sender is not None:
-                    self._of_sender[sender] += 1
+                lane.insert(connection, blobs)
+            lane.size += len(blobs)
+            lane.bytes += sum(map(len, blobs))
+            self._of_sender.update(kobj.sender for kobj in kobjs if kobj.sender is not None)
         return True
 
-    def _encode_within_quota(
-        self, kobjs: Sequence[KnowledgeObject]
-    ) -> list[tuple[bytes, KoiNetNode | None]]:
-        """Return the row and the sender of each object of one message; raise QueueFull."""
+    def is_from_stranger(self, kobj: KnowledgeObject) -> bool:
+        """Return whether a stranger has sent an object."""
+        return not _is_own(kobj) and self.is_stranger(kobj.sender)
+
+    def _lane_for(self, kobjs: Sequence[KnowledgeObject], caused_by: Item | None) -> _Lane:
+        if caused_by is not None:
+            return self._lane_of(caused_by)
+        return self._strangers if kobjs and self.is_from_stranger(kobjs[0]) else self._main
+
+    def _lane_of(self, item: Item) -> _Lane:
+        return self._strangers if item.is_of_stranger else self._main
+
+    def _encode_within_quota(self, kobjs: Sequence[KnowledgeObject], lane: _Lane) -> list[bytes]:
+        """Return the row of each object of one message; raise QueueFull."""
         sender = kobjs[0].sender
         of_sender = self._of_sender[sender] + len(kobjs) if sender else 0
-        if self.size + len(kobjs) > MAX_QUEUED or of_sender > MAX_PER_SENDER:
-            raise QueueFull(f"{self.size} objects are queued; retry later")
-        free = self._max_bytes(kobjs[0]) - self._bytes
-        rows = []
+        if lane.size + len(kobjs) > MAX_QUEUED or of_sender > MAX_PER_SENDER:
+            raise QueueFull(f"{lane.size} objects are queued; retry later")
+        max_bytes = MAX_UNTRUSTED_BYTES if lane.is_for_strangers else MAX_QUEUED_BYTES
+        free = math.inf if _is_own(kobjs[0]) else max_bytes - lane.bytes
+        blobs = []
         # Each row repeats the sender, so the rows can be many times as large as their message.
         for kobj in kobjs:
-            blob = encode(kobj)
-            free -= len(blob)
+            blobs.append(encode(kobj))
+            free -= len(blobs[-1])
             if free < 0:
-                raise QueueFull(f"{self._bytes} bytes are queued; retry later, or send less")
-            rows.append((blob, kobj.sender))
-        return rows
-
-    def _max_bytes(self, kobj: KnowledgeObject) -> float:
-        """Return the size up to which the sender of an object may fill the queue."""
-        # The node's own objects have no sender, and neither have unsigned ones.
-        if kobj.sender is None and kobj.source is KnowledgeSource.Internal:
-            return math.inf
-        return MAX_UNTRUSTED_BYTES if self.is_stranger(kobj.sender) else MAX_QUEUED_BYTES
+                raise QueueFull(f"{lane.bytes} bytes are queued; retry later, or send less")
+        return blobs
 
     def accept_token(self, token: bytes) -> bool:
         """Store the signature of a message without events; return False for a copy."""
@@ -184,34 +248,32 @@ class Inbox:
     @property
     def waiting(self) -> bool:
         """Whether there is an object that has not been taken."""
-        return self.size > len(self._taken)
+        return self._main.waiting or self._strangers.waiting
 
     def take(self) -> Item | None:
-        """Return the oldest object that has not been taken, or None."""
+        """Return the oldest object that has not been taken from the lane whose turn it is."""
         with self._store.lock:
-            item = self._next()
-            if item is not None:
-                self._loaded.popleft()
-                self._taken.add(item.id)
-            return item
+            for lane in self._turns:
+                if (item := self._first(lane)) is not None:
+                    lane.loaded.popleft()
+                    lane.taken.add(item.id)
+                    if lane is self._turns[0]:
+                        self._turns.reverse()
+                    return item
+            return None
 
-    def next_rid(self) -> RID | None:
-        """Return the RID of the next object."""
+    def rid_after(self, item: Item) -> RID | None:
+        """Return the RID of the next object in the lane of one that has been taken."""
         with self._store.lock:
-            item = self._next()
-            return None if item is None else item.kobj.rid
+            following = self._first(self._lane_of(item))
+            return None if following is None else following.kobj.rid
 
-    def _next(self) -> Item | None:
+    def _first(self, lane: _Lane) -> Item | None:
         if self._rollbacks != self._store.rollbacks:
-            self._count()
-        while not self._loaded and self.waiting:
-            query = "SELECT id, knowledge FROM inbox WHERE id>? ORDER BY id LIMIT ?"
-            rows = self._store.rows_up_to(LOAD_BATCH_BYTES, query, (self._after, LOAD_BATCH_SIZE))
-            if not rows:
-                return None
-            self._after = rows[-1][0]
-            self._loaded.extend(_item(*row) for row in rows if row[0] not in self._taken)
-        return self._loaded[0] if self._loaded else None
+            self._rollbacks = self._store.rollbacks
+            self._main.count()
+            self._strangers.count()
+        return lane.first()
 
     def update(self, item: Item, *, connection: sqlite3.Connection) -> None:
         """Record that the cache action of an object is done, in the same transaction."""
@@ -223,13 +285,19 @@ class Inbox:
         """Delete a processed object from the queue, with the next commit."""
         with self._store.change(later=True) as connection:
             connection.execute("DELETE FROM inbox WHERE id=?", (item.id,))
-            self._taken.discard(item.id)
-            self.size -= 1
-            self._bytes -= item.size
+            lane = self._lane_of(item)
+            lane.taken.discard(item.id)
+            lane.size -= 1
+            lane.bytes -= item.size
             if item.sender is not None:
                 self._of_sender[item.sender] -= 1
                 if self._of_sender[item.sender] <= 0:  # includes objects from before the last start
                     del self._of_sender[item.sender]
+
+
+def _is_own(kobj: KnowledgeObject) -> bool:
+    # The node's own objects have no sender, and neither have unsigned ones.
+    return kobj.sender is None and kobj.source is KnowledgeSource.Internal
 
 
 class _Row(msgspec.Struct, omit_defaults=True):

@@ -4,6 +4,9 @@ Objects are processed one at a time, in the order of the queue. If parts of an o
 fetched from another node, it is set aside until they arrive, as are later objects with the same
 RID, and processing continues with the others. An object is deleted from the queue in the same
 transaction as its effects, so after a crash it is processed again as a whole.
+
+Nothing is fetched for a stranger, and its objects are never set aside. Otherwise it could announce
+a RID, never answer, and so hold back the real object with that RID.
 """
 
 from __future__ import annotations
@@ -131,21 +134,26 @@ class _Effects:
         record = self.record(kobj.rid)
         self.known = kobj.rid, record
         forgotten, latest = self._tombstones.stamps(kobj.rid, kobj.sender)
-        edge = None
-        if isinstance(kobj.rid, KoiNetEdge):
-            edge = self._network.graph.get_edge_profile(rid=kobj.rid)
+        graph, me = self._network.graph, self._network.identity.rid
+        edge = graph.get_edge_profile(rid=kobj.rid) if isinstance(kobj.rid, KoiNetEdge) else None
         facts = Facts(
             now=self.clock(),
-            me=self._network.identity.rid,
+            me=me,
             record=self._handed_over(record, kobj.sender),
             forgotten=forgotten,
             edge=edge,
             keyed=self._keyed,
+            is_provider=isinstance(kobj.rid, KoiNetNode)
+            and graph.delivers(kobj.rid, me, KoiNetNode),
         )
         if not self.policy.admits(kobj, facts):
             self._on_refusal(kobj, facts)
             return False
-        if record is None and kobj.event_type == EventType.FORGET:
+        if record is not None and _corrects_forwarded_profile(kobj, record):
+            # The handlers would ignore the profile as outdated. Without the copy, it is new.
+            self._records.delete(kobj.rid, later=True)
+            self.known = kobj.rid, None
+        elif record is None and kobj.event_type == EventType.FORGET:
             self._note_early_forget(kobj)
         elif (
             record is None
@@ -175,13 +183,16 @@ class _Effects:
             if not is_change(kobj, record):
                 return
             self._recheck_source(kobj, record)
+        refusal = (
+            self.policy.refusal(kobj, facts) if isinstance(self.policy, SourcePolicy) else None
+        )
+        if refusal is Refusal.OTHER_EDGE:
+            self.refusals.refuse(kobj, "its RID is not the hash of its source and its target")
         if isinstance(kobj.rid, KoiNetNode | KoiNetEdge) and kobj.sender != kobj.rid:
             return  # forwarded by a third node; the nodes concerned send these themselves
         if not isinstance(self.policy, SourcePolicy):
             self.refusals.refuse(kobj, "the policy does not admit it", logging.DEBUG)
-            return
-        refusal = self.policy.refusal(kobj, facts)
-        if refusal is Refusal.FUTURE:
+        elif refusal is Refusal.FUTURE:
             self.refusals.refuse(kobj, "its time is in the future; check the clocks of both nodes")
         elif refusal is Refusal.NOT_SOURCE and record is not None:
             self.refusals.conflict(kobj, record)
@@ -254,7 +265,7 @@ class _Effects:
                 sender=self._network.identity.rid if internal else kobj.sender,
             )
         # An introduction is a FORGET and a NEW; the sender must stay known between the two.
-        if forgotten and kobj.rid != self._inbox.next_rid():
+        if forgotten and kobj.rid != self._inbox.rid_after(item):
             self._network.envelopes.forget(kobj.rid)
 
     def _change(self, kobj: KnowledgeObject, bundle: Bundle) -> None:
@@ -280,6 +291,19 @@ class _Effects:
         if self._to_wake:
             targets, self._to_wake = self._to_wake, set()
             self._network.delivery.wake(targets)
+
+
+def _corrects_forwarded_profile(kobj: KnowledgeObject, record: Record) -> bool:
+    """Return whether a node sends its own profile, and a forwarded one claims to be newer.
+
+    A profile has no signature of its own, so a third node can make one up, with any URL and time.
+    """
+    if kobj.sender != kobj.rid or record.source_node == kobj.sender:
+        return False
+    if kobj.manifest is None or kobj.contents is None or kobj.event_type == EventType.FORGET:
+        return False
+    differs = kobj.manifest.sha256_hash != record.manifest.sha256_hash
+    return differs and kobj.manifest.timestamp <= record.manifest.timestamp
 
 
 class ProcessorInterface:
@@ -333,6 +357,8 @@ class ProcessorInterface:
         self._resumable: deque[tuple[_Job, Any]] = deque()
         self._suspended: dict[RID, deque[Item]] = {}
         self._busy_thread: int | None = None
+        self._current: Item | None = None
+        """The object whose handlers `_busy_thread` is running."""
         self._uncommitted = 0
         self._stopping = False
 
@@ -404,7 +430,7 @@ class ProcessorInterface:
     def accept(self, kobjs: Sequence[KnowledgeObject], *, later: bool = False) -> None:
         """Queue several objects with one commit; with `later`, the caller has to commit."""
         inside = self._busy_thread == threading.get_ident()
-        self._inbox.add(kobjs, later=later or inside)
+        self._inbox.add(kobjs, later=later or inside, caused_by=self._current if inside else None)
         self.wake()
 
     def wake(self) -> None:
@@ -416,6 +442,11 @@ class ProcessorInterface:
     def queue_size(self) -> int:
         """The number of accepted objects that are not processed yet."""
         return self._inbox.size
+
+    @property
+    def queue_size_without_strangers(self) -> int:
+        """The number of objects behind which a new one of this node would wait."""
+        return self._inbox.size_without_strangers
 
     # Processing
 
@@ -522,7 +553,9 @@ class ProcessorInterface:
         item = self._inbox.take()
         if item is None:
             return False
-        if self._suspended and item.kobj.rid in self._suspended:
+        if item.is_of_stranger:
+            self._drive_without_fetching(self._job(item))
+        elif self._suspended and item.kobj.rid in self._suspended:
             self._suspended[item.kobj.rid].append(item)
         else:
             self._drive(self._job(item), None)
@@ -563,6 +596,11 @@ class ProcessorInterface:
     ) -> KnowledgeObject | StopChain:
         """Run the handlers of one phase on an object, without the rest of the pipeline."""
         return self._chain(self._job(Item(0, kobj)), handler_type, kobj)
+
+    def _drive_without_fetching(self, job: _Job) -> None:
+        while isinstance(effect := self._advance(job, None), Fetch):
+            reason = f"the event has no {effect.what}, and nothing is fetched for a stranger"
+            self._effects.refusals.refuse(job.item.kobj, reason, logging.INFO)
 
     def _drive(self, job: _Job, value: Any) -> None:
         effect = self._advance(job, value)
@@ -612,7 +650,8 @@ class ProcessorInterface:
     def _run(self, job: _Job, value: Any) -> Effect | None:
         assert job.run is not None
         self._effects.known = None, None
-        before, self._busy_thread = self._busy_thread, threading.get_ident()
+        before = self._busy_thread, self._current
+        self._busy_thread, self._current = threading.get_ident(), job.item
         try:
             while True:
                 effect = job.run.send(value)
@@ -632,7 +671,7 @@ class ProcessorInterface:
             self.failures += 1
             logger.exception("processing of %s failed", job.item.kobj.rid)
         finally:
-            self._busy_thread = before
+            self._busy_thread, self._current = before
         if job.item.id:
             self._inbox.finish(job.item)
         return None

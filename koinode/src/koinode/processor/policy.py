@@ -6,6 +6,9 @@ trusted key, may change it. Also, a node may always change its own profile, and 
 edge the edge. Unsigned messages count as one anonymous sender, which cannot change objects
 introduced by a node with a key.
 
+An edge that names this node counts only from its other end, because this node acts on it and signs
+it. And an edge cannot take the RID that belongs to two other nodes.
+
 The introducer need not be the author, because nodes forward objects. So if another node reports a
 change, the introducer is asked for its version (`network/upkeep.py`). If the
 introducer no longer exists, the operator can name its successor (`successors.py`).
@@ -26,7 +29,9 @@ from typing import Protocol
 import msgspec
 
 from ..cache import Record
+from ..errors import InvalidContents
 from ..knowledge import KnowledgeObject, KnowledgeSource
+from ..model import convert
 from ..protocol.edge import EdgeProfile
 from ..protocol.event import EventType
 from ..rid import RID, KoiNetEdge, KoiNetNode
@@ -40,7 +45,8 @@ class Facts(msgspec.Struct, frozen=True, gc=False):
     """The local state on which a policy bases its decision.
 
     `forgotten` is the time up to which manifests of the RID are rejected, `edge` the current
-    profile if the object is an edge, `keyed` the nodes that sign.
+    profile if the object is an edge, `keyed` the nodes that sign. `is_provider` means that the
+    object is the profile of a node that sends its changes to this one itself.
     """
 
     now: datetime
@@ -49,6 +55,7 @@ class Facts(msgspec.Struct, frozen=True, gc=False):
     forgotten: datetime | None
     edge: EdgeProfile | None
     keyed: Container[KoiNetNode]
+    is_provider: bool = False
 
 
 class Refusal(Enum):
@@ -57,6 +64,7 @@ class Refusal(Enum):
     FUTURE = auto()
     OUTDATED = auto()
     NOT_SOURCE = auto()
+    OTHER_EDGE = auto()
 
 
 class Policy(Protocol):
@@ -87,6 +95,13 @@ class SourcePolicy:
                 return Refusal.FUTURE
             if not self._is_current(kobj, kobj.manifest.timestamp, facts):
                 return Refusal.OUTDATED
+        if isinstance(kobj.rid, KoiNetEdge):
+            sent = _edge_in(kobj)
+            if sent is not None and not kobj.rid.fits(sent.source, sent.target):
+                return Refusal.OTHER_EDGE
+            edges = filter(None, (sent, facts.edge))
+            if any(_is_own_edge_from_third_node(edge, kobj.sender, facts) for edge in edges):
+                return Refusal.NOT_SOURCE
         if facts.record is None or self._authorised(kobj, facts, facts.record):
             return None
         return Refusal.NOT_SOURCE
@@ -106,6 +121,27 @@ class SourcePolicy:
             ends = {facts.edge.source, facts.edge.target}
             return kobj.sender in ends or (kobj.sender is None and bool(_unkeyed(ends, facts)))
         return record.source in {IMPORTED, ANONYMOUS if kobj.sender is None else str(kobj.sender)}
+
+
+def _edge_in(kobj: KnowledgeObject) -> EdgeProfile | None:
+    """Return the edge in an object; None if it has no contents yet, or invalid ones."""
+    try:
+        return None if kobj.contents is None else convert(kobj.contents, EdgeProfile)
+    except InvalidContents:
+        return None
+
+
+def _is_own_edge_from_third_node(
+    edge: EdgeProfile, sender: KoiNetNode | None, facts: Facts
+) -> bool:
+    """Return whether an edge names this node, and its sender is not the other end."""
+    if facts.me not in {edge.source, edge.target}:
+        return False
+    other = edge.target if edge.source == facts.me else edge.source
+    if sender is None:
+        # Two nodes sign their messages only if both have a key.
+        return other == facts.me or (other in facts.keyed and facts.me in facts.keyed)
+    return sender != other
 
 
 def _is_about_sender(kobj: KnowledgeObject, facts: Facts) -> bool:

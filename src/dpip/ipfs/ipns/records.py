@@ -30,6 +30,8 @@ MAX_RECORD = 10 * 1024
 """Maximum size of a record in bytes, by the specification."""
 
 _V2_PREFIX = b"ipns-signature:"
+_SIGNATURE_SIZE = 64
+"""Bytes of an Ed25519 signature."""
 _NUMBERS = {3: "ValidityType", 5: "Sequence", 6: "TTL"}
 _BLOBS = {1: "Value", 4: "Validity"}
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
@@ -68,18 +70,21 @@ def create(
         ttl: For how long readers may cache it, in nanoseconds.
     """
     validity = format_time(expires).encode()
-    data = dagcbor.encode({
+    values = {
         "Value": value.encode(), "Validity": validity, "ValidityType": 0,
         "Sequence": sequence, "TTL": ttl,
-    })  # fmt: skip
-    parts = [blob(1, value.encode()), blob(2, key.sign(value.encode() + validity + b"0"))]
-    parts += [number(3, 0), blob(4, validity), number(5, sequence), number(6, ttl)]
+    }  # fmt: skip
+    data = dagcbor.encode(values)
+    parts = _old_fields(values, key.sign(value.encode() + validity + b"0"))
     parts += [blob(8, key.sign(_V2_PREFIX + data)), blob(9, data)]
     return Record(b"".join(parts), value, sequence, expires, ttl)
 
 
 def verify(raw: bytes, name: CID, now: int | None = None) -> Record:
     """Parse a record, and check its signature and its expiry. Raises InvalidRecord.
+
+    The result has only the fields of the specification, in their usual encoding. No signature
+    covers the rest, with which anybody could make a record that other programs reject.
 
     Args:
         raw: An untrusted protobuf message of at most `MAX_RECORD` bytes.
@@ -102,7 +107,7 @@ def verify(raw: bytes, name: CID, now: int | None = None) -> Record:
         raise InvalidRecord(f"not an IPNS record: {error}") from None
     except InvalidKey as error:
         raise InvalidRecord(str(error)) from None
-    record = _record(raw, message, data)
+    record = _record(message, signature, data)
     if now is not None and record.expires <= now:
         ended = format_time(record.expires)
         raise InvalidRecord(f"IPNS record expired at {ended}; it pointed to {record.value[:200]!r}")
@@ -110,13 +115,16 @@ def verify(raw: bytes, name: CID, now: int | None = None) -> Record:
 
 
 def best(records: Iterable[Record]) -> Record | None:
-    """Return the newest record: highest sequence, then latest expiry, then highest bytes.
+    """Return the newest record: highest sequence, then latest expiry, then highest value.
+
+    Only signed values count. Of records that are equal in those, the first one wins, so pass the
+    stored one first.
 
     Args:
         records: Records of one name. If there are none, the result is None.
     """
     return max(
-        records, key=lambda record: (record.sequence, record.expires, record.raw), default=None
+        records, key=lambda record: (record.sequence, record.expires, record.value), default=None
     )
 
 
@@ -188,7 +196,7 @@ def parse_time(text: str) -> int:
     return whole * SECOND + int(digits.ljust(9, "0"))
 
 
-def _record(raw: bytes, message: dict[int, int | bytes], data: bytes) -> Record:
+def _record(message: dict[int, int | bytes], signature: bytes, data: bytes) -> Record:
     try:
         values: Any = dagcbor.decode(data)
     except InvalidBlock as error:
@@ -212,4 +220,22 @@ def _record(raw: bytes, message: dict[int, int | bytes], data: bytes) -> Record:
         raise InvalidRecord("IPNS record has a value that is not text") from None
     if min(values["Sequence"], values["TTL"]) < 0:
         raise InvalidRecord("IPNS record has a negative number")
+    old_signature, key = message.get(2), message.get(7)
+    parts = []
+    if isinstance(old_signature, bytes) and 0 < len(old_signature) <= _SIGNATURE_SIZE:
+        parts += _old_fields(values, old_signature)
+    if isinstance(key, bytes) and key:
+        parts.append(blob(7, key))
+    raw = b"".join([*parts, blob(8, signature), blob(9, data)])
     return Record(raw, value, values["Sequence"], parse_time(validity), values["TTL"])
+
+
+def _old_fields(values: dict[str, Any], signature: bytes) -> list[bytes]:
+    """Return the fields for readers from before 2021. `signature` is `signatureV1`."""
+    parts = [blob(1, values["Value"]), blob(2, signature), number(3, values["ValidityType"])]
+    return [
+        *parts,
+        blob(4, values["Validity"]),
+        number(5, values["Sequence"]),
+        number(6, values["TTL"]),
+    ]

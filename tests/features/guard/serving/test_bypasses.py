@@ -91,7 +91,7 @@ def test_nothing_blocked_is_left_to_the_host(
         assert status("acme/") == 200
         for subject in ("acme==3.post1", FIRST.sha256):
             command(home, "block", subject, "--why", "bad")
-        assert status("x/acme-4.tar.gz") == 421
+        assert status("x/acme-4.tar.gz") == 404, "the host's answer"
         for name in ("Acme-3.0-1.tar.gz", "acme-3.post1-py3-none-any.whl", FIRST.filename):
             assert status(f"x/{name}") == 403, name
         assert proxied(running, f"{index.url}a/b/acme-3.post1.tar.bz2")[0] == 403

@@ -56,7 +56,9 @@ class PeerGraph:
             if profile.node_type == NodeType.FULL and url and rid != node.identity.rid:
                 with contextlib.suppress(KoiError):
                     addresses.check_url(url)
-                    is_trusted = rid.names_key and rid.id in self._trusted
+                    # Anybody can send a profile with a trusted key, and choose its name and URL.
+                    has_trusted_key = rid.names_key and rid.id in self._trusted
+                    is_trusted = has_trusted_key and node.graph.has_agreed(rid)
                     locations.append(PeerLocation(url.removesuffix(PREFIX), str(rid), is_trusted))
         return locations
 

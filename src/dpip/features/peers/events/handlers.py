@@ -12,6 +12,7 @@ from dpip.features.peers.events.rids import (
     PrivateRelease,
     PypiFile,
     PypiProject,
+    PypiSignedRule,
     project_of,
 )
 from dpip.features.peers.events.trust import TrustDecision
@@ -163,8 +164,15 @@ class EventHandlers:
     def limit_recipients(self, processor: ProcessorInterface, kobj: KnowledgeObject) -> Outcome:
         """Remove recipients that may not read the event, or get it from its sender directly."""
         is_hidden, graph = self._trust.is_hidden(str(kobj.rid)), processor.network.graph
+        sender = kobj.sender
+        if isinstance(kobj.rid, PypiSignedRule) and sender and not self._trust.trusts(sender):
+            # A stranger could pass a block to this node first, and then withhold it from its own
+            # subscribers. So no subscriber is left to it.
+            subscribers = graph.get_neighbors("out", allowed_type=PypiSignedRule)
+            kobj.network_targets.update(set(subscribers) - {sender})
+            sender = None
         for node in list(kobj.network_targets):
-            has_it = kobj.sender is not None and graph.delivers(kobj.sender, node, type(kobj.rid))
+            has_it = sender is not None and graph.delivers(sender, node, type(kobj.rid))
             # Only a poll can have a token, and that is checked when the poll comes.
             has_no_token = processor.network.delivery.is_webhook(node)
             if (is_hidden and has_no_token) or has_it:

@@ -48,7 +48,8 @@ BATCH = 200
 BACKLOG_BATCH = 10
 """Projects per batch of the backlog."""
 SHORT_QUEUE = 1000
-"""Objects in the node's queue from which on the publisher waits: a block would wait behind them."""
+"""Objects in the node's queue from which on the publisher waits: a block would wait behind them.
+Those of strangers have a lane of their own, and do not count."""
 
 
 class EventPublisher:
@@ -130,7 +131,7 @@ class EventPublisher:
         """Publish the changes after a number; return the numbers of the published ones."""
         published = []
         for number, name in self._catalog.changed_since(since, limit):
-            if self._processor.queue_size >= SHORT_QUEUE:
+            if self._processor.queue_size_without_strangers >= SHORT_QUEUE:
                 break
             self._processor.accept(self.events(name))
             published.append(number)

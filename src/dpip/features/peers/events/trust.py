@@ -22,6 +22,7 @@ from dpip.features.peers.events.rids import (
     project_of,
 )
 from koinode import EventType, KoiNetNode
+from koinode.canonical import matches, wire_form
 from koinode.processor.knowledge_object import KnowledgeObject, KnowledgeSource
 from koinode.processor.policy import Facts, SourcePolicy
 
@@ -31,6 +32,9 @@ if TYPE_CHECKING:
     from dpip.features.peers.events.database import PeerDatabase
     from dpip.features.peers.events.quota import UnlistedNodeQuota
     from koinode import RID
+
+MAX_SIGNED_OBJECT = 32 << 10
+"""The largest signed rule or IPNS record, in bytes of JSON. Real ones have less than half of it."""
 
 
 class TrustDecision(enum.Enum):
@@ -145,7 +149,12 @@ class TrustPolicy:
             return False
         if isinstance(kobj.rid, IpnsName | PypiSignedRule):
             wanted = self.trust.judge(kobj.rid, kobj.sender) is TrustDecision.CLAIM
-            return wanted and kobj.event_type != EventType.FORGET
+            # Its signature does not cover padding, with which a peer could make it too large for
+            # the next nodes.
+            is_small = len(wire_form(kobj.contents)) <= MAX_SIGNED_OBJECT
+            return wanted and is_small and kobj.event_type != EventType.FORGET
+        if self._is_forbidden_change_of_profile(kobj, facts):
+            return False
         if not isinstance(kobj.rid, PypiProject | PypiFile):
             if not self.others.admits(kobj, facts):
                 return False
@@ -158,6 +167,23 @@ class TrustPolicy:
         ):
             return False
         return SourcePolicy(frozenset({kobj.sender})).admits(kobj, facts)
+
+    def _is_forbidden_change_of_profile(self, kobj: KnowledgeObject, facts: Facts) -> bool:
+        """Return whether a stranger does more with another node's profile than to introduce it.
+
+        A coordinator may be a stranger, so introducing is allowed. But koinode would also let the
+        introducer change the node's URL later, or delete it together with its subscriptions. That
+        is refused for trusted nodes, and for those that tell this one of their changes themselves.
+        """
+        rid = kobj.rid
+        if not isinstance(rid, KoiNetNode) or kobj.sender == rid or self.trust.trusts(kobj.sender):
+            return False
+        if not (self.trust.trusts(rid) or (facts.is_provider and rid in facts.keyed)):
+            return False
+        if facts.record is not None or kobj.manifest is None:
+            return True
+        # With the hash of the true profile, a false one would never be corrected.
+        return not matches(kobj.contents, kobj.manifest.sha256_hash)
 
 
 # Untrusted events are not stored, and a provider's journal does not send them twice. So after nodes

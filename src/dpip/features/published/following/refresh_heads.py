@@ -156,7 +156,7 @@ def _search_name(settings: Settings, followed: Subscription, peers: Remote | Non
             is_rate_limited |= isinstance(error, RateLimited)
     for remote in remotes:
         remote.close()
-    best = ipns.best([*verified, *filter(None, [followed.head(settings.home)])])
+    best = ipns.best([*filter(None, [followed.head(settings.home)]), *verified])
     if best is not None and best.expires <= now and followed.head(settings.home) in {None, known}:
         raise _expired(followed, best, is_in_use=known is not None)
     if best is not None and (verified or not remotes):
