@@ -276,16 +276,11 @@ def check_format(home: Path) -> None:
     _check_sqlite()
     for name in _BEFORE_STATE_DB:
         if os.path.exists(home / name):  # noqa: PTH110 - this one raises no error
-            raise HomeTooOld(
-                f"{home / name} has a format from before state.db, which cannot be upgraded",
-                hint="move the data directory away, or choose another with --home or DPIP_HOME",
-            )
+            raise HomeTooOld(f"{home / name} has a format that is too old for this release")
     formats = {Home(home).state: OLDEST_STATE_FORMAT, Home(home).catalog: CATALOG_FORMAT}
     for path, oldest in formats.items():
-        if 0 < (version := _format_of(path)) < oldest:
-            raise HomeTooOld(
-                f"{path} has format {version}, but this release reads none before {oldest}"
-            )
+        if 0 < _format_of(path) < oldest:
+            raise HomeTooOld(f"{path} has a format that is too old for this release")
 
 
 def _check_sqlite() -> None:

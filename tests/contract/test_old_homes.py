@@ -12,7 +12,7 @@ from tests.contract.make_home import OLDEST_BACKUP
 from tests.node.nodes import dpip
 from tests.store.backup.packing import pack_with_manifest
 
-from dpip.base.errors import UPGRADING_COMMIT, HomeTooOld
+from dpip.base.errors import HomeTooOld
 from dpip.store.backup import restore
 
 pytestmark = pytest.mark.process
@@ -47,8 +47,8 @@ def home_with_format(home: Path, database: str, version: int) -> Path:
 def test_an_older_home_is_refused(tmp_path: Path, database: str, version: int) -> None:
     home = home_with_format(tmp_path / "home", database, version)
     for command in ("node run", "install lamp", "resolve lamp", "rules route list", "store gc"):
-        assert_refused(home, command, f"{home / database} has format {version}, but this release")
-    assert_refused(home, "doctor", f"dpip from commit {UPGRADING_COMMIT}")
+        assert_refused(home, command, f"{home / database} has a format that is too old")
+    assert_refused(home, "doctor", "move it away")
 
 
 @pytest.mark.parametrize("name", ["catalog.sqlite3", "private.sqlite3", "guard/rulings.sqlite3"])
@@ -56,15 +56,14 @@ def test_a_home_from_before_state_db_is_not_taken_for_empty(tmp_path: Path, name
     home = tmp_path / "home"
     (home / name).parent.mkdir(parents=True)
     (home / name).touch()
-    assert_refused(home, "rules route list", f"{home / name} has a format from before state.db")
+    assert_refused(home, "rules route list", f"{home / name} has a format that is too old")
 
 
 def test_an_older_backup_is_not_restored(tmp_path: Path) -> None:
     state = home_with_format(tmp_path / "old", "state.db", 6) / "state.db"
     pack_with_manifest(tmp_path / "backup.tar", {"state.db": state.read_bytes()})
-    with pytest.raises(HomeTooOld) as refusal:
+    with pytest.raises(HomeTooOld, match="before the first release"):
         restore(tmp_path / "backup.tar", tmp_path / "new")
-    assert UPGRADING_COMMIT in refusal.value.hint
     assert not (tmp_path / "new").exists()
 
 
@@ -76,7 +75,7 @@ def test_the_log_that_a_killed_node_has_left_is_not_merged(tmp_path: Path) -> No
         )
         home = shutil.copytree(running, tmp_path / "home")
     assert (home / "cache.db-wal").stat().st_size
-    assert_refused(home, "node run", f"{home / 'cache.db'} has format 9")
+    assert_refused(home, "node run", f"{home / 'cache.db'} has a format that is too old")
 
 
 def test_a_setting_that_no_longer_exists_is_refused_and_can_be_unset(tmp_path: Path) -> None:

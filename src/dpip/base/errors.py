@@ -110,23 +110,14 @@ class HomeOfAnotherUser(DpipError):
     default_hint = "run the command as that user, or choose another directory with DPIP_HOME"
 
 
-UPGRADING_COMMIT = "9c8ab00f"
-"""The last commit of dpip that can upgrade the formats from before the first release.
-
-It has to be the last one: a home may have an old cache.db beside a state.db that is too new for
-earlier commits.
-"""
-
-
 class HomeTooOld(DpipError):
     """The data directory has a format that is too old to be migrated. dpip changes nothing."""
 
     slug = "home-too-old"
     exit_code = 3
     default_hint = (
-        f"to upgrade it, run `dpip node start` and `dpip node stop` with dpip from commit"
-        f" {UPGRADING_COMMIT}. If that refuses it too, move it away, or choose another with --home"
-        " or DPIP_HOME"
+        "run `dpip setup --undo` with the dpip that wrote it, and move it away; or choose another"
+        " with --home or DPIP_HOME"
     )
 
 

@@ -19,7 +19,7 @@ from typing import IO, TYPE_CHECKING
 
 import msgspec
 
-from dpip.base.errors import UPGRADING_COMMIT, DpipError
+from dpip.base.errors import DpipError
 from dpip.base.hashes import is_sha256
 from dpip.home import Home
 from dpip.store.state.state import LostUpload  # noqa: TC001 - msgspec reads the type
@@ -173,9 +173,7 @@ def _verify(path: Path, archive: tarfile.TarFile) -> Manifest:
     _check_end(archive)
     if manifest is None:
         raise BackupDamaged(
-            f"{path} has no {MANIFEST}, so it is damaged, is too old, or is not a backup",
-            hint=f"dpip from commit {UPGRADING_COMMIT} restores backups from before the first"
-            f" release, if they have a state.db. Otherwise, {BackupDamaged.default_hint}",
+            f"{path} has no {MANIFEST}, so it is damaged, is too old, or is not a backup"
         )
     for name, expected in manifest.files.items():
         if files.get(name) != expected:

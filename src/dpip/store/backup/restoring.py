@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip import settings
-from dpip.base.errors import UPGRADING_COMMIT, DpipError, HomeTooOld
+from dpip.base.errors import DpipError, HomeTooOld
 from dpip.base.system.files import make_private, sync, sync_folder
 from dpip.base.system.locks import try_lock
 from dpip.base.units import counted
@@ -197,8 +197,7 @@ def _check(source: Path, manifest: Manifest, staging: Home) -> Restored:
     except HomeTooOld:
         raise HomeTooOld(
             f"{source} has a format from before the first release",
-            hint=f"restore it with dpip from commit {UPGRADING_COMMIT}, and upgrade it with that"
-            " dpip's `dpip node start`",
+            hint="only the development version of dpip that wrote it can restore it",
         ) from None
     except StateLost as error:
         reason = error.message.replace(str(staging.state), str(Home.state))

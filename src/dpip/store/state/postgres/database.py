@@ -18,7 +18,6 @@ from msgspec.structs import replace
 from psycopg.errors import UndefinedTable
 
 from dpip import __version__
-from dpip.base.errors import UPGRADING_COMMIT
 from dpip.base.system.databases import columns, keep_copy, open_existing
 from dpip.home import OLDEST_STATE_FORMAT, disk_errors
 from dpip.store.sqlite import from_sqlite
@@ -561,8 +560,7 @@ def read_position(database: SqlConnection) -> Position:
         raise WrongDatabase(
             f"the database has format {position.format}, but this release reads none before"
             f" {OLDEST_STATE_FORMAT}",
-            hint=f"first upgrade each server to dpip from commit {UPGRADING_COMMIT}, as its"
-            " guide says",
+            hint="it is from a development version of dpip; start the team with an empty database",
         )
     if position.format > FORMAT.version:
         raise WrongDatabase(
