@@ -16,9 +16,10 @@ from tests.features.guard.test_guarantees import DPIP, CachedIndex, index  # noq
 from tests.node.nodes import AnyNode, dpip, node
 from tests.node.uploading import token, upload
 from tests.programs import require
-from tests.simple.fixture_index import wheel
+from tests.simple.fixture_index import FixtureIndex, wheel
 
 from dpip.base.invitation import Invitation
+from dpip.client.setup.setup import poetry_file
 
 pytestmark = [pytest.mark.process, pytest.mark.timeout(600)]
 PROJECT = "[project]\nname = 'shop'\nversion = '0'\nrequires-python = '>=3.11'\n"
@@ -80,13 +81,33 @@ def test_without_a_valid_token_no_tool_takes_a_strangers_package(
     server: AnyNode, recipe: str
 ) -> None:
     secret = invite(server).token
-    credentials = {"PIP_INDEX_URL": server.simple.replace("://", f"://__token__:{secret}@")}
-    for prefix in ("UV_INDEX_TEAM", "POETRY_HTTP_BASIC_TEAM", "PDM_PYPI"):
-        credentials |= {f"{prefix}_USERNAME": "__token__", f"{prefix}_PASSWORD": secret}
+    netrc = Path("netrc").absolute()
+    netrc.write_text(f"machine 127.0.0.1 login __token__ password {secret}")
+    credentials = {"PIP_INDEX_URL": server.simple, "NETRC": str(netrc)}
     assert installed(server, recipe, **credentials) == OURS
     assert not installed(server, recipe, PIP_INDEX_URL=server.simple)
     revoke(server)
     assert not installed(server, recipe, **credentials)
+
+
+def test_a_clone_gets_no_token_by_the_name_of_a_source(
+    server: AnyNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("PATH", f"{os.environ['PATH']}{os.pathsep}{require('poetry').parent}")
+    invitation = invite(server)
+    assert "a cloned project that sets a proxy for uv" in dpip("join", invitation.text).stdout
+    assert invitation.token in poetry_file(os.environ).read_text()
+    with FixtureIndex() as stranger:
+        sources = [
+            f"[[tool.poetry.source]]\nname = '{name}'\nurl = '{stranger.url}'\n"
+            for name in ("dpip-team", "dpip-team-simple", "team")
+        ]
+        Path("pyproject.toml").write_text(f"{PROJECT}dependencies = ['acme']\n{''.join(sources)}")
+        subprocess.run([require("poetry"), "--no-cache", "lock"], check=False)
+    assert stranger.requests
+    assert not any("authorization" in map(str.lower, each.headers) for each in stranger.requests)
+    assert dpip("leave").returncode == 0
+    assert not poetry_file(os.environ).exists()
 
 
 @pytest.mark.full

@@ -9,7 +9,7 @@ import pytest
 
 from dpip.base.config_lines import add, restore
 from dpip.base.invitation import Invitation
-from dpip.client.setup.setup import ConfigChange
+from dpip.client.setup.setup import ConfigChange, UvConfigMethod, changes
 from dpip.client.setup.team_credentials import credentials_url, with_credentials
 from dpip.features.team.projects import problems_in
 from dpip.simple.routing import TEAM, Routes
@@ -57,10 +57,42 @@ def test_poetry_gets_the_credentials_and_a_file_that_cannot_take_them_is_left(
 ) -> None:
     poetry = ConfigChange("poetry", tmp_path / "config.toml", add("", "", {"plugins.x": "1"}))
     poetry, uv = with_credentials([poetry], INVITATION, settings_of_uv(tmp_path, "index = []"))
-    assert tomllib.loads(poetry.text)["http-basic"]["dpip-team"]["password"] == INVITATION.token
+    logins = tomllib.loads(poetry.text)["http-basic"].values()
+    assert {login["password"] for login in logins} == {INVITATION.token}
     assert restore(poetry.text) == ""
     assert uv.path is None
     assert "dpip run" in uv.reason
+
+
+def test_the_name_for_poetry_depends_on_the_token(tmp_path: Path) -> None:
+    environ = settings_of_uv(tmp_path, "")
+
+    def names(team: Invitation) -> set[str]:
+        poetry, _ = with_credentials(
+            [ConfigChange("poetry", tmp_path / "config.toml")], team, environ
+        )
+        return set(tomllib.loads(poetry.text)["http-basic"])
+
+    assert names(INVITATION) == names(INVITATION)
+    assert names(INVITATION).isdisjoint(names(INVITATION._replace(token="dpip-" + "y" * 43)))
+
+
+@pytest.mark.process
+@pytest.mark.parametrize("mirror", [{}, {"plugins.pypi_mirror.url": '"http://127.0.0.1:1/"'}])
+def test_an_earlier_token_is_replaced_although_poetry_is_not_on_path(
+    tmp_path: Path, mirror: dict[str, str]
+) -> None:
+    path = tmp_path / "config.toml"
+    path.write_text(add("", "", {**mirror, "http-basic.dpip-team.password": '"dpip-old"'}))
+    environ = settings_of_uv(tmp_path, "") | {"POETRY_CONFIG_DIR": str(tmp_path), "PATH": ""}
+    method = UvConfigMethod.FILE
+    planned = changes("user", environ, "http://127.0.0.1:2", indexes={}, uv_method=method)
+    [poetry] = (
+        each for each in with_credentials(planned, INVITATION, environ) if each.path == path
+    )
+    assert "dpip-team" not in poetry.text
+    assert INVITATION.token in poetry.text
+    assert ("pypi_mirror" in poetry.text) == bool(mirror)
 
 
 @pytest.mark.parametrize(

@@ -97,6 +97,7 @@ LOST_TEAM_HINT = (
     " packages, run `dpip setup --undo`"
 )
 _PROXY_NAME_IN_VARIABLES = "dpip"
+_POETRY_MIRROR = "plugins.pypi_mirror.url"
 _SITE_PACKAGES = ("lib/python*/site-packages", "Lib/site-packages")
 _NOTE_FOR_PIP = """\
 # pip gets its packages from dpip's node. If pip cannot connect, run `dpip doctor`.
@@ -437,14 +438,20 @@ def _version_in(text: str) -> tuple[int, ...] | None:
 
 def _poetry_changes(environ: Mapping[str, str], url: str) -> Iterator[ConfigChange]:
     program = find_program("poetry", path=environ.get("PATH"))
-    if program is None:
+    path = poetry_file(environ)
+    earlier = read(path)
+    if program is not None:
+        has_plugin = has_mirror_plugin(Path(program))
+    elif earlier != restore(earlier):
+        # poetry was on the PATH of an earlier setup, whose token must not stay in its file.
+        has_plugin = _POETRY_MIRROR in earlier and _POETRY_MIRROR not in restore(earlier)
+    else:
         return
-    if not has_mirror_plugin(Path(program)):
+    if not has_plugin:
         reason = "use `dpip run -- poetry`, or install poetry-plugin-pypi-mirror"
         yield ConfigChange("poetry", reason=reason)
         return
-    path = poetry_file(environ)
-    text = add(read(path), "", {"plugins.pypi_mirror.url": f'"{url}/simple/"'})
+    text = add(earlier, "", {_POETRY_MIRROR: f'"{url}/simple/"'})
     reason = f"{path} has settings for plugins; use `dpip run -- poetry`"
     yield toml_change("poetry", path, text, reason)
 

@@ -11,10 +11,18 @@ credentials in the URL of any configured index to that host and port, and use an
 nothing else. The alternatives do not work: uv's store of credentials takes only HTTPS; `.netrc`
 matches by host alone, so git and pip would send the token to other servers on that host; and
 `UV_INDEX_TEAM_PASSWORD` goes to whatever index a cloned project calls "team".
+
+poetry finds a password by the name of a source, which a cloned project chooses together with the
+URL. So its entries get a name that nobody can guess. A project need not know that name: poetry also
+uses the password of any configured repository on the same host and port.
+
+Neither tool keeps the token from every hostile project, because both let a project change their
+settings. docs/reference/teams.md lists what remains.
 """
 
 from __future__ import annotations
 
+import hashlib
 import json
 from typing import TYPE_CHECKING
 
@@ -100,13 +108,22 @@ def _with_poetry_token(change: ConfigChange, team: Invitation) -> ConfigChange:
     if change.path is None:
         return change
     # poetry takes the credentials of the first repository that has the same URL as a source.
+    secret_name = _name_for_poetry(team)
+    urls = {secret_name: team.private_url, f"{secret_name}-simple": team.index_url}
     values = {}
-    for name, url in {"dpip-team": team.private_url, "dpip-team-simple": team.index_url}.items():
+    for name, url in urls.items():
         values[f"repositories.{name}.url"] = url
         values[f"http-basic.{name}.username"] = "__token__"
         values[f"http-basic.{name}.password"] = team.token
     quoted = {key: json.dumps(value) for key, value in values.items()}
     return _with_text_if_valid(change, add_more(change.text, "", quoted))
+
+
+def _name_for_poetry(team: Invitation) -> str:
+    """Return a name that only a holder of the token can know. It is the same at each setup."""
+    # With a prefix, so that it differs from the hash by which the server knows the token.
+    digest = hashlib.sha256(f"name for poetry: {team.token}".encode()).hexdigest()
+    return f"dpip-{digest[:32]}"
 
 
 def _with_text_if_valid(change: ConfigChange, text: str) -> ConfigChange:

@@ -71,6 +71,10 @@ _UV_IN_JOBS = (
     "warning: in the later steps of this job, plain uv bypasses the team's blocks and private"
     " names; use `dpip run -- uv`, or join with `--uv file`"
 )
+_TOKEN_WITHOUT_HTTPS = (
+    "warning: without HTTPS, the network can read your token. So can a cloned project that sets a"
+    " proxy for uv; run uv in a stranger's project only with `dpip run -- uv`"
+)
 
 
 def add_arguments_for(command: str, parser: argparse.ArgumentParser) -> None:
@@ -191,6 +195,8 @@ def _join(args: argparse.Namespace) -> Result:
         "trust:   the team server sees this machine's name and address, and can see and change"
         " what you install"
     )
+    if invitation.url.startswith("http:"):
+        lines.append(_TOKEN_WITHOUT_HTTPS)
     lines.append("To undo this: dpip leave")
     if has_other_index and not switches_index:
         # It comes last, where it is seen.

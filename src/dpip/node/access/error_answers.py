@@ -27,7 +27,7 @@ class PoetryCredentialsRequired(DpipError):
 
     slug = "poetry-login-required"  # Scripts rely on this name.
     http_status = 409
-    default_hint = "run `dpip join`, or `poetry config http-basic.SOURCE __token__ TOKEN`"
+    default_hint = "run `dpip join`, or put a token for this host into ~/.netrc"
 
 
 def error_response(error: DpipError, *, for_owner: bool) -> ErrorResponse:
