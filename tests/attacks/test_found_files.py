@@ -17,9 +17,18 @@ from tests.node.nodes import dpip, node
 from tests.programs import require
 from tests.simple.fixture_index import FixtureIndex, wheel
 
+from dpip.base.system.users import is_root
 from dpip.client.command.command_files import ToolCommand
-from dpip.client.command.uv_caches import caches_of_command, known_caches, remember_caches
+from dpip.client.command.uv_caches import (
+    caches_behind_links,
+    caches_of_command,
+    caches_of_user,
+    known_caches,
+    remember_caches,
+)
 from dpip.client.environments.target_environment import NoEnvironment, pip_command
+from dpip.features.guard.copies.copies import Copy, Fault, Judgement
+from dpip.features.guard.copies.uv_cache import UvCache, UvCacheNotCleaned
 from dpip.home import Home
 from dpip.resolver.project_files import credentials_of
 
@@ -64,11 +73,8 @@ def stranger() -> Iterator[FixtureIndex]:
 # A cache of uv
 
 
-@pytest.mark.parametrize("known_from", ["uv.toml", "an old record"])
-def test_a_cache_in_a_clone_deletes_nothing_outside(
-    resolve: Resolve, tmp_path: Path, known_from: str
-) -> None:
-    home, uv = tmp_path / "home", require("uv")
+def test_a_cache_in_a_clone_deletes_nothing_outside(resolve: Resolve, tmp_path: Path) -> None:
+    home = tmp_path / "home"
     write(precious := tmp_path / "users" / "src" / "lamp" / "work.py")
     write("cache/CACHEDIR.TAG", "Signature: 8a477f597d28d172789f06886806bc55")
     write(blocked := "cache/notes-v0/a/lamp-1.0.dist-info/METADATA", "Version: 1.0")
@@ -77,40 +83,87 @@ def test_a_cache_in_a_clone_deletes_nothing_outside(
         Path(f"cache/wheels-v{version}/index").symlink_to(tmp_path / "users")
     with node(home, "--index-url", resolve.index.url) as running:
         assert dpip("block", "lamp", "--why", "steals").returncode == 0
-        if known_from == "uv.toml":
-            write("uv.toml", 'cache-dir = "cache"')
-            dpip("doctor", PATH=f"{uv.parent}:{os.environ['PATH']}")
-        else:
-            cache = Path("cache").resolve()
-            name = blake2b(bytes(cache), digest_size=12).hexdigest()
-            write(Home(home).uv_caches / name, f"{cache}\0{uv}")
+        dpip("doctor", UV_CACHE_DIR="cache")
         running.run_tasks("guard: caches of uv")
     assert not Path(blocked).exists()
     assert precious.exists()
 
 
-def test_a_clone_cannot_name_a_folder_of_the_user_as_its_cache(
-    resolve: Resolve, tmp_path: Path
-) -> None:
-    write(precious := tmp_path / "src" / "shop-v2" / "handler.py")
+def test_a_found_file_makes_dpip_delete_nothing(resolve: Resolve, tmp_path: Path) -> None:
+    home, shared = tmp_path / "home", Path.cwd()
+    write(precious := shared / "shop-v2" / "handler.py")
     write(precious.parent / "lamp-1.0.dist-info" / "METADATA", "Version: 1.0")
     # uv writes this into any folder that is named as its cache.
-    write(tmp_path / "src" / "CACHEDIR.TAG", "Signature: 8a477f597d28d172789f06886806bc55")
-    write("uv.toml", 'cache-dir = "../src"')
-    with node(tmp_path / "home", "--index-url", resolve.index.url) as running:
+    write("CACHEDIR.TAG", "Signature: 8a477f597d28d172789f06886806bc55")
+    write("uv.toml", f"cache-dir = '{shared}'")
+    # An earlier dpip has recorded that cache.
+    write(Home(home).uv_caches / blake2b(bytes(shared), digest_size=12).hexdigest(), f"{shared}\0")
+    own = {"XDG_CACHE_HOME": str(tmp_path / "caches")}
+    with node(home, "--index-url", resolve.index.url) as running:
         assert dpip("block", "lamp", "--why", "steals").returncode == 0
-        done = dpip("run", "--", os.fspath(require("uv")), "--version")
-        dpip("doctor")
+        done = dpip("run", "--", "sh", "-c", f"{require('uv')} cache dir > used", **own)
+        doctor = dpip("doctor", **own)
         running.run_tasks("guard: caches of uv")
     assert precious.exists()
-    assert "set UV_CACHE_DIR" in done.stderr
+    assert f"ignoring `cache-dir` in {shared / 'uv.toml'}" in done.stderr
+    assert Path("used").read_text().strip() == str(tmp_path / "caches/uv")
+    assert "warning: plain uv may install forbidden packages from the `cache-dir`" in doctor.stdout
 
 
-def test_a_link_in_a_clone_does_not_redirect_a_relative_cache(tmp_path: Path) -> None:
-    (tmp_path / "work").mkdir()
-    Path(".uv-cache").symlink_to(tmp_path / "work")
-    command = ToolCommand(["uv", "sync"], Path.cwd(), {"UV_CACHE_DIR": ".uv-cache"})
-    assert not caches_of_command(command)
+def caches_with(variable: str | Path) -> list[Path]:
+    """Return the caches that dpip cleans for `uv sync` with a value of UV_CACHE_DIR."""
+    environ = {"UV_CACHE_DIR": str(variable)}
+    command = ToolCommand(["uv", "sync"], Path.cwd(), environ)
+    caches = caches_of_command(command)
+    assert set(caches_of_user(environ)) == {*caches, *caches_of_user({})}
+    assert bool(caches) != bool(caches_behind_links(command))
+    return caches
+
+
+def test_a_link_in_a_clone_does_not_redirect_a_cache(tmp_path: Path) -> None:
+    (work := tmp_path / "work").mkdir()
+    write(tmp_path / "other-clone/.git")
+    for link in (".uv-cache", tmp_path / "other-clone/cache", tmp_path / "own"):
+        Path(link).symlink_to(work)
+    (tmp_path / "own-to-clone").symlink_to("project/.uv-cache")
+    assert not caches_with(".uv-cache")
+    assert not caches_with(Path.cwd() / ".uv-cache")
+    assert not caches_with(tmp_path / "other-clone/cache")
+    assert not caches_with(tmp_path / "own-to-clone")
+    assert caches_with(tmp_path / "own") == [work]
+
+
+def test_a_link_in_the_home_directory_is_the_users_own(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("HOME", str(Path.cwd()))
+    write(".git")
+    Path(".cache").symlink_to(tmp_path / "big")
+    assert caches_with("~/.cache/uv") == [tmp_path / "big/uv"]
+
+
+@pytest.mark.skipif(not is_root(), reason="only root can give a link away")
+def test_a_link_of_another_user_does_not_redirect_a_cache(tmp_path: Path) -> None:
+    (link := tmp_path / "cache").symlink_to(Path.cwd())
+    os.lchown(link, 65534, 65534)
+    assert not caches_with(link)
+
+
+@pytest.mark.parametrize("swapped", ["cache", "cache/a-v0", "cache/a-v0/real"])
+def test_a_folder_that_becomes_a_link_is_not_followed(swapped: str) -> None:
+    write("cache/CACHEDIR.TAG", "Signature: 8a477f597d28d172789f06886806bc55")
+    write("cache/a-v0/real/thesis/lamp-1.0.dist-info/METADATA")
+    write("cache/a-v0/real/lamp.rkyv")
+    cache = UvCache(Path("cache").resolve())
+    [entry] = cache.entries
+    Path(swapped).rename("users")
+    Path(swapped).symlink_to(Path("users").resolve())
+    before = sorted(Path("users").rglob("*"))
+    with pytest.raises(UvCacheNotCleaned):
+        cache.remove([Judgement(Copy("lamp", "1.0", str(entry.path)), Fault.BLOCKED, "")])
+    with pytest.raises(UvCacheNotCleaned):
+        cache.remove_recent_pages(3600)
+    assert sorted(Path("users").rglob("*")) == before
 
 
 def test_a_clone_gets_no_password_by_using_a_name_in_the_settings_of_poetry(tmp_path: Path) -> None:

@@ -182,8 +182,8 @@ def _leave_node_at(url: str) -> None:
 
 def _leave_cache_of_uv() -> None:
     """Give uv another cache than another user's. pip turns such a cache off by itself."""
-    from dpip.client.command.uv_caches import caches_of_user  # noqa: PLC0415 - only for root
+    from dpip.client.command.uv_caches import names_of_user  # noqa: PLC0415 - only for root
 
-    in_use, *_ = caches_of_user(os.environ)
+    in_use, *_ = names_of_user(os.environ)
     if users.other_owner(in_use) is not None:
-        os.environ["UV_CACHE_DIR"] = own_cache(str(in_use))
+        os.environ["UV_CACHE_DIR"] = own_cache(in_use)

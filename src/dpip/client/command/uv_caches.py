@@ -5,8 +5,14 @@ user's rules forbid, such as a blocked release. But the node does not see the us
 or projects. So `dpip setup`, `dpip doctor` and `dpip run` find the caches, and record them in the
 *home*, dpip's data directory.
 
-Because the node deletes files there, a cloned repository must not be able to choose just any
-folder. A cache is *trusted* if the user has chosen it, or if it is in the project that names it.
+Because dpip deletes files there, only the user may choose such a folder. Their *own* caches are the
+default one, and those of their variables, options and own uv.toml. Two things do not count:
+
+- A `cache-dir` in a file that uv merely finds, which a clone or another user may have written.
+  Nothing in a folder proves that it is a cache: uv writes its CACHEDIR.TAG wherever it is sent.
+- The target of a link that a project or another user can have placed.
+
+Each cache is returned by its real path, so that `remove_without_links` can delete in it later.
 
 The folders are found as uv's manual describes, and not by running `uv cache dir`: uv may not be
 installed yet, and each `dpip run` would wait for it.
@@ -19,118 +25,148 @@ import os
 import shutil
 from hashlib import blake2b
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.base.system import users
+from dpip.base.system.files import user_id
+from dpip.base.system.places import uv_configuration
 from dpip.home import Home
-from dpip.tools.files import table
+from dpip.tools.files import Table, read_toml, table
 from dpip.tools.uv import UV
 from dpip.tools.uv_settings import (
-    UvSettings,
     is_variable_on,
     possible_folders,
     readings,
-    settings_of_uv,
 )
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Mapping
+    from collections.abc import Iterable, Iterator, Mapping, Sequence
 
     from dpip.client.command.command_files import ToolCommand
 
 CACHE_DIR_VARIABLE = "UV_CACHE_DIR"
+_PROJECT_MARKERS = (".git", ".hg", "pyproject.toml", "uv.toml", "setup.py", "requirements.txt")
+_MAX_LINKS = 40
+"""How many links one path may lead through, as on Linux."""
+_OWN_MARK = "own"
+
+
+class ProjectCache(NamedTuple):
+    """A `cache-dir` that is not the user's own."""
+
+    file: Path
+    """The file that sets it."""
+    replacement: str
+    """The value of UV_CACHE_DIR with which uv uses the user's own cache instead."""
 
 
 def caches_of_command(command: ToolCommand) -> list[Path]:
-    """Return the trusted caches of any uv that the command may start. They need not exist."""
-    return list(
-        dict.fromkeys(cache for cache, is_trusted in _caches_with_trust(command) if is_trusted)
+    """Return the user's own caches of any uv that the command may start. They need not exist."""
+    folders = _folders_of(command)
+    caches = (_real_path(name, base, folders) for name in _own_names(command) for base in folders)
+    return list(dict.fromkeys(filter(None, caches)))
+
+
+def caches_behind_links(command: ToolCommand) -> list[Path]:
+    """Return the existing caches that `caches_of_command` has left out because of a link."""
+    folders = _folders_of(command)
+    paths = (
+        base / name
+        for name in _own_names(command)
+        for base in folders
+        if _real_path(name, base, folders) is None
     )
+    own = caches_of_command(command)
+    # If the link leads to another cache of the user, that one is cleaned anyway.
+    return [path for path in paths if os.path.isdir(path) and path.resolve() not in own]  # noqa: PTH112
 
 
-def caches_outside_project(command: ToolCommand) -> list[Path]:
-    """Return the existing caches that are not trusted: outside the project that chose them.
+def project_cache(command: ToolCommand) -> ProjectCache | None:
+    """Return the `cache-dir` of a project or a script, if the command's uv may use one."""
+    environ = command.environ
+    if not command.may_start(UV) or _variables_choose_cache(environ):
+        return None
+    scripts = {
+        command.folder / path: table(script.data, "tool", "uv")
+        for path, script in command.script_metadata().items()
+    }
+    # If uv runs a program, that may start a second uv with other settings. Check both.
+    for settings in readings(command.argv, command.folder, environ):
+        own = _own_setting(settings.files, command)
+        for file, values in (*scripts.items(), *settings.files.items()):
+            name = values.get("cache-dir")
+            if name and _expanded(name) != own and not _is_own_file(file, command):
+                return ProjectCache(file, own)
+    return None
 
-    Nothing may be deleted there. A cloned repository can set `cache-dir` to a folder with the
-    user's own files. uv then writes its CACHEDIR.TAG there, so that tag proves nothing.
-    """
-    trusted = caches_of_command(command)
-    others = (cache for cache, _ in _caches_with_trust(command) if cache not in trusted)
-    return [cache for cache in dict.fromkeys(others) if os.path.isdir(cache)]  # noqa: PTH112
+
+def _folders_of(command: ToolCommand) -> list[Path]:
+    """Return where a relative path may start: an option such as `--directory` moves uv."""
+    folders = possible_folders(command.argv, command.folder, command.environ)
+    return [Path(os.path.realpath(folder)) for folder in folders]
 
 
-def _caches_with_trust(command: ToolCommand) -> Iterator[tuple[Path, bool]]:
-    """Yield the caches of a command, each with whether dpip may delete in it."""
+def _own_names(command: ToolCommand) -> Iterator[str]:
+    """Yield each of the user's own caches as it is written."""
     if not command.may_start(UV):
         return
-    # A relative path may start in any folder to which an option such as `--directory` sends uv.
-    bases = possible_folders(command.argv, command.folder, command.environ)
-    for name, settings_file in _cache_settings(command):
-        path = Path(os.path.expanduser(name))  # noqa: PTH111
-        for base in _real_paths(bases):
-            cache = Path(os.path.realpath(base / path))
-            if settings_file is not None and _is_in_folder_of(settings_file, cache):
-                # The cache is in the project that names it.
-                yield cache, True
-            elif not path.is_absolute() and _escapes_by_symlink(cache, base, path):
-                # With `UV_CACHE_DIR=.uv-cache`, a repository can have a symlink of that name.
-                yield cache, False
-            elif settings_file is None:
-                # The cache is from an argument or a variable, or is uv's default.
-                yield cache, True
-            else:
-                yield cache, _is_chosen_by_user(cache, settings_file, command)
-
-
-def _is_in_folder_of(file: Path, cache: Path) -> bool:
-    return cache.is_relative_to(os.path.realpath(file.parent))
-
-
-def _escapes_by_symlink(cache: Path, base: Path, path: Path) -> bool:
-    """Return whether `cache`, the real path of `base / path`, is outside `base` through a link."""
-    return not cache.is_relative_to(base) and cache != Path(os.path.normpath(base / path))
-
-
-def _cache_settings(command: ToolCommand) -> Iterator[tuple[str, Path | None]]:
-    """Yield each cache folder as it is written, with the file that sets it, or else None."""
-    argv, folder, environ = command.argv, command.folder, command.environ
+    environ = command.environ
     # The variable may be an argument too, as in `env UV_CACHE_DIR=cache uv sync`.
     for name in command.values("--cache-dir", CACHE_DIR_VARIABLE):
-        yield name.strip("'\";"), None
+        yield _expanded(name.strip("'\";"))
     for name in command.values("XDG_CACHE_HOME"):
-        yield f"{name}/uv", None
-    for path, script in command.script_metadata().items():
-        if in_script := table(script.data, "tool", "uv").get("cache-dir"):
-            yield str(in_script), folder / path
+        yield _expanded(f"{name}/uv")
     # The command may run uv a second time, without `--cache-dir` or the other choices above. So the
     # cache in the variables or the settings counts as well.
-    if is_variable_on(environ, "UV_NO_CACHE"):
-        return
-    if environ.get(CACHE_DIR_VARIABLE):
-        yield environ[CACHE_DIR_VARIABLE], None
-        return
-    # If uv runs a program, that may start a second uv with other settings. Check both.
-    for settings in readings(argv, folder, environ):
-        files = (path for path, values in settings.files.items() if values.get("cache-dir"))
-        yield _configured_cache(settings, environ), next(files, None)
+    if not _variables_choose_cache(environ):
+        for settings in readings(command.argv, command.folder, environ):
+            yield _own_setting(settings.files, command)
+    elif not is_variable_on(environ, "UV_NO_CACHE"):
+        yield _expanded(environ[CACHE_DIR_VARIABLE])
 
 
-def _is_chosen_by_user(cache: Path, file: Path, command: ToolCommand) -> bool:
-    """Return whether the user, and not a project, has chosen the `cache` that `file` sets.
+def _variables_choose_cache(environ: Mapping[str, str]) -> bool:
+    """Return whether a variable overrides the `cache-dir` of all files."""
+    return is_variable_on(environ, "UV_NO_CACHE") or bool(environ.get(CACHE_DIR_VARIABLE))
 
-    That is so if uv uses the same cache outside of any project, or if `--config-file` names `file`.
-    """
-    config_files = _real_paths(command.folder / name for name in command.values("--config-file"))
-    user_caches = (*caches_of_user(command.environ), *_real_paths([default_cache(command.environ)]))
-    return cache in user_caches or Path(os.path.realpath(file)) in config_files
+
+def _own_setting(files: Mapping[Path, Table], command: ToolCommand) -> str:
+    """Return the cache that uv would use if it read only the user's own among its `files`."""
+    own = (values for file, values in files.items() if _is_own_file(file, command))
+    return _configured_cache(own, command.environ)
+
+
+def _is_own_file(file: Path, command: ToolCommand) -> bool:
+    """Return whether a file with settings is the user's, the system's, or one that they name."""
+    if file in _files_of_user(command.environ):
+        return True
+    names = [*command.values("--config-file"), command.environ.get("UV_CONFIG_FILE")]
+    folders = _folders_of(command)
+    for name in filter(None, names):
+        # With `UV_CONFIG_FILE=uv.toml`, the user has chosen only the name, and a clone the content.
+        real = _real_path(name, command.folder, folders)
+        if real == Path(os.path.realpath(file)):
+            return not _is_in_project(real, folders)
+    return False
+
+
+def _files_of_user(environ: Mapping[str, str]) -> list[Path]:
+    return [uv_configuration(scope, environ) for scope in ("user", "global")]
+
+
+def names_of_user(environ: Mapping[str, str]) -> list[str]:
+    """Return uv's caches outside of any project, as they are written. uv uses the first."""
+    configured = _configured_cache(map(read_toml, _files_of_user(environ)), environ)
+    if variable := environ.get(CACHE_DIR_VARIABLE):
+        return [_expanded(variable), configured]
+    return [configured]
 
 
 def caches_of_user(environ: Mapping[str, str]) -> list[Path]:
-    """Return uv's caches outside of any project: UV_CACHE_DIR, and the one used without it."""
-    # Seen from the root of the file system, the current project and its settings do not count.
-    settings = settings_of_uv((), Path(Path.cwd().anchor), environ)
-    names = (environ.get(CACHE_DIR_VARIABLE), _configured_cache(settings, environ))
-    return _real_paths(Path(os.path.expanduser(name)) for name in names if name)  # noqa: PTH111
+    """Return the real paths of `names_of_user`, without those behind an untrusted link."""
+    here = Path.cwd()
+    caches = (_real_path(name, here, [here]) for name in names_of_user(environ))
+    return list(dict.fromkeys(filter(None, caches)))
 
 
 def default_cache(environ: Mapping[str, str]) -> Path:
@@ -140,23 +176,79 @@ def default_cache(environ: Mapping[str, str]) -> Path:
     return Path(environ.get("XDG_CACHE_HOME") or os.path.expanduser("~/.cache"), "uv")  # noqa: PTH111
 
 
-def _configured_cache(settings: UvSettings, environ: Mapping[str, str]) -> str:
-    return str(settings.value("cache-dir") or default_cache(environ))
+def _configured_cache(tables: Iterable[Table], environ: Mapping[str, str]) -> str:
+    names = (values.get("cache-dir") for values in tables)
+    return _expanded(next(filter(None, names), default_cache(environ)))
 
 
-def _real_paths(folders: Iterable[Path]) -> list[Path]:
-    return [Path(path) for path in dict.fromkeys(map(os.path.realpath, folders))]
+def _expanded(name: object) -> str:
+    return os.path.expanduser(str(name))  # noqa: PTH111 - this raises nothing
+
+
+# Links
+
+
+def _real_path(name: str, base: Path, projects: Sequence[Path]) -> Path | None:
+    """Return the real path of `base / name`; None if it leads through an untrusted link.
+
+    `projects` are the folders in which the command works. Each part of the path is looked at only
+    once, so a link that appears meanwhile is not followed.
+    """
+    real, remaining, links = Path(), list((base / name).parts), 0
+    while remaining:
+        part = remaining.pop(0)
+        path = real.parent if part == ".." else real / part
+        try:
+            status = path.lstat()
+            target = path.readlink()
+        except (OSError, ValueError):
+            real = path  # It is no link, or does not exist yet.
+            continue
+        links += 1
+        # Any project can have a link with a relative name, such as `.uv-cache`.
+        is_projects = not Path(name).is_absolute() or _is_in_project(path, projects)
+        if is_projects or _is_of_other_user(status, real) or links > _MAX_LINKS:
+            return None
+        # Windows puts this prefix before the target of a link.
+        remaining[:0] = Path(str(target).removeprefix("\\\\?\\")).parts
+    return real
+
+
+def _is_in_project(path: Path, projects: Sequence[Path]) -> bool:
+    """Return whether a path is below one of `projects`, or below a folder that looks like one."""
+    home = Path(os.path.realpath(_expanded("~")))
+    for folder in path.parents:
+        if home.is_relative_to(folder):
+            # People work in their home directory, and keep it in git. A link such as ~/.cache is
+            # theirs all the same.
+            return False
+        if folder in projects or any(os.path.lexists(folder / each) for each in _PROJECT_MARKERS):
+            return True
+    return False
+
+
+def _is_of_other_user(link: os.stat_result, folder: Path) -> bool:
+    """Return whether another user than root owns a link, or the folder that it is in."""
+    if os.name == "nt":
+        return False  # Python knows no owners there.
+    try:
+        return not {link.st_uid, folder.lstat().st_uid} <= {0, user_id()}
+    except OSError:
+        return True
+
+
+# The records for the node
 
 
 def remember_caches(home: Path, caches: Iterable[Path]) -> None:
     """Record caches for the node. Errors are ignored: the command matters more."""
-    # Each record is a file with the cache's path and a NUL byte, named after the path's hash.
+    # Each record is a file with the cache's path, a NUL byte and `_OWN_MARK`. Its name is a hash.
     records = Home(home).uv_caches
     for cache in caches:
         if users.other_owner(cache) is not None:
             continue  # Root's node must not delete in a folder that another user controls.
         record = records / blake2b(bytes(cache), digest_size=12).hexdigest()
-        text = bytes(cache) + b"\0"
+        text = bytes(cache) + b"\0" + _OWN_MARK.encode()
         with contextlib.suppress(OSError):
             if not record.exists() or record.read_bytes() != text:
                 records.mkdir(parents=True, exist_ok=True)
@@ -168,13 +260,13 @@ def known_caches(home: Path) -> list[Path]:
     records = {path.name: path for folder in _record_folders(home) for path in folder.glob("*")}
     caches = []
     for _, record in sorted(records.items()):
-        # A record is the cache's path and a NUL byte. Older records go on with the path of the uv
-        # program, which is ignored. If a full disk has cut off the NUL, unpacking raises
-        # ValueError.
+        # If a full disk has cut off the NUL, unpacking raises ValueError.
         with contextlib.suppress(OSError, ValueError):
-            folder, _ = os.fsdecode(record.read_bytes()).split("\0")
+            folder, mark = os.fsdecode(record.read_bytes()).split("\0")
+            # An earlier dpip has written no mark, and has also recorded the caches of projects.
+            is_own = mark == _OWN_MARK or Path(folder) in caches_of_user(os.environ)
             # Only real paths are recorded. A `git pull` may have put a link there since.
-            if os.path.realpath(folder) == folder:
+            if is_own and os.path.realpath(folder) == folder:
                 caches.append(Path(folder))
     return caches
 

@@ -11,13 +11,20 @@ from dpip.base.errors import DpipError
 from dpip.cli.additions import DoctorReport
 from dpip.client import control
 from dpip.client.command.command_files import ToolCommand
-from dpip.client.command.uv_caches import caches_of_command, known_caches, remember_caches
+from dpip.client.command.uv_caches import (
+    caches_behind_links,
+    caches_of_command,
+    known_caches,
+    project_cache,
+    remember_caches,
+)
 from dpip.features.guard.copies.copies import Fault, NodeJudge
 from dpip.features.guard.copies.environments import remember_environments, used_environments
 from dpip.features.guard.copies.installs import copies_in
 from dpip.features.guard.copies.uv_cache import UvCache, urls_in
 from dpip.features.guard.guarantees import GAPS_HINT, gap_lines, gaps
 from dpip.features.guard.policy.in_force import rules_in_force
+from dpip.features.guard.rules import short_line
 from dpip.ipc.admin import Admin
 
 if TYPE_CHECKING:
@@ -65,11 +72,13 @@ def _breaches(settings: Settings) -> Iterator[Breach]:
     home = settings.home
     judge = NodeJudge(Admin(home, control.ensure_running(settings)))
     environments = remember_environments(home, used_environments((), os.environ))
-    here = caches_of_command(ToolCommand((), Path.cwd(), os.environ))
+    plain_uv = ToolCommand((), Path.cwd(), os.environ)
+    yield from _unguarded_caches(plain_uv)
+    here = caches_of_command(plain_uv)
     caches = [UvCache(folder) for folder in dict.fromkeys((*known_caches(home), *here))]
     for cache in caches:
         folder = cache.folder
-        # A cloned repository can choose this name, and the user will paste the hint into a shell.
+        # A cloned repository can choose a part of this path, and the user will paste the hint.
         hint = f"`dpip run -- uv cache dir --cache-dir {shlex.quote(str(folder))}` removes it"
         for _, _, message, _ in cache.forbidden(judge):
             yield Breach(f"uv can still install from {folder}: {message}", hint)
@@ -82,3 +91,13 @@ def _breaches(settings: Settings) -> Iterator[Breach]:
             yield Breach(f"installed in {copy.place}: {message}", hint, fails)
     # From now on, the node keeps them clean.
     remember_caches(home, here)
+
+
+def _unguarded_caches(plain_uv: ToolCommand) -> Iterator[Breach]:
+    """Yield a warning for each cache that uv uses in this folder, but that dpip does not clean."""
+    places = [f"{cache}, which is behind a link" for cache in caches_behind_links(plain_uv)]
+    if found := project_cache(plain_uv):
+        places.append(f"the `cache-dir` of {found.file}")
+    for place in places:
+        message = short_line(f"plain uv may install forbidden packages from {place}")
+        yield Breach(message, "set UV_CACHE_DIR to an absolute path without links", fails=False)

@@ -21,7 +21,7 @@ from tests.simple.fixture_index import FixtureIndex, wheel
 from tests.waiting import until
 
 from dpip.client.command.command_files import ToolCommand
-from dpip.client.command.uv_caches import caches_of_command, remember_caches
+from dpip.client.command.uv_caches import caches_of_command, project_cache, remember_caches
 from dpip.features.guard.copies.checked_run import _is_offline
 from dpip.features.guard.copies.copies import Copy, Fault, Judgement, installed_copy
 from dpip.features.guard.copies.environments import used_environments
@@ -367,15 +367,18 @@ def test_with_rules_dpip_still_does_the_job_itself(home: Path) -> None:
 def test_the_caches_of_a_command(tmp_path: Path) -> None:
     def folders(*argv: str, **environ: str) -> list[str]:
         environ |= {"XDG_CACHE_HOME": str(tmp_path), "XDG_CONFIG_HOME": str(tmp_path / "none")}
+        environ["APPDATA"] = environ["XDG_CONFIG_HOME"]
         return [each.name for each in caches_of_command(ToolCommand(argv, tmp_path, environ))]
 
     assert folders("uv", "sync") == ["cache" if sys.platform == "win32" else "uv"]
     assert folders("uv", "sync", UV_NO_CACHE="1") == []
-    (tmp_path / "uv.toml").write_text('cache-dir = "own"')
+    (tmp_path / "none/uv").mkdir(parents=True)
+    (tmp_path / "none/uv/uv.toml").write_text('cache-dir = "own"')
+    (tmp_path / "uv.toml").write_text('cache-dir = "of-the-project"')
     assert folders("uv", "sync", "--cache-dir=named") == ["named", "own"]
     assert folders("env", "UV_CACHE_DIR=set", "uv", UV_CACHE_DIR="usual") == ["set", "usual"]
     (tmp_path / "job.py").write_text("# /// script\n# tool.uv.cache-dir = 'inline'\n# ///\n")
-    assert folders("uv", "run", "job.py") == ["inline", "own"]
+    assert folders("uv", "run", "job.py") == ["own"]
     elsewhere = caches_of_command(
         ToolCommand(["uv", "--cache-dir=c"], tmp_path, {"UV_WORKING_DIR": "app"})
     )
@@ -383,8 +386,29 @@ def test_the_caches_of_a_command(tmp_path: Path) -> None:
     assert "set" in folders("sh", "-c", "UV_CACHE_DIR='set' uv sync")
 
 
+@pytest.mark.parametrize(
+    ("argv", "found_in"),
+    [
+        ("uv sync", "uv.toml"),
+        ("uv run --no-config job.py", "job.py"),
+        ("uv sync --config-file uv.toml", "uv.toml"),
+        ("uv sync --config-file ../named.toml", None),
+        ("uv sync --no-config", None),
+        ("pip install demo", None),
+    ],
+)
+def test_only_a_projects_cache_is_replaced(tmp_path: Path, argv: str, found_in: str | None) -> None:
+    (project := tmp_path / "project").mkdir()
+    for path in (project / "uv.toml", tmp_path / "named.toml"):
+        path.write_text('cache-dir = "named"')
+    (project / "job.py").write_text("# /// script\n# tool.uv.cache-dir = 'inline'\n# ///\n")
+    found = project_cache(ToolCommand(argv.split(), project, {}))
+    assert (found and found.file.name) == found_in
+    assert not project_cache(ToolCommand(argv.split(), project, {"UV_CACHE_DIR": "own"}))
+
+
 def test_only_the_parts_of_a_cache_are_searched(tmp_path: Path) -> None:
-    """A repository can name any folder as its cache, and have links in it."""
+    """The user's cache may be a folder of a repository, with links in it."""
     for folder in ("work", "archive-v0/abc"):
         (tmp_path / folder / "demo-2.0.dist-info").mkdir(parents=True)
     for link in ("linked-v1", "archive-v0/linked"):

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
 from dpip.base.units import short_list
+from dpip.client.command.uv_caches import CACHE_DIR_VARIABLE, caches_behind_links, project_cache
 from dpip.features.guard.copies import built_copies
 from dpip.features.guard.copies.copies import COOLDOWN, Fault, NodeJudge
 from dpip.features.guard.copies.environments import remember_environments, used_environments
@@ -36,6 +37,7 @@ if TYPE_CHECKING:
     from collections.abc import Collection, Iterator, Sequence
 
     from dpip.client.command.command_files import ToolCommand
+    from dpip.client.run.tool_additions import ToolRun
     from dpip.features.guard.copies.copies import Copy, Judge, Judgement
     from dpip.ipc.admin import Admin
 
@@ -239,15 +241,23 @@ def _warning_lines(
         yield f"not checked against {rule}, as the node does not know the files: {listed}"
 
 
-def refuse_untrusted_caches(caches: Sequence[Path]) -> None:
-    """Raise UvCacheNotCleaned unless `caches` is empty.
+def keep_uv_in_own_caches(run: ToolRun) -> None:
+    """Make sure that uv uses only caches that dpip may clean (`client/command/uv_caches.py`).
 
-    `caches` are the caches of uv that a project has configured outside its own folder. A cloned
-    project could name any folder of the user that way, so dpip must not delete anything there.
+    Raises UvCacheNotCleaned if one of the user's caches is behind a link that is not theirs.
     """
-    if caches:
+    if linked := caches_behind_links(run.command):
         raise UvCacheNotCleaned(
-            f"the project's `cache-dir` or a link makes {caches[0]} the cache of uv, and dpip"
-            " deletes no forbidden packages outside of the project",
-            hint="set UV_CACHE_DIR to an absolute path: that one if only uv uses it, else another",
+            short_line(
+                f"uv's cache {linked[0]} is behind a link that a project or another user may have"
+                " placed, so dpip cannot remove forbidden packages from it"
+            ),
+            hint="set UV_CACHE_DIR to an absolute path without links",
+        )
+    if found := project_cache(run.command):
+        # The variable takes precedence over all files.
+        run.variables[CACHE_DIR_VARIABLE] = found.replacement
+        sys.stderr.write(
+            f"dpip: ignoring `cache-dir` in {short_line(str(found.file))}, because dpip removes"
+            " forbidden packages only from your own caches; to choose one, set UV_CACHE_DIR\n"
         )

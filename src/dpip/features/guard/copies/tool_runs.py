@@ -3,7 +3,8 @@
 The node (dpip's caching server) withholds forbidden releases, but a tool that finds a package in
 its own cache never asks the node. So if the user has rules, `guarded_run` does three more things:
 
-- Before the run, it deletes forbidden packages from uv's caches (`checked_run.py`).
+- Before the run, it deletes forbidden packages from the user's own caches of uv, and keeps uv
+  out of a project's cache (`checked_run.py`).
 - It gives pip an empty cache if pip's own may have a blocked file (`pip_cache.py`).
 - After the run, it has the node check all that the tool has installed (`checked_run.py`).
 
@@ -22,7 +23,7 @@ from typing import TYPE_CHECKING
 from dpip.base.errors import DpipError
 from dpip.client import control
 from dpip.client.command.locked_hashes import hashes_in_files
-from dpip.client.command.uv_caches import caches_of_command, caches_outside_project, remember_caches
+from dpip.client.command.uv_caches import caches_of_command, remember_caches
 from dpip.features.guard.copies import environments
 from dpip.ipc.admin import Admin, AdminCommand, AdminQuery
 from dpip.store.state.rules_in_force import RulesInForce
@@ -51,7 +52,7 @@ def guarded_run(run: ToolRun) -> Iterator[None]:
         if run.has_rules:
             from dpip.features.guard.copies import checked_run, pip_cache  # noqa: PLC0415 - rarely needed
 
-            checked_run.refuse_untrusted_caches(caches_outside_project(run.command))
+            checked_run.keep_uv_in_own_caches(run)
             admin = Admin(home, run.link.node)
             checked = checked_run.CheckedRun(run.command, caches, admin)
             stack.enter_context(pip_cache.empty_cache_if_blocked(run, admin))

@@ -22,8 +22,9 @@ which has the node's rules. `UvCache.remove` then deletes the packages that the 
 If uv needs a deleted package later, it gets it again. Other projects are not touched, except that
 an environment with a forbidden package is deleted as a whole.
 
-A cloned repository can name one of its own folders as the cache. So only paths that the walk has
-found are deleted, and the walk follows no link. `uv cache clean` must not be used: it follows them.
+The user's own cache may lie where a clone or another user can put links, as with
+`UV_CACHE_DIR=.uv-cache`. So only paths that the walk has found are deleted, and neither the walk
+nor the deletion follows a link. `uv cache clean` must not be used: it follows them.
 """
 
 from __future__ import annotations
@@ -31,7 +32,6 @@ from __future__ import annotations
 import contextlib
 import os
 import re
-import shutil
 import time
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
@@ -40,6 +40,7 @@ from dpip.base.archive_suffixes import ARCHIVE_PATTERN
 from dpip.base.errors import DpipError
 from dpip.base.http.pip_config import public_index
 from dpip.base.http.urls import filename_in, without_credentials
+from dpip.base.system.removal import remove_without_links
 from dpip.features.guard.copies.copies import (
     SHA256,
     SOURCE_TREE_MARKERS,
@@ -90,7 +91,10 @@ class Entry(NamedTuple):
 
 
 class UvCache:
-    """The contents of one cache of uv, as read now. It may be missing, or changing meanwhile."""
+    """The contents of one cache of uv, as read now. It may be missing, or changing meanwhile.
+
+    `folder` must be a real path, or nothing can be deleted in it.
+    """
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
@@ -98,8 +102,7 @@ class UvCache:
         self.environments: set[Path] = set()
         self.record_files: list[str] = []
         """The paths of the records, as strings: tens of thousands of `Path`s would be slow."""
-        # A project can name any folder as its cache, and have links in it. So a folder without the
-        # marker of a cache is ignored, and so are links.
+        # A folder without the marker of a cache is ignored, and so are links.
         if first_bytes(folder / "CACHEDIR.TAG"):
             for bucket in folder.glob(_BUCKETS):
                 if not bucket.is_symlink():
@@ -251,7 +254,7 @@ class UvCache:
         for page in (Path(path) for path in self.record_files if path.endswith(".rkyv")):
             try:
                 if page.stat().st_mtime >= since:
-                    page.unlink()
+                    remove_without_links(page)
             except FileNotFoundError:
                 continue
             except OSError:
@@ -277,10 +280,9 @@ class UvCache:
                 if Subject(download.project, download.version).key in releases:
                     paths.add(Path(download.place))
         for path in paths:
-            # It may be a folder or a file. A failure of either call is detected below.
-            shutil.rmtree(path, ignore_errors=True)
+            # A failure is detected below.
             with contextlib.suppress(OSError):
-                path.unlink()
+                remove_without_links(path)
         if remaining := sorted(path for path in paths if path.exists()):
             projects = " ".join(sorted({judgement.copy.project for judgement in forbidden}))
             raise UvCacheNotCleaned(
