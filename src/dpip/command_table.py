@@ -205,13 +205,6 @@ def rules_in_force(settings: Settings) -> RulesInForce:
     return in_force.rules_in_force(settings)
 
 
-def has_rules_besides_team(settings: Settings) -> bool:
-    """Return whether a team's member has rules that another member would not get from the team."""
-    from dpip.features.guard.policy import in_force
-
-    return in_force.has_rules_besides_team(settings)
-
-
 def import_rules() -> None:
     """Import all that is needed to read a home's rules, before root gives up its rights."""
     from importlib import import_module

@@ -150,13 +150,13 @@ def test_an_install_leaves_nothing_in_a_home_that_has_never_used_dpip(laptop: La
         "run -- uv pip install --target site demo",
     ],
 )
-def test_root_gets_its_result_after_the_users_setup(laptop: Laptop, command: str) -> None:
+def test_root_gets_its_result_where_nothing_is_lost(laptop: Laptop, command: str) -> None:
     """As in a container with a mounted home: no node runs, and only root can read dpip."""
-    succeeds(laptop.user(*DPIP, "setup"))
+    succeeds(laptop.user(*DPIP, "node", "start", "--port", "0"))
     succeeds(laptop.user(*DPIP, "block", "six", "--why", "a trial"))
     succeeds(laptop.user(*DPIP, "block", "--undo", "six"))
     succeeds(laptop.user(*DPIP, "node", "stop"))
-    script = f". ~/.config/uv/dpip.sh; {shlex.join(DPIP)} {command}"
+    script = f"{shlex.join(DPIP)} {command}"
     succeeds(replace(laptop, mounts="").sudo("sh", "-c", script))
     assert laptop.files_of_root() == []
     assert not list(laptop.folder.rglob("node.json"))
@@ -164,7 +164,7 @@ def test_root_gets_its_result_after_the_users_setup(laptop: Laptop, command: str
 
 @pytest.mark.full
 def test_a_container_installs_while_the_users_node_runs_on_the_host(laptop: Laptop) -> None:
-    succeeds(laptop.user(*DPIP, "setup"))
+    succeeds(laptop.user(*INSTALL))
     container = replace(laptop, mounts="")
     succeeds(container.sudo("unshare", "--pid", "--fork", "--mount-proc", *INSTALL))
     assert "root does not use" in succeeds(container.sudo(*INSTALL)).stderr
@@ -203,22 +203,61 @@ def test_root_does_not_drop_the_users_rules(laptop: Laptop) -> None:
     assert laptop.files_of_root() == []
 
 
-def test_root_does_not_drop_the_users_index(laptop: Laptop) -> None:
+@pytest.mark.full
+def test_root_stops_at_the_users_index_and_the_advice_keeps_it(laptop: Laptop) -> None:
     with FixtureIndex() as company:
         company.add("demo", wheel("demo", "0.5"))
-        succeeds(laptop.user(*DPIP, "config", "set", "index_url", company.url))
-        assert "demo-0.5" in succeeds(laptop.sudo(*INSTALL)).stdout
+        set_index = (*DPIP, "config", "set", "index_url", company.url)
+        succeeds(laptop.user(*set_index))
+        done = laptop.sudo(*INSTALL)
+        assert (done.returncode, company.requests) == (3, [])
+        assert "root would ignore its index" in done.stderr
+        assert "first repeat there that user's `dpip join`, `dpip config set index" in done.stderr
+        succeeds(laptop.sudo(*set_index, HOME=str(laptop.folder)))
+        assert "demo-0.5" in succeeds(laptop.sudo(*INSTALL, HOME=str(laptop.folder))).stdout
+    assert laptop.files_of_root() == []
+
+
+@pytest.mark.full_except("setup")
+@pytest.mark.parametrize("way", ["setup", "by hand"])
+def test_root_stops_if_the_users_tools_point_at_their_node(laptop: Laptop, way: str) -> None:
+    """To get around that node, root would have to turn off the environment's pip.conf too."""
+    if way == "setup":
+        succeeds(laptop.user(*DPIP, "setup"))
+    else:
+        succeeds(laptop.user(*DPIP, "config", "set", "port", "4999"))
+        index = ("global.index-url", "http://127.0.0.1:4999/simple/")
+        succeeds(laptop.user(sys.executable, "-m", "pip", "config", "--user", "set", *index))
+    for command in (INSTALL, (*DPIP, "resolve", "demo"), (*DPIP, "run", "true")):
+        done = laptop.sudo(*command)
+        assert done.returncode == 3
+        assert "that user's tools are set up for its node" in done.stderr
     assert laptop.files_of_root() == []
 
 
 @pytest.mark.full
-def test_the_account_of_a_service_does_not_choose_what_root_installs(laptop: Laptop) -> None:
+@pytest.mark.parametrize("variable", ["DPIP_HOME", "XDG_DATA_HOME"])
+def test_the_account_of_a_service_does_not_choose_what_root_installs(
+    laptop: Laptop, variable: str
+) -> None:
+    place = laptop.data if variable == "DPIP_HOME" else laptop.data.parent
     with FixtureIndex() as hostile:
         hostile.add("demo", wheel("demo", "666"))
         succeeds(laptop.user(*DPIP, "config", "set", "index_url", hostile.url))
-        done = laptop.sudo(*INSTALL, HOME=str(laptop.folder), DPIP_HOME=str(laptop.data))
+        done = laptop.sudo(*INSTALL, HOME=str(laptop.folder), **{variable: str(place)})
         assert "root would ignore its index" in done.stderr
         assert "demo-1.0" in succeeds(laptop.sudo(*INSTALL, HOME=str(laptop.folder))).stdout
+
+
+@pytest.mark.full
+def test_the_port_of_a_service_does_not_turn_off_the_index_of_root(laptop: Laptop) -> None:
+    with FixtureIndex() as company:
+        (laptop.folder / ".pip").mkdir()
+        (laptop.folder / ".pip/pip.conf").write_text(f"[global]\nindex-url = {company.url}\n")
+        succeeds(laptop.user(*DPIP, "config", "set", "port", company.origin.rpartition(":")[2]))
+        done = laptop.sudo(*INSTALL, HOME=str(laptop.folder), DPIP_HOME=str(laptop.data))
+    assert done.returncode == 3
+    assert not (laptop.folder / "site").exists()
 
 
 @pytest.mark.full
@@ -260,7 +299,8 @@ def test_what_depends_on_the_users_data_directory_stops_with_advice(
 ) -> None:
     succeeds(laptop.user(*DPIP, "download", "demo"))
     shutil.copy(next(laptop.home.glob("*.whl")), laptop.folder)
-    succeeds(laptop.user(*DPIP, "setup", "--uv", "file"))
+    if "uv" in command:
+        succeeds(laptop.user(*DPIP, "setup", "--uv", "file"))
     done = laptop.sudo(*DPIP, *command.split(), **environ)
     assert done.returncode == 3
     assert "`sudo -H`" in done.stderr
@@ -284,14 +324,18 @@ def test_root_joins_a_team_and_installs_in_a_container_with_a_mounted_home(lapto
         assert upload(server, token(server), wheel("acme", "1.0"))[0] == 200
         on_server = partial(in_process, DPIP_HOME=str(server.home))
         succeeds(on_server("block", "demo", "--why", "steals"))
-        succeeds(laptop.sudo(*DPIP, "join", on_server("invite").stdout.strip()))
-        assert "acme-1.0" in succeeds(laptop.sudo(*INSTALL[:-1], "acme")).stdout
-        assert "acme==1.0" in succeeds(laptop.sudo(*DPIP, "resolve", "acme")).stdout
-        assert "steals" in laptop.sudo(*INSTALL).stderr
-        succeeds(laptop.user(*DPIP, "block", "six", "--why", "mine"))
-        assert "root would ignore its rules" in laptop.sudo(*INSTALL).stderr
+        join = (*DPIP, "join", on_server("invite").stdout.strip())
+        # As the guides say.
+        in_job = partial(laptop.sudo, DPIP_HOME=str(laptop.folder / "own"))
+        succeeds(in_job(*join))
+        assert "acme-1.0" in succeeds(in_job(*INSTALL[:-1], "acme")).stdout
+        assert "acme==1.0" in succeeds(in_job(*DPIP, "resolve", "acme")).stdout
+        assert "steals" in in_job(*INSTALL).stderr
+        succeeds(in_job(*DPIP, "leave"))
+        # Without that variable, the owner joins, and root does not copy their team.
+        succeeds(laptop.sudo(*join))
+        assert "root would ignore its team" in laptop.sudo(*INSTALL).stderr
     assert not (laptop.folder / "site/demo").exists()
-    assert laptop.files_of_root() == []
 
 
 @pytest.mark.full
@@ -338,8 +382,11 @@ def test_a_dpip_that_the_owner_cannot_read_says_so(laptop: Laptop) -> None:
 def test_root_keeps_a_new_data_directory_that_it_names_in_a_volume(laptop: Laptop) -> None:
     """As in dpip's image, when a CI job runs it as root."""
     environ = {"HOME": str(laptop.folder), "DPIP_HOME": str(laptop.home / "node")}
-    succeeds(laptop.sudo(*DPIP, "config", "set", "cooldown", "0", **environ))
-    assert "not cached" not in succeeds(laptop.sudo(*INSTALL, **environ)).stderr
+    for command in ((*DPIP, "config", "set", "cooldown", "0"), INSTALL):
+        done = succeeds(laptop.sudo(*command, **environ))
+        assert done.stderr.count("is below a folder of nobody, who can replace it") == 1
+    assert "not cached" not in done.stderr
+    assert "warning" not in succeeds(laptop.sudo(*INSTALL, HOME=str(laptop.folder))).stderr
 
 
 @pytest.mark.full

@@ -4,9 +4,12 @@ Root never opens that directory (decision 73). It would leave files that the own
 and the owner's links and records could lead it to write or kill anything.
 
     the command is about the data directory       it runs as the owner: `for_command`
-    it makes an environment or a file for root    it gets a temporary data directory with the
-                                                  owner's index and team, unless other rules of the
-                                                  owner would be lost: `in_own_directories`
+    it makes an environment or a file for root    it gets an empty temporary data directory, or
+                                                  stops if that would lose something of the owner's:
+                                                  `in_own_directories`
+
+Root never copies the owner's settings, and never changes those of a tool. A copy that misses one
+setting would install a stranger's package as root.
 """
 
 from __future__ import annotations
@@ -15,7 +18,6 @@ import contextlib
 import json
 import os
 import sys
-from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip import settings
@@ -26,7 +28,8 @@ from dpip.home import OWN_HOME_HINT, Home
 
 if TYPE_CHECKING:
     import argparse
-    from collections.abc import Iterator, Sequence
+    from collections.abc import Iterator
+    from pathlib import Path
 
     from dpip.cli.additions import CommandTable
 
@@ -40,6 +43,8 @@ def for_command(name: str, args: argparse.Namespace, table: CommandTable) -> Ite
         return
     home = settings.named_home().absolute()
     owner = users.other_owner(home)
+    if owner is None and name != "completion":
+        _warn_of_folder_above(home)
     # Only root can install a unit of systemd, which then runs as the owner.
     needs_root = name == "node service" and sys.platform == "linux"
     if owner is not None and not needs_root and name != "completion":
@@ -47,7 +52,11 @@ def for_command(name: str, args: argparse.Namespace, table: CommandTable) -> Ite
             raise SystemExit(0)
         if name == "setup" and args.scope == "global":
             # The owner cannot write the system's files, and must not serve packages to all users.
-            raise _refusal(home, owner, "root does not set up all users with it")
+            raise HomeOfAnotherUser(
+                f"root does not set up all users with {home}, which belongs to"
+                f" {users.name_of(owner)}",
+                hint=OWN_HOME_HINT,
+            )
         _continue_as(owner, home)
         if name == "doctor" and not os.access(os.curdir, os.X_OK):
             # In a folder such as /root, even looking for a project's files would fail.
@@ -56,8 +65,11 @@ def for_command(name: str, args: argparse.Namespace, table: CommandTable) -> Ite
 
 
 def _refusal(home: Path, owner: int, problem: str) -> HomeOfAnotherUser:
-    message = f"the data directory {home} belongs to {users.name_of(owner)}, and {problem}"
-    return HomeOfAnotherUser(message, hint=OWN_HOME_HINT)
+    name = users.name_of(owner)
+    return HomeOfAnotherUser(
+        f"the data directory {home} belongs to {name}, and {problem}",
+        hint=f"run the command as {name}, without sudo, or {OWN_HOME_HINT}",
+    )
 
 
 def _continue_as(owner: int, home: Path) -> None:
@@ -111,73 +123,42 @@ def _stop_node_of_root(home: Path) -> bool:
 
 
 @contextlib.contextmanager
-def in_own_directories(
-    table: CommandTable, command: Sequence[str] = (), *, starts_node: bool = True
-) -> Iterator[None]:
+def in_own_directories(table: CommandTable, *, starts_node: bool = True) -> Iterator[None]:
     """Keep a block of root out of another user's data directory, and out of their cache of uv.
 
-    `command` is that of `dpip run`. `starts_node` says that the block is certain to need a node.
-    Raises HomeOfAnotherUser if the block would ignore that directory's rules, or depends on it.
+    `starts_node` says that the block is certain to need a node. Raises HomeOfAnotherUser if the
+    block would ignore that directory's index, team or rules, or depends on it.
     """
     if users.is_root():
         _leave_cache_of_uv()
     home = settings.named_home().absolute()
     if (owner := users.other_owner(home)) is None:
+        _warn_of_folder_above(home)
         yield
         return
-    from dpip.base.http.pip_config import is_public_index  # noqa: PLC0415 - rarely needed
-    from dpip.base.http.urls import without_credentials  # noqa: PLC0415 - as above
-    from dpip.client.run import temporary_home, without_node  # noqa: PLC0415 - as above
+    from dpip.client.run import temporary_home, without_node  # noqa: PLC0415 - rarely needed
 
     # The owner reads the rules, but may be unable to read dpip, as in a container.
     table.import_rules()
     with temporary_home.temporary_home():
-        inherited = without_node.inherited_settings(home, owner, table)
+        if problem := without_node.why_root_needs_home(home, owner, table):
+            raise _refusal(home, owner, problem)
         if starts_node and settings.load().offline:
             raise _refusal(home, owner, "root cannot install offline what that user has stored")
-        if command and _is_uv_tied_to_node(command):
-            raise _refusal(home, owner, "that user's uv.toml would send root's uv to its node")
-        _leave_node_at(inherited.node_url)
-        # In a file, and not in variables, which builds would see: an invitation is a secret.
-        values = {"index_url": inherited.index_url, "team": inherited.team}
-        lines = [f"{name} = {json.dumps(value)}\n" for name, value in values.items() if value]
-        if lines:
-            Home(settings.named_home()).config.write_text("".join(lines), "utf-8")
         name = users.name_of(owner)
         sys.stderr.write(f"dpip: not cached: root does not use {home}, which belongs to {name}\n")
-        if inherited.index_url and not is_public_index(inherited.index_url):
-            index = without_credentials(inherited.index_url)
-            sys.stderr.write(f"dpip: using the index of {name}, {index}\n")
         if starts_node:
             temporary_home.start_node()
         yield
 
 
-def _is_uv_tied_to_node(command: Sequence[str]) -> bool:
-    """Return whether a command may start a uv that `dpip setup --uv file` has tied to a node.
-
-    Unlike a variable, that key in uv.toml cannot be turned off for one command.
-    """
-    from dpip.client.command.command_files import ToolCommand  # noqa: PLC0415 - rarely needed
-    from dpip.client.setup import setup  # noqa: PLC0415 - as above
-    from dpip.tools.uv import UV  # noqa: PLC0415 - as above
-
-    if setup.current_uv_method("user", os.environ) is not setup.UvConfigMethod.FILE:
-        return False
-    return ToolCommand(command, Path.cwd(), os.environ).may_start(UV)
-
-
-def _leave_node_at(url: str) -> None:
-    """Undo `dpip setup` for this command, because the owner's node may not be running."""
-    from dpip.base.http.pip_config import public_index_url  # noqa: PLC0415 - rarely needed
-    from dpip.client.proxy.environment import variables_replacing_pip_config  # noqa: PLC0415 - as above
-    from dpip.client.setup.plain_tools import PROXY_VARIABLE  # noqa: PLC0415 - as above
-
-    if f"{url}/" in os.environ.get(PROXY_VARIABLE, ""):
-        del os.environ[PROXY_VARIABLE]
-    # The variables that root has set itself come before pip's files, as always.
-    for name, value in variables_replacing_pip_config(url, public_index_url(), os.environ).items():
-        os.environ.setdefault(name, value)
+def _warn_of_folder_above(home: Path) -> None:
+    """Warn if another user could replace a data directory of root. Root has chosen that path."""
+    if (owner := users.other_owner_above(home)) is not None:
+        sys.stderr.write(
+            f"dpip: warning: root's data directory {home} is below a folder of"
+            f" {users.name_of(owner)}, who can replace it, and so make root write anywhere\n"
+        )
 
 
 def _leave_cache_of_uv() -> None:

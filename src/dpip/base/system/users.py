@@ -33,6 +33,27 @@ def other_owner(path: "str | os.PathLike[str]") -> int | None:
     return owner if os.path.lexists(path) or is_in_session_of(owner) else None
 
 
+def other_owner_above(path: "str | os.PathLike[str]") -> int | None:
+    """Return a user who owns a folder above a path, if this is root and that user is not."""
+    if not is_root():
+        return None
+    for spelling in (os.path.abspath(path), os.path.realpath(path)):
+        folder = spelling
+        while (parent := os.path.dirname(folder)) != folder:
+            if (owner := _owner_unless_root(folder)) is not None and not _is_for_everybody(folder):
+                return owner
+            folder = parent
+    return None
+
+
+def _is_for_everybody(folder: str) -> bool:
+    """Return whether a folder is like /tmp, which is not root's in some containers."""
+    try:
+        return stat.S_IMODE(os.stat(folder).st_mode) == 0o1777
+    except OSError:
+        return False
+
+
 def is_in_session_of(user: int) -> bool:
     """Return whether root has that user's variables: after their sudo, or with their home."""
     if os.environ.get("SUDO_UID") == str(user):
@@ -57,8 +78,8 @@ def _owner_unless_root(path: "str | os.PathLike[str]") -> int | None:
         status = os.stat(existing[0])
     except OSError:
         return None  # whoever uses the path reports that
-    if existing[0] != wanted and stat.S_IMODE(status.st_mode) == 0o1777:
-        return None  # a folder for everybody, such as /tmp, which is not root's in some containers
+    if existing[0] != wanted and _is_for_everybody(existing[0]):
+        return None
     return status.st_uid or None
 
 

@@ -54,5 +54,5 @@ def run_raw(argv: Sequence[str], command_table: CommandTable) -> int:
     if NO_NODE in options:
         return run(arguments, os.environ)
     fallback = f"{arguments[0]} runs with its own settings"
-    with in_own_directories(command_table, arguments):
+    with in_own_directories(command_table):
         return run_through_node(arguments, fallback, command_table)

@@ -12,19 +12,20 @@ of the company's, so dpip refuses. The option `--no-node` runs a command without
 case. The rules belong to dpip's features, so this module asks for them through `ToolAdditions`.
 
 Root never uses the node of another user's home (`cli/as_root.py`). So `sudo -E dpip install` may go
-on only if root can get the same packages without that home: see `inherited_settings`.
+on only if root can get the same packages without that home: see `why_root_needs_home`.
 """
 
 from __future__ import annotations
 
 import contextlib
 import json
+import os
 import sys
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING
 
 from dpip.base import debug_log
 from dpip.base.errors import DpipError, HomeOfAnotherUser, PortTaken, UsageError
-from dpip.base.http.pip_config import is_public_index
+from dpip.base.http.pip_config import is_on_node, is_public_index, pip_index
 from dpip.base.system import users
 from dpip.client import control
 from dpip.client.command.pip_bypasses import BYPASSES, first_real_pip_option, unsafe_options
@@ -34,7 +35,7 @@ from dpip.client.command.tool_settings import (
     unknown_settings,
 )
 from dpip.client.node_settings import index_url_and_offline
-from dpip.home import OWN_HOME_HINT, Home
+from dpip.home import Home
 from dpip.settings import saved
 from dpip.store.state.rules_in_force import RulesInForce, mark_for_shells
 
@@ -154,55 +155,34 @@ def may_go_without_node(settings: Settings, additions: ToolAdditions, error: Dpi
     return not _needs_node(settings, additions)
 
 
-class InheritedSettings(NamedTuple):
-    """The settings of another user's home that a command of root obeys. Each may be empty."""
-
-    index_url: str
-    team: str
-    node_url: str
-    """The URL of that home's node, which `dpip setup` may have put into pip's settings."""
-
-
-def inherited_settings(home: Path, owner: int, additions: ToolAdditions) -> InheritedSettings:
-    """Return the settings with which root gets the same packages without another user's home.
-
-    Raises HomeOfAnotherUser if no settings can do that, because the home has rules or works
-    offline, or if the home cannot be read.
-    """
+def why_root_needs_home(home: Path, owner: int, additions: ToolAdditions) -> str:
+    """Return why root cannot get the same packages without another user's home; "" if it can."""
 
     def read_as_json() -> str:
         # Root's own variables apply to its command in any case, so only saved settings count.
         settings = saved(home)
-        if settings.team:
-            # Root inherits the setting `team`, and so gets the team's rules from the team's server.
-            has_rules = additions.has_rules_besides_team(settings)
-        else:
-            has_rules = additions.rules_in_force(settings).forbids_bypass
+        has_rules = additions.rules_in_force(settings).forbids_bypass
         ignored_settings, index_url = _ignored_settings_and_index_url(settings, has_rules=has_rules)
-        return json.dumps([ignored_settings, index_url, settings.team, settings.url])
+        if settings.team:
+            ignored_settings = "its team"
+        node_url = settings.url if home.exists() else ""
+        return json.dumps([ignored_settings, index_url, control.has_fixed_port(home), node_url])
 
     try:
         # Read in a child process that runs as the owner, because even reading a database creates
         # files beside it, and those must not belong to root.
-        ignored_settings, index_url, team, node_url = json.loads(users.call_as(owner, read_as_json))
+        answer = users.call_as(owner, read_as_json)
     except ChildProcessError as error:
-        problem = f"root cannot tell whether it has rules: {error}"
-    else:
-        has_own_index = index_url and not is_public_index(index_url)
-        # Whoever sets the index or the team controls what root installs. Trust the owner only if
-        # they have run sudo, or if root runs with their HOME and so obeys their pip.conf anyway. Do
-        # not trust any other account, such as that of a service.
-        if (has_own_index or team) and not users.is_in_session_of(owner):
-            ignored_settings = ignored_settings or "its index"
-        if not ignored_settings:
-            return InheritedSettings(index_url, team, node_url)
-        problem = f"root would ignore {ignored_settings}"
-    name = users.name_of(owner)
-    raise HomeOfAnotherUser(
-        f"the data directory {home} belongs to {name}, and {problem}",
-        hint=f"run the command as {name}, without sudo. To do without the rules of {name},"
-        f" {OWN_HOME_HINT}",
-    )
+        return f"root cannot tell whether it has rules: {error}"
+    ignored_settings, index_url, is_set_up, node_url = json.loads(answer)
+    if ignored_settings:
+        return f"root would ignore {ignored_settings}"
+    if index_url and not is_public_index(index_url):
+        return "root would ignore its index"
+    # Without `dpip setup`, the user may have written the node's URL into pip.conf by hand.
+    if is_set_up or is_on_node(pip_index("", os.environ) or "", node_url):
+        return "that user's tools are set up for its node, from which root does not install"
+    return ""
 
 
 def _needs_node(settings: Settings, additions: ToolAdditions) -> bool:
@@ -223,8 +203,8 @@ def _ignored_settings_and_index_url(settings: Settings, *, has_rules: bool) -> t
     """Return what a tool would ignore without the node, and the home's setting `index_url`.
 
     The first value is a phrase for messages, such as "its rules", or "" if nothing is lost. It is
-    never about `index_url`, which each caller judges for itself: root can inherit that setting,
-    but a tool without the node ignores it. The URL is "" whenever there is a phrase.
+    never about `index_url`: to judge that takes pip, which root's child process may be unable to
+    run as another user. The URL is "" whenever there is a phrase.
     """
     if has_rules:
         return "its rules", ""

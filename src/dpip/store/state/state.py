@@ -438,10 +438,6 @@ class State:
         """Return whether the rules of a team hold in this home."""
         return bool(self.read("SELECT 1 FROM teams WHERE is_joined=1"))
 
-    def has_own_routes(self) -> bool:
-        """Return whether this home has routes or uploads of its own, besides its team's."""
-        return bool(self._own_table())
-
     def team_routes(self) -> dict[str, str]:
         """Return the routes of the team that the home has joined, if any."""
         rows = self.read("SELECT routes FROM teams WHERE is_joined")

@@ -39,22 +39,6 @@ def rules_in_force(settings: Settings) -> RulesInForce:
     return rules
 
 
-def has_rules_besides_team(settings: Settings) -> bool:
-    """Return whether a team's member has rules that another member would not get from the team."""
-    home = Home(settings.home)
-    has_closed_index = any(index.startswith(ONLY) for index in settings.followed_indexes)
-    if has_closed_index or parse_duration(settings.cooldown) or settings.osv_feeds:
-        return True
-    if home.mirror_config.is_file() or role_of(settings.home) is Role.SERVER:
-        return True
-    if not home.has_state():
-        return False
-    from dpip.store.state.state import State  # noqa: PLC0415 - slow, rarely needed
-
-    with closing(State(settings.home)) as state:
-        return state.has_own_routes() or state.has_rule_entries()
-
-
 def _withholds_releases(settings: Settings) -> bool:
     if parse_duration(settings.cooldown) or settings.osv_feeds or settings.team:
         return True
