@@ -17,12 +17,15 @@ from tests.client.proxy.routings import routing_for
 from dpip.base.http.credentials import basic
 from dpip.base.http.urls import Origin
 from dpip.base.system.children import CommandNotFound, run
+from dpip.base.system.places import PIP_FILE
+from dpip.client.command.command_files import ToolCommand
 from dpip.client.proxy import environment
 from dpip.client.proxy.environment import (
     OUTSIDE,
     proxy_variables,
     running_proxy,
 )
+from dpip.client.run.tool_environment import _add_tool_variables
 from dpip.ipc.certificates import certificate_for, trusted
 
 pytestmark = pytest.mark.process
@@ -205,3 +208,44 @@ def test_signals_reach_the_child_and_its_exit_code_is_returned(
         assert process.stdout.readline() == "here\n"
         getattr(os, send)(process.pid, number)
         assert process.wait(60) == code
+
+
+def variables_after_setup(folder: Path, *argv: str) -> dict[str, str]:
+    """Return the variables that dpip adds for a command, if the user's pip.conf names the node."""
+    node = "http://127.0.0.1:4999"
+    (folder / "pip").mkdir(exist_ok=True)
+    (folder / "pip" / PIP_FILE).write_text(f"[global]\nindex-url = {node}/dpip/simple/\n")
+    variables: dict[str, str] = {}
+    command = ToolCommand(argv, folder, {"XDG_CONFIG_HOME": str(folder)})
+    _add_tool_variables(variables, command, node, "https://index.invalid/simple/")
+    return variables
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="pip has its files elsewhere")
+@pytest.mark.parametrize("tool", ["pip-compile", "pipenv"])
+def test_a_tool_that_locks_keeps_the_settings_of_its_environment(tmp_path: Path, tool: str) -> None:
+    (tmp_path / "app/bin").mkdir(parents=True)
+    (tmp_path / "app/bin" / tool).touch(0o755)
+    (link := tmp_path / tool).symlink_to(tmp_path / "app/bin" / tool)
+    settings = tmp_path / "app" / PIP_FILE
+
+    settings.write_text("[install]\nonly-binary = :all:\n")
+    variables = variables_after_setup(tmp_path, str(link))
+    assert (variables["PIP_CONFIG_FILE"], variables["PIP_ONLY_BINARY"]) == (os.devnull, ":all:")
+
+    for text in ("[global]\nindex-url = https://company.invalid/simple/\n", "invalid"):
+        settings.write_text(text)
+        assert variables_after_setup(tmp_path, str(link)) == {}
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="pip has its files elsewhere")
+def test_a_program_under_pipenv_keeps_the_files_of_pip_unless_it_locks(tmp_path: Path) -> None:
+    def are_files_off(*argv: str) -> bool:
+        return "PIP_CONFIG_FILE" in variables_after_setup(tmp_path, "pipenv", *argv)
+
+    assert are_files_off("run", "pip", "install", "acme"), "it would create a Pipfile"
+    (tmp_path / "Pipfile").write_text("[packages]\n")
+    assert not are_files_off("run", "pip", "install", "acme")
+    assert are_files_off("run", "pip-compile")
+    assert are_files_off("run", "sh", "-c", "pip-compile requirements.in")
+    assert are_files_off("lock")

@@ -27,7 +27,7 @@ from dpip.base.errors import DiskFull, HomeNotWritable, UsageError
 from dpip.base.http.pip_config import CONFIGURED_PYTHON, public_index_url, settings_on
 from dpip.base.http.urls import Origin, index_root, origin_of
 from dpip.base.system.locks import try_lock
-from dpip.base.system.places import environment_of
+from dpip.base.system.places import PIP_FILE, environment_of
 from dpip.base.system.programs import find_program
 from dpip.client.proxy.process import serving
 from dpip.client.proxy.proxy import Proxy
@@ -283,16 +283,25 @@ def as_activated(program: str, environ: Mapping[str, str]) -> Mapping[str, str]:
 
 
 def variables_replacing_pip_config(
-    node_url: str, upstream: str, environ: Mapping[str, str]
+    node_url: str, upstream: str, environ: Mapping[str, str], program: str
 ) -> dict[str, str]:
     """Return variables that replace pip's configuration, if `dpip setup` has put the node there.
 
     pipenv and pip-compile copy settings into their files, even those that a variable overrides.
     These files must not name the node, so the tools get the index `upstream` in its place.
+    `program` is the tool's name or path.
     """
-    pip_config = settings_on(["index-url"], environ)
+    # The tool reads the pip.conf of the environment that it is installed in, also if that is not
+    # active. pipx puts a link on PATH. The link of a Python leads out of its environment instead.
+    path = Path(find_program(program) or program).absolute()
+    folder = environment_of(path if path.name.startswith("python") else path.resolve())
+    pip_config = settings_on(
+        ["index-url"], environ, folder if (folder / PIP_FILE).is_file() else None
+    )
     if index_root(pip_config.get("index-url") or "") not in own_index_urls(node_url):
         return {}
+    if pip_config.invalid_files:
+        return {}  # Their settings cannot be copied. The tool stops at such a file, and says why.
     # pip's files are turned off altogether, so their other settings become variables.
     values = {**pip_config.values.get("global", {}), **pip_config.values.get("install", {})}
     # `dpip setup` has added the node's host to those that the user trusts.

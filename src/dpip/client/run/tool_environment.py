@@ -67,7 +67,7 @@ from dpip.ipc.admin import END_COMMAND, PREFETCHED, STORE_FROM_PIP_CACHE, Admin
 from dpip.ipc.relay_protocol import FOLLOWED_FILES, own_index_urls, plan_headers
 from dpip.settings import load as load_settings
 from dpip.simple.names import project_from_filename
-from dpip.tools import possible_arguments
+from dpip.tools import package_tool, possible_arguments
 from dpip.tools.pip import REFRESH_ALL, is_cache_off, is_run_as_module
 from dpip.tools.pip_cache import cache_folders
 from dpip.tools.uv import fewer_downloads
@@ -459,14 +459,16 @@ def _add_tool_variables(
     user_environ = command.environ
     pip_command = next((arg for arg in command.argv if arg in REMOTE), "")
     # `dpip setup` writes the node's URL into pip.conf, and that URL must stay out of lock files.
-    # `replacements` is empty unless pip.conf has that URL. Variables that are set already, by the
+    # There are no replacements unless pip.conf has that URL. Variables that are set already, by the
     # user or for the proxy, take precedence.
-    if command.tool.copies_pip_settings:
-        replacements = variables_replacing_pip_config(node_url, upstream_url, user_environ)
-        for name, value in replacements.items():
+    replacing = partial(
+        variables_replacing_pip_config, node_url, upstream_url, user_environ, command.argv[0]
+    )
+    if _copies_pip_settings(command):
+        for name, value in replacing().items():
             environ.setdefault(name, value)
     elif pip_command == "lock":
-        replacements = variables_replacing_pip_config(node_url, upstream_url, user_environ)
+        replacements = replacing()
         # `pip lock` records the file URLs that its index lists. Point it at upstream, so that it
         # records upstream's URLs. The proxy still serves the files from the node.
         # https://github.com/pypa/pip/blob/main/src/pip/_internal/utils/pylock.py
@@ -484,6 +486,20 @@ def _add_tool_variables(
     loses_certificates = command.tool.loses_certificates_with_ca_bundle and not has_user_bundle
     if loses_certificates and has_own_certificates(command):
         del environ["REQUESTS_CA_BUNDLE"]
+
+
+def _copies_pip_settings(command: ToolCommand) -> bool:
+    """Return whether a command may write the index from pip's settings into a project's files."""
+    tool = command.tool
+    if not tool.copies_pip_settings:
+        return False
+    # `pipenv run` copies the index only into a new Pipfile. The program that it starts must keep
+    # pip's files, such as the pip.conf of the project's environment, unless it locks too.
+    only_starts_program = list(command.argv[1:2]) in (["run"], ["shell"])
+    if only_starts_program and command.project_text(tool.project_file):
+        started = possible_arguments(command.argv[2:])
+        return any(package_tool(argv).copies_pip_settings for argv in started)
+    return True
 
 
 def _turns_pip_cache_off(command: ToolCommand) -> bool:
