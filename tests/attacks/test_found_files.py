@@ -29,6 +29,7 @@ from dpip.client.command.uv_caches import (
 from dpip.client.environments.target_environment import NoEnvironment, pip_command
 from dpip.features.guard.copies.copies import Copy, Fault, Judgement
 from dpip.features.guard.copies.uv_cache import UvCache, UvCacheNotCleaned
+from dpip.features.resolve import command_cache
 from dpip.home import Home
 from dpip.resolver.metadata.direct_url import check_out
 from dpip.resolver.project_files import credentials_of
@@ -249,6 +250,14 @@ def test_a_cached_result_is_not_written_through_a_link(resolve: Resolve, tmp_pat
     Path("requirements.txt").symlink_to(tmp_path / ".bash_aliases")
     resolve("--no-build lamp -o requirements.txt", code=2)
     assert not (tmp_path / ".bash_aliases").exists()
+
+
+def test_a_link_in_the_resolvers_cache_deletes_nothing(resolve: Resolve, tmp_path: Path) -> None:
+    write(tmp_path / "work/abc")
+    Path(".cache").mkdir()
+    Path(".cache", command_cache.FOLDER).symlink_to(tmp_path / "work")
+    resolve("--no-build lamp --cache-dir .cache --refresh")
+    assert (tmp_path / "work/abc").exists()
 
 
 def test_the_hooks_of_a_git_dependency_do_not_run(

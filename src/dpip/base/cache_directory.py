@@ -122,6 +122,18 @@ class RecordCache:
         except OSError:
             return
 
+    def clear(self) -> None:
+        """Delete all records. Errors of the disk are ignored."""
+        # With `--cache-dir .cache`, a clone can have this folder as a link to the user's files.
+        if os.path.islink(self._folder):
+            return
+        names = {f"{number:03x}" for number in range(self._max_files)}
+        try:
+            for name in names.intersection(os.listdir(self._folder)):
+                os.unlink(os.path.join(self._folder, name))
+        except OSError:
+            return
+
     def _path(self, key: str) -> str:
         number = crc32(key.encode("utf-8", "surrogateescape")) % self._max_files
         return os.path.join(self._folder, f"{number:03x}")

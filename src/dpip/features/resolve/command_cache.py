@@ -87,12 +87,7 @@ def store(
 
 def clear(directory: str) -> None:
     """Delete all cached results below a cache directory."""
-    folder = os.path.join(directory, FOLDER)
-    try:
-        for name in os.listdir(folder):
-            os.unlink(os.path.join(folder, name))
-    except OSError:
-        return
+    _records(directory).clear()
 
 
 def print_result(body: str, warnings: str, output: str | None, *, quiet: bool) -> None:
