@@ -7,6 +7,8 @@ import contextlib
 import os
 import socket
 import ssl
+import struct
+import sys
 from collections.abc import AsyncIterator, Awaitable, Callable
 from datetime import UTC, datetime, timedelta
 from ipaddress import IPv4Address
@@ -29,6 +31,7 @@ from dpip.node.http.asgi_adapter import application_of
 from dpip.node.http.certificate import ServerCertificate
 from dpip.node.http.limits import Limits
 from dpip.node.http.server import serve
+from dpip.node.run import new_runner
 from dpip.simple.server.file_responses import file_chunks
 
 Handler = Callable[[Any, Any, Any], Awaitable[None]]
@@ -714,3 +717,24 @@ def self_signed(folder: Path, days: int = 1) -> tuple[str, str]:
         key.private_bytes(pem, serialization.PrivateFormat.PKCS8, serialization.NoEncryption())
     )
     return str(folder / "chain.pem"), str(folder / "key.pem")
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="other systems drop what came before a reset")
+def test_a_client_that_resets_its_connection_keeps_its_address() -> None:
+    clients: list[tuple[str, int] | None] = []
+
+    async def noting(scope: Any, receive: Any, send: Any) -> None:
+        clients.append(scope["client"])
+
+    async def main() -> None:
+        async with running(noting) as port:
+            # The loop does not run meanwhile, so the reset arrives before the server accepts.
+            with socket.create_connection(("127.0.0.1", port)) as client:
+                address = client.getsockname()
+                client.sendall(get())
+                client.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+            await until_async(lambda: clients)
+            assert clients == [address]
+
+    with new_runner() as runner:
+        runner.run(main())

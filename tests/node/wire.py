@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from typing import Any
 
 from dpip.node.http.asgi_adapter import aiohttp_server
-from dpip.node.http.connection import ClientConnections, Connection
+from dpip.node.http.connection import ClientConnections, Connection, Ends
 from dpip.node.http.limits import Limits
 
 
@@ -42,7 +42,8 @@ async def converse(application: Any, packets: Iterable[bytes]) -> bytes:
     """Send packets to a new connection; return everything that the server sends."""
     wire = Wire()
     server = aiohttp_server(application)
-    connection = Connection(server, "127.0.0.1", Limits(), ClientConnections(10))
+    ends = Ends(client=("127.0.0.1", 5), server=("127.0.0.1", 80))
+    connection = Connection(server, ends, Limits(), ClientConnections(10))
     connection.connection_made(wire)
     for packet in packets:
         if packet and not wire.is_closing():

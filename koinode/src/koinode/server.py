@@ -318,9 +318,11 @@ def _is_too_large(size: DecodedSize) -> bool:
 
 
 def _is_from_outside(scope: Scope) -> bool:
-    """Return whether a request shows that it comes from another machine, or through a proxy."""
+    """Return whether a request may come from another machine, or through a proxy."""
     client, host = scope.get("client"), _header(scope, "host")
-    if client and not is_loopback(client[0]):
+    # A client that resets its connection at once has no address, and neither has a reverse proxy
+    # on a Unix socket.
+    if not client or not is_loopback(client[0]):
         return True
     name = host[1:].partition("]")[0] if host.startswith("[") else host.partition(":")[0]
     if name and not is_loopback(name.lower()):

@@ -84,6 +84,7 @@ def test_another_site_changes_nothing_and_is_no_reader(
         (request(client=("::ffff:127.0.0.1", 1)), True),
         (request(client=STRANGER), False),
         (request(client=("unknown", 1)), False),
+        (request(client=None), False),
         (request(http_version="1.0"), False),
         (request({"forwarded": "x"}), False),
         (request({"x-forwarded-proto": "x"}), False),

@@ -96,6 +96,12 @@ def test_another_user_of_the_machine_cannot_use_the_owners_link(
     assert asyncio.run(sessions.open_page(owner, asked)).status_code == status
 
 
+def test_a_client_without_an_address_cannot_use_the_owners_link(tmp_path: Path) -> None:
+    owner = Owner(tmp_path)
+    asked = request(query_string=owner.ticket().encode(), client=None)
+    assert asyncio.run(sessions.open_page(owner, asked)).status_code == 403
+
+
 @pytest.mark.parametrize("scope", [{}, {"scheme": "https"}, {PUBLIC_URL: "https://public.example"}])
 def test_the_cookie_is_kept_from_scripts_other_sites_and_plain_http(
     tmp_path: Path, scope: dict[str, Any]

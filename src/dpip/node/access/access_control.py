@@ -154,7 +154,7 @@ class Readers:
         if request.get(CROSS_SITE):
             return False
         client = request.get("client")
-        return client is None or (self._is_near(client[0]) and not _is_proxied(request))
+        return client is not None and self._is_near(client[0]) and not _is_proxied(request)
 
     def is_allowed_by_credential(self, request: Request) -> bool:
         """Return whether a request has a valid token or session."""

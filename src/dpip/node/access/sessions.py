@@ -37,9 +37,12 @@ async def open_page(owner: Owner, request: Request) -> Response:
     # Another user may see the link in the browser's command line, and open it first. But for a
     # member, another user on this machine is the reverse proxy.
     client, server = request.get("client"), request.get("server")
-    is_ours = bool(member_in(ticket)) or not (
-        client and server and await asyncio.to_thread(is_other_user, client, server)
-    )
+    if member_in(ticket):
+        is_ours = True
+    elif client is None or server is None:
+        is_ours = False
+    else:
+        is_ours = not await asyncio.to_thread(is_other_user, client, server)
     cookie = await asyncio.to_thread(owner.redeem, ticket) if is_ours else None
     headers = {"cache-control": "no-store", "referrer-policy": "no-referrer"}
     if cookie is None:

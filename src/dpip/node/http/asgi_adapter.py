@@ -4,7 +4,8 @@ Beyond what ASGI specifies, applications can rely on this:
 
 - `path` begins with a slash, and there is at most one Host header, which is well-formed.
   `raw_path` and `query_string` are the bytes that the client sent, except for `SETUP_PREFIX`.
-- `client` and `scheme` come from the socket, never from the headers of a proxy.
+- `client` and `server` are never None. They and `scheme` come from the socket, never from the
+  headers of a proxy.
 - `send` raises ConnectionError if the client is gone; `receive` does if the body is incomplete.
 - A response that is not finished reaches the client as a broken transfer.
 - A string under the key "reason" of `http.response.start` becomes the reason phrase, which is all
@@ -146,7 +147,6 @@ def _scope(request: web.BaseRequest, connection: Connection) -> Scope:
     if path.startswith(_WITH_PREFIX):
         # Here, so that all checks see the same path. Links on pages are relative, and keep it.
         path = path.removeprefix(SETUP_PREFIX)
-    client, server = request.protocol.peername, request.protocol.sockname
     return {
         "type": "http",
         "asgi": {"version": "3.0", "spec_version": "2.4"},
@@ -158,8 +158,8 @@ def _scope(request: web.BaseRequest, connection: Connection) -> Scope:
         "query_string": target["query"].encode(),
         "root_path": "",
         "headers": headers,
-        "client": client[:2] if client else None,
-        "server": server[:2] if server else None,
+        "client": connection.ends.client,
+        "server": connection.ends.server,
     }
 
 

@@ -12,7 +12,7 @@ import logging
 from collections import Counter
 from itertools import chain
 from math import inf
-from typing import TYPE_CHECKING, Any, cast
+from typing import TYPE_CHECKING, Any, NamedTuple, cast
 
 from aiohttp import EMPTY_PAYLOAD, StreamReader, web
 from aiohttp.http import RawRequestMessage
@@ -33,11 +33,22 @@ PARSE_SIZE = 2**13
 """Bytes that the parser gets at once. The size of a request's head is checked in between."""
 
 
+class Ends(NamedTuple):
+    """The IP addresses and ports of a connection, as they were when it was accepted.
+
+    The socket cannot be asked later. Once a client has reset the connection, it has no address,
+    although its request can still be read.
+    """
+
+    client: tuple[str, int]
+    server: tuple[str, int]
+
+
 class Connection(web.RequestHandler):
-    """The asyncio protocol for the client at `host`."""
+    """The asyncio protocol for one client."""
 
     def __init__(
-        self, server: web.Server, host: str, limits: Limits, clients: ClientConnections
+        self, server: web.Server, ends: Ends, limits: Limits, clients: ClientConnections
     ) -> None:
         super().__init__(
             server,
@@ -48,7 +59,8 @@ class Connection(web.RequestHandler):
             max_field_size=limits.line,
             max_headers=limits.headers,
         )
-        self.address = client_network(host)
+        self.ends = ends
+        self.address = client_network(ends.client[0])
         self.limits = limits
         self.deadline = inf
         self.is_admitted = True

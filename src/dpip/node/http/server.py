@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 from dpip.base.errors import PortTaken, UsageError
 from dpip.node.http.asgi_adapter import aiohttp_server
-from dpip.node.http.connection import ClientConnections, Connection
+from dpip.node.http.connection import ClientConnections, Connection, Ends
 from dpip.node.http.limits import Limits, raise_file_limit
 
 if TYPE_CHECKING:
@@ -60,10 +60,8 @@ async def serve(
     clients = ClientConnections(max_connections)
     server = aiohttp_server(application)
 
-    async def connect(client: socket.socket, address: str) -> None:
-        await Connection(server, address, chosen, clients).open(
-            client, tls.context if tls else None
-        )
+    async def connect(client: socket.socket, ends: Ends) -> None:
+        await Connection(server, ends, chosen, clients).open(client, tls.context if tls else None)
 
     listeners = await _listen(host, port)
     tasks = [asyncio.create_task(_accept(listener, clients, connect)) for listener in listeners]
@@ -119,7 +117,7 @@ async def _listen(host: str, port: int) -> list[socket.socket]:
 async def _accept(
     listener: socket.socket,
     clients: ClientConnections,
-    connect: Callable[[socket.socket, str], Coroutine[None, None, None]],
+    connect: Callable[[socket.socket, Ends], Coroutine[None, None, None]],
 ) -> None:
     """Accept connections for as long as the server runs.
 
@@ -131,8 +129,14 @@ async def _accept(
     warned = -inf
 
     def admit(client: socket.socket, address: tuple[Any, ...]) -> None:
-        client.setblocking(False)
-        task = loop.create_task(connect(client, address[0]))
+        try:
+            client.setblocking(False)
+            ends = Ends(client=address[:2], server=client.getsockname()[:2])
+        except (OSError, TypeError):
+            # The client is gone already. On macOS, `accept` may then return None as its address.
+            client.close()
+            return
+        task = loop.create_task(connect(client, ends))
         entering.add(task)
         task.add_done_callback(entering.discard)
 
