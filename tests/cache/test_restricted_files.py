@@ -32,6 +32,7 @@ from dpip.simple.repository import UpstreamInvalid
 from dpip.simple.routing import DEFAULT_SOURCE, Routes
 from dpip.store.archives.content_store import StoreDamaged, opened
 from dpip.store.archives.owner_files import OwnerFiles
+from dpip.store.archives.pinned_content import FileOrigin, add_origin
 from dpip.store.catalog.catalog import Catalog
 from dpip.store.catalog.file_records import FileRecord, record_on_disk
 from dpip.store.catalog.records import PageRecord
@@ -292,3 +293,15 @@ def test_a_page_of_a_former_route_is_no_public_listing(catalog: Catalog, tmp_pat
     page = Project("tool", (File("tool-1.tar.gz", "u", {"sha256": A}),))
     catalog.put_page(PageRecord("tool", 1.0, source="https://company.example/"), page).result()
     assert private_files_by(catalog, tmp_path, {}).public_listing(A) is None
+
+
+@pytest.mark.parametrize("upstream_lists", [B, A], ids=["another file", "the same hash"])
+def test_a_pin_from_a_former_route_is_no_public_listing(
+    catalog: Catalog, tmp_path: Path, upstream_lists: str
+) -> None:
+    lists(catalog, "tool", upstream_lists)
+    company = "https://company.example/"
+    pinned = FileRecord(A, "tool-1.tar.gz", "tool", f"{company}tool-1.tar.gz", A)
+    add_origin(catalog, FileOrigin(pinned, company))
+    listing = private_files_by(catalog, tmp_path, {}).public_listing(A)
+    assert (listing and listing.url) == ("u" if upstream_lists == A else None)

@@ -103,6 +103,9 @@ class OneToken:
     def grant(self, secret: str) -> TokenPermissions | None:
         return TokenPermissions("me", frozenset({"small-thing"})) if secret == "s3" else None
 
+    async def check_again(self, secret: str) -> TokenPermissions | None:
+        return self.grant(secret)
+
 
 class Kept:
     def __init__(self) -> None:
@@ -173,9 +176,13 @@ def test_inconsistent_upload_is_rejected(
 
 
 def test_an_upload_that_is_open_ends_with_its_token(tmp_path: Path, wheel: bytes) -> None:
+    def has_arrived() -> bool:
+        return any(tmp_path.glob("upload-*/content"))
+
     class RevokedWhileTheFileArrives(OneToken):
-        def grant(self, secret: str) -> TokenPermissions | None:
-            return None if any(tmp_path.glob("upload-*/content")) else super().grant(secret)
+        # As on another server of a team: `grant` still has its copy of the token.
+        async def check_again(self, secret: str) -> TokenPermissions | None:
+            return None if has_arrived() else self.grant(secret)
 
     kept = Kept()
     app = UploadServer(RevokedWhileTheFileArrives(), kept, tmp_path, max_file_size=2**20)

@@ -81,7 +81,7 @@ class ServerExtensions:
     routes anonymous clients may use (`access/public_services.py`).
     """
     blockstore_wrappers: Sequence[Callable[[Blockstore], Blockstore]] = ()
-    """Wrappers that make the node's IPFS block store fall back to another store, such as Kubo's."""
+    """Wrappers that make the block store of readers fall back to another store, such as Kubo's."""
     before_packages: Sequence[Callable[[], Awaitable[None]]] = ()
     """Checks that are awaited before any page or file is served. They refuse by raising."""
 

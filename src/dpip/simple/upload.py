@@ -327,6 +327,14 @@ class TokenStore(Protocol):
         """
         ...
 
+    async def check_again(self, secret: str) -> TokenPermissions | None:
+        """Return the same as `grant`, after asking whether another server has ended the token.
+
+        Args:
+            secret: The token as the client has sent it, from `token_from_header`.
+        """
+        ...
+
 
 class UploadReceiver(Protocol):
     """Stores validated uploads."""

@@ -304,6 +304,20 @@ def test_the_block_of_an_upload_to_a_public_project_is_private(
     assert_only_for_readers(office, "has our password")
 
 
+def test_the_block_of_an_unknown_hash_is_private_if_a_route_may_have_the_file(
+    office: AnyNode, index: FixtureIndex
+) -> None:
+    rid(office.url)
+    index.add("lamp", public := wheel("lamp", "1.0"))
+    assert filenames(office.url, "lamp")
+    command(office, "rules", "route", "set", "acme-*", "https://company.example/simple/")
+    command(office, "block", "a" * 64, "--why", "has our password")
+    command(office, "block", public.sha256, "--why", "bad")
+    wait_for_queues(office)
+    assert any("/public/" in each and public.sha256 in each for each in stored(office))
+    assert_only_for_readers(office, "has our password")
+
+
 def test_blocks_are_private_if_upstream_needs_credentials(
     tmp_path: Path, index: FixtureIndex
 ) -> None:

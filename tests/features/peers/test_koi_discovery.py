@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+import pytest
+
 from dpip.features.peers.discovery.koi import PeerGraph
 from dpip.settings import Settings
 from koinode import Bundle, KnowledgeSource, KoiNetNode
@@ -32,3 +34,11 @@ def test_a_made_up_profile_with_a_trusted_key_is_not_trusted(tmp_path: Path) -> 
         ring[0].processor.flush_kobj_queue()
         graph = PeerGraph(lambda: ring[0], Settings(tmp_path, trusted_nodes=(friend.rid.id,)))
         assert [one.url for one in graph.locations() if one.is_trusted] == ["http://node1"]
+
+
+@pytest.mark.parametrize("contact", ["http://node2", "{rid}@http://its-other-name"])
+def test_a_first_contact_is_chosen_and_its_neighbours_are_not(tmp_path: Path, contact: str) -> None:
+    with Ring(4, tmp_path) as ring:
+        settings = Settings(tmp_path, first_contact=(contact.format(rid=ring[2].identity.rid),))
+        graph = PeerGraph(lambda: ring[1], settings)
+        assert [one.url for one in graph.locations() if graph.is_chosen(one)] == ["http://node2"]

@@ -178,6 +178,15 @@ def test_new_content_is_sent_to_the_daemon_also_after_an_outage(tmp_path: Path) 
                 url = f"{running.url}/ipfs/{cid}?format=raw"
                 with urllib.request.urlopen(url, timeout=60) as response:
                     assert response.read() == b"only the daemon has this"
+                # Behind a proxy, the client is a stranger. Publishing has opened the gateway.
+                stranger = {"x-forwarded-for": "192.0.2.7"}
+                public = urllib.request.Request(
+                    f"{running.url}/ipfs/{root}?format=raw", None, stranger
+                )
+                urllib.request.urlopen(public, timeout=60).close()
+                with pytest.raises(urllib.error.HTTPError, match="404") as refusal:
+                    urllib.request.urlopen(urllib.request.Request(url, None, stranger), timeout=60)
+                refusal.value.close()
     finally:
         daemon.stop()
 

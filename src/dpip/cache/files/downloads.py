@@ -190,8 +190,9 @@ class Downloader:
             shareable=shareable,
             may_hash_later=waiter is not Waiter.NOBODY,
             reason=reason,
+            is_for_stranger=is_for_stranger,
         )
-        return self._start(request, waiter, is_for_stranger=is_for_stranger)
+        return self._start(request, waiter)
 
     async def wait_for_follow_ups(self) -> None:
         """Wait for the follow-ups and hashes of the files stored by now, not for later ones."""
@@ -225,9 +226,7 @@ class Downloader:
 
     # Downloading
 
-    def _start(
-        self, request: FileRequest, waiter: Waiter, *, is_for_stranger: bool
-    ) -> PartialDownload:
+    def _start(self, request: FileRequest, waiter: Waiter) -> PartialDownload:
         """Register a download, and run it in a task. `_run` removes it again."""
         record = request.record
         download = PartialDownload(record.key)
@@ -235,8 +234,7 @@ class Downloader:
         if waiter is Waiter.COMMAND:
             self._for_commands.add(download)
         self._traffic.start_download(record.key)
-        running = self._run(request, download, is_for_stranger=is_for_stranger)
-        task = asyncio.create_task(running, name=f"fetch {record.filename}")
+        task = asyncio.create_task(self._run(request, download), name=f"fetch {record.filename}")
         self._run_in_background(task)
         return download
 
@@ -245,10 +243,8 @@ class Downloader:
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
-    async def _run(
-        self, request: FileRequest, download: PartialDownload, *, is_for_stranger: bool
-    ) -> None:
-        record = request.record
+    async def _run(self, request: FileRequest, download: PartialDownload) -> None:
+        record, is_for_stranger = request.record, request.is_for_stranger
         try:
             with self._until_none_runs.busy(), self._until_quiet.busy():
                 async with self._backoff.turn(record, is_for_stranger=is_for_stranger) as refusal:

@@ -321,11 +321,13 @@ class PrivateFiles:
 
     def public_listing(self, key: str) -> FileRecord | None:
         """Return a file as a public page lists it, or None."""
-        files = self._catalog.files_with_key(key)
+        # Only a page counts. The record of a file may be from a former route, or from the pin of
+        # another server, and then has the URL of a company's index, which would send the file.
+        files = self._catalog.listed_with_key(key)
         return next(filter(self._is_on_public_page, files), None)
 
     def _is_on_public_page(self, file: FileRecord) -> bool:
-        # A name that was private until lately still has the records of its former source.
+        # A name that was private until lately still has the page of its former source.
         page = self._catalog.page_record(file.project)
         is_listed = self._catalog.tombstone(file)[0] is None
         is_of_upstream = page is not None and page.source == DEFAULT_SOURCE

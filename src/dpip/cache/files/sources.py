@@ -41,9 +41,10 @@ MAX_FAILED_STARTS = 2
 class FileRequest:
     """A file of at most `max_size` bytes, which is collected at `path`.
 
-    `Downloader.fetch` explains `origin`, `shareable` and `reason`. `origin_error` is set while the
-    origin is not asked, because it has sent wrong bytes for this file. With `may_hash_later`, only
-    the hashes that verify the file have to be computed while it arrives.
+    `Downloader.fetch` explains `origin`, `shareable`, `reason` and `is_for_stranger`.
+    `origin_error` is set while the origin is not asked, because it has sent wrong bytes for this
+    file. With `may_hash_later`, only the hashes that verify the file have to be computed while it
+    arrives.
     """
 
     record: FileRecord
@@ -54,6 +55,7 @@ class FileRequest:
     origin_error: DpipError | None = None
     may_hash_later: bool = False
     reason: str = ""
+    is_for_stranger: bool = False
 
 
 class StoredCopy(NamedTuple):

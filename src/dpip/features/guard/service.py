@@ -63,7 +63,8 @@ from dpip.node.interfaces.explainer import Explainer, Refusal
 from dpip.node.interfaces.service import Service
 from dpip.simple.names import version_in
 from dpip.simple.page import PageRequest
-from dpip.simple.routing import TEAM, uploads_of
+from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, TEAM, uploads_of
+from dpip.store.catalog.file_records import PUBLIC_URLS
 from koinode.errors import UnreadableState
 
 if TYPE_CHECKING:
@@ -132,10 +133,23 @@ class GuardService(Service, Explainer):
             # secret.
             return True
         if subject.sha256:
-            return index.private_files.is_private(subject.sha256)
+            return self._may_be_private_file(subject.sha256)
         if index.routes().extends(name):
             return self._is_only_uploaded(subject)
         return index.is_private(name) or self.guards.is_only_on_extra_index(name)
+
+    def _may_be_private_file(self, sha256: str) -> bool:
+        """Return whether a file is private, or unknown to a node that may lack private ones."""
+        index, stored = self._core.index, self._core.stored
+        if index.private_files.is_private(sha256):
+            return True
+        # A node knows all its uploads. But it knows the files of a route only from the pages that
+        # it has fetched, and other servers of its team may have fetched more.
+        has_routes = bool(index.routes().sources - {DEFAULT_SOURCE, PRIVATE})
+        if not (has_routes or stored.state.is_in_postgres):
+            return False
+        catalogs = stored.catalog, stored.catalog.for_index(PUBLIC_URLS)
+        return not any(catalog.files_with_hash(sha256) for catalog in catalogs)
 
     def _is_only_uploaded(self, subject: Subject) -> bool:
         """Return whether a subject is a release of a public project that upstream does not have."""

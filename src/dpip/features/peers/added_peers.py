@@ -27,6 +27,9 @@ class AddedPeers:
         """Return whether a peer has been added, or is being added now."""
         return bool(self._rids or self._being_added)
 
+    def __contains__(self, rid: object) -> bool:
+        return rid in self._rids
+
     @contextlib.contextmanager
     def adding(self) -> Iterator[None]:
         """Count as having a peer for a while, because the new one answers by calling this node."""

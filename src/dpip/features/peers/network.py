@@ -17,11 +17,11 @@ from dpip.features.peers.peer import LocalNode, PeerStatus
 from dpip.features.peers.table import PeerTable
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Iterable, Mapping
 
     from dpip.base.timeouts import Timeouts
     from dpip.features.peers.discovery.koi import PeerGraph
-    from dpip.features.peers.peer import Discovery
+    from dpip.features.peers.peer import Discovery, Peer, PeerLocation
     from dpip.settings import Settings
 
 LAN_HASTE = 3
@@ -93,6 +93,21 @@ class PeerNetwork:
         """Bring what was found so far into the table."""
         self._refreshed_at = time.monotonic()
         self.table.update({one for way in self._discoveries for one in way.locations()})
+
+    def only_chosen(self, peers: Iterable[Peer]) -> list[Peer]:
+        """Return those of some peers that the owner has chosen. Anybody may be one of the rest."""
+        # By URL, because that decides who answers. A stranger's profile can name the URL of a
+        # chosen node, and `PeerTable.usable` then returns only one of the two.
+        urls = {where.url for where in self.table.known if self._is_chosen(where)}
+        return [peer for peer in peers if peer.location.url in urls]
+
+    def _is_chosen(self, location: PeerLocation) -> bool:
+        if location.rid:
+            return self._koi.is_chosen(location)
+        if self.local.secret:
+            return True  # It has proved that it has the secret, or it would not be usable.
+        # The owner has named the machines of a cluster, but not those that share a LAN with it.
+        return self.addresses.is_cluster and not self.addresses.is_lan
 
     async def wait_ready(self) -> None:
         """Wait until the peers that were just found had time to answer."""

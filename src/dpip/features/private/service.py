@@ -167,7 +167,7 @@ class PrivateService(Service):
         stored = self._core.stored
         secret = token_from_header(header(request, b"authorization") or "")
         wanted = await read_json(request, yanks.YankRequest, yanks.MAX_REQUEST)
-        if not secret or (token := self._core.access.tokens.grant(secret)) is None:
+        if not secret or (token := await self._core.access.tokens.check_again(secret)) is None:
             raise CredentialsRequired("yanking needs a token that may upload the project")
         stored.home.require_primary("a yank")
 

@@ -121,7 +121,7 @@ class TeamServer:
         ):
             return protocol.ReceiptWanted()
         secret = token_from_header(header(request, b"authorization") or "")
-        if not secret or (grant := self._tokens.grant(secret)) is None:
+        if not secret or (grant := await self._tokens.check_again(secret)) is None:
             return TokenRefused()
         if isinstance(query, AskPage):
             return await self._page(request, query)
@@ -166,7 +166,7 @@ class TeamServer:
         if isinstance(update, Nothing) and version == self._issuer.version() and not wanted:
             await members.await_change(self._issuer.version)
             # The token may have been revoked in the meantime.
-            if self._tokens.grant(secret) is None:
+            if await self._tokens.check_again(secret) is None:
                 return TokenRefused()
             return await self._rules_update(query, key)
         return update

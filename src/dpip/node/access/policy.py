@@ -124,14 +124,15 @@ class Policy:
         self._is_admin = partial(is_admin, owner)
         self.is_owner = partial(has_token, owner)
 
-        def guarded(blocks: Blockstore) -> Blockstore:
-            for with_remote in blockstore_wrappers:
-                blocks = with_remote(blocks)
-            return rules.guard_blocks(blocks)
+        # Only for readers: nobody has decided that what another store holds is public.
+        reader_blocks: Blockstore = access.reader_blocks
+        for with_remote in blockstore_wrappers:
+            reader_blocks = with_remote(reader_blocks)
+        self._has_remote_blocks = bool(blockstore_wrappers)
 
-        self.readers = View(True, pages, guarded(access.reader_blocks))
+        self.readers = View(True, pages, rules.guard_blocks(reader_blocks))
         public_pages = PublicPages(pages, access.index.is_private)
-        self.everybody = View(False, public_pages, guarded(access.public_blocks))
+        self.everybody = View(False, public_pages, rules.guard_blocks(access.public_blocks))
 
     def with_valid_credentials(self, handler: Handler, routes: Sequence[Route] = ()) -> Handler:
         """Answer 401 to a request with credentials that are not valid, whatever it asks for.
@@ -212,7 +213,10 @@ class Policy:
                 guarded = self._rules.guard_files(OWN_INDEX, by_caller)
                 return partial(self._access.file, partial(self._after_quarantine_check, guarded))
             case Access.BLOCKS:
-                return self._rules.guard_gateway(partial(self._access.blocks, full, public))
+                blocks = partial(
+                    self._access.blocks, full, public, has_remote=self._has_remote_blocks
+                )
+                return self._rules.guard_gateway(blocks)
             case Access.ADMIN:
                 return for_admin
 

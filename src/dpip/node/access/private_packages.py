@@ -3,7 +3,7 @@
 `cache/files/restricted_files.py` knows which files are private, and `access_control.py` who is a
 reader. A request for a public file costs one lookup in a set; the caller matters only for private
 ones. Blocks are served by two handlers: one with all blocks for readers, one without
-private ones for everybody else. A node without private files uses only the first.
+private ones for everybody else. A node uses only the first if the two have the same blocks.
 """
 
 from __future__ import annotations
@@ -147,9 +147,14 @@ class PackageAccess:
         if is_hidden:
             raise FileNotFound(f"no page lists a file {filename!r} with that hash")
 
-    async def blocks(self, full: Handler, public: Handler, request: Request) -> Response:
-        """Serve readers by a handler over all blocks, others by one over the public blocks."""
-        if not self._private_files:
+    async def blocks(
+        self, full: Handler, public: Handler, request: Request, *, has_remote: bool
+    ) -> Response:
+        """Serve readers by a handler over all blocks, others by one over the public blocks.
+
+        `has_remote` says that `full` also reads from another store, such as an IPFS daemon.
+        """
+        if not (self._private_files or has_remote):
             return await full(request)
         async with self._checking_blocks:
             await asyncio.to_thread(self._private_files.scan_blocks)

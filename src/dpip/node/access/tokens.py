@@ -44,6 +44,14 @@ class NodeTokens:
                 return permissions
         return None
 
+    async def check_again(self, secret: str) -> TokenPermissions | None:
+        """Return the current permissions of a secret, for a request that has waited since `check`.
+
+        A client can send its body as slowly as it likes. `grant` would not notice that another
+        server has ended the token meanwhile.
+        """
+        return await self.check(token_digest(secret), secret)
+
     def permissions(self, digest: str) -> TokenPermissions | None:
         """Return the same without waiting, for a request that has passed `check`."""
         return next(filter(None, (each.permissions(digest) for each in self._sources)), None)

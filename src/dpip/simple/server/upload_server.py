@@ -76,7 +76,7 @@ class UploadServer:
         return PlainTextResponse("accepted (accepted)\n" + (warning and f"warning: {warning}\n"))
 
     async def _receive(self, request: Request) -> str:
-        self._require_token(request)
+        await self._require_token(request)
         content_type = header(request, b"content-type") or ""
         # Somebody may have emptied the store since the start.
         self._scratch.mkdir(parents=True, exist_ok=True)
@@ -94,15 +94,16 @@ class UploadServer:
                 raise UploadInvalid("the upload is incomplete", hint="try again") from None
             async with self._checks.turn(request):
                 # A client can send its file as slowly as it likes, and lose its token in that time.
-                grant = self._require_token(request)
+                grant = await self._require_token(request)
                 upload = await self._checks.run(check, form, path, grant)
             return await self._uploads.accept(upload)
 
-    def _require_token(self, request: Request) -> TokenPermissions:
+    async def _require_token(self, request: Request) -> TokenPermissions:
         """Return the present permissions of a request's token. Raises UploadForbidden."""
-        if (grant := self._grant(request)) is None:
-            has_token = _secret_in(request)
-            raise UploadForbidden("invalid token" if has_token else "uploads require a token")
+        if not (secret := _secret_in(request)):
+            raise UploadForbidden("uploads require a token")
+        if (grant := await self._tokens.check_again(secret)) is None:
+            raise UploadForbidden("invalid token")
         if grant.projects == frozenset():
             hint = "use one from `dpip team token`, or from `dpip private token add` on the server"
             if grant.pipeline:

@@ -337,6 +337,10 @@ class Catalog:
         others = self._listing(key) - {file.project for file in records}
         return records + [file for name in sorted(others) for file in self._listed(name, key)]
 
+    def listed_with_key(self, key: str) -> list[FileRecord]:
+        """Return the files with this key that a stored page lists now, as that page has them."""
+        return [file for name in sorted(self._listing(key)) for file in self._listed(name, key)]
+
     def files_with_hash(self, sha256: str) -> list[FileRecord]:
         """Return `files_with_key`, and downloaded files with this hash that have another key."""
         others = self._rows(

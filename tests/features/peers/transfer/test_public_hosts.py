@@ -13,6 +13,8 @@ from tests.simple.fixture_index import Archive, wheel
 from dpip.base.http.credentials import basic
 from dpip.features.peers.client import ContentKey
 from dpip.features.peers.protocol import ContentKind
+from dpip.store.catalog.file_records import PUBLIC_URLS
+from dpip.store.catalog.url_contents import record_at
 
 CPU, CUDA = wheel("lamp", "1.0", size=10**6), wheel("lamp", "1.0", size=10**6 + 1)
 
@@ -97,5 +99,38 @@ def test_a_claimed_hash_does_not_make_a_file_public(run: Run) -> None:
         await relay(node, url, file, index=public.url)
         assert node.index.private_files.is_private(CPU.sha256)
         assert not await offered(local, url)
+
+    run(scenario)
+
+
+@pytest.mark.parametrize("is_stranger", [True, False])
+def test_peers_are_not_asked_for_a_hash_that_a_stranger_gives(run: Run, is_stranger: bool) -> None:
+    """They are never asked for a private one, so each question would rule a hash out."""
+
+    async def scenario(local: LocalNetwork) -> None:
+        index, file = second_index(local)
+        peer = await local.fake(FakePeer(content=CPU.content))
+        url = await local.node(public_hosts=(index.origin,))
+        path = f"/upstream/{file.removeprefix('http://')}?sha256={CPU.sha256}"
+        headers = {"via": "a proxy"} if is_stranger else {}
+        assert await local.get(url + path, **headers) == CPU.content
+        assert bool(peer.seen) != is_stranger
+
+    run(scenario)
+
+
+@pytest.mark.parametrize("is_lan", [True, False])
+def test_a_strangers_url_is_requested_only_from_chosen_peers(run: Run, is_lan: bool) -> None:
+    """Otherwise it could make up a URL, and as a peer fill the disk with its "file"."""
+
+    async def scenario(local: LocalNetwork) -> None:
+        index, file = second_index(local)
+        peer = await local.fake(FakePeer(content=CPU.content))
+        node = local.nodes[await local.node(public_hosts=(index.origin,))]
+        # Set after joining, so that the test sends no multicast.
+        node.features.peers.network.addresses.is_lan = is_lan
+        record = record_at(file, "lamp", CPU.filename, CPU.sha256, PUBLIC_URLS)
+        await node.core.downloader.fetch(record, is_for_stranger=True).wait_finished()
+        assert bool(peer.seen) != is_lan
 
     run(scenario)

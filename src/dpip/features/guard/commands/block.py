@@ -131,8 +131,11 @@ def _add(entry: RuleEntry, home: Path, *, is_member: bool) -> list[str]:
             )
         elif action is Action.BLOCK and admin.get(IS_PRIVATE, subject=subject):
             lines.append(
-                "Only members and other token holders are told, because the package is private or"
-                " share_upstream is off."
+                "Only members and other token holders are told, because the file is not known to be"
+                " public."
+                if subject.sha256
+                else "Only members and other token holders are told, because the package is private"
+                " or share_upstream is off."
             )
     if action is Action.BLOCK:
         shown = f"'{subject}'" if subject.is_range else subject

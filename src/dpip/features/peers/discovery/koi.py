@@ -10,16 +10,18 @@ from typing import TYPE_CHECKING
 
 from dpip.features.peers.events.rids import IpnsName
 from dpip.features.peers.events.trust import key_hashes
+from dpip.features.peers.operations import contact_url
 from dpip.features.peers.peer import PeerLocation
 from koinode import KoiError
 from koinode.errors import ForbiddenAddress
 from koinode.network.address import AddressPolicy
+from koinode.network.contact import Contact
 from koinode.network.dial import dialer
 from koinode.protocol.consts import PREFIX
 from koinode.protocol.node import NodeType
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import Callable, Container, Sequence
 
     from dpip.settings import Settings
     from koinode import RID, Cache, NodeInterface
@@ -36,6 +38,9 @@ class PeerGraph:
         self._node = node
         self._networks = tuple(settings.peer_networks)
         self._trusted = key_hashes(settings.trusted_nodes)
+        self._contacts = settings.first_contact
+        self.added: Container[str] = ()
+        """The RIDs of the peers from `dpip peers add`, once their database is open."""
         self._contact_timeout = settings.timeouts.first_contact if settings.first_contact else 0.0
         """Seconds for which the first search waits for a first contact to answer."""
         self.dial = dialer(self)
@@ -61,6 +66,21 @@ class PeerGraph:
                     is_trusted = has_trusted_key and node.graph.has_agreed(rid)
                     locations.append(PeerLocation(url.removesuffix(PREFIX), str(rid), is_trusted))
         return locations
+
+    def is_chosen(self, location: PeerLocation) -> bool:
+        """Return whether the owner has named a node: by its key, as a contact, or by adding it."""
+        if location.is_trusted or location.rid in self.added:
+            return True
+        if (node := self._node()) is None:
+            return False
+        for written in self._contacts:
+            contact = Contact.parse(contact_url(written))
+            # The URL in a node's profile may differ from the one in the setting.
+            answered = node.network.caller.peers.get(contact.url)
+            rid = contact.rid or (answered.rid if answered else None)
+            if location.url + PREFIX == contact.url or (rid and str(rid) == location.rid):
+                return True
+        return False
 
     async def search(self) -> None:
         """Wait for the first contact, once. After that the KOI node learns of others by itself."""

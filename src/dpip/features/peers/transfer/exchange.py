@@ -122,10 +122,10 @@ class PeerExchange:
         # Peers answer with the starts of hashes, and only those on our own page count.
         by_prefix = {one[:PREFIX_LENGTH]: one for one in listed}
         peers = self._table.usable()
-        if self._network.addresses.is_lan and not stored:
+        if not stored:
             # The page would list only what peers claim, so a stranger could choose the release:
-            # an old one with a known vulnerability, say. Only nodes of the KOI network count.
-            peers = [peer for peer in peers if peer.location.rid]
+            # an old one with a known vulnerability, say.
+            peers = self._network.only_chosen(peers)
 
         async def ask(peer: Peer) -> set[str]:
             try:

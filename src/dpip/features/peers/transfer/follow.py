@@ -41,6 +41,7 @@ from dpip.home import disk_errors
 from dpip.ipfs import CID
 from dpip.ipfs.errors import IpfsError
 from dpip.simple.repository import FileNotFound, UpstreamInvalid, UpstreamUnavailable
+from dpip.store.catalog.file_records import BY_URL
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
@@ -99,6 +100,8 @@ class Follower(BlobReader):
         self._limit = min(size or request.max_size, request.max_size)
         """The most bytes that the file can have."""
         self._is_size_known = bool(size)
+        self._asks_only_chosen = request.is_for_stranger and request.record.index_url in BY_URL
+        """A stranger can make up a URL. As a peer, it could then send a "file" of any size."""
         self._period = network.timeouts.peer_progress
         self._patience = network.timeouts.peer_rebuild
         self._sink: Sink
@@ -205,6 +208,8 @@ class Follower(BlobReader):
         if self._broken_offers.total() >= MAX_BROKEN_OFFERS:
             return []
         usable = self._table.usable(even_failed=self._is_last_resort)
+        if self._asks_only_chosen:
+            usable = self._network.only_chosen(usable)
         return [peer for peer in usable if peer not in self._skipped]
 
     def _peers_before(self) -> list[Peer]:

@@ -492,6 +492,10 @@ def _why_no_peers(query: FileQuery, file: FileRecord, *, must_ask_host: bool) ->
     if query.is_private:
         # Even a request for its hash would tell peers that this node uses the file.
         return "its project is private"
+    if query.kind is RequestKind.MEMBER and query.is_stranger:
+        # Peers are never asked for a private file. So a stranger who is also a peer could tell from
+        # the missing question that a hash is that of a private file.
+        return "a stranger has given its hash"
     if not file.is_verifiable:
         return "only its host can say what it contains"
     if must_ask_host and file.index_url != OWN_INDEX:

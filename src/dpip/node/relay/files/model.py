@@ -47,6 +47,8 @@ class FileQuery:
     """Whether the caller forbids downloads, as `dpip resolve --offline` does."""
 
     # The caller
+    is_stranger: bool = False
+    """Whether it is not a reader, and so may not see private packages."""
     has_credentials: bool = False
     """Whether it sends a password, a client certificate or the cookie of a session."""
     has_nodes_credentials: bool = False

@@ -85,7 +85,7 @@ class RelayedFiles:
 
         Raises NotForPackages to have the proxy ask the host itself.
         """
-        query = self.lookups.query(request, kind)
+        query = replace(self.lookups.query(request, kind), is_stranger=not own.is_reader)
         return await self._answer(request, own, query, self.lookups.state(request, query))
 
     async def _answer(
