@@ -47,7 +47,7 @@ def basic(user: str, secret: str) -> str:
         ("127.0.0.1", "", True),
         ("::1", "", True),
         ("::ffff:127.0.0.1", "", True),
-        (None, "", True),
+        (None, "", False),
         ("10.1.2.3", "", True),
         ("10.2.2.3", "", False),
         ("fe80::1%eth0", "", False),

@@ -9,6 +9,7 @@ from typing import Any
 from dpip.node.http.asgi_adapter import aiohttp_server
 from dpip.node.http.connection import ClientConnections, Connection, Ends
 from dpip.node.http.limits import Limits
+from dpip.node.http.stranger_budget import StrangerBudget
 
 
 class Wire(asyncio.Transport):
@@ -43,7 +44,7 @@ async def converse(application: Any, packets: Iterable[bytes]) -> bytes:
     wire = Wire()
     server = aiohttp_server(application)
     ends = Ends(client=("127.0.0.1", 5), server=("127.0.0.1", 80))
-    connection = Connection(server, ends, Limits(), ClientConnections(10))
+    connection = Connection(server, ends, Limits(), ClientConnections(10), StrangerBudget())
     connection.connection_made(wire)
     for packet in packets:
         if packet and not wire.is_closing():

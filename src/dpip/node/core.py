@@ -18,6 +18,7 @@ from dpip.node.health.losses import LossWatch
 from dpip.node.health.problems import KnownProblems
 from dpip.node.health.supervisor import Supervisor
 from dpip.node.http.certificate import ServerCertificate
+from dpip.node.http.stranger_budget import StrangerBudget
 from dpip.node.index.pages import Pages
 from dpip.node.maintenance.schedule import StoreMaintenance
 
@@ -61,6 +62,8 @@ class NodeCore:
         self.access = PackageAccess(
             settings, stored, index, owner=self.owner, tokens=extensions.tokens
         )
+        self.stranger_budget = StrangerBudget(self.access.has_valid_token)
+        """For all ports of the node together."""
         self.changes = StateChanges(stored, index, self.rules)
         self.pages = Pages(
             settings,

@@ -149,6 +149,7 @@ class Node:
                     port=self.settings.tls_port,
                     ready=ready,
                     stop=self.stop,
+                    budget=self.core.stranger_budget,
                     grace=self.settings.stop_timeout,
                     tls=self.core.certificate,
                 )

@@ -150,6 +150,7 @@ async def serve_until_stopped(node: Node, on_ready: Callable[[str], None]) -> No
                 port=settings.port,
                 ready=ready,
                 stop=node.stop,
+                budget=node.core.stranger_budget,
                 grace=settings.stop_timeout,
             )
         finally:

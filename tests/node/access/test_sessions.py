@@ -111,3 +111,19 @@ def test_the_cookie_is_kept_from_scripts_other_sites_and_plain_http(
     cookie = asyncio.run(sessions.open_page(owner, asked)).headers["set-cookie"]
     assert "; HttpOnly; SameSite=Strict" in cookie
     assert cookie.endswith("; Secure") == bool(scope)
+
+
+def test_a_flood_of_cookies_costs_few_signatures(tmp_path: Path) -> None:
+    checked: list[str] = []
+
+    class CountingOwner(Owner):
+        def is_session(self, cookie: str) -> bool:
+            checked.append(cookie)
+            return super().is_session(cookie)
+
+    owner = CountingOwner(tmp_path)
+    assert not sessions.has_owner_session(owner, request({"cookie": "dpip-4747=.;" * 2500}))
+    assert len(checked) == sessions.MAX_SESSIONS
+    # Other sites of the company may set many cookies, and an old session may be left over.
+    cookies = "other=1; " * 100 + f"dpip-4747=old; dpip-4747={owner.redeem(owner.ticket())}; a=b"
+    assert sessions.has_owner_session(owner, request({"cookie": cookies}))

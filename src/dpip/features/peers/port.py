@@ -25,6 +25,7 @@ if TYPE_CHECKING:
 
     from dpip.base.handlers.responses import Handler
     from dpip.features.peers.network import PeerNetwork
+    from dpip.node.http.stranger_budget import StrangerBudget
     from dpip.settings import Settings
 
 log = logging.getLogger(__name__)
@@ -35,10 +36,13 @@ LIVE_SETTINGS = ("lan", "cluster", "peer_port", "cluster_secret")
 class PeerPort:
     """Runs the search of `network`, and `handler` on the peer port."""
 
-    def __init__(self, settings: Settings, network: PeerNetwork, handler: Handler) -> None:
+    def __init__(
+        self, settings: Settings, network: PeerNetwork, handler: Handler, budget: StrangerBudget
+    ) -> None:
         self._settings = settings
         self._network = network
         self._application = application_of(handler)
+        self._budget = budget
         self._changed = asyncio.Event()
 
     def apply(self, settings: Settings) -> None:
@@ -52,7 +56,7 @@ class PeerPort:
         while True:
             self._changed.clear()
             self._network.expect_search()
-            async with _listening(self._application, self._settings) as port:
+            async with _listening(self._application, self._settings, self._budget) as port:
                 searching = asyncio.create_task(self._network.search(self._settings, port))
                 either = [searching, asyncio.create_task(self._changed.wait())]
                 try:
@@ -66,7 +70,9 @@ class PeerPort:
 
 
 @contextlib.asynccontextmanager
-async def _listening(application: ASGIApp, settings: Settings) -> AsyncIterator[int]:
+async def _listening(
+    application: ASGIApp, settings: Settings, budget: StrangerBudget
+) -> AsyncIterator[int]:
     """Serve on the peer port, or on a free one if that is taken; yield the port, 0 for none."""
     if not (settings.lan or settings.cluster):
         yield 0
@@ -84,6 +90,7 @@ async def _listening(application: ASGIApp, settings: Settings) -> AsyncIterator[
                 ready=url.set_result,
                 stop=stop,
                 limits=Limits(connections=MAX_CONNECTIONS),
+                budget=budget,
                 grace=0.0,
             )
         except PortTaken:

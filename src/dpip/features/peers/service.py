@@ -97,7 +97,7 @@ class PeersService(Service, Explainer):
         server = PeerServer(
             self.network, sources.exchange.contents, sources.access, sources.recipes
         )
-        self.port = PeerPort(core.settings, self.network, server.on_peer_port)
+        self.port = PeerPort(core.settings, self.network, server.on_peer_port, core.stranger_budget)
 
         self.routes = [
             Route(

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING
 
 from starlette.responses import Response
 
+from dpip.base.errors import DpipError
 from dpip.base.handlers.requests import CLIENT_LABEL, CROSS_SITE, client_address, header
 from dpip.cache.files.restricted_files import PublicBlocks, PublicCopies, ReaderBlocks
 from dpip.ipc.relay_protocol import PUBLIC_ONLY
@@ -22,7 +23,7 @@ from dpip.ipfs import CID, RAW, inline
 from dpip.ipfs.errors import InvalidCid
 from dpip.node.access.access_control import Readers
 from dpip.node.access.decoys import decoy_for, renamed_page, renaming_errors
-from dpip.node.access.sessions import has_owner_session, has_token, member_of_session
+from dpip.node.access.sessions import has_owner_session, has_token, is_admin, member_of_session
 from dpip.node.access.tokens import NodeTokens, TokenSource
 from dpip.simple.repository import FileNotFound
 from dpip.simple.server import RequestedFile
@@ -99,6 +100,15 @@ class PackageAccess:
         label = permissions.pipeline or f"{permissions.owner} at {client_address(request)}"
         request.scope[CLIENT_LABEL] = label
         return secret is not None
+
+    async def has_valid_token(self, request: Request) -> bool:
+        """Return whether a request has a token of any kind. One that cannot be checked is none."""
+        if header(request, b"authorization") is None:
+            return False
+        try:
+            return is_admin(self._owner, request) or await self.check_credentials(request)
+        except DpipError:
+            return False
 
     def is_admitted(self, request: Request) -> bool:
         """Return whether a request may have any package at all; see `cache/sharing.py`."""

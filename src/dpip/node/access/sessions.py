@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 import hmac
 import os
+import re
+from itertools import islice
 from typing import TYPE_CHECKING
 
 from starlette.responses import PlainTextResponse, Response
@@ -22,6 +24,10 @@ if TYPE_CHECKING:
     from starlette.requests import Request
 
     from dpip.ipc.owner import Owner
+
+MAX_SESSIONS = 4
+"""Cookies of a request that are checked, each by a signature. A browser sends more than one only
+if the node has set them for different paths."""
 
 
 async def answer_proof(owner: Owner, request: Request) -> Response:
@@ -72,13 +78,15 @@ def member_of_session(owner: Owner, request: Request) -> str | None:
 
 
 def _sessions(owner: Owner, request: Request) -> Iterator[str]:
-    name = _cookie_name(owner, request).encode()
-    for key, value in request["headers"]:
-        if key == b"cookie":
-            for part in value.split(b";"):
-                given, _, cookie = part.strip().partition(b"=")
-                if given == name and owner.is_session(cookie.decode("latin-1")):
-                    yield cookie.decode("latin-1")
+    """Yield the valid sessions among the first `MAX_SESSIONS` cookies with the node's name."""
+    cookies = b";".join(value for key, value in request["headers"] if key == b"cookie")
+    if not cookies:
+        return
+    name = re.escape(_cookie_name(owner, request))
+    matches = re.finditer(rf";\s*{name}=([^;\s]*)", ";" + cookies.decode("latin-1"))
+    for match in islice(matches, MAX_SESSIONS):
+        if owner.is_session(match[1]):
+            yield match[1]
 
 
 def is_owner(owner: Owner, request: Request) -> bool:

@@ -6,6 +6,7 @@ Beyond what ASGI specifies, applications can rely on this:
   `raw_path` and `query_string` are the bytes that the client sent, except for `SETUP_PREFIX`.
 - `client` and `server` are never None. They and `scheme` come from the socket, never from the
   headers of a proxy.
+- A request without a valid token has been charged to the `StrangerBudget`.
 - `send` raises ConnectionError if the client is gone; `receive` does if the body is incomplete.
 - A response that is not finished reaches the client as a broken transfer.
 - A string under the key "reason" of `http.response.start` becomes the reason phrase, which is all
@@ -28,6 +29,7 @@ from yarl import URL
 
 from dpip.base.handlers.requests import open_resources
 from dpip.ipc.relay_protocol import SETUP_PREFIX
+from dpip.node.http.stranger_budget import FREE_HEAD
 
 if TYPE_CHECKING:
     from starlette.types import ASGIApp, Message, Receive, Scope, Send
@@ -97,18 +99,42 @@ async def _answer(application: ASGIApp, request: web.BaseRequest) -> web.StreamR
     exchange = _Exchange(request, connection)
     connection.begin_request()
     try:
+        if not await _take_budget(request, scope, connection):
+            return _error(503, "busy", "too many large requests without a token")
         await application(scope, exchange.receive, exchange.send)
     except Exception as error:  # noqa: BLE001 - the border of every application
         if not (isinstance(error, ConnectionError) and request.transport is None):
             _log_failure(scope, error)
     finally:
         connection.end_request()
+        if request.content.is_eof() and request.content.exception() is None:
+            # A body that nobody has read would stay in memory until the next request.
+            request.content.read_nowait()
     if exchange.response is None:
         return _error(500, "internal-error", "see the log of the node")
     if not exchange.is_complete:
         # Otherwise aiohttp would send the last chunk, and the body would look complete.
         connection.force_close()
     return exchange.response
+
+
+async def _take_budget(request: web.BaseRequest, scope: Scope, connection: Connection) -> bool:
+    """Charge a request without a valid token to the budget; return whether it may enter."""
+    budget = connection.budget
+    head_size = len(request.raw_path) + sum(len(k) + len(v) for k, v in request.raw_headers)
+    # Most requests cost nothing, so their tokens need not be checked twice. The check gets a copy
+    # of the scope, because it makes notes there.
+    may_cost = head_size > FREE_HEAD or request.body_exists
+    if may_cost and await budget.has_valid_token(Request(dict(scope))):
+        return True
+    connection.count_body(request.content)
+    if head_size <= FREE_HEAD:
+        return not connection.is_body_refused
+    # While it waits, the connection can be closed to make room for another, like an idle one.
+    connection.wait_for_client(connection.limits.idle_time)
+    has_turn = await budget.wait_for_head(connection.address, head_size)
+    connection.wait_for_response()
+    return has_turn and not (connection.is_body_refused or connection.is_lost)
 
 
 def _log_failure(scope: Scope, error: Exception) -> None:
@@ -200,6 +226,9 @@ class _Exchange:
             raise ConnectionResetError("the body of the request is incomplete") from error
         finally:
             self._connection.wait_for_response()
+        if self._connection.is_body_refused:
+            # Its last piece may have been the one that did not fit.
+            raise ConnectionResetError("there is no room for the body of the request")
         self._has_more_body = not content.at_eof()
         return {"type": "http.request", "body": body, "more_body": self._has_more_body}
 

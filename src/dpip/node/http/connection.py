@@ -25,6 +25,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from dpip.node.http.limits import Limits
+    from dpip.node.http.stranger_budget import StrangerBudget
 
 log = logging.getLogger(__name__)
 GRACE_PERIOD = 1.0
@@ -48,7 +49,12 @@ class Connection(web.RequestHandler):
     """The asyncio protocol for one client."""
 
     def __init__(
-        self, server: web.Server, ends: Ends, limits: Limits, clients: ClientConnections
+        self,
+        server: web.Server,
+        ends: Ends,
+        limits: Limits,
+        clients: ClientConnections,
+        budget: StrangerBudget,
     ) -> None:
         super().__init__(
             server,
@@ -62,6 +68,10 @@ class Connection(web.RequestHandler):
         self.ends = ends
         self.address = client_network(ends.client[0])
         self.limits = limits
+        self.budget = budget
+        self.is_body_refused = False
+        self._counted_body: StreamReader | None = None
+        """The body of the current request, if that counts against the budget."""
         self.deadline = inf
         self.is_admitted = True
         """False if the server was full: requests are then answered with 503."""
@@ -113,6 +123,7 @@ class Connection(web.RequestHandler):
                 self._parse_within_limit(head + blank_line)
                 data = rest
         self._parse_within_limit(data)
+        self._count_bodies()
         if self._messages and not isinstance(self._messages[-1][0], RawRequestMessage):
             # aiohttp queues an error behind the request whose chunk it is about, which would wait
             # for the rest of its body for ever. Nothing public shows that error, so these two
@@ -149,6 +160,12 @@ class Connection(web.RequestHandler):
                 self._head_size = 0
         else:
             self._head_size += max(0, len(piece) - body_bytes)
+
+    def _count_bodies(self) -> None:
+        if self._counted_body is not None:
+            # Requests that were sent ahead count too. Nobody has looked at their tokens yet.
+            bodies = (self._counted_body, *(body for _, body in self._messages))
+            self.budget.hold_body(self, sum(body.total_bytes for body in bodies))
 
     def _refuse_head(self) -> None:
         if not self._last_body.is_eof():
@@ -204,8 +221,15 @@ class Connection(web.RequestHandler):
             self.request_ended = asyncio.Event()
             self.wait_for_response()
 
+    def count_body(self, body: StreamReader) -> None:
+        """Count the body of the current request against the budget, until the request ends."""
+        self._counted_body = body
+        self._count_bodies()
+
     def end_request(self) -> None:
         """Record that the application has returned."""
+        self._counted_body = None
+        self.budget.release_body(self)
         self.request_ended.set()
         self.wait_for_client(self.limits.idle_time)
         if self._is_stopping:
@@ -224,6 +248,18 @@ class Connection(web.RequestHandler):
         else:
             self.deadline = inf
             self._clients.mark_busy(self)
+
+    # Called by the budget.
+
+    @property
+    def is_sending_body(self) -> bool:
+        """Whether a body has begun, and is not complete yet."""
+        return not self._last_body.is_eof()
+
+    def refuse_body(self) -> None:
+        """Close at once, and give the application no more of the body."""
+        self.is_body_refused, self._counted_body = True, None
+        self.abort()
 
     # Called by the server.
 

@@ -14,6 +14,7 @@ from dpip.base.errors import PortTaken, UsageError
 from dpip.node.http.asgi_adapter import aiohttp_server
 from dpip.node.http.connection import ClientConnections, Connection, Ends
 from dpip.node.http.limits import Limits, raise_file_limit
+from dpip.node.http.stranger_budget import StrangerBudget
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine
@@ -43,12 +44,14 @@ async def serve(
     ready: Callable[[str], None],
     stop: asyncio.Event,
     limits: Limits | None = None,
+    budget: StrangerBudget | None = None,
     grace: float = GRACE,
     tls: ServerCertificate | None = None,
 ) -> None:
     """Answer requests until `stop` is set; call `ready` with the base URL once listening.
 
-    Port 0 picks a free one. With `tls`, the server speaks HTTPS only. Raises
+    Port 0 picks a free one. With `tls`, the server speaks HTTPS only. The ports of a node share
+    one `budget`; without it, this port has its own, from which no request is exempt. Raises
     PortTaken, and UsageError for an address of another machine or an unusable certificate.
     """
     if tls is not None:
@@ -59,9 +62,11 @@ async def serve(
         log.warning("at most %d clients at once: the limit of open files is low", max_connections)
     clients = ClientConnections(max_connections)
     server = aiohttp_server(application)
+    stranger_budget = budget or StrangerBudget()
 
     async def connect(client: socket.socket, ends: Ends) -> None:
-        await Connection(server, ends, chosen, clients).open(client, tls.context if tls else None)
+        connection = Connection(server, ends, chosen, clients, stranger_budget)
+        await connection.open(client, tls.context if tls else None)
 
     listeners = await _listen(host, port)
     tasks = [asyncio.create_task(_accept(listener, clients, connect)) for listener in listeners]
