@@ -3,29 +3,44 @@
 from __future__ import annotations
 
 import asyncio
+import hashlib
 import os
+import time
+import urllib.request
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
 import pytest
 from tests.cli.test_gc import FETCHED, UPLOADED, store
+from tests.features.peers.transfer.lab import CountingIndex
 from tests.features.prefetch.reading import read
 from tests.node.nodes import node
+from tests.simple.fixture_index import wheel
 from tests.timeouts import expiring, patient
+from tests.waiting import until
 
+from dpip.__main__ import main
 from dpip.cli.commands.status import _store_field
 from dpip.features.prefetch.fetching.kept import keep
 from dpip.features.prefetch.planning.plan import Plan
+from dpip.home import Home
 from dpip.ipfs.disk import size_limit
+from dpip.node.maintenance import worker
 from dpip.node.maintenance.default_limit import limit_in_force
 from dpip.node.maintenance.schedule import StoreMaintenance
 from dpip.resolver.search.facts import CandidateFile
 from dpip.settings import Settings
+from dpip.simple.model import File, Project
+from dpip.store.archives import leftovers
 from dpip.store.archives.content_store import Limit, maintain, opened
 from dpip.store.archives.install_cache import InstallCache
 from dpip.store.archives.owner_files import OwnerFiles
-from dpip.store.catalog.records import ArchiveRecord
+from dpip.store.archives.partial_files import delete_partial_files
+from dpip.store.catalog.catalog import Catalog
+from dpip.store.catalog.file_records import FileRecord
+from dpip.store.catalog.records import ArchiveRecord, PageRecord
 from dpip.store.databases import Databases
 
 GB = 10**9
@@ -56,7 +71,7 @@ def test_the_limit_suits_the_machine(
 
 def catalog_with(totals: dict[str, int]) -> Any:
     """Return a catalog that has only these totals, and no count of additions."""
-    return SimpleNamespace(totals=totals.copy, additions=lambda: 0)
+    return SimpleNamespace(totals=lambda: {"metadata_bytes": 0} | totals, additions=lambda: 0)
 
 
 @pytest.mark.parametrize("options", [{"host": "0.0.0.0"}, {"offline": True}])
@@ -202,3 +217,120 @@ def test_a_quiet_node_maintains_its_store(tmp_path: Path) -> None:
     with node(tmp_path, "--offline", **expiring(quiet_store=0)) as running:
         running.run_tasks("store maintenance")
     assert "store maintenance: {" in (tmp_path / "node.log").read_text()
+
+
+MB = 10**6
+
+
+def cache_metadata(catalog: Catalog, project: str, count: int = 1) -> list[FileRecord]:
+    """Store a page with some wheels, and a megabyte of metadata for each."""
+    names = [f"{project}-{number}.0-py3-none-any.whl" for number in range(2, 2 + count)]
+    hashes = {name: {"sha256": hashlib.sha256(name.encode()).hexdigest()} for name in names}
+    files = tuple(File(name, f"https://files.example/{name}", hashes[name]) for name in names)
+    catalog.put_page(PageRecord(project, 1.0), Project(project, files)).result()
+    for file in catalog.files(project):
+        catalog.put_sent_metadata(file, os.urandom(MB)).result()
+    return catalog.files(project)
+
+
+def leave_part(home: Path, name: str, *, age: float) -> Path:
+    part = Home(home).partial_downloads / f"{name}.part"
+    part.parent.mkdir(exist_ok=True)
+    part.write_bytes(bytes(MB))
+    os.utime(part, (time.time() - age,) * 2)
+    return part
+
+
+@pytest.mark.parametrize("by", ["the node", "gc", "gc --cache"])
+def test_metadata_and_partial_files_count_and_are_freed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, by: str
+) -> None:
+    monkeypatch.setenv("DPIP_HOME", str(tmp_path))
+    monkeypatch.setenv("DPIP_STORE_SIZE", "0" if by == "gc --cache" else "11MB")
+    monkeypatch.setattr(worker, "lower_priority", lambda: None)
+    monkeypatch.setattr("signal.signal", lambda *_: None)
+    store(tmp_path, FETCHED, "upstream")
+    interrupted = leave_part(tmp_path, "interrupted", age=100)
+    staying = [leave_part(tmp_path, "running", age=15), leave_part(tmp_path, "import-1", age=100)]
+    with Databases(tmp_path) as databases, opened(tmp_path) as archives:
+        catalog = databases.catalog
+        archives.pins.add(archives.add(FETCHED.sha256, split=False).root, "mine")
+        kept = cache_metadata(catalog, "fetched") + cache_metadata(catalog, "colorama")
+        (tmp_path / "requirements.txt").write_text("demo\n")
+        plan = Plan(for_metadata=(CandidateFile(kept[1].filename, "", "wheel"),))
+        keep(tmp_path, read([tmp_path / "requirements.txt"]), [plan], is_final=True)
+        flood = cache_metadata(catalog, "flood", 8)
+        maintenance = StoreMaintenance(Settings(home=tmp_path), catalog)
+        assert maintenance.use()["size"] // MB == 13
+
+        if by == "the node":
+            assert worker.main(tmp_path, GB, 11 * MB, split=False) == 0
+        else:
+            assert main(["store", *by.split()]) == 0
+
+        if by != "gc --cache":
+            kept.append(flood.pop())  # The newest fits into a tenth of the limit.
+        assert not any(map(catalog.metadata, flood))
+        assert all(map(catalog.metadata, kept))
+        assert catalog.files("flood"), "pages stay"
+        assert catalog.is_stored(FETCHED.sha256)
+        assert maintenance.use()["size"] // MB == len(kept) + len(staying)
+    assert not interrupted.exists()
+    assert all(part.exists() for part in staying)
+    assert (tmp_path / "cache.db").stat().st_size // MB == len(kept)
+
+
+@pytest.mark.parametrize("why", ["it has room", "it is a mirror"])
+def test_a_store_keeps_its_metadata(tmp_path: Path, why: str) -> None:
+    if why == "it is a mirror":
+        (tmp_path / "mirror.toml").touch()
+    with Databases(tmp_path) as databases:
+        files = cache_metadata(databases.catalog, "lamp", 2)
+        leftovers.trim(databases, 3 * MB if why == "it has room" else 1, 0, time.time())
+        assert all(map(databases.catalog.metadata, files))
+
+
+def test_the_metadata_in_a_catalog_of_an_earlier_release_is_counted(tmp_path: Path) -> None:
+    with Databases(tmp_path) as databases:
+        catalog = databases.catalog
+        catalog.write(lambda db: db.execute("DROP TRIGGER metadata_came")).result()
+        catalog.write(lambda db: db.execute("DELETE FROM totals")).result()
+        cache_metadata(catalog, "before")
+        leftovers.trim(databases, 0, 0, time.time())
+        for _ in range(2):  # The second time replaces the row.
+            cache_metadata(catalog, "after")
+        assert leftovers.measure(databases).metadata // MB == 2
+
+
+@pytest.mark.process
+def test_a_stalled_download_that_is_larger_than_the_limit_is_not_deleted(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("dpip.cache.files.downloads.RENEWAL_INTERVAL", 0.01)
+    large = wheel("large", "1.0", size=2 * MB)
+    with (
+        CountingIndex() as index,
+        node(tmp_path, "--index-url", index.url, DPIP_STORE_SIZE="1kB") as running,
+        ThreadPoolExecutor(1) as client,
+    ):
+        index.add("large", large)
+        index.hold_at = MB
+        urllib.request.urlopen(f"{running.simple}large/").close()
+
+        def download() -> bytes:
+            url = f"{running.url}/files/{large.sha256}/{large.filename}"
+            with urllib.request.urlopen(url) as response:
+                return bytes(response.read())
+
+        content = client.submit(download)
+        try:
+            [part] = until(lambda: list(Home(tmp_path).partial_downloads.glob("*.part")))
+            until(lambda: part.stat().st_size >= MB // 2)
+            # As if no byte had come for years. Twice, since the last ones may still have arrived.
+            for _ in range(2):
+                os.utime(part, (0, 0))
+                until(lambda: part.stat().st_mtime)
+            assert delete_partial_files(tmp_path, time.time(), needs_room=True) == 0
+        finally:
+            index.resume.set()
+        assert content.result() == large.content

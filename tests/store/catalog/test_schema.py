@@ -41,10 +41,10 @@ def test_totals_are_updated(tmp_path: Path) -> None:
     for sha256, size in (("1", 10), ("2", 5), ("1", 10)):
         record = ArchiveRecord(sha256 * 64, "f.whl", size, None, "upstream", 1.0)
         catalog.put_archive(record).result()
-    assert catalog.totals() == {"pages": 2, "archives": 2, "archive_bytes": 15}
+    assert catalog.totals() == {"pages": 2, "archives": 2, "archive_bytes": 15, "metadata_bytes": 0}
     catalog.put_absence(PageRecord("a", 2.0, absent=True)).result()
     catalog.drop_archive("1" * 64).result()
-    assert catalog.totals() == {"pages": 1, "archives": 1, "archive_bytes": 5}
+    assert catalog.totals() == {"pages": 1, "archives": 1, "archive_bytes": 5, "metadata_bytes": 0}
     catalog.close()
 
 

@@ -69,6 +69,8 @@ class DatabaseFormat:
     synchronous: str = "FULL"
     migrations: Mapping[int, Migration] = field(default_factory=dict)
     keeps_copy: bool = False
+    can_shrink: bool = False
+    """Whether a new file is made so that `PRAGMA incremental_vacuum` works."""
 
 
 def connect(path: Path, format_: DatabaseFormat) -> sqlite3.Connection:
@@ -180,6 +182,9 @@ def _create(path: Path, format_: DatabaseFormat) -> None:
     with _scratch_beside(path) as scratch:
         with contextlib.closing(sqlite3.connect(scratch, isolation_level=None)) as database:
             database.execute("PRAGMA synchronous=OFF")
+            if format_.can_shrink:
+                # This has no effect once anything is written, even the journal mode.
+                database.execute("PRAGMA auto_vacuum=INCREMENTAL")
             database.execute(f"PRAGMA journal_mode={format_.journal_mode}")
             create_or_migrate(database, path, format_)
         with scratch.open("rb+") as file:

@@ -22,6 +22,7 @@ import asyncio
 import contextlib
 import enum
 import logging
+import os
 import shutil
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
@@ -41,6 +42,7 @@ from dpip.home import disk_errors
 from dpip.ipfs.archive import SharedArchiveStore
 from dpip.simple.client import is_retryable
 from dpip.simple.repository import UpstreamInvalid, UpstreamUnavailable
+from dpip.store.archives.partial_files import RENEWAL_INTERVAL
 from dpip.store.catalog.file_records import BY_URL, OWN_INDEX
 from dpip.store.catalog.records import ArchiveRecord
 from dpip.store.catalog.url_contents import UrlContent, note_content
@@ -245,6 +247,7 @@ class Downloader:
 
     async def _run(self, request: FileRequest, download: PartialDownload) -> None:
         record, is_for_stranger = request.record, request.is_for_stranger
+        renewing = asyncio.create_task(_keep_renewing(request.path))
         try:
             with self._until_none_runs.busy(), self._until_quiet.busy():
                 async with self._backoff.turn(record, is_for_stranger=is_for_stranger) as refusal:
@@ -262,6 +265,7 @@ class Downloader:
             download.finish(UpstreamUnavailable(stopped, retry_after=0))
             raise
         finally:
+            renewing.cancel()
             del self._running[download_id(record)]
             self._for_commands.discard(download)
 
@@ -454,6 +458,15 @@ class Downloader:
                 await complete_hashes(self.catalog, self._archives, sha256)
             except (DpipError, OSError) as error:
                 log.warning("cannot compute the CID of the archive %s: %s", sha256, error)
+
+
+async def _keep_renewing(part: Path) -> None:
+    """Show other processes that the download of a partial file is running, until cancelled."""
+    while True:
+        # The file may not exist yet, or may have been moved into the store.
+        with contextlib.suppress(OSError):
+            os.utime(part)
+        await asyncio.sleep(RENEWAL_INTERVAL)
 
 
 def _log_sources(request: FileRequest, transfer: FileTransfer) -> None:

@@ -27,6 +27,7 @@ from dpip.home import disk_errors
 from dpip.simple.filenames import is_distribution_of, release_key
 from dpip.simple.repository import AccessDenied, UpstreamInvalid, UpstreamUnavailable
 from dpip.simple.routing import PRIVATE, Routes, normalize_route
+from dpip.store.archives.partial_files import IMPORT_PREFIX
 from dpip.store.checks.soundness import is_sound
 
 if TYPE_CHECKING:
@@ -187,7 +188,7 @@ class PackageImporter:
         """Return a verified copy of a file in the scratch folder. `copies` will delete it."""
         scratch = self._databases.home.partial_downloads.absolute()
         # After a crash, the node deletes it like any other partial download.
-        path = scratch / f"import-{secrets.token_hex(16)}.part"
+        path = scratch / f"{IMPORT_PREFIX}{secrets.token_hex(16)}.part"
         # The node moves away the files that it does not have.
         copies.callback(remove, path)
         async with self._slots:

@@ -16,6 +16,7 @@ from dpip.home import Home, disk_errors
 from dpip.node.maintenance.default_limit import limit_in_force, note_size
 from dpip.store.archives.content_store import hot_size_of, splits_archives
 from dpip.store.archives.install_cache import InstallCache
+from dpip.store.archives.partial_files import size_of_partial_files
 
 if TYPE_CHECKING:
     from dpip.ipc.answers import StoreUse
@@ -80,9 +81,11 @@ class StoreMaintenance:
         self._done_at = time.monotonic()
 
     def _size(self) -> int:
+        home, totals = self._settings.home, self._catalog.totals()
+        of_archives = max(0, totals["archive_bytes"] + self._correction)
         # Installs fill their cache without telling the node, so it is measured each time.
-        of_installs = sum(InstallCache(self._settings.home).size())
-        return max(0, self._catalog.totals()["archive_bytes"] + self._correction) + of_installs
+        of_installs = sum(InstallCache(home).size())
+        return of_archives + of_installs + totals["metadata_bytes"] + size_of_partial_files(home)
 
     def _note_size(self) -> None:
         total, _ = self._disk()

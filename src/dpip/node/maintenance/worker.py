@@ -22,8 +22,10 @@ from dpip.base.errors import DpipError
 from dpip.base.system.processes import lower_priority
 from dpip.ipfs import disk
 from dpip.store import disk_reserve
-from dpip.store.archives.content_store import Limit, delete_partial_downloads, maintain, opened
+from dpip.store.archives import leftovers
+from dpip.store.archives.content_store import Limit, left_for_archives, maintain, opened
 from dpip.store.archives.install_cache import InstallCache
+from dpip.store.archives.partial_files import delete_partial_files
 from dpip.store.databases import Databases
 
 
@@ -32,11 +34,19 @@ def main(home: Path, hot_size: int, store_size: int, *, split: bool = True) -> i
     lower_priority()
     stopping: list[int] = []
     signal.signal(signal.SIGTERM, lambda number, _: stopping.append(number))
-    delete_partial_downloads(home, time.time())
+    # First, because on a full disk the databases may not open.
+    delete_partial_files(home, time.time(), needs_room=False)
     try:
         with Databases(home) as databases, opened(home) as archives:
-            bytecode, _ = InstallCache(home).trim(store_size, disk.store_size(archives))
-            limit = Limit(databases, store_size and store_size - bytecode)
+            of_archives, of_installs = disk.store_size(archives), InstallCache(home)
+            leftovers.trim(
+                databases, store_size, of_archives + sum(of_installs.size()), time.time()
+            )
+            # Running downloads take no room from archives yet. One that is larger than the limit
+            # would push all of them out, and be removed itself a minute later.
+            metadata = leftovers.measure(databases).metadata
+            bytecode, _ = of_installs.trim(store_size, of_archives + metadata)
+            limit = Limit(databases, left_for_archives(store_size, bytecode, metadata))
             limit.forget_lost(archives)
             done = maintain(
                 archives,

@@ -38,7 +38,6 @@ from dpip.base.errors import (
     UsageError,
     missing_extra,
 )
-from dpip.base.system.files import REMOVED
 from dpip.home import Home, disk_errors, prepare
 from dpip.ipfs import disk
 from dpip.ipfs.archive import LocalArchives, RemoteStoreError, SharedArchiveStore
@@ -72,8 +71,6 @@ if TYPE_CHECKING:
     from dpip.store.archives.team_bucket import TeamBucket
     from dpip.store.databases import Databases
 
-PARTIAL_AGE = 2 * 86400.0
-"""Seconds for which an interrupted download is kept."""
 COMPACTION_DELAY = 0.02
 """Seconds of rest between steps of compaction in a running node."""
 AT_ONCE = 2
@@ -228,24 +225,6 @@ def opened(home: Path) -> Iterator[Archives]:
         yield Archives(store, open_archives(home), is_secret=partial(is_private_archive, home))
 
 
-def delete_partial_downloads(home: Path, now: float) -> int:
-    """Delete the interrupted downloads that were not continued in time; return their size."""
-    size = 0
-    # Windows cannot always delete a file that is open. Such files were renamed, and may be closed
-    # by now.
-    for folder in (Home(home).partial_downloads, Home(home).packs):
-        for path in folder.glob(f"*{REMOVED}"):
-            with suppress(OSError):
-                path.unlink()
-    for path in Home(home).partial_downloads.glob("*.part"):
-        with suppress(OSError):
-            if (status := path.stat()).st_mtime < now - PARTIAL_AGE:
-                path.unlink()
-                size += status.st_size
-                path.with_suffix(".sums").unlink()
-    return size
-
-
 def open_blocks(home: Path, max_size: float = inf) -> tuple[DiskBlockstore, bool]:
     """Open the block store of a home, and return whether its index had to be rebuilt.
 
@@ -356,6 +335,11 @@ class Limit:
                 self.forget(sha256)
         # Otherwise `dpip store verify` would report them for ever, and could not repair them.
         remove_lost(archives, lost)
+
+
+def left_for_archives(limit: int, *taken: int) -> int:
+    """Return the bytes of a size limit that other things leave. Only no limit, 0, gives 0."""
+    return max(1, limit - sum(taken)) if limit else 0
 
 
 def _add_new(archives: Archives, stop: Callable[[], bool], *, split: bool) -> int:

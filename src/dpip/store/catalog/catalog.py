@@ -526,12 +526,13 @@ class Catalog:
         return dict(self.read(query, DIGEST_KEY + prefix, f"{DIGEST_KEY}{prefix}g"))
 
     def totals(self) -> dict[str, int]:
-        """Return the numbers of pages and archives, and the size of all archives in bytes.
+        """Return the numbers of pages and archives, and the bytes of archives and of metadata.
 
         Triggers keep them, because the status page asks often, and counting would take seconds.
         """
         totals = dict(self.read("SELECT key, value FROM totals"))
-        return {key: int(totals.get(key, 0)) for key in ("pages", "archives", "archive_bytes")}
+        keys = "pages", "archives", "archive_bytes", "metadata_bytes"
+        return {key: int(totals.get(key, 0)) for key in keys}
 
     def additions(self) -> int:
         """Return a number that grows whenever any process stores an archive."""

@@ -105,6 +105,21 @@ CREATE TRIGGER IF NOT EXISTS archive_went AFTER DELETE ON archives BEGIN
   UPDATE totals SET value=value-old.size WHERE key='archive_bytes';
 END;
 """
+METADATA_TABLES = ("metadata", "provenance")
+# These came later, without a new format: `cached_metadata.py` adds them to an earlier catalog.
+METADATA_TOTAL = (
+    """REPLACE INTO totals SELECT 'metadata_bytes', coalesce(sum(size), 0) FROM (
+      SELECT length(body) AS size FROM metadata UNION ALL SELECT length(body) FROM provenance);""",
+    *(
+        f"CREATE TRIGGER IF NOT EXISTS {table}_{name} AFTER {event} ON {table} BEGIN"
+        f" UPDATE totals SET value=value{change} WHERE key='metadata_bytes'; END;"
+        for table in METADATA_TABLES
+        for name, event, change in (
+            ("came", "INSERT", "+length(new.body)"),
+            ("went", "DELETE", "-length(old.body)"),
+        )
+    ),
+)
 # Each table of a damaged catalog is rescued as far as it is readable. Only its record says whether
 # a page is public, so neither counts without the other. All pages are sent again.
 _AFTER_RESCUE = """
@@ -135,9 +150,10 @@ def open_catalog(path: Path) -> tuple[sqlite3.Connection, Path | None]:
 def _schema() -> str:
     """Return the SQL that creates a catalog, with a random number that tells it from others."""
     return (
-        f"{_DDL} {_TOTALS} INSERT INTO marks VALUES ('{IS_NEW}', '');"
+        f"{_DDL} {_TOTALS} {' '.join(METADATA_TOTAL)}"
+        f" INSERT INTO marks VALUES ('{IS_NEW}', '');"
         f" PRAGMA application_id={secrets.randbelow(2**31)};"
     )
 
 
-FORMAT = DatabaseFormat(CATALOG_FORMAT, _schema, TABLES, synchronous="NORMAL")
+FORMAT = DatabaseFormat(CATALOG_FORMAT, _schema, TABLES, synchronous="NORMAL", can_shrink=True)

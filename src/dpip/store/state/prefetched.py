@@ -23,6 +23,8 @@ if TYPE_CHECKING:
 
 ADDITION = "addition "
 """The beginning of the keys of additions."""
+METADATA_SUFFIX = ".metadata"
+"""After the name of a wheel of which only the metadata is needed."""
 _KEEP = (
     "INSERT INTO prefetches (install, path, filenames) VALUES (?,?,?) ON CONFLICT (install)"
     " DO UPDATE SET path=excluded.path, filenames=excluded.filenames"

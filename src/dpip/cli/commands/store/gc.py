@@ -20,7 +20,8 @@ from dpip.ipc.admin import STORE_USE
 from dpip.ipfs import disk
 from dpip.ipfs.disk import GRACE, PIN, collect, compact
 from dpip.store import disk_reserve
-from dpip.store.archives.content_store import Limit, delete_partial_downloads, hot_size_of, opened
+from dpip.store.archives import leftovers
+from dpip.store.archives.content_store import Limit, hot_size_of, left_for_archives, opened
 from dpip.store.archives.install_cache import CacheSize, InstallCache
 from dpip.store.catalog.tombstones import Reason
 from dpip.store.databases import Databases
@@ -83,7 +84,7 @@ def _collect(config: settings.Settings, args: argparse.Namespace) -> int:
         kept, cleared = _trim_install_cache(config, args, size_limit, disk.store_size(archives))
         if args.cache and not args.dry_run:
             shutil.rmtree(Home(config.home).repositories, ignore_errors=True)
-        limit = Limit(databases, size_limit and size_limit - kept.bytecode)
+        limit = Limit(databases, size_limit)
         private, catalog = databases.state.listed_upload_hashes(), databases.catalog
         unwanted = _unwanted(catalog, deleted=args.deleted, grace=grace) - private
         recent = _unwanted(catalog, deleted=args.deleted, grace=0) - unwanted - private
@@ -113,7 +114,11 @@ def _collect(config: settings.Settings, args: argparse.Namespace) -> int:
         answer = asdict(done) | {"dry_run": args.dry_run, "freed": 0}
         if not args.dry_run:
             answer["freed"] = disk.trim(archives, hot_size_of(config)).freed
-            answer["freed"] += delete_partial_downloads(config.home, archives.store.clock())
+        # After the archives, because the metadata of a project stays as long as any of its files.
+        dropped, metadata = _trim_leftovers(
+            databases, archives, args, size_limit, sum(kept) + sum(cleared)
+        )
+        limit = Limit(databases, left_for_archives(size_limit, kept.bytecode, metadata))
         keep = min(grace, disk.KEEP)
         spared = limit.spared() if limit.size else set()
         over = disk.plan_removal(archives, limit.size, spared=spared, keep=keep).archives
@@ -130,9 +135,10 @@ def _collect(config: settings.Settings, args: argparse.Namespace) -> int:
                 grace=grace,
                 progress=progress.show,
             ).freed
+            answer["freed"] += sum(dropped)
             with Progress("compacting", unit="B") as copying:
                 answer["freed"] += compact(archives.store, progress=copying.show).freed
-        answer["size"] = disk.store_size(archives) + sum(kept)
+        answer["size"] = disk.store_size(archives) + sum(kept) + sum(leftovers.measure(databases))
     try:
         answer["freed"] += 0 if args.dry_run else team_pins.remove_unused(config.home)
     except DpipError as error:
@@ -141,7 +147,9 @@ def _collect(config: settings.Settings, args: argparse.Namespace) -> int:
         command_table: CommandTable = args.command_table
         for notify in command_table.after_store_change():
             notify(config, "garbage is collected on this node")
-    lines = _lines(done, over, answer["size"], cleared=cleared, dry_run=args.dry_run)
+    lines = _lines(
+        done, over, answer["size"], cleared=cleared, dropped=dropped, dry_run=args.dry_run
+    )
     if too_recent:
         lines.insert(
             0, f"No longer listed, but kept for now: {counted(too_recent, 'file')}; see --grace"
@@ -163,8 +171,30 @@ def _trim_install_cache(
     return kept, CacheSize(before.bytecode - kept.bytecode, before.prepared - kept.prepared)
 
 
+def _trim_leftovers(
+    databases: Databases,
+    archives: Archives,
+    args: argparse.Namespace,
+    size_limit: int,
+    of_installs: int,
+) -> tuple[leftovers.Leftovers, int]:
+    """Delete partial downloads and metadata; return what goes, and the metadata that stays."""
+    other_size, now = disk.store_size(archives) + of_installs, archives.store.clock()
+    dropped = leftovers.trim(
+        databases, size_limit, other_size, now, clears=args.cache, dry_run=args.dry_run
+    )
+    metadata = leftovers.measure(databases).metadata
+    return dropped, metadata - dropped.metadata if args.dry_run else metadata
+
+
 def _lines(
-    done: CollectionResult, over: list[Archive], size: int, *, cleared: CacheSize, dry_run: bool
+    done: CollectionResult,
+    over: list[Archive],
+    size: int,
+    *,
+    cleared: CacheSize,
+    dropped: leftovers.Leftovers,
+    dry_run: bool,
 ) -> list[str]:
     """Return what is removed, and as the last line the sum and the size of the store."""
     verb = "Would remove" if dry_run else "Removed"
@@ -180,6 +210,10 @@ def _lines(
         parts.append(f"{format_size(cleared.bytecode)} of bytecode")
     if cleared.prepared > 0:
         parts.append(f"{format_size(cleared.prepared)} of prepared wheels")
+    if dropped.partial > 0:
+        parts.append(f"{format_size(dropped.partial)} of partial downloads")
+    if dropped.metadata > 0:
+        parts.append(f"{format_size(dropped.metadata)} of metadata")
     result = f"{verb} {', and '.join(parts)}" if parts else "Nothing to remove"
     return [*lines, f"{result}; the store has {format_size(size)}"]
 

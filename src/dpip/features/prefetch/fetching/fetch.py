@@ -28,7 +28,6 @@ from dpip.features.prefetch.stored.packages import extra_indexes_of, stored_pack
 from dpip.features.prefetch.stored.repositories import StoredRepositories
 from dpip.features.team.status import ensure_current
 from dpip.ipc.admin import END_COMMAND
-from dpip.resolver.search.facts import CandidateFile
 from dpip.resolver.stored import static_metadata
 
 if TYPE_CHECKING:
@@ -36,6 +35,7 @@ if TYPE_CHECKING:
 
     from dpip.features.prefetch.planning.plan import RecordedCommit
     from dpip.features.prefetch.reading.needs import InstallTask
+    from dpip.resolver.search.facts import CandidateFile
     from dpip.settings import Settings
     from dpip.store.catalog.file_records import FileRecord
 
@@ -161,16 +161,17 @@ class _Downloads:
     def get_other_metadata(self, tasks: Sequence[InstallTask]) -> list[Plan]:
         """Store what `uv add` and `poetry add` read, because they resolve for all environments.
 
-        Returns the source archives for each task. uv reads those itself, even if the index has a
-        metadata file.
+        Returns the wheels and the source archives for each task. uv reads the latter itself, even
+        if the index has a metadata file.
         """
-        wheels, plans = set[CandidateFile](), []
+        plans = []
         for task in tasks:
             self._planner.store_answers_for_locking(task)
             files = list(files_with_other_metadata(self._view, task))
-            wheels.update(file for file in files if file.kind == "wheel")
-            plans.append(Plan(other_files=tuple(file for file in files if file.kind == "sdist")))
-        self._client.store_metadata(wheels)
+            wheels = tuple(file for file in files if file.kind == "wheel")
+            sources = tuple(file for file in files if file.kind == "sdist")
+            plans.append(Plan(other_files=sources, for_metadata=wheels))
+        self._client.store_metadata(Plan.sum(plans).for_metadata)
         self.get(Plan.sum(plans).files)
         return plans
 

@@ -10,7 +10,7 @@ from dpip.features.prefetch.platforms import system_of
 from dpip.store.archives.content_store import opened
 from dpip.store.databases import Databases
 from dpip.store.kept_pages import KeptPages
-from dpip.store.state.prefetched import keep_prefetched, stored_hashes
+from dpip.store.state.prefetched import METADATA_SUFFIX, keep_prefetched, stored_hashes
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -26,6 +26,7 @@ def keep(
     with Databases(home) as databases:
         for task, plan in zip(tasks, plans, strict=True):
             names = [file.filename for file in plan.files]
+            names += [file.filename + METADATA_SUFFIX for file in plan.for_metadata]
             # The files are kept while this path exists.
             path = task.project.path
             if task.project.requirement:

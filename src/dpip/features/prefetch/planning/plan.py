@@ -55,6 +55,8 @@ class Plan:
     """All releases, also those for builds and for newer systems."""
     other_files: tuple[CandidateFile, ...] = ()
     """Those of git repositories and of Python itself."""
+    for_metadata: tuple[CandidateFile, ...] = ()
+    """The wheels of which only the metadata is stored."""
     sets: tuple[PackageSet, ...] = ()
     """What ends up in an environment."""
     local_packages: tuple[str, ...] = ()
@@ -76,6 +78,7 @@ class Plan:
         return cls(
             packages=_united(each.packages for each in parts),
             other_files=_united(each.other_files for each in parts),
+            for_metadata=_united(each.for_metadata for each in parts),
             sets=_united(each.sets for each in parts),
             local_packages=_united(each.local_packages for each in parts),
             concerns=_united(each.concerns for each in parts),
