@@ -20,6 +20,7 @@ import runpy
 import secrets
 import socket
 import statistics
+import struct
 import subprocess
 import sys
 import tempfile
@@ -28,6 +29,7 @@ import time
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any
@@ -38,6 +40,7 @@ from tests.node.nodes import dpip, node_process
 from tests.node.uploading import token, upload
 from tests.simple.fixture_index import FixtureIndex, wheel
 
+from dpip.features.peers.client import HELLO
 from dpip.settings import PUBLIC_SERVICES
 from dpip.store.archives.content_store import opened
 
@@ -62,6 +65,9 @@ MAX_GROWTH = (2 * 32 + 16 + 16 + 25 + 20) * 2**20
 their updates, events that wait in either direction, signatures, and the write-ahead log."""
 MAX_IDLE_CPU = 5
 """Percent of one processor. A node's periodic tasks take about one."""
+TRUSTED_KEY = "0" * 64
+PEER_ADDRESS = "127.0.0.2"
+"""Stands for another machine: the one address on loopback at which the server calls peers."""
 PRIVATE, PUBLIC = wheel("acme-tool", "1.0", size=2**20), wheel("lamp", "1.0", size=2**23)
 
 
@@ -82,6 +88,10 @@ class Target:
     def connect(self, timeout: float) -> http.client.HTTPConnection:
         """Return a connection to the server."""
         return http.client.HTTPConnection(urlsplit(self.server.url).netloc, timeout=timeout)
+
+    def open_socket(self) -> socket.socket:
+        """Return a socket for requests that `http.client` would not send."""
+        return socket.create_connection(("127.0.0.1", urlsplit(self.server.url).port or 0), 15)
 
     def get(self, path: str, timeout: float, secret: str = "") -> bytes:
         """Return a body, or nothing after hanging up. `secret` is the token of a member."""
@@ -188,9 +198,124 @@ def made_up_hashes(target: Target) -> None:
     member.join()
 
 
+def reset_connections(target: Target) -> None:
+    """Request a private page and reset the connection, so that the server loses the address."""
+
+    def send() -> None:
+        with contextlib.suppress(OSError), target.open_socket() as client:
+            client.sendall(b"GET /private/acme-tool/ HTTP/1.1\r\nHost: localhost\r\n\r\n")
+            client.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+            target.seen["reset"] += 1
+
+    target.repeat(send, threads=4)
+    # The attacker sees no response, but the metrics count them. The member never asks for this.
+    for line in target.get("/metrics", timeout=10).decode().splitlines():
+        if 'route="private"' in line and '"200"' in line:
+            target.failures.add("the stranger has counted as a reader")
+
+
+def cookies(target: Target) -> None:
+    """Send 31 kB of session cookies on 40 connections."""
+    cookie = f"dpip-{urlsplit(target.server.url).port}=.;".encode()
+    header = b"Cookie: %b\r\n" % (cookie * (7800 // len(cookie)))
+    request = b"GET /simple/acme-tool/ HTTP/1.1\r\nHost: localhost\r\n%b\r\n" % (header * 4)
+
+    def send() -> None:
+        try:
+            with target.open_socket() as client:
+                client.sendall(request)
+                status = client.recv(12)[-3:].decode()
+        except OSError:
+            status = ""
+        target.seen[f"status {status}" if status else "broken off"] += 1
+
+    target.repeat(send, threads=40)
+
+
+def many_unfinished_bodies(target: Target) -> None:
+    """Leave 800 bodies of 1 MB unfinished at a route that even a closed server has."""
+    head = b"POST /team/ HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1000001\r\n\r\n"
+    with contextlib.ExitStack() as held:
+        for _ in range(800):
+            try:
+                held.enter_context(target.open_socket()).sendall(head + bytes(10**6))
+                target.seen["sent"] += 1
+            except OSError:
+                target.seen["refused or held up"] += 1
+        target.has_ended.wait()
+
+
+class _EndlessPeer(BaseHTTPRequestHandler):
+    """Claims to have every file, and sends zeros."""
+
+    protocol_version = "HTTP/1.1"
+
+    def do_GET(self) -> None:
+        is_hello = self.path == HELLO
+        body = b'{"id": "0000000000000000", "port": 0}' if is_hello else bytes(2**23)
+        self.send_response(200)
+        self.send_header("dpip-holding", f"complete {2**33}")
+        self.send_header("content-length", str(len(body)))
+        self.end_headers()
+        if self.command == "GET":
+            self.wfile.write(body)
+
+    do_HEAD = do_GET  # noqa: N815 - the name that the base class looks for
+
+    def handle(self) -> None:
+        with contextlib.suppress(ConnectionError):
+            super().handle()
+
+    def log_message(self, *_: object) -> None:
+        pass
+
+
+def endless_files(target: Target) -> None:
+    """Become a peer, request made-up files of a listed host, and send zeros for them."""
+    host = urlsplit(target.listed_host.origin).netloc
+    with ThreadingHTTPServer((PEER_ADDRESS, 0), _EndlessPeer) as listener:
+        threading.Thread(target=listener.serve_forever, daemon=True).start()
+        peer = raw.Peer(base_url=f"http://{PEER_ADDRESS}:{listener.server_port}/koi-net")
+        target.broadcast(peer, peer.introduction())
+
+        def request() -> None:
+            path = f"/upstream/{host}/{secrets.token_hex(8)}/x-1-py3-none-any.whl"
+            target.get(f"{path}?sha256={secrets.token_hex(32)}", timeout=3)
+
+        target.repeat(request, threads=4)
+        listener.shutdown()
+
+
+def events_without_contents(target: Target) -> None:
+    """Announce a trusted node's block again and again without contents, and never answer."""
+    with socket.create_server((PEER_ADDRESS, 0)) as silent:
+        peer = raw.Peer(base_url=f"http://{PEER_ADDRESS}:{silent.getsockname()[1]}/koi-net")
+        target.broadcast(peer, peer.introduction())
+        rid = f"orn:pypi.verdict:{TRUSTED_KEY}/public/lamp==2"
+
+        def announce() -> None:
+            events = [raw.event("UPDATE", rid) for _ in range(100)]
+            # This one waits behind them, and is twenty times as large once it is decoded.
+            events.append(raw.event("UPDATE", rid, {"padding": [[]] * 100_000}))
+            target.broadcast(peer, events)
+
+        target.repeat(announce)
+
+
 ATTACKS = {
     attack.__name__.replace("_", "-"): attack
-    for attack in (queued_events, unfinished_bodies, loopback_url, gateway_bomb, made_up_hashes)
+    for attack in (
+        queued_events,
+        unfinished_bodies,
+        loopback_url,
+        gateway_bomb,
+        made_up_hashes,
+        reset_connections,
+        cookies,
+        many_unfinished_bodies,
+        endless_files,
+        events_without_contents,
+    )
 }
 
 
@@ -240,6 +365,8 @@ def start_server(stack: contextlib.ExitStack) -> Target:
     settings: dict[str, Any] = {
         "DPIP_PUBLIC_SERVICES": ",".join(PUBLIC_SERVICES),
         "DPIP_PUBLIC_HOSTS": listed_host.origin,
+        "DPIP_PEER_NETWORKS": f"{PEER_ADDRESS}/32",
+        "DPIP_TRUSTED_NODES": TRUSTED_KEY,
         "DPIP_PUBLIC_URL": "https://pypi.example",
         # No client is in this network. An empty value would mean the default, which is loopback.
         "DPIP_PRIVATE_READERS": "192.0.2.0/24",
