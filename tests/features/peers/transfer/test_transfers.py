@@ -31,6 +31,7 @@ from dpip.features.peers.discovery.koi import PeerGraph
 from dpip.features.peers.peer import PeerLocation
 from dpip.settings import Settings
 from dpip.simple.page import PageRequest
+from koinode.network.graph import NetworkGraph
 
 HEDGING = patient(peer_progress=0.15)
 """For a node that soon notices a slow peer."""
@@ -285,23 +286,25 @@ def test_a_peer_on_a_lan_cannot_force_a_downgrade(run: Run) -> None:
     run(scenario)
 
 
-@pytest.mark.parametrize("chosen_by", ["nobody", "key", "dpip peers add"])
+@pytest.mark.parametrize("chosen_by", ["nobody", "key", "dpip peers add", "a forged profile"])
 def test_only_a_chosen_node_of_koi_net_can_narrow_a_page(
     run: Run, monkeypatch: pytest.MonkeyPatch, chosen_by: str
 ) -> None:
     async def scenario(local: LocalNetwork) -> None:
         local.index.add("demo", newer := wheel("demo", "2.0"))
         await local.fake(FalseClaimant(content=DEMO.sha256[:16].encode()))
-        location = PeerLocation(local.urls[0], "rid", is_trusted=chosen_by == "key")
+        rid = f"orn:koi-net.node:office+{'0' * 64}"
+        location = PeerLocation(local.urls[0], rid, is_trusted=chosen_by == "key")
         monkeypatch.setattr(PeerGraph, "locations", lambda _: [location])
         url = await local.node(cluster="", page_max_age=0)
-        if chosen_by == "dpip peers add":
-            local.nodes[url].features.peers.koi_node.added.add("rid")
+        monkeypatch.setattr(NetworkGraph, "has_agreed", lambda *_: chosen_by != "a forged profile")
+        if chosen_by in {"dpip peers add", "a forged profile"}:
+            local.nodes[url].features.peers.koi_node.added.add(rid)
         await local.get(f"{url}/simple/demo/")
         local.index.switches.status = 503
         page = str(await local.get(f"{url}/simple/demo/"))
         assert DEMO.sha256 in page
-        assert (newer.sha256 in page) == (chosen_by == "nobody")
+        assert (newer.sha256 in page) == (chosen_by in {"nobody", "a forged profile"})
 
     run(scenario)
 

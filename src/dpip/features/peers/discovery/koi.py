@@ -12,7 +12,7 @@ from dpip.features.peers.events.rids import IpnsName
 from dpip.features.peers.events.trust import key_hashes
 from dpip.features.peers.operations import contact_url
 from dpip.features.peers.peer import PeerLocation
-from koinode import KoiError
+from koinode import RID, KoiError, KoiNetNode
 from koinode.errors import ForbiddenAddress
 from koinode.network.address import AddressPolicy
 from koinode.network.contact import Contact
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Container, Sequence
 
     from dpip.settings import Settings
-    from koinode import RID, Cache, NodeInterface
+    from koinode import Cache, NodeInterface
     from koinode.network.address import Address
 
 
@@ -69,18 +69,24 @@ class PeerGraph:
 
     def is_chosen(self, location: PeerLocation) -> bool:
         """Return whether the owner has named a node: by its key, as a contact, or by adding it."""
-        if location.is_trusted or location.rid in self.added:
+        if location.is_trusted:
             return True
         if (node := self._node()) is None:
             return False
+        is_named = location.rid in self.added
         for written in self._contacts:
             contact = Contact.parse(contact_url(written))
+            if location.url + PREFIX == contact.url:
+                return True
             # The URL in a node's profile may differ from the one in the setting.
             answered = node.network.caller.peers.get(contact.url)
             rid = contact.rid or (answered.rid if answered else None)
-            if location.url + PREFIX == contact.url or (rid and str(rid) == location.rid):
-                return True
-        return False
+            is_named = is_named or (rid is not None and str(rid) == location.rid)
+        if not is_named:
+            return False
+        # Until a node has spoken for itself, its profile may be a stranger's, with another URL.
+        named = RID.from_string(location.rid)
+        return isinstance(named, KoiNetNode) and node.graph.has_agreed(named)
 
     async def search(self) -> None:
         """Wait for the first contact, once. After that the KOI node learns of others by itself."""
