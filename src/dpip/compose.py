@@ -101,7 +101,9 @@ def build(
     # KOI-net is the protocol by which nodes find each other and exchange events. Its client starts
     # in the background, after the parts that use it are built. Until then, `koi.node` is None.
     koi = KoiConnection()
-    peer_graph = PeerGraph(lambda: koi.node, with_team_settings(settings, stores.state))
+    peer_graph = PeerGraph(
+        lambda: koi.node, with_team_settings(settings, stores.state), lambda rid: rid in koi.added
+    )
 
     # 2. Where packages come from
     # A *named source* has private projects, and the routing table refers to it by its name. A

@@ -60,7 +60,7 @@ from koinode.protocol.node import NodeProfile, NodeProvides, NodeType
 from koinode.server import App
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+    from collections.abc import AsyncIterator, Awaitable, Callable, Container, Mapping
 
     from starlette.requests import Request
     from starlette.types import Receive, Scope, Send
@@ -96,6 +96,8 @@ class KoiConnection:
 
     def __init__(self) -> None:
         self.node: NodeInterface | None = None
+        self.added: Container[str] = ()
+        """The RIDs of the peers from `dpip peers add`."""
 
 
 class _Started(NamedTuple):
@@ -207,7 +209,7 @@ class KoiNode:
         Yields the background tasks to run, by name. Raises PeersUnusable.
         """
         node, importer, publisher = await self._start_in_thread(url)
-        self._connection.node = node
+        self._connection.node, self._connection.added = node, self.added
         self._untrusted = importer.untrusted
         self._app = App(node, lifespan=False)
         everything = ResponseHandler(node.cache, node.network.response_handler.journal)

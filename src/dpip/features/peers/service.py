@@ -61,7 +61,6 @@ class PeerSources:
         check_settings(foundation.settings)
         stored = foundation.stored
         public_blocks = PublicBlocks(stored.contents, index.private_files)
-        self.graph = graph
         self.network = PeerNetwork(graph, foundation.settings.timeouts)
         self.recipes = Recipes(stored.leaves, public_blocks.has)
         self.access = PeerAccess(stored, index, defaults, rules)
@@ -89,7 +88,6 @@ class PeersService(Service, Explainer):
     ) -> None:
         self._core = core
         self.koi_node = KoiNode(core, koi, heads, signed_rules)
-        sources.graph.added = self.koi_node.added
         # The settings may have changed since the last run. A full disk must not stop the node.
         self._forget_untrusted().exception()
         self.network = sources.network

@@ -67,7 +67,7 @@ def trim(
     return Leftovers(partial, sum(row.size for row in rows))
 
 
-def _metadata_beyond(databases: Databases, size: float) -> list[cached_metadata.Row]:
+def _metadata_beyond(databases: Databases, size: float) -> list[cached_metadata.MetadataRow]:
     """Return the oldest metadata that may be removed, so that `size` bytes of that kind stay.
 
     That of projects with a stored or prefetched file always stays, and so does a mirror's.

@@ -24,7 +24,7 @@ ROWS_AT_ONCE = 500
 """Rows that are deleted in one transaction, so that the node's own writes need not wait long."""
 
 
-class Row(NamedTuple):
+class MetadataRow(NamedTuple):
     """A metadata file or a provenance object. `size` is in bytes, as it is stored."""
 
     table: str
@@ -45,7 +45,7 @@ def count_once(catalog: Catalog) -> None:
     catalog.write(write).result()
 
 
-def rows_beyond(catalog: Catalog, limit: float, kept_files: Container[str]) -> list[Row]:
+def rows_beyond(catalog: Catalog, limit: float, kept_files: Container[str]) -> list[MetadataRow]:
     """Return the oldest rows, without which the rest has at most `limit` bytes.
 
     The rows of `kept_files`, which are file keys, are neither returned nor counted.
@@ -54,7 +54,7 @@ def rows_beyond(catalog: Catalog, limit: float, kept_files: Container[str]) -> l
     # Metadata first, because an install needs it, and provenance is only asked for.
     for table in schema.METADATA_TABLES:
         query = f"SELECT rowid, key, length(body) FROM {table} ORDER BY rowid DESC"
-        for row in (Row(table, *values) for values in catalog.read(query)):
+        for row in (MetadataRow(table, *values) for values in catalog.read(query)):
             if metadata_keys.file_key_in(row.key) not in kept_files:
                 size += row.size
                 if size > limit:
@@ -62,7 +62,7 @@ def rows_beyond(catalog: Catalog, limit: float, kept_files: Container[str]) -> l
     return beyond
 
 
-def delete(catalog: Catalog, rows: list[Row]) -> None:
+def delete(catalog: Catalog, rows: list[MetadataRow]) -> None:
     """Delete rows, and give their space back to the disk. Raises the errors of the catalog."""
     if not rows:
         return
@@ -77,7 +77,7 @@ def delete(catalog: Catalog, rows: list[Row]) -> None:
         raise handle_sqlite_error(error, catalog.path) from None
 
 
-def _delete_rows(rows: Iterable[Row], connection: sqlite3.Connection) -> None:
+def _delete_rows(rows: Iterable[MetadataRow], connection: sqlite3.Connection) -> None:
     for row in rows:
         # With the key, because the node may have given the number to another row meanwhile.
         connection.execute(f"DELETE FROM {row.table} WHERE rowid=? AND key=?", (row.rowid, row.key))

@@ -21,7 +21,7 @@ from koinode.protocol.consts import PREFIX
 from koinode.protocol.node import NodeType
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Container, Sequence
+    from collections.abc import Callable, Sequence
 
     from dpip.settings import Settings
     from koinode import Cache, NodeInterface
@@ -32,15 +32,20 @@ class PeerGraph:
     """A `Discovery` of the full nodes in the graph of a KOI node, which `node` returns.
 
     `dial` connects only to allowed addresses, which include the setting `peer_networks`.
+    `is_added` returns whether a RID is that of a peer from `dpip peers add`.
     """
 
-    def __init__(self, node: Callable[[], NodeInterface | None], settings: Settings) -> None:
+    def __init__(
+        self,
+        node: Callable[[], NodeInterface | None],
+        settings: Settings,
+        is_added: Callable[[str], bool] = lambda _: False,
+    ) -> None:
         self._node = node
         self._networks = tuple(settings.peer_networks)
         self._trusted = key_hashes(settings.trusted_nodes)
         self._contacts = settings.first_contact
-        self.added: Container[str] = ()
-        """The RIDs of the peers from `dpip peers add`, once their database is open."""
+        self._is_added = is_added
         self._contact_timeout = settings.timeouts.first_contact if settings.first_contact else 0.0
         """Seconds for which the first search waits for a first contact to answer."""
         self.dial = dialer(self)
@@ -73,7 +78,7 @@ class PeerGraph:
             return True
         if (node := self._node()) is None:
             return False
-        is_named = location.rid in self.added
+        is_named = self._is_added(location.rid)
         for written in self._contacts:
             contact = Contact.parse(contact_url(written))
             if location.url + PREFIX == contact.url:
