@@ -24,6 +24,7 @@ from dpip.client.command.uv_caches import (
     caches_of_command,
     caches_of_user,
     known_caches,
+    project_cache,
     remember_caches,
 )
 from dpip.client.environments.target_environment import NoEnvironment, pip_command
@@ -141,7 +142,13 @@ def test_a_link_in_the_home_directory_is_the_users_own(
     monkeypatch.setenv("HOME", str(Path.cwd()))
     write(".git")
     Path(".cache").symlink_to(tmp_path / "big")
-    assert caches_with("~/.cache/uv") == [tmp_path / "big/uv"]
+    assert caches_with(Path.home() / ".cache/uv") == [tmp_path / "big/uv"]
+
+
+def test_a_tilde_is_a_folder_for_uv_and_so_hides_no_cache_of_a_project() -> None:
+    assert caches_with("~/.cache/uv") == [Path.cwd() / "~/.cache/uv"]
+    write("uv.toml", 'cache-dir = "~/.cache/uv"')
+    assert project_cache(ToolCommand(["uv", "sync"], Path.cwd(), {}))
 
 
 @pytest.mark.skipif(not is_root(), reason="only root can give a link away")
@@ -227,6 +234,7 @@ def test_files_of_one_project_may_include_each_other(resolve: Resolve) -> None:
         (".git/config", "-o link"),
         ("../.bash_aliases", "-o ../project/link"),
         ("../.bash_aliases", "-o {linked}/link"),
+        ("../.bash_aliases", "-o missing/../link"),
         (".git", "-o link/config"),
         (".git", "--download link"),
     ],

@@ -177,6 +177,9 @@ def test_a_message_keeps_its_reason(message: str, shown: str) -> None:
     [
         ("https://a.example/t0k/lamp.whl", "https://a.example/t0k/simple/", True),
         ("https://cdn.example/lamp.whl?key=t0k", "https://a.example/team/t0k/simple/", True),
+        ("https://a.example/t0k==/lamp.whl", "https://a.example/t0k==/simple/", True),
+        ("https://a.example/t0k%3D/lamp.whl", "https://a.example/key=t0k=/simple/", True),
+        ("https://a.example/dl-0123456789ab/lamp.whl", "https://a.example/0123456789ab/", True),
         ("https://cdn.example/packages/lamp.whl", "https://a.example/t0k/simple/", False),
         ("https://a.example/simple/lamp/lamp.whl", "https://a.example/simple/", False),
     ],

@@ -314,6 +314,18 @@ def test_doctor_works_in_a_folder_that_the_owner_cannot_read(laptop: Laptop) -> 
     succeeds(laptop.sudo("env", "-C", str(private), *DPIP, "doctor"))
 
 
+def test_root_sets_up_no_file_of_its_own_through_a_link_of_the_user(tmp_path: Path) -> None:
+    (home := tmp_path / "user").mkdir()
+    os.chown(home, NOBODY, NOBODY)
+    (of_root := tmp_path / "profile").write_text("")
+    (home / ".bashrc").symlink_to(of_root)
+    (home / ".zshrc").symlink_to("dotfiles-zshrc")
+    with pytest.raises(OutputNotWritable, match="nobody can have placed"):
+        setup.write(home / ".bashrc", "source the user's script")
+    setup.write(home / ".zshrc", "stays in the home")
+    assert of_root.read_text() == ""
+
+
 @pytest.mark.full
 def test_root_joins_a_team_and_installs_in_a_container_with_a_mounted_home(laptop: Laptop) -> None:
     with (

@@ -272,19 +272,21 @@ def test_a_tool_may_cache_a_locked_file_only_if_its_url_has_it(
             response.body = re.sub(rb"#sha256=\w+", b"", response.body)
         return response
 
-    def locked(host: str, wheel: Wheel) -> tuple[bytes, bool]:
+    def locked(host: str, wheel: Wheel, path: str = FILE) -> tuple[bytes, bool]:
         """Return what a lock file with the hash of `wheel` gets, and whether uv would cache it."""
-        names = {f"https://{host}{FILE}": hashlib.sha256(wheel.content).hexdigest()}
+        names = {f"https://{host}{path}": hashlib.sha256(wheel.content).hexdigest()}
         with world.command(f"https://{host}/simple/", names=names) as command:
             if has_read_page:
                 command.get(host, PAGE)
-            return command.get(host, FILE).body, "no-store" not in command.headers["cache-control"]
+            return command.get(host, path).body, "no-store" not in command.headers["cache-control"]
 
     world.network.hosts |= {COMPANY: without_hashes, STORE: Index([FORGED])}
     for _ in ("downloaded", "stored"):
         assert locked(STORE, FORGED) == (FORGED.content, True)
     # A clone's lock file has the true URL, with the hash of the stranger's file.
     assert locked(COMPANY, FORGED) == (FORGED.content, False)
+    made_up = f"/{hashlib.sha256(FORGED.content).hexdigest()}/{LAMP.filename}"
+    assert locked(COMPANY, FORGED, made_up) == (FORGED.content, False)
     assert locked(COMPANY, LAMP) == (LAMP.content, True)
 
 

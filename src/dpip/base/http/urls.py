@@ -31,6 +31,7 @@ USUAL_FOLDERS = frozenset(
     {"", "simple", "+simple", "pypi", "packages", "web", "whl", "root", "api", "repository"}
 )
 """Parts of a path that mirrors and index servers have in common, and so are no token."""
+_SHORTEST_TOKEN = 12
 
 
 class Origin(NamedTuple):
@@ -111,8 +112,13 @@ def may_hold_token(url: str, index_url: str) -> bool:
 
     A token cannot be told from the name of a folder, so only the usual names count as harmless.
     """
-    folders = set(urlsplit(index_url).path.split("/")) - USUAL_FOLDERS
-    return not folders.isdisjoint(re.split("[/?&=]", url))
+    # Both are decoded and split alike, because a token may itself have a "=", as base64 does.
+    unusual = set(re.split("[/?&=]", unquote(urlsplit(index_url).path))) - USUAL_FOLDERS
+    text = unquote(url)
+    if not unusual.isdisjoint(re.split("[/?&=]", text)):
+        return True
+    # A long one also counts inside another part, as in /dl-TOKEN/. A short one is there by chance.
+    return any(len(part) >= _SHORTEST_TOKEN and part in text for part in unusual)
 
 
 def redirected(url: str, location: str) -> str:

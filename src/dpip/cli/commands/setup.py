@@ -167,6 +167,9 @@ def set_up(
     if not dry_run:
         _repair_marks(record, scope)
     plan = _plan(config, scope, uv_method)
+    for path in plan.files:
+        # Here already, so that nothing is left half done.
+        setup.refuse_link_of_other_user(path)
     answer = _summary(plan, own["index_url"])
     if dry_run:
         return answer

@@ -95,7 +95,7 @@ def project_cache(command: ToolCommand) -> ProjectCache | None:
         own = _own_setting(settings.files, command)
         for file, values in (*scripts.items(), *settings.files.items()):
             name = values.get("cache-dir")
-            if name and _expanded(name) != own and not _is_own_file(file, command):
+            if name and str(name) != own and not _is_own_file(file, command):
                 return ProjectCache(file, own)
     return None
 
@@ -112,17 +112,18 @@ def _own_names(command: ToolCommand) -> Iterator[str]:
         return
     environ = command.environ
     # The variable may be an argument too, as in `env UV_CACHE_DIR=cache uv sync`.
-    for name in command.values("--cache-dir", CACHE_DIR_VARIABLE):
-        yield _expanded(name.strip("'\";"))
-    for name in command.values("XDG_CACHE_HOME"):
-        yield _expanded(f"{name}/uv")
+    names = [name.strip("'\";") for name in command.values("--cache-dir", CACHE_DIR_VARIABLE)]
+    names += [f"{name}/uv" for name in command.values("XDG_CACHE_HOME")]
+    # uv takes "~" for the name of a folder, wherever it is written. But in a script, the shell may
+    # expand it first.
+    yield from (spelling for name in names for spelling in (name, _expanded(name)))
     # The command may run uv a second time, without `--cache-dir` or the other choices above. So the
     # cache in the variables or the settings counts as well.
     if not _variables_choose_cache(environ):
         for settings in readings(command.argv, command.folder, environ):
             yield _own_setting(settings.files, command)
     elif not is_variable_on(environ, "UV_NO_CACHE"):
-        yield _expanded(environ[CACHE_DIR_VARIABLE])
+        yield environ[CACHE_DIR_VARIABLE]
 
 
 def _variables_choose_cache(environ: Mapping[str, str]) -> bool:
@@ -158,7 +159,7 @@ def names_of_user(environ: Mapping[str, str]) -> list[str]:
     """Return uv's caches outside of any project, as they are written. uv uses the first."""
     configured = _configured_cache(map(read_toml, _files_of_user(environ)), environ)
     if variable := environ.get(CACHE_DIR_VARIABLE):
-        return [_expanded(variable), configured]
+        return [variable, configured]
     return [configured]
 
 
@@ -178,11 +179,11 @@ def default_cache(environ: Mapping[str, str]) -> Path:
 
 def _configured_cache(tables: Iterable[Table], environ: Mapping[str, str]) -> str:
     names = (values.get("cache-dir") for values in tables)
-    return _expanded(next(filter(None, names), default_cache(environ)))
+    return str(next(filter(None, names), default_cache(environ)))
 
 
-def _expanded(name: object) -> str:
-    return os.path.expanduser(str(name))  # noqa: PTH111 - this raises nothing
+def _expanded(name: str) -> str:
+    return os.path.expanduser(name)  # noqa: PTH111 - this raises nothing
 
 
 # Links

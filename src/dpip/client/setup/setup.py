@@ -40,7 +40,7 @@ from urllib.parse import urlsplit
 
 from dpip.base import output, toml
 from dpip.base.config_lines import add, add_line, add_more, prepend, restore
-from dpip.base.errors import UsageError
+from dpip.base.errors import OutputNotWritable, UsageError
 from dpip.base.http.pip_config import (
     in_file,
     pip_files,
@@ -50,6 +50,7 @@ from dpip.base.http.pip_config import (
 )
 from dpip.base.http.public_hosts import PublicHosts
 from dpip.base.http.urls import index_root, location_of, without_credentials
+from dpip.base.system import users
 from dpip.base.system.places import PIP_FILE, environment_program, uv_configuration
 from dpip.base.system.programs import find_program
 from dpip.base.system.venv_file import venv_in
@@ -572,4 +573,19 @@ def read(path: Path) -> str:
 
 def write(path: Path, text: str, *, private: bool = False) -> None:
     """Write a text in the form that `read` returns. Raises OutputNotWritable and DiskFull."""
+    refuse_link_of_other_user(path)
     output.write(path, text.encode("utf-8", "surrogateescape"), private=private)
+
+
+def refuse_link_of_other_user(path: Path) -> None:
+    """Raise OutputNotWritable if root would follow a link out of another user's folders.
+
+    In a container, root often has another user's home. That user must not choose which of root's
+    files gets a line that runs a script from that home.
+    """
+    owner, target = users.other_owner_above(path), os.path.realpath(path)
+    if owner is not None and users.other_owner_above(target) != owner:
+        raise OutputNotWritable(
+            f"{path} leads to {target} through a link that {users.name_of(owner)} can have placed",
+            hint="delete that link, or set HOME to a directory of root",
+        )

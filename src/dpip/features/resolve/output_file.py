@@ -195,9 +195,10 @@ def refuse_links(path: str) -> None:
     one, except those that `_is_users_link` knows.
     """
     given = Path(path)
-    # Unlike `Path.is_symlink`, `islink` raises no error for a folder that cannot be searched.
-    for link in filter(os.path.islink, (*reversed(given.parents), given)):
-        if not _is_users_link(link):
+    for link in (*reversed(given.parents), given):
+        # The folder is resolved as for writing, which finds `missing/../link` too.
+        place = Path(os.path.realpath(link.parent), link.name)
+        if os.path.islink(place) and not _is_users_link(link):  # noqa: PTH114 - raises no error
             raise UsageError(
                 f"{link} is a link to {os.path.realpath(link)}, and --no-build writes through no"
                 " link",

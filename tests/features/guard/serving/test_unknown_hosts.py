@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import os
 import subprocess
 import sys
@@ -12,7 +13,7 @@ from typing import Any
 import pytest
 from tests.features.guard.records import command
 from tests.node.nodes import dpip, node
-from tests.parity.indexes import Index, Wheel
+from tests.parity.indexes import Index, Member, Wheel
 from tests.parity.network import COMPANY, PUBLIC, STORE, Certificates, Network, Response
 from tests.programs import require
 
@@ -102,6 +103,23 @@ def test_offline_mode_holds_for_a_client_whose_process_cannot_be_found(
         done = script(f"{pip} download --no-cache-dir -i https://{STORE}/simple/ desk")
     assert done.returncode != 0
     assert not network.requests
+
+
+def test_a_command_names_the_block_that_has_broken_off_a_large_file(network: Network) -> None:
+    large = Wheel(
+        "chair", "1.0", "stranger", more_members=(Member("chair.bin", os.urandom(2**21)),)
+    )
+    network.hosts[COMPANY] = lambda _: Response(200, large.content)
+    blocked = f"sha256:{hashlib.sha256(large.content).hexdigest()}"
+    try:
+        assert dpip("block", blocked, "--why", "mines coins").returncode == 0
+        done = script(
+            f"{require('uv')} pip install --target here https://{COMPANY}/{large.filename}"
+        )
+    finally:
+        network.hosts[COMPANY] = Index([OURS])
+        dpip("unblock", blocked)
+    assert (done.returncode != 0, "mines coins" in done.stderr) == (True, True), done.stderr
 
 
 def test_an_option_of_dpip_as_a_value_does_not_hide_the_command(network: Network) -> None:

@@ -285,9 +285,13 @@ class UvCache:
                 remove_without_links(path)
         if remaining := sorted(path for path in paths if path.exists()):
             projects = " ".join(sorted({judgement.copy.project for judgement in forbidden}))
+            hint = f"delete {remaining[0]}, or run `uv cache clean`"
+            if any(path.parent.resolve() != path.parent for path in remaining):
+                # Both of those would follow the link, perhaps into the user's own files.
+                hint = "somebody has put a link into that cache; choose another with UV_CACHE_DIR"
             raise UvCacheNotCleaned(
                 short_line(f"uv could use its cached copy of {projects}, which your rules forbid"),
-                hint=short_line(f"delete {remaining[0]}, or run `uv cache clean`"),
+                hint=short_line(hint),
             )
 
 

@@ -108,8 +108,9 @@ class DirectUrls:
             response.headers["cache-control"] = "no-store"
 
     async def _may_be_from_elsewhere(self, request: ToolRequest, sha256: str) -> bool:
-        if sha256 in request.location:
-            return False  # The URL names its content, as those of a team's server do.
+        location = f"{request.context.scheme}://{request.location}"
+        if any(source.path_of(location) for source in self._index.named_sources.values()):
+            return False  # A team's server finds a file by the hash in its URL.
         last = last_content(self._catalog, request.url, verify_tls=request.verify_tls)
         if last is not None and last.sha256 == sha256:
             return False
