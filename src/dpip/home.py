@@ -37,9 +37,9 @@ OLDEST_SQLITE = (3, 34)
 """That of RHEL 9 and Debian 11. It lacks RETURNING, DROP COLUMN, STRICT tables and `->>`."""
 
 OWN_HOME_HINT = (
-    "give root a data directory of its own, with `sudo -H` or DPIP_HOME, and first repeat there"
-    " that user's `dpip join`, `dpip config set index_url` and rules. Without them, private names"
-    " would come from PyPI"
+    "give root a data directory of its own, with `sudo -H` (in a container, with DPIP_HOME), and"
+    " first repeat there that user's `dpip join`, `dpip config set index_url` and rules. Without"
+    " them, private names would come from PyPI"
 )
 
 _DAY = 24 * 3600

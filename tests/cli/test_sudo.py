@@ -23,7 +23,9 @@ from tests.simple.fixture_index import FixtureIndex, wheel
 from tests.simple.public_index import PublicIndex
 
 import dpip
+from dpip.base.errors import OutputNotWritable
 from dpip.base.system.processes import start_time
+from dpip.client.setup import setup
 
 NOBODY = 65534
 DPIP = (sys.executable, "-m", "dpip")

@@ -243,7 +243,10 @@ def test_a_blocked_hash_is_refused_at_a_url_that_no_page_lists(world: World, pat
     with world.command(has_rules=True) as command:
         assert command.get(COMPANY, path, Accept="*/*").status == 401
         assert command.get(COMPANY, "/moved", **credentials).status == 302
-        assert command.get(COMPANY, path, **credentials) == (200, b"harmless")
+        assert command.get(COMPANY, path, Custom="1", **credentials) == (200, b"harmless")
+        received = world.network.requests[-1][0].headers
+        assert (received["Custom"], received.get_all("User-Agent")) == ("1", ["pip/1"])
+        assert not [name for name in received if name.lower().startswith(("dpip", "proxy"))]
         assert command.proxy.routing.report.hosts_declined_by_node == {COMPANY}
         contents.append(small)
         refused = command.get(COMPANY, path, Range="bytes=0-2", **credentials)

@@ -33,7 +33,7 @@ from dpip.node.maintenance.schedule import StoreMaintenance
 from dpip.resolver.search.facts import CandidateFile
 from dpip.settings import Settings
 from dpip.simple.model import File, Project
-from dpip.store.archives import leftovers
+from dpip.store.archives import partial_and_metadata
 from dpip.store.archives.content_store import Limit, maintain, opened
 from dpip.store.archives.install_cache import InstallCache
 from dpip.store.archives.owner_files import OwnerFiles
@@ -286,7 +286,7 @@ def test_a_store_keeps_its_metadata(tmp_path: Path, why: str) -> None:
         (tmp_path / "mirror.toml").touch()
     with Databases(tmp_path) as databases:
         files = cache_metadata(databases.catalog, "lamp", 2)
-        leftovers.trim(databases, 3 * MB if why == "it has room" else 1, 0, time.time())
+        partial_and_metadata.trim(databases, 3 * MB if why == "it has room" else 1, 0, time.time())
         assert all(map(databases.catalog.metadata, files))
 
 
@@ -296,10 +296,10 @@ def test_the_metadata_in_a_catalog_of_an_earlier_release_is_counted(tmp_path: Pa
         catalog.write(lambda db: db.execute("DROP TRIGGER metadata_came")).result()
         catalog.write(lambda db: db.execute("DELETE FROM totals")).result()
         cache_metadata(catalog, "before")
-        leftovers.trim(databases, 0, 0, time.time())
+        partial_and_metadata.trim(databases, 0, 0, time.time())
         for _ in range(2):  # The second time replaces the row.
             cache_metadata(catalog, "after")
-        assert leftovers.measure(databases).metadata // MB == 2
+        assert partial_and_metadata.measure(databases).metadata // MB == 2
 
 
 @pytest.mark.process

@@ -8,8 +8,8 @@ and the owner's links and records could lead it to write or kill anything.
                                                   stops if that would lose something of the owner's:
                                                   `in_own_directories`
 
-Root never copies the owner's settings, and never changes those of a tool. A copy that misses one
-setting would install a stranger's package as root.
+Root never copies the owner's settings, and never turns the files of a tool off. A copy that misses
+one setting would install a stranger's package as root.
 """
 
 from __future__ import annotations
@@ -163,8 +163,8 @@ def _warn_of_folder_above(home: Path) -> None:
 
 def _leave_cache_of_uv() -> None:
     """Give uv another cache than another user's. pip turns such a cache off by itself."""
-    from dpip.client.command.uv_caches import names_of_user  # noqa: PLC0415 - only for root
+    from dpip.client.command.uv_caches import cache_names_of_user  # noqa: PLC0415 - only for root
 
-    in_use, *_ = names_of_user(os.environ)
+    in_use, *_ = cache_names_of_user(os.environ)
     if users.other_owner(in_use) is not None:
         os.environ["UV_CACHE_DIR"] = own_cache(in_use)

@@ -193,14 +193,12 @@ class Inbox:
             self._of_sender.update(kobj.sender for kobj in kobjs if kobj.sender is not None)
         return True
 
-    def is_from_stranger(self, kobj: KnowledgeObject) -> bool:
-        """Return whether a stranger has sent an object."""
-        return not _is_own(kobj) and self.is_stranger(kobj.sender)
-
     def _lane_for(self, kobjs: Sequence[KnowledgeObject], caused_by: Item | None) -> _Lane:
         if caused_by is not None:
             return self._lane_of(caused_by)
-        return self._strangers if kobjs and self.is_from_stranger(kobjs[0]) else self._main
+        if kobjs and not _is_own(kobjs[0]) and self.is_stranger(kobjs[0].sender):
+            return self._strangers
+        return self._main
 
     def _lane_of(self, item: Item) -> _Lane:
         return self._strangers if item.is_of_stranger else self._main

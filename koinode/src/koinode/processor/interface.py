@@ -1,6 +1,6 @@
 """Knowledge processor of a node (`node.processor`): queue, handlers, and execution of effects.
 
-Objects are processed one at a time, in the order of the queue. If parts of an object have to be
+Objects are processed one at a time, in the order of `inbox.py`. If parts of an object have to be
 fetched from another node, it is set aside until they arrive, as are later objects with the same
 RID, and processing continues with the others. An object is deleted from the queue in the same
 transaction as its effects, so after a crash it is processed again as a whole.

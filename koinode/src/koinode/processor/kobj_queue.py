@@ -20,7 +20,7 @@ class _Owner(Protocol):
 
 
 class KnowledgeQueue:
-    """The objects that are not processed yet; first in, first out.
+    """The objects that are not processed yet; those of one sender are in the order of arrival.
 
     There is no `get`: only the processor removes objects, so that none is lost.
     """

@@ -63,7 +63,11 @@ class ProjectCache(NamedTuple):
 def caches_of_command(command: ToolCommand) -> list[Path]:
     """Return the user's own caches of any uv that the command may start. They need not exist."""
     folders = _folders_of(command)
-    caches = (_real_path(name, base, folders) for name in _own_names(command) for base in folders)
+    caches = (
+        _resolve_trusted_links(name, base, folders)
+        for name in _own_names(command)
+        for base in folders
+    )
     return list(dict.fromkeys(filter(None, caches)))
 
 
@@ -74,7 +78,7 @@ def caches_behind_links(command: ToolCommand) -> list[Path]:
         base / name
         for name in _own_names(command)
         for base in folders
-        if _real_path(name, base, folders) is None
+        if _resolve_trusted_links(name, base, folders) is None
     )
     own = caches_of_command(command)
     # If the link leads to another cache of the user, that one is cleaned anyway.
@@ -145,7 +149,7 @@ def _is_own_file(file: Path, command: ToolCommand) -> bool:
     folders = _folders_of(command)
     for name in filter(None, names):
         # With `UV_CONFIG_FILE=uv.toml`, the user has chosen only the name, and a clone the content.
-        real = _real_path(name, command.folder, folders)
+        real = _resolve_trusted_links(name, command.folder, folders)
         if real == Path(os.path.realpath(file)):
             return not _is_in_project(real, folders)
     return False
@@ -155,7 +159,7 @@ def _files_of_user(environ: Mapping[str, str]) -> list[Path]:
     return [uv_configuration(scope, environ) for scope in ("user", "global")]
 
 
-def names_of_user(environ: Mapping[str, str]) -> list[str]:
+def cache_names_of_user(environ: Mapping[str, str]) -> list[str]:
     """Return uv's caches outside of any project, as they are written. uv uses the first."""
     configured = _configured_cache(map(read_toml, _files_of_user(environ)), environ)
     if variable := environ.get(CACHE_DIR_VARIABLE):
@@ -164,9 +168,9 @@ def names_of_user(environ: Mapping[str, str]) -> list[str]:
 
 
 def caches_of_user(environ: Mapping[str, str]) -> list[Path]:
-    """Return the real paths of `names_of_user`, without those behind an untrusted link."""
+    """Return the real paths of `cache_names_of_user`, without those behind an untrusted link."""
     here = Path.cwd()
-    caches = (_real_path(name, here, [here]) for name in names_of_user(environ))
+    caches = (_resolve_trusted_links(name, here, [here]) for name in cache_names_of_user(environ))
     return list(dict.fromkeys(filter(None, caches)))
 
 
@@ -189,7 +193,7 @@ def _expanded(name: str) -> str:
 # Links
 
 
-def _real_path(name: str, base: Path, projects: Sequence[Path]) -> Path | None:
+def _resolve_trusted_links(name: str, base: Path, projects: Sequence[Path]) -> Path | None:
     """Return the real path of `base / name`; None if it leads through an untrusted link.
 
     `projects` are the folders in which the command works. Each part of the path is looked at only
@@ -207,8 +211,8 @@ def _real_path(name: str, base: Path, projects: Sequence[Path]) -> Path | None:
             continue
         links += 1
         # Any project can have a link with a relative name, such as `.uv-cache`.
-        is_projects = not Path(name).is_absolute() or _is_in_project(path, projects)
-        if is_projects or _is_of_other_user(status, real) or links > _MAX_LINKS:
+        may_be_from_project = not Path(name).is_absolute() or _is_in_project(path, projects)
+        if may_be_from_project or _is_of_other_user(status, real) or links > _MAX_LINKS:
             return None
         # Windows puts this prefix before the target of a link.
         remaining[:0] = Path(str(target).removeprefix("\\\\?\\")).parts
@@ -223,7 +227,9 @@ def _is_in_project(path: Path, projects: Sequence[Path]) -> bool:
             # People work in their home directory, and keep it in git. A link such as ~/.cache is
             # theirs all the same.
             return False
-        if folder in projects or any(os.path.lexists(folder / each) for each in _PROJECT_MARKERS):
+        # A file does not make its own folder a project, as /opt/company/uv.toml would.
+        markers = {folder / name for name in _PROJECT_MARKERS} - {path}
+        if folder in projects or any(map(os.path.lexists, markers)):
             return True
     return False
 

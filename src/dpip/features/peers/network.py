@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
     from dpip.base.timeouts import Timeouts
     from dpip.features.peers.discovery.koi import PeerGraph
-    from dpip.features.peers.peer import Discovery, Peer, PeerLocation
+    from dpip.features.peers.peer import Discovery, Peer
     from dpip.settings import Settings
 
 LAN_HASTE = 3
@@ -98,16 +98,17 @@ class PeerNetwork:
         """Return those of some peers that the owner has chosen. Anybody may be one of the rest."""
         # By URL, because that decides who answers. A stranger's profile can name the URL of a
         # chosen node, and `PeerTable.usable` then returns only one of the two.
-        urls = {where.url for where in self.table.known if self._is_chosen(where)}
+        urls = {peer.location.url for peer in self.table.known.values() if self._is_chosen(peer)}
         return [peer for peer in peers if peer.location.url in urls]
 
-    def _is_chosen(self, location: PeerLocation) -> bool:
-        if location.rid:
-            return self._koi.is_chosen(location)
+    def _is_chosen(self, peer: Peer) -> bool:
+        if peer.location.rid:
+            return self._koi.is_chosen(peer.location)
         if self.local.secret:
-            return True  # It has proved that it has the secret, or it would not be usable.
-        # The owner has named the machines of a cluster, but not those that share a LAN with it.
-        return self.addresses.is_cluster and not self.addresses.is_lan
+            # It has an id only while its answers to greetings prove that it has the secret.
+            return bool(peer.id)
+        # Any machine in a private network may join a cluster, but the owner has named only some.
+        return peer.location.host in self.addresses.named
 
     async def wait_ready(self) -> None:
         """Wait until the peers that were just found had time to answer."""

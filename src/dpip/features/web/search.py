@@ -281,8 +281,11 @@ class _Position(NamedTuple):
 
 
 def _first_position(catalog: Catalog) -> _Position:
-    [(metadata_row,)] = catalog.read("SELECT coalesce(max(rowid), 0) FROM metadata")
-    return _Position("", catalog.last_change() - RECENT_CHANGES, metadata_row)
+    return _Position("", catalog.last_change() - RECENT_CHANGES, _last_metadata_row(catalog))
+
+
+def _last_metadata_row(catalog: Catalog) -> int:
+    return int(catalog.read("SELECT coalesce(max(rowid), 0) FROM metadata")[0][0])
 
 
 def _read_catalog(
@@ -296,14 +299,16 @@ def _read_catalog(
     changes = dict(catalog.changed_since(position.change))
     # `uv lock` fetches metadata without its file, which the catalog does not list as a change.
     query = "SELECT rowid, key FROM metadata WHERE rowid>? ORDER BY rowid LIMIT ?"
-    keys = dict(catalog.read(query, position.metadata_row, RELEASES_PER_STEP))
+    # After gc has deleted the newest rows, SQLite gives their numbers to others.
+    last_row = min(position.metadata_row, _last_metadata_row(catalog))
+    keys = dict(catalog.read(query, last_row, RELEASES_PER_STEP))
     file_keys = map(metadata_keys.file_key_in, keys.values())
     described = [file.project for key in file_keys for file in catalog.files_with_key(key)]
     pages = map(catalog.page_record, [*changes.values(), *described])
     next_position = _Position(
         name=max(listed, default=position.name),
         change=max(changes, default=position.change),
-        metadata_row=max(keys, default=position.metadata_row),
+        metadata_row=max(keys, default=last_row),
     )
     return listed, {page.name: page.source for page in pages if page}, next_position
 

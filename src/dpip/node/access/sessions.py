@@ -46,6 +46,7 @@ async def open_page(owner: Owner, request: Request) -> Response:
     if member_in(ticket):
         is_ours = True
     elif client is None or server is None:
+        # ASGI allows that, although the node's own server always knows both.
         is_ours = False
     else:
         is_ours = not await asyncio.to_thread(is_other_user, client, server)

@@ -99,7 +99,7 @@ async def _answer(application: ASGIApp, request: web.BaseRequest) -> web.StreamR
     exchange = _Exchange(request, connection)
     connection.begin_request()
     try:
-        if not await _take_budget(request, scope, connection):
+        if not await _may_enter(request, scope, connection):
             return _error(503, "busy", "too many large requests without a token")
         await application(scope, exchange.receive, exchange.send)
     except Exception as error:  # noqa: BLE001 - the border of every application
@@ -118,7 +118,7 @@ async def _answer(application: ASGIApp, request: web.BaseRequest) -> web.StreamR
     return exchange.response
 
 
-async def _take_budget(request: web.BaseRequest, scope: Scope, connection: Connection) -> bool:
+async def _may_enter(request: web.BaseRequest, scope: Scope, connection: Connection) -> bool:
     """Charge a request without a valid token to the budget; return whether it may enter."""
     budget = connection.budget
     head_size = len(request.raw_path) + sum(len(k) + len(v) for k, v in request.raw_headers)

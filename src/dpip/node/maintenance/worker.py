@@ -22,7 +22,7 @@ from dpip.base.errors import DpipError
 from dpip.base.system.processes import lower_priority
 from dpip.ipfs import disk
 from dpip.store import disk_reserve
-from dpip.store.archives import leftovers
+from dpip.store.archives import partial_and_metadata
 from dpip.store.archives.content_store import Limit, left_for_archives, maintain, opened
 from dpip.store.archives.install_cache import InstallCache
 from dpip.store.archives.partial_files import delete_partial_files
@@ -38,14 +38,14 @@ def main(home: Path, hot_size: int, store_size: int, *, split: bool = True) -> i
     delete_partial_files(home, time.time(), needs_room=False)
     try:
         with Databases(home) as databases, opened(home) as archives:
-            of_archives, of_installs = disk.store_size(archives), InstallCache(home)
-            leftovers.trim(
-                databases, store_size, of_archives + sum(of_installs.size()), time.time()
+            of_archives, install_cache = disk.store_size(archives), InstallCache(home)
+            partial_and_metadata.trim(
+                databases, store_size, of_archives + sum(install_cache.size()), time.time()
             )
             # Running downloads take no room from archives yet. One that is larger than the limit
             # would push all of them out, and be removed itself a minute later.
-            metadata = leftovers.measure(databases).metadata
-            bytecode, _ = of_installs.trim(store_size, of_archives + metadata)
+            metadata = partial_and_metadata.measure(databases).metadata
+            bytecode, _ = install_cache.trim(store_size, of_archives + metadata)
             limit = Limit(databases, left_for_archives(store_size, bytecode, metadata))
             limit.forget_lost(archives)
             done = maintain(

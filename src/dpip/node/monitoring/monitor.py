@@ -91,7 +91,7 @@ class RequestMonitor:
                 self._note_broken_off(path, error)
                 # A large file is refused for its hash only at its end. Its tool sees a broken
                 # connection, so the command has to give the reason.
-                refused = error if error.http_status < 500 else None
+                refused = error if (error.http_status or 500) < 500 else None
             else:
                 error = stopping_poetry(error, request)
                 await deliver(error_response(error, for_owner=self._is_owner(request)))

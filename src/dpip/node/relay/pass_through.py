@@ -28,15 +28,16 @@ from dpip.simple.client import ask, body
 from dpip.simple.repository import NotStored, UpstreamInvalid
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Iterable
+    from collections.abc import AsyncIterator
 
     from dpip.node.interfaces.rules import ReleaseRules
     from dpip.node.relay.connections import ToolConnections
     from dpip.node.relay.tool_request import ToolRequest
 
-_REQUEST_HEADERS = frozenset({b"accept", b"cache-control", b"git-protocol"})
-"""What the host gets besides the tool's User-Agent and credentials. Ranges and conditions are not
-among them, because only a whole response has a hash."""
+_NOT_FOR_HOST = (b"host", b"authorization", b"cookie", b"connection", b"accept-encoding", b"dpip-")
+"""The beginnings of headers that are for the node, or that the node's HTTP client sets itself."""
+_FOR_PART = (b"range", b"if-")
+"""Those with which a host may send only a part, or nothing. Only a whole response has a hash."""
 _RESPONSE_HEADERS = frozenset(
     {b"content-disposition", b"content-encoding", b"content-length", b"content-type"}
     | {b"location", b"retry-after", b"set-cookie", b"www-authenticate"}
@@ -70,8 +71,11 @@ class PassThrough:
         return await self._checked_response(request, filename)
 
     async def _checked_response(self, request: ToolRequest, filename: str) -> Response:
-        sent = _only(_REQUEST_HEADERS, request.http.headers.raw)
-        headers = {name.decode(): value.decode("latin-1") for name, value in sent}
+        headers = {
+            name.decode().title(): value.decode("latin-1")
+            for name, value in request.http.headers.raw
+            if not name.startswith((*_NOT_FOR_HOST, *_FOR_PART))
+        }
         headers["Accept-Encoding"] = "identity"
         # The tool follows a redirect itself, so that each URL passes the rules.
         transport = self.connections.transport(request)
@@ -97,12 +101,7 @@ class PassThrough:
             # A small file is one piece, so its block is still answered with a status and a reason.
             pieces = await begun(request.http, holding_back_last(hashed(), check))
             response = StreamingResponse(pieces, answer.status)
-        response.raw_headers = _only(_RESPONSE_HEADERS, answer.raw_headers)
+        received = ((name.lower(), value) for name, value in answer.raw_headers)
+        response.raw_headers = [field for field in received if field[0] in _RESPONSE_HEADERS]
         response.raw_headers.append((PASSED_ON.encode(), b"1"))
         return response
-
-
-def _only(
-    names: frozenset[bytes], headers: Iterable[tuple[bytes, bytes]]
-) -> list[tuple[bytes, bytes]]:
-    return [(name.lower(), value) for name, value in headers if name.lower() in names]

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.base.system.databases import open_existing
 from dpip.store.catalog import metadata_keys, schema
+from dpip.store.catalog.file_records import OWN_INDEX
 from dpip.store.sqlite import handle_sqlite_error
 
 if TYPE_CHECKING:
@@ -34,7 +35,7 @@ class MetadataRow(NamedTuple):
 
 
 def count_once(catalog: Catalog) -> None:
-    """Make a catalog of an earlier release keep its `metadata_bytes`. Takes time the first time."""
+    """Make an older catalog keep its `metadata_bytes`. Takes time the first time."""
     if catalog.read("SELECT 1 FROM totals WHERE key='metadata_bytes'"):
         return
 
@@ -45,15 +46,19 @@ def count_once(catalog: Catalog) -> None:
     catalog.write(write).result()
 
 
-def rows_beyond(catalog: Catalog, limit: float, kept_files: Container[str]) -> list[MetadataRow]:
+def rows_beyond(
+    catalog: Catalog, limit: float, kept_files: Container[str], *, only_extra: bool
+) -> list[MetadataRow]:
     """Return the oldest rows, without which the rest has at most `limit` bytes.
 
-    The rows of `kept_files`, which are file keys, are neither returned nor counted.
+    The rows of `kept_files`, which are file keys, are neither returned nor counted. With
+    `only_extra`, that also holds for all rows but the metadata of extra indexes.
     """
     beyond, size = [], 0
     # Metadata first, because an install needs it, and provenance is only asked for.
-    for table in schema.METADATA_TABLES:
-        query = f"SELECT rowid, key, length(body) FROM {table} ORDER BY rowid DESC"
+    for table in ("metadata",) if only_extra else schema.METADATA_TABLES:
+        where = f"WHERE index_url!='{OWN_INDEX}'" if only_extra else ""
+        query = f"SELECT rowid, key, length(body) FROM {table} {where} ORDER BY rowid DESC"
         for row in (MetadataRow(table, *values) for values in catalog.read(query)):
             if metadata_keys.file_key_in(row.key) not in kept_files:
                 size += row.size
@@ -70,7 +75,7 @@ def delete(catalog: Catalog, rows: list[MetadataRow]) -> None:
         catalog.write(partial(_delete_rows, rows[start : start + ROWS_AT_ONCE])).result()
     try:
         # Not by the catalog's writer: a checkpoint cannot run inside its transactions. The file of
-        # an earlier release does not shrink, but SQLite reuses its space.
+        # an older catalog does not shrink, but SQLite reuses its space.
         with open_existing(catalog.path) as connection:
             connection.executescript("PRAGMA incremental_vacuum; PRAGMA wal_checkpoint(PASSIVE);")
     except sqlite3.Error as error:

@@ -393,13 +393,15 @@ def test_the_caches_of_a_command(tmp_path: Path) -> None:
         ("uv run --no-config job.py", "job.py"),
         ("uv sync --config-file uv.toml", "uv.toml"),
         ("uv sync --config-file ../named.toml", None),
+        ("uv sync --config-file ../company/uv.toml", None),
         ("uv sync --no-config", None),
         ("pip install demo", None),
     ],
 )
 def test_only_a_projects_cache_is_replaced(tmp_path: Path, argv: str, found_in: str | None) -> None:
     (project := tmp_path / "project").mkdir()
-    for path in (project / "uv.toml", tmp_path / "named.toml"):
+    (tmp_path / "company").mkdir()
+    for path in (project / "uv.toml", tmp_path / "named.toml", tmp_path / "company/uv.toml"):
         path.write_text('cache-dir = "named"')
     (project / "job.py").write_text("# /// script\n# tool.uv.cache-dir = 'inline'\n# ///\n")
     found = project_cache(ToolCommand(argv.split(), project, {}))

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import functools
+from typing import Any
 
 import pytest
 from starlette.requests import Request
@@ -272,21 +273,26 @@ class FalseClaimant(FakePeer):
         return await super().answer(request)
 
 
-def test_a_peer_on_a_lan_cannot_force_a_downgrade(run: Run) -> None:
+@pytest.mark.parametrize("is_lan", [True, False], ids=["lan", "cluster"])
+def test_a_peer_on_a_lan_cannot_force_a_downgrade(run: Run, is_lan: bool) -> None:
     async def scenario(local: LocalNetwork) -> None:
         local.index.add("demo", newer := wheel("demo", "2.0"))
         await local.fake(FalseClaimant(content=DEMO.sha256[:16].encode()))
         node = local.nodes[url := await local.node(page_max_age=0)]
         # Set after joining, so that the test sends no multicast.
-        node.features.peers.network.addresses.is_lan = True
+        node.features.peers.network.addresses.is_lan = is_lan
         await local.get(f"{url}/simple/demo/")
+        # The owner has named another machine, and this peer has come by itself.
+        node.features.peers.network.addresses.named = {"127.0.0.2"}
         local.index.switches.status = 503
         assert newer.sha256 in str(await local.get(f"{url}/simple/demo/"))
 
     run(scenario)
 
 
-@pytest.mark.parametrize("chosen_by", ["nobody", "key", "dpip peers add", "a forged profile"])
+@pytest.mark.parametrize(
+    "chosen_by", ["nobody", "key", "dpip peers add", "a forged profile", "no secret"]
+)
 def test_only_a_chosen_node_of_koi_net_can_narrow_a_page(
     run: Run, monkeypatch: pytest.MonkeyPatch, chosen_by: str
 ) -> None:
@@ -296,7 +302,11 @@ def test_only_a_chosen_node_of_koi_net_can_narrow_a_page(
         rid = f"orn:koi-net.node:office+{'0' * 64}"
         location = PeerLocation(local.urls[0], rid, is_trusted=chosen_by == "key")
         monkeypatch.setattr(PeerGraph, "locations", lambda _: [location])
-        url = await local.node(cluster="", page_max_age=0)
+        # With a secret, the stranger is also a candidate of the cluster, whose greeting fails.
+        way: dict[str, Any] = (
+            {"cluster_secret": "s" * 32} if chosen_by == "no secret" else {"cluster": ""}
+        )
+        url = await local.node(page_max_age=0, **way)
         monkeypatch.setattr(NetworkGraph, "has_agreed", lambda *_: chosen_by != "a forged profile")
         if chosen_by in {"dpip peers add", "a forged profile"}:
             local.nodes[url].features.peers.koi_node.added.add(rid)
@@ -304,7 +314,7 @@ def test_only_a_chosen_node_of_koi_net_can_narrow_a_page(
         local.index.switches.status = 503
         page = str(await local.get(f"{url}/simple/demo/"))
         assert DEMO.sha256 in page
-        assert (newer.sha256 in page) == (chosen_by in {"nobody", "a forged profile"})
+        assert (newer.sha256 in page) == (chosen_by not in {"key", "dpip peers add"})
 
     run(scenario)
 

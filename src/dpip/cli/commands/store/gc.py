@@ -20,7 +20,7 @@ from dpip.ipc.admin import STORE_USE
 from dpip.ipfs import disk
 from dpip.ipfs.disk import GRACE, PIN, collect, compact
 from dpip.store import disk_reserve
-from dpip.store.archives import leftovers
+from dpip.store.archives import partial_and_metadata
 from dpip.store.archives.content_store import Limit, hot_size_of, left_for_archives, opened
 from dpip.store.archives.install_cache import CacheSize, InstallCache
 from dpip.store.catalog.tombstones import Reason
@@ -44,7 +44,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--cache",
         action="store_true",
-        help="Also delete downloaded packages that you have not pinned",
+        help="Also delete downloaded packages that you have not pinned, and their metadata",
     )
     parser.add_argument(
         "--deleted",
@@ -115,7 +115,7 @@ def _collect(config: settings.Settings, args: argparse.Namespace) -> int:
         if not args.dry_run:
             answer["freed"] = disk.trim(archives, hot_size_of(config)).freed
         # After the archives, because the metadata of a project stays as long as any of its files.
-        dropped, metadata = _trim_leftovers(
+        dropped, metadata = _trim_partial_and_metadata(
             databases, archives, args, size_limit, sum(kept) + sum(cleared)
         )
         limit = Limit(databases, left_for_archives(size_limit, kept.bytecode, metadata))
@@ -138,7 +138,9 @@ def _collect(config: settings.Settings, args: argparse.Namespace) -> int:
             answer["freed"] += sum(dropped)
             with Progress("compacting", unit="B") as copying:
                 answer["freed"] += compact(archives.store, progress=copying.show).freed
-        answer["size"] = disk.store_size(archives) + sum(kept) + sum(leftovers.measure(databases))
+        answer["size"] = (
+            disk.store_size(archives) + sum(kept) + sum(partial_and_metadata.measure(databases))
+        )
     try:
         answer["freed"] += 0 if args.dry_run else team_pins.remove_unused(config.home)
     except DpipError as error:
@@ -171,19 +173,19 @@ def _trim_install_cache(
     return kept, CacheSize(before.bytecode - kept.bytecode, before.prepared - kept.prepared)
 
 
-def _trim_leftovers(
+def _trim_partial_and_metadata(
     databases: Databases,
     archives: Archives,
     args: argparse.Namespace,
     size_limit: int,
     of_installs: int,
-) -> tuple[leftovers.Leftovers, int]:
+) -> tuple[partial_and_metadata.Sizes, int]:
     """Delete partial downloads and metadata; return what goes, and the metadata that stays."""
     other_size, now = disk.store_size(archives) + of_installs, archives.store.clock()
-    dropped = leftovers.trim(
-        databases, size_limit, other_size, now, clears=args.cache, dry_run=args.dry_run
+    dropped = partial_and_metadata.trim(
+        databases, size_limit, other_size, now, delete_all=args.cache, dry_run=args.dry_run
     )
-    metadata = leftovers.measure(databases).metadata
+    metadata = partial_and_metadata.measure(databases).metadata
     return dropped, metadata - dropped.metadata if args.dry_run else metadata
 
 
@@ -193,7 +195,7 @@ def _lines(
     size: int,
     *,
     cleared: CacheSize,
-    dropped: leftovers.Leftovers,
+    dropped: partial_and_metadata.Sizes,
     dry_run: bool,
 ) -> list[str]:
     """Return what is removed, and as the last line the sum and the size of the store."""

@@ -74,7 +74,7 @@ _ARCHIVE = re.compile(rf"{ARCHIVE_PATTERN}\b")
 
 
 class UvCacheNotCleaned(DpipError):
-    """uv's cache has packages that the rules forbid, and they cannot be removed."""
+    """dpip cannot remove forbidden packages from uv's cache, or cannot safely look for them."""
 
     slug = "uv-cache-not-cleaned"
 

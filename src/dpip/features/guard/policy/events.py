@@ -44,7 +44,7 @@ MAX_SIZE = 8192
 _PURPOSE = b"dpip-verdict\n"
 
 
-class _Signed(msgspec.Struct):
+class _Signed(msgspec.Struct, forbid_unknown_fields=True):
     entry: str = msgspec.field(name="ruling")
     public_key: str
     signature: str

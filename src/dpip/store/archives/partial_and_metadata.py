@@ -23,17 +23,17 @@ METADATA_SHARE = 0.1
 """Of the size limit: what a full store keeps of the metadata of projects that it has no file of."""
 
 
-class Leftovers(NamedTuple):
+class Sizes(NamedTuple):
     """Bytes of partial downloads, and of metadata."""
 
     partial: int
     metadata: int
 
 
-def measure(databases: Databases) -> Leftovers:
+def measure(databases: Databases) -> Sizes:
     """Return their present size. Raises the errors of the catalog."""
     metadata = databases.catalog.totals()["metadata_bytes"]
-    return Leftovers(size_of_partial_files(databases.home.root), metadata)
+    return Sizes(size_of_partial_files(databases.home.root), metadata)
 
 
 def trim(
@@ -42,41 +42,41 @@ def trim(
     other_size: int,
     now: float,
     *,
-    clears: bool = False,
+    delete_all: bool = False,
     dry_run: bool = False,
-) -> Leftovers:
+) -> Sizes:
     """Delete what has expired or does not fit; return its size. Raises the errors of databases.
 
     `limit` is that of the store in bytes, or 0 for none, and `other_size` is what the rest of the
-    store takes. `now` is in seconds since the epoch. With `clears`, all that may go is deleted.
+    store takes. `now` is in seconds since the epoch. With `delete_all`, all that may go is deleted.
     """
     # A full disk must not stop the caller, who is about to make room by deleting archives.
     with suppress(DiskFull):
-        cached_metadata.count_once(databases.catalog)
-    needs_room = clears or 0 < limit < other_size + sum(measure(databases))
+        if not dry_run:
+            cached_metadata.count_once(databases.catalog)
+    needs_room = delete_all or 0 < limit < other_size + sum(measure(databases))
     home = databases.home.root
     partial = delete_partial_files(home, now, needs_room=needs_room, dry_run=dry_run)
     if not needs_room:
-        return Leftovers(partial, 0)
-    rows = _metadata_beyond(databases, 0 if clears else limit * METADATA_SHARE)
+        return Sizes(partial, 0)
+    rows = _metadata_beyond(databases, 0 if delete_all else limit * METADATA_SHARE)
     if not dry_run:
         try:
             cached_metadata.delete(databases.catalog, rows)
         except DiskFull:
-            return Leftovers(partial, 0)
-    return Leftovers(partial, sum(row.size for row in rows))
+            return Sizes(partial, 0)
+    return Sizes(partial, sum(row.size for row in rows))
 
 
 def _metadata_beyond(databases: Databases, size: float) -> list[cached_metadata.MetadataRow]:
     """Return the oldest metadata that may be removed, so that `size` bytes of that kind stay.
 
-    That of projects with a stored or prefetched file always stays, and so does a mirror's.
+    That of projects with a stored or prefetched file always stays, and so does that of the index
+    that the node mirrors.
     """
     catalog = databases.catalog
     if catalog.totals()["metadata_bytes"] <= size:
         # The usual case, in which it is not worth reading the pages of all stored projects.
-        return []
-    if databases.home.mirror_config.is_file():
         return []
     archives = list(catalog.archives())
     names = {name.removesuffix(METADATA_SUFFIX) for name in prefetched_names(databases.state)}
@@ -86,4 +86,6 @@ def _metadata_beyond(databases: Databases, size: float) -> list[cached_metadata.
     for project in by_project(names):
         for file in catalog.files_of_all_indexes(project):
             kept.update((file.key, file.sha256 or file.key))
-    return cached_metadata.rows_beyond(catalog, size, kept)
+    return cached_metadata.rows_beyond(
+        catalog, size, kept, only_extra=databases.home.mirror_config.is_file()
+    )
