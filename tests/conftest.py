@@ -29,6 +29,8 @@ if TYPE_CHECKING:
     from collections.abc import Generator, Iterator
     from pathlib import Path
 
+pytest_plugins = ["tests.costs"]
+
 # A machine under load is slow at everything, and that is no property of the code.
 settings.register_profile("load", deadline=None, suppress_health_check=[HealthCheck.too_slow])
 settings.load_profile("load")

@@ -11,11 +11,13 @@ import signal
 import sys
 import tempfile
 import textwrap
+import time
 import traceback
 from concurrent.futures import ThreadPoolExecutor, as_completed
 from pathlib import Path
 
 import pytest
+from tests import costs
 from tests.isolation import isolate
 from tests.parity import cases
 from tests.parity.cases import DIMENSIONS, Case
@@ -56,15 +58,19 @@ class Runner:
     def __init__(self, folder: Path, servers: Servers, *, verbose: bool, keep: bool) -> None:
         self.folder, self.servers, self.verbose, self.keep = folder, servers, verbose, keep
         self.certificates = Certificates(folder)
+        self.seconds: dict[Case, float] = {}
 
     def check(self, case: Case) -> tuple[str, str]:
         """Return the verdict on a case, and what there is to say about it."""
+        began = time.monotonic()
         try:
             return self._check(case)
         except pytest.skip.Exception as missing:
             return "skipped", str(missing)
         except (Exception, pytest.fail.Exception):  # noqa: BLE001
             return "BROKEN", traceback.format_exc(limit=-3)
+        finally:
+            self.seconds[case] = time.monotonic() - began
 
     def _check(self, case: Case) -> tuple[str, str]:
         steps, folder = STEPS.get(case, combination), Path(tempfile.mkdtemp(dir=self.folder))
@@ -154,9 +160,13 @@ def run(chosen: list[Case], options: argparse.Namespace) -> int:
                 print(textwrap.indent(text.rstrip(), "    "), flush=True)
             if word not in GOOD and options.exit_first:
                 break
-    times = os.times()
+    print("seconds  slowest cases")
+    for case, seconds in collections.Counter(runner.seconds).most_common(costs.ROWS):
+        print(f"{seconds:7.1f}  {case}")
+    _, processor, processes = costs.so_far()
     totals = ", ".join(f"{count} {word}" for word, count in sorted(counts.items()))
-    print(f"{len(chosen)} cases: {totals}; {sum(times[:4]):.0f} s of processor time without nodes")
+    print(f"{processes} processes, and {processor:.0f} s of processor time without nodes")
+    print(f"{len(chosen)} cases: {totals}")
     return int(any(not word.startswith(GOOD) for word in counts))
 
 

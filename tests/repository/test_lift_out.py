@@ -29,8 +29,8 @@ def lift(into: Path) -> None:
     for name in ("backoff", "debug_log", "errors", "hashes", "http/pool", "turns"):
         shutil.copy(ROOT / f"src/dpip/base/{name}.py", into / f"{NAME}_base/{name}.py")
     copy(ROOT / "tests/ipfs", into / "tests/ipfs")
-    for name in ("ports.py", "programs.py", "systems.py", "waiting.py", "conftest.py"):
-        shutil.copy(ROOT / "tests" / name, into / "tests" / name)
+    for name in ("conftest", "costs", "ports", "programs", "systems", "waiting"):
+        shutil.copy(ROOT / f"tests/{name}.py", into / "tests")
     for name in ("loopback_only.py", "private_home.py"):
         shutil.copy(ROOT / "koinode/tests" / name, into)
     for path in into.rglob("*.py"):
