@@ -133,11 +133,12 @@ bytecode: $(STAMP)
 
 unit: unit-dpip unit-koinode ## Run only the fast tests
 
+FAST := -m "not (process or full or long or outside)"
 unit-dpip: $(STAMP)
-	$(PYTEST)
+	$(PYTEST) $(FAST)
 
 unit-koinode: $(STAMP)
-	cd koinode && $(PYTEST) -n 2
+	cd koinode && $(PYTEST) -n 2 -m "not (process or full)"
 
 # What differs between versions of Python and of SQLite: each kind of database, and a node that
 # starts, installs, and installs again offline. CI runs this on those that get no other tests.
@@ -180,7 +181,7 @@ test-windows: $(STAMP) ## Run the tests under Wine
 	.ci/peers/windows "$(TOOLS)"
 	$(WINE_PYTEST) -n 2 -m "process and not alone" tests/base/system
 	$(WINE_PYTEST) -n 0 -m alone tests/base/system
-	$(WINE_PYTEST) -n auto
+	$(WINE_PYTEST) -n auto $(FAST)
 
 # koinode as its users get it: installed into an empty environment, and tested without dpip or src/.
 .PHONY: test-koinode-alone

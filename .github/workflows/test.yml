@@ -47,7 +47,7 @@ jobs:
             --requirement locks/dev.txt --requirement locks/peers/uv.txt
           python -m pip install --no-deps --no-build-isolation --config-settings editable_mode=compat --editable . --editable koinode
       - name: Test dpip in one process
-        run: python -m pytest -n auto -q
+        run: python -m pytest -n auto -q -m "not (process or full or long or outside)"
       - name: Test koinode
         working-directory: koinode
         run: python -m pytest -n auto -q -m "not full"
