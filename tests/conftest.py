@@ -23,7 +23,7 @@ import loopback_only
 import private_home
 import pytest
 from hypothesis import HealthCheck, settings
-from tests import programs
+from tests import programs, warm_start
 
 if TYPE_CHECKING:
     from collections.abc import Generator, Iterator
@@ -104,12 +104,13 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
     _may_start_processes = any(map(item.get_closest_marker, ("process", "full", "outside")))
 
 
-def pytest_sessionstart() -> None:
-    """Ask pip for its default index once, so that the answer is in dpip's cache for every test.
+def pytest_sessionstart(session: pytest.Session) -> None:
+    """Start the warm process, and put pip's default index into dpip's cache for every test.
 
     Otherwise the first test that needs it would start pip, and fail unless it is marked `process`.
     Which test is the first depends on the order, and on what the machine has cached before.
     """
+    session.config.add_cleanup(warm_start.start())
     # The tests of `ipfs/` also run without the rest of dpip.
     with contextlib.suppress(ModuleNotFoundError):
         from dpip.base.http.pip_config import public_index
@@ -131,6 +132,17 @@ def private_environment(
     monkeypatch.setenv("PATH", sysconfig.get_path("scripts"), prepend=os.pathsep)
     monkeypatch.setenv("PIP_CACHE_DIR", str(tmp_path / "pip-cache"))
     monkeypatch.setenv("PIP_DISABLE_PIP_VERSION_CHECK", "1")
+
+
+@pytest.fixture(autouse=True)
+def forked_nodes(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let a command inside the test's process fork the node that it starts."""
+    if _may_start_processes and not request.node.get_closest_marker("unforked"):
+        # The tests of `ipfs/` also run without the rest of dpip.
+        with contextlib.suppress(ModuleNotFoundError):
+            from dpip.client import control
+
+            monkeypatch.setattr(control, "_RUN_ARGUMENTS", warm_start.NODE_ARGUMENTS)
 
 
 @pytest.fixture(autouse=True)

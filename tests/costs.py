@@ -14,6 +14,7 @@ from pathlib import PurePosixPath
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 import pytest
+from tests import warm_start
 
 if TYPE_CHECKING:
     from collections.abc import Generator, Iterable, Iterator, Mapping
@@ -30,7 +31,7 @@ class Cost(NamedTuple):
 
     seconds: float
     processor_seconds: float
-    """Also those of child processes that have ended, but not of a node that dpip has detached."""
+    """Also those of children and forks that have ended, but not of a node that is detached."""
     processes: int
     """Those that this process has started itself, without their own children."""
 
@@ -50,7 +51,8 @@ sys.addaudithook(_count_processes)
 
 def so_far() -> Cost:
     """Return the running totals of this process."""
-    return Cost(time.monotonic(), sum(os.times()[:4]), _started_processes)
+    processor = sum(os.times()[:4]) + warm_start.processor_seconds()
+    return Cost(time.monotonic(), processor, _started_processes)
 
 
 def _total(costs: Iterable[Cost]) -> Cost:

@@ -12,9 +12,9 @@ import io
 import os
 import platform
 import re
+import shlex
 import shutil
 import subprocess
-import sys
 import tarfile
 import tempfile
 import venv
@@ -39,6 +39,7 @@ from tests.parity.network import (
 )
 from tests.parity.tools import program_of
 from tests.ports import free_port
+from tests.warm_start import DPIP
 
 
 def sources_of(wheel: Wheel) -> dict[str, str]:
@@ -192,7 +193,8 @@ class World(contextlib.ExitStack):
         # First, because a missing program skips the test, and nobody would stop the servers.
         self._programs = folder / "bin"
         self._programs.mkdir()
-        (self._programs / "dpip").symlink_to(Path(sys.executable).with_name("dpip"))
+        (self._programs / "dpip").write_text(f'#!/bin/sh\nexec {shlex.join(DPIP)} "$@"\n')
+        (self._programs / "dpip").chmod(0o755)
         for tool in ("uv", "poetry", "pdm", "pipenv"):
             (self._programs / tool).symlink_to(program_of(tool))
         (self._programs / "uvx").symlink_to(program_of("uv").with_name("uvx"))

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 from tests.features.guard.records import ask
-from tests.features.guard.test_guarantees import DPIP, CachedIndex
+from tests.features.guard.test_guarantees import CachedIndex
 from tests.features.guard.test_guarantees import index as public  # noqa: F401 - a fixture
 from tests.features.snapshots.test_commands import locked_project
 from tests.features.snapshots.test_snapshot import export, state
@@ -24,6 +24,7 @@ from tests.node.uploading import token, upload
 from tests.programs import require
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 from tests.timeouts import expiring
+from tests.warm_start import DPIP
 
 from dpip.client.setup.shell_files import script_path
 from dpip.features.published.following.followed import FollowedIndex

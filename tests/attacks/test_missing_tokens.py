@@ -12,11 +12,12 @@ from pathlib import Path
 
 import pytest
 from tests.features.guard.records import command
-from tests.features.guard.test_guarantees import DPIP, CachedIndex, index  # noqa: F401 - a fixture
+from tests.features.guard.test_guarantees import CachedIndex, index  # noqa: F401 - a fixture
 from tests.node.nodes import AnyNode, dpip, node
 from tests.node.uploading import token, upload
 from tests.programs import require
 from tests.simple.fixture_index import wheel
+from tests.warm_start import DPIP
 
 from dpip.base.invitation import Invitation
 

@@ -12,13 +12,14 @@ import sys
 from pathlib import Path
 
 import pytest
-from tests.cli.test_setup import DPIP, in_new_shell, index, pip, run, user
+from tests.cli.test_setup import in_new_shell, index, pip, run, user
 from tests.node.nodes import dpip, dpip_without_root, node
 from tests.node.uploading import token, upload
 from tests.ports import free_port
 from tests.simple.fixture_index import wheel
 from tests.timeouts import expiring
 from tests.waiting import until
+from tests.warm_start import DPIP
 
 from dpip.base.system import services
 from dpip.base.system.locks import try_lock

@@ -17,7 +17,7 @@ from tests.simple.public_index import PublicIndex
 from dpip import settings
 from dpip.home import Home
 
-pytestmark = pytest.mark.process
+pytestmark = [pytest.mark.process, pytest.mark.unforked]
 
 
 @pytest.fixture

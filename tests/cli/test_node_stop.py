@@ -24,6 +24,7 @@ from dpip.ipc.process import home_lock, is_locked
 
 pytestmark = [
     pytest.mark.process,
+    pytest.mark.unforked,
     pytest.mark.skipif(sys.platform == "win32", reason="it needs signals"),
 ]
 

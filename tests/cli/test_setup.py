@@ -25,6 +25,7 @@ from tests.ports import free_port
 from tests.programs import require
 from tests.simple.fixture_index import FixtureIndex, wheel
 from tests.simple.public_index import PublicIndex
+from tests.warm_start import DPIP
 
 from dpip.client import control
 from dpip.client.command.command_files import ToolCommand
@@ -39,7 +40,6 @@ version = "0"
 requires-python = ">=3.11"
 dependencies = ["demo"]
 """
-DPIP = (sys.executable, "-m", "dpip")
 PIP = "[global]\ntimeout = 9\nindex-url = {url}\n"
 
 
@@ -160,7 +160,7 @@ def test_uv_in_a_home_with_private_packages(
     assert dpip("setup").returncode == 0
     Path("pyproject.toml").write_text(PROJECT)
     Path("private.in").write_text("acme")
-    for number, uv in enumerate((("uv",), (sys.executable, "-m", "dpip", "run", "uv"))):
+    for number, uv in enumerate((("uv",), (*DPIP, "run", "uv"))):
         installed = in_new_shell(*uv, "pip", "install", "--target", str(number), "acme", "demo")
         assert "+ acme==1.0" in installed.stderr
         assert in_new_shell(*uv, "lock", "--upgrade").returncode == 0

@@ -24,7 +24,7 @@ from pathlib import Path
 from unittest.mock import patch
 
 import pytest
-from tests import programs
+from tests import programs, warm_start
 from tests.node import surroundings
 from tests.node.in_process import NodeThread
 
@@ -121,7 +121,8 @@ def node_process(home: Path, *flags: str, port: int = 0, **environ: str) -> Iter
 def dpip(*argv: str, **environ: str) -> Done:
     """Run `dpip` with these arguments and variables; return its exit code and output.
 
-    A command that hands its terminal and signals to pip or another tool gets a process.
+    A command that hands its terminal and signals to pip or another tool gets a process. That is a
+    fork, and so is a node that a command starts: see `warm_start.py`.
     """
     if argv[0] in {"run", *pip_commands.LOCAL, *pip_commands.REMOTE} - {
         "config",
@@ -129,7 +130,7 @@ def dpip(*argv: str, **environ: str) -> Done:
         "completion",
         "help",
     }:
-        return dpip_process(*argv, **environ)
+        return _run([*warm_start.DPIP, *argv], environ)
     assert "PYTHONPATH" not in environ, "only a new process reads it: use `dpip_process`"
     assert threading.current_thread() is threading.main_thread(), "use `dpip_process` in threads"
     with (
@@ -172,7 +173,7 @@ def _warnings_on_stderr() -> Iterator[None]:
 
 
 def dpip_process(*argv: str, **environ: str) -> Done:
-    """Run `dpip` as a process."""
+    """Run `dpip` in a new Python."""
     return _run([sys.executable, "-m", "dpip", *argv], environ)
 
 

@@ -18,6 +18,7 @@ from tests.node.nodes import dpip, node
 from tests.node.uploading import token, upload
 from tests.simple.fixture_index import FixtureIndex, sdist, wheel
 from tests.simple.public_index import PublicIndex
+from tests.warm_start import DPIP
 
 from dpip.client.setup.setup import uv_values
 from dpip.store.catalog.catalog import Catalog
@@ -129,7 +130,7 @@ def test_a_lock_stays_as_it_is_and_installs_without_the_index(name: str, place: 
     expected = (place.folder / tool.file).read_text()
     assert place.changes()
 
-    through_node = (sys.executable, "-m", "dpip", "run", "--", *program)
+    through_node = (*DPIP, "run", "--", *program)
     (place.folder / tool.file).unlink()
     place.run(*through_node, *tool.lock, cache="other")
     assert (place.folder / tool.file).read_text() == expected
@@ -148,13 +149,13 @@ def test_a_lock_stays_as_it_is_and_installs_without_the_index(name: str, place: 
 
 def test_a_private_name_gets_into_no_lock(place: Place) -> None:
     uv = str(programs.require("uv"))
-    lock = (sys.executable, "-m", "dpip", "run", "--", uv, "lock")
+    lock = (*DPIP, "run", "--", uv, "lock")
     private = wheel("demo", "0.1")
     with node(Path(os.environ["DPIP_HOME"]), port=0, **place.index.variables) as running:
         assert upload(running, token(running, "--project", "demo"), private)[0] == 200
         with pytest.raises(AssertionError, match="403 Forbidden"):
             place.run(*lock)
-        download = (sys.executable, "-m", "dpip", "download", "demo", "-d", "out")
+        download = (*DPIP, "download", "demo", "-d", "out")
         with pytest.raises(AssertionError, match="No matching distribution"):
             place.run(*download, PIP_USER_AGENT_USER_DATA="pipenv")
         place.run(*download)
@@ -212,7 +213,7 @@ def test_plain_uv_and_a_mirror_with_paths_of_its_own(place: Place) -> None:
             (place.folder / "uv.toml").rename(folder / "uv.toml")
             index = f'[[tool.uv.index]]\nurl = "{mirror.url}"\ndefault = true\n'
             (place.folder / "pyproject.toml").write_text(project + index)
-            through_node = (sys.executable, "-m", "dpip", "run", "--", uv)
+            through_node = (*DPIP, "run", "--", uv)
             place.run(*through_node, "lock", XDG_CONFIG_HOME=str(folder.parent))
             assert f'registry = "{mirror.url}"' in (place.folder / "uv.lock").read_text()
 
@@ -223,7 +224,7 @@ def test_hatch_creates_its_environment_without_the_index(place: Place) -> None:
         '[envs.default]\npath = ".venv"\ninstaller = "uv"\ndetached = true\n'
         'dependencies = ["demo"]\n'
     )
-    hatch = (sys.executable, "-m", "dpip", "run", "--", str(programs.require("hatch")))
+    hatch = (*DPIP, "run", "--", str(programs.require("hatch")))
     place.run(*hatch, "run", "python", "-c", "import demo, needed", UV_PYTHON="")
     place.index.stop()
     place.run("rm", "-rf", ".venv", ".local")
@@ -252,10 +253,10 @@ def test_a_lock_made_during_an_outage_has_the_files_of_all_platforms(
     assert "winonly" in expected
     place.index.add("needed", wheel("needed", "3.0"))
     place.index.add("winonly", wheel("winonly", "2.0"))
-    assert "Downloaded 2 files" in place.run(sys.executable, "-m", "dpip", "prefetch")
+    assert "Downloaded 2 files" in place.run(*DPIP, "prefetch")
     dpip("node", "stop")
     (place.folder / tool.file).unlink()
-    through_node = (sys.executable, "-m", "dpip", "run", "--", program)
+    through_node = (*DPIP, "run", "--", program)
     place.run(*through_node, *tool.lock, cache="empty", DPIP_OFFLINE="1")
     assert (place.folder / tool.file).read_text() == expected
 
@@ -267,14 +268,14 @@ def test_an_upgrade_during_an_outage_keeps_the_releases_for_older_pythons(place:
     place.run(uv, "lock")
     expected = (place.folder / "uv.lock").read_text()
     assert expected.count('\nname = "needed"') == 2
-    place.run(sys.executable, "-m", "dpip", "prefetch")
+    place.run(*DPIP, "prefetch")
     dpip("node", "stop")
-    place.run(sys.executable, "-m", "dpip", "run", uv, "lock", "--upgrade", DPIP_OFFLINE="1")
+    place.run(*DPIP, "run", uv, "lock", "--upgrade", DPIP_OFFLINE="1")
     assert (place.folder / "uv.lock").read_text() == expected
 
 
 def test_uv_takes_the_stored_release_right_after_the_network_is_gone(place: Place) -> None:
-    uv = (sys.executable, "-m", "dpip", "run", str(programs.require("uv")))
+    uv = (*DPIP, "run", str(programs.require("uv")))
     place.run(*uv, "pip", "install", "--target", "before", "needed==1.0")
     place.index.stop()
     assert "needed==1.0" in place.run(*uv, "pip", "install", "--target", "after", "needed")
@@ -282,7 +283,7 @@ def test_uv_takes_the_stored_release_right_after_the_network_is_gone(place: Plac
 
 @pytest.mark.full
 def test_pip_keeps_no_page_that_an_offline_node_cannot_serve(place: Place) -> None:
-    download = (sys.executable, "-m", "dpip", "download", "--use-pip", "-d", "out")
+    download = (*DPIP, "download", "--use-pip", "-d", "out")
     place.run(*download, "needed==1.0")
     dpip("node", "stop")
     assert "needed-1.0" in place.run(*download, "needed", DPIP_OFFLINE="1")
@@ -293,7 +294,7 @@ def test_pip_does_not_take_a_private_name_from_its_cache(place: Place) -> None:
     place.run(*PIP, "download", "needed", "-d", "out")
     assert dpip("rules", "route", "set", "needed", "private").returncode == 0
     with pytest.raises(AssertionError, match="No matching distribution"):
-        place.run(sys.executable, "-m", "dpip", "download", "--use-pip", "needed", "-d", "out")
+        place.run(*DPIP, "download", "--use-pip", "needed", "-d", "out")
 
 
 def test_uv_does_not_take_a_private_name_from_its_cache(place: Place) -> None:
@@ -302,7 +303,7 @@ def test_uv_does_not_take_a_private_name_from_its_cache(place: Place) -> None:
     place.run(*install, "before")
     assert dpip("rules", "route", "set", "needed", "private").returncode == 0
     with pytest.raises(AssertionError, match="has a route"):
-        place.run(sys.executable, "-m", "dpip", "run", *install, "after")
+        place.run(*DPIP, "run", *install, "after")
 
 
 def test_prefetch_includes_the_builds_of_a_lock(place: Place) -> None:
@@ -310,7 +311,7 @@ def test_prefetch_includes_the_builds_of_a_lock(place: Place) -> None:
     for name in ("setuptools", "wheel", "poetry-core"):
         place.index.add(name, wheel(name, "99"))
     (place.folder / "poetry.lock").write_text('[[package]]\nname = "old"\nversion = "1.0"\n')
-    prefetch = (sys.executable, "-m", "dpip", "prefetch", "--json")
+    prefetch = (*DPIP, "prefetch", "--json")
     assert "setuptools-99" in place.run(*prefetch)
     build = (
         '[build-system]\nrequires = ["poetry-core"]\nbuild-backend = "poetry.core.masonry.api"\n'
@@ -321,7 +322,7 @@ def test_prefetch_includes_the_builds_of_a_lock(place: Place) -> None:
 
 @pytest.mark.full
 def test_prefetch_for_uv_uses_the_public_index_beside_the_mirror_of_pip(place: Place) -> None:
-    uv, command = str(programs.require("uv")), (sys.executable, "-m", "dpip")
+    uv, command = str(programs.require("uv")), DPIP
     (place.folder / "pyproject.toml").write_text(
         '[project]\nname = "a"\nversion = "0"\ndependencies = ["needed"]\n'
     )
@@ -340,7 +341,7 @@ def test_prefetch_for_uv_uses_the_public_index_beside_the_mirror_of_pip(place: P
 def test_the_second_run_of_prefetch_build_reaches_no_host(place: Place) -> None:
     path = f"{programs.require('uv').parent}{os.pathsep}{os.environ['PATH']}"
     (place.folder / "pyproject.toml").write_text(PYPROJECT.partition("[tool")[0])
-    printed = place.run(sys.executable, "-m", "dpip", "prefetch", "--build", PATH=path)
+    printed = place.run(*DPIP, "prefetch", "--build", PATH=path)
     assert "--all-groups` has run without the network" in printed
     assert {each.name for each in place.folder.iterdir()} == {
         ".git",

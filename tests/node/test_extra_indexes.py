@@ -6,7 +6,6 @@ import asyncio
 import contextlib
 import json
 import os
-import sys
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -16,6 +15,7 @@ from tests.node.nodes import dpip, node
 from tests.node.test_clients import PYPROJECT, TOOLS, Place, place  # noqa: F401 - a fixture
 from tests.node.uploading import token, upload
 from tests.simple.fixture_index import FixtureIndex, Switches, wheel
+from tests.warm_start import DPIP
 
 from dpip.base.http.connection_settings import ConnectionSettings
 from dpip.base.http.transport import Request, Transport
@@ -28,7 +28,6 @@ from dpip.simple.client import IndexClient
 from dpip.simple.repository import AccessDenied, ProjectNotFound
 from dpip.tools import NamedIndex
 
-DPIP = (sys.executable, "-m", "dpip")
 SPECIAL = wheel("demo", "1.1+cpu", requires=["needed"])
 SOURCES = {
     "uv": '[[tool.uv.index]]\nname = "acme"\nurl = "URL"\nexplicit = true\n'

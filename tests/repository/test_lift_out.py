@@ -29,7 +29,7 @@ def lift(into: Path) -> None:
     for name in ("backoff", "debug_log", "errors", "hashes", "http/pool", "turns"):
         shutil.copy(ROOT / f"src/dpip/base/{name}.py", into / f"{NAME}_base/{name}.py")
     copy(ROOT / "tests/ipfs", into / "tests/ipfs")
-    for name in ("conftest", "costs", "ports", "programs", "systems", "waiting"):
+    for name in ("conftest", "costs", "ports", "programs", "systems", "waiting", "warm_start"):
         shutil.copy(ROOT / f"tests/{name}.py", into / "tests")
     for name in ("loopback_only.py", "private_home.py"):
         shutil.copy(ROOT / "koinode/tests" / name, into)

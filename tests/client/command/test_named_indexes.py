@@ -13,6 +13,7 @@ import pytest
 from tests import programs
 from tests.node.nodes import node
 from tests.simple.fixture_index import FixtureIndex, wheel
+from tests.warm_start import DPIP
 
 pytestmark = pytest.mark.process
 
@@ -34,7 +35,7 @@ class Place:
         for index in (self.upstream, self.named):
             index.requests.clear()
         done = subprocess.run(
-            [sys.executable, "-m", "dpip", *map(str, argv)],
+            [*DPIP, *map(str, argv)],
             cwd=self.folder, capture_output=True, text=True, check=False, timeout=90,
             env={**os.environ, "HOME": str(self.folder), **environ},
         )  # fmt: skip

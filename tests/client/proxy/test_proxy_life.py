@@ -29,7 +29,7 @@ from dpip.home import Home
 from dpip.ipc.admin import NODE_SETTINGS
 from dpip.ipc.process import RunningNode, is_locked, read_record
 
-pytestmark = pytest.mark.process
+pytestmark = [pytest.mark.process, pytest.mark.unforked]
 on_linux = pytest.mark.skipif(sys.platform != "linux", reason="elsewhere it ends with the command")
 OLD, NEW = aged(wheel("lamp", "1.0"), 20), aged(wheel("lamp", "2.0"), 1)
 TOOL = """

@@ -25,6 +25,7 @@ from tests.node.nodes import dpip
 from tests.programs import require
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 from tests.simple.public_index import PublicIndex
+from tests.warm_start import DPIP
 
 from dpip.client.setup.shell_files import script_path
 from dpip.features.guard.guarantees import (
@@ -38,7 +39,6 @@ from dpip.features.guard.guarantees import (
     gaps,
 )
 
-DPIP = (sys.executable, "-m", "dpip")
 WORDS = {
     RuleKind.BLOCK: "blocked",
     RuleKind.HASH: "blocked",

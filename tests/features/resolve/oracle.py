@@ -42,6 +42,7 @@ from tests.features.install.oracle import (
 from tests.features.resolve.resolving import built_sdist, pins_in
 from tests.isolation import isolate
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
+from tests.warm_start import DPIP
 
 IN_FILES = {"extra-index-url", "find-links", "no-index", "only-binary", "no-binary", "pre"}
 """The settings that may be lines of the input instead."""
@@ -246,7 +247,7 @@ class Trial:
         self.extra.requests.clear()
         self.builds.write_text("")
         command = ["resolve", "-r", "r.in", "-o", "ours.txt", *self.arguments]
-        done = self._run(sys.executable, "-m", "dpip", *command)
+        done = self._run(*DPIP, *command)
         for filename in self.builds.read_text().split():
             assert self.is_allowed(filename), f"a forbidden file is built: {filename}"
         for seen in (*self.main.requests, *self.extra.requests):

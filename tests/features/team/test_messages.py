@@ -10,7 +10,7 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 import pytest
-from tests.cli.test_setup import DPIP, PIP, PROJECT, in_new_shell, index, run, user
+from tests.cli.test_setup import PIP, PROJECT, in_new_shell, index, run, user
 from tests.features.guard.records import command
 from tests.features.team.test_story import TEAM, code_in
 from tests.node.nodes import LocalNode, dpip, node
@@ -18,6 +18,7 @@ from tests.node.uploading import token, upload
 from tests.programs import require
 from tests.simple.fixture_index import FixtureIndex, wheel
 from tests.simple.public_index import PublicIndex
+from tests.warm_start import DPIP
 
 from dpip.cli.commands.setup import SetupRecord
 from dpip.settings import find_home

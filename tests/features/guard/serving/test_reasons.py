@@ -16,6 +16,7 @@ from tests.node.nodes import LocalNode, node
 from tests.programs import require
 from tests.simple.fixture_index import FixtureIndex, wheel
 from tests.simple.public_index import PublicIndex
+from tests.warm_start import DPIP
 
 from dpip.client.setup.setup import uv_values
 from dpip.settings import find_home
@@ -159,7 +160,7 @@ def test_the_cooldown_applies_although_uv_has_cached_the_page(
         index.switches.max_age = 600
         index.add("young", aged(wheel("young", "1.0"), 30), aged(wheel("young", "2.0"), 1))
         uv = (require("uv"), "pip", "install", "-i", index.url, "young", "--target")
-        through_node = (sys.executable, "-m", "dpip", "run", "--", *uv)
+        through_node: list[str | Path] = [*DPIP, "run", "--", *uv]
         assert "+ young==2.0" in run(*uv, "direct")[1]
         assert "+ young==1.0" in run(*through_node, "guarded")[1]
         assert "+ young==1.0" in run(*through_node, "offline", "--offline")[1]
