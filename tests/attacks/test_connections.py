@@ -72,6 +72,7 @@ def fetch(running: NodeProcess, path: str, source: str) -> int:
         return answer.status
 
 
+@pytest.mark.full_except("soft-silent", "hard-half a head", "hard-half a body", "hard-answered")
 @pytest.mark.parametrize("sent", WAITS.values(), ids=list(WAITS))
 def test_idle_connections_do_not_block_other_clients(limited: NodeProcess, sent: bytes) -> None:
     address = urlsplit(limited.url).hostname, urlsplit(limited.url).port

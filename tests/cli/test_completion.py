@@ -46,6 +46,7 @@ def test_no_code_of_the_folder_runs(tmp_path: Path, monkeypatch: pytest.MonkeyPa
     assert complete("dpip install --force", command_table) == ["--force-reinstall"]
 
 
+@pytest.mark.full_except("bash")
 @pytest.mark.parametrize(
     ("shell", "option", "load"),
     [
@@ -53,6 +54,7 @@ def test_no_code_of_the_folder_runs(tmp_path: Path, monkeypatch: pytest.MonkeyPa
         ("zsh", "-f", 'autoload compinit; compinit -uD; eval "$(dpip completion zsh)"'),
         ("fish", "--no-config", "dpip completion fish | source"),
     ],
+    ids=["bash", "zsh", "fish"],
 )
 def test_tab_completes_in_real_shells(shell: str, option: str, load: str, tmp_path: Path) -> None:
     (tmp_path / "wanted.txt").touch()

@@ -51,6 +51,7 @@ def test_help_begins_with_what_people_look_for(capsys: pytest.CaptureFixture[str
     assert names.index("mirror") < names.index("ipfs")
 
 
+@pytest.mark.full_except("isntall-dpip install", "start-dpip node start")
 @pytest.mark.parametrize(
     ("arg", "meant"),
     [

@@ -63,6 +63,7 @@ FAULTS = {
 }
 
 
+@pytest.mark.full_except("pages")
 @pytest.mark.parametrize("fault", FAULTS)
 def test_prefetch_and_snapshots_fail_until_it_is_mended(home: Home, fault: str) -> None:
     cause, place, kind = FAULTS[fault]

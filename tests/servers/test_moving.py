@@ -25,6 +25,7 @@ from dpip.store.databases import Databases
 pytestmark = pytest.mark.process
 
 
+@pytest.mark.full_except("on the disk")
 @pytest.mark.parametrize("uploads_were", ["on the disk", "in the bucket", "in another bucket"])
 def test_a_team_moves_and_its_members_go_on(blank: Team, s3: S3Server, uploads_were: str) -> None:
     team, port = blank, free_port()
@@ -52,6 +53,7 @@ def test_a_team_moves_and_its_members_go_on(blank: Team, s3: S3Server, uploads_w
     assert download(team.start("old", **ALONE), BAD_LAMP)[0] == 403
 
 
+@pytest.mark.full_except("PostgreSQL")
 @pytest.mark.parametrize("engine", ["SQLite", "PostgreSQL"])
 def test_a_backup_outlasts_the_database_and_the_bucket(
     team: Team, postgres: Postgres, s3: S3Server, engine: str

@@ -54,6 +54,7 @@ def test_a_running_server_keeps_its_rules_and_refuses_changes(
     assert PASSWORD not in shown + (server.home / "node.log").read_text()
 
 
+@pytest.mark.full_except("first")
 @pytest.mark.parametrize("home", ["new", "first"])
 def test_a_server_that_starts_without_the_database_serves_nothing(
     team: Team, postgres: Postgres, home: str

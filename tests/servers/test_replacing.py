@@ -49,6 +49,7 @@ def pip_install(index_url: str, target: Path, requirement: str) -> list[str]:
 # An outage of upstream
 
 
+@pytest.mark.full_except("with hashes")
 @pytest.mark.parametrize("has_hashes", [True, False], ids=["with hashes", "without"])
 def test_a_new_server_installs_what_the_bucket_has(
     team: Team, tmp_path: Path, has_hashes: bool
@@ -198,6 +199,7 @@ def pins_of(team: Team, home: str) -> list[str]:
     return [pin["filename"] for pin in listed if pin["name"] != "archive"]
 
 
+@pytest.mark.full_except("after the pin")
 @pytest.mark.parametrize("deleted", ["before the pin", "after the pin"])
 def test_a_pin_holds_on_every_server(team: Team, deleted: str) -> None:
     one, two = (team.start_running(name, **ALWAYS_ASKS) for name in ("one", "two"))

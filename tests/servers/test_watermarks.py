@@ -114,6 +114,7 @@ def test_no_change_waits_for_a_server_that_was_stopped(team: Team) -> None:
         team.run("admin", "block", "lamp", "--why", "steals keys", **PATIENT)
 
 
+@pytest.mark.full_except("rules route set acme-* private")
 @pytest.mark.parametrize(
     "command",
     ["rules route set acme-* private", f"private yank {ACME.filename}", "private extend lamp"],
@@ -129,6 +130,7 @@ def test_a_repeated_command_does_not_succeed_during_an_outage(
         assert team.attempt("admin", *command.split()).returncode != 0
 
 
+@pytest.mark.full_except("without a node-team remove ci", "through the node-private token remove ci")
 @pytest.mark.parametrize("command", ["private token remove ci", "team remove ci"])
 @pytest.mark.parametrize("home", ["admin", "busy"], ids=["without a node", "through the node"])
 def test_a_repeated_revocation_does_not_look_done_during_an_outage(

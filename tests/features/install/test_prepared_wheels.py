@@ -537,6 +537,7 @@ def held_back(filename: str, then: Callable[[], object] = lambda: None) -> Itera
     assert set(in_time) == {True}
 
 
+@pytest.mark.full_except("metadata files")
 @pytest.mark.parametrize("source", ["metadata files", "no metadata files", "lock"])
 def test_a_wheel_is_compiled_while_another_one_is_still_to_come(
     tmp_path: Path, index: FixtureIndex, source: str

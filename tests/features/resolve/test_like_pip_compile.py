@@ -38,6 +38,7 @@ def project(resolve: Resolve) -> None:
         Path(name).write_text(text)
 
 
+@pytest.mark.full_except("5")
 @pytest.mark.parametrize("seed", [5, 9, 20])
 def test_random_indexes(seed: int, tmp_path_factory: pytest.TempPathFactory) -> None:
     """These have a pin that could move, `no-index`, and a forbidden file."""

@@ -171,6 +171,7 @@ def test_an_output_file_that_cannot_be_read_is_an_error(
     checkout.run(f"resolve lamp -o {name} --upgrade")
 
 
+@pytest.mark.full_except("pip-out.txt", "uv-locks/pylock.toml")
 @pytest.mark.process
 @pytest.mark.process
 @pytest.mark.parametrize(

@@ -304,6 +304,7 @@ def test_a_wheelhouse_needs_its_python_only_on_the_closed_machine() -> None:
     assert "add --python 3.98 if" in create("--format", "car", "-o", "a.car")
 
 
+@pytest.mark.full_except("requirements.txt")
 @pytest.mark.parametrize("name", ["requirements.txt", "pylock.toml"])
 def test_what_only_an_early_release_of_the_python_needs_is_named(
     index: FixtureIndex, name: str
@@ -361,6 +362,7 @@ def test_local_packages_are_named_by_their_paths(index: FixtureIndex) -> None:
     assert f"not included: `./src/{rug.filename}`, `./src/time`." in create("requirements.txt")
 
 
+@pytest.mark.full_except("-o a.car")
 @pytest.mark.parametrize("output", ["--format wheelhouse -o house", "-o a.car"])
 def test_the_verdict_is_the_last_line_on_the_screen(output: str) -> None:
     def last_line() -> str:
