@@ -1,5 +1,5 @@
 # Two commands matter: `make demo` and `make test`. Each sets up what it needs.
-# `make help` lists the targets that have a comment with two hash signs.
+# `make help` lists the targets that have a comment with two hash signs, under the group named there.
 
 # The first Python that is new enough: the `python3` of some systems is not.
 PYTHON ?= $(shell for python in python3 python3.15 python3.14 python3.13 python3.12 python3.11; do \
@@ -16,8 +16,17 @@ unexport PYTHONDONTWRITEBYTECODE
 .PHONY: bytecode unit unit-dpip unit-koinode
 .PHONY: demo-lowest test-short test-processes test-full test-outside soak fuzz simulate clean lock newest test-newest
 
-help: ## List the targets
-	@awk -F ':.*## ' '/^[a-z%-]+:.*## / { printf "%-20s%s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+# Prints a heading, and the targets of a group.
+list = printf '\n%s\n' "$(2)"; \
+	awk -F ':.*\043\043 $(1): ' '/^[a-z%-]+:/ && NF == 2 { printf "  %-20s%s\n", $$1, $$2 }' Makefile
+
+help:
+	@echo "Run one folder of tests with .venv/bin/pytest FOLDER, and all that CI runs with .ci/run."
+	@$(call list,first,To begin with:)
+	@$(call list,checks,Single checks and other levels of tests:)
+	@$(call list,long,Long checks with random inputs:)
+	@$(call list,speed,Benchmarks:)
+	@$(call list,release,Dependencies and releases:)
 
 # Debian and Ubuntu leave out the part of `venv` that installs pip, and have a package for it.
 VENV_PACKAGE = $(shell "$(PYTHON)" -c 'import importlib.util, sys; \
@@ -45,21 +54,21 @@ $(STAMP): $(VENV)/.complete pyproject.toml setup.py koinode/pyproject.toml koino
 		--config-settings editable_mode=compat --editable . --editable koinode
 	touch $@
 
-environment: $(STAMP) ## Create .venv, with dpip and the tools for development
+environment: $(STAMP) ## first: Create .venv, with dpip and the tools for development
 
 # The parity suite and the commands of the docs run this dpip, which cannot import a library or read
 # a file that only a checkout has.
 WITH_INSTALLED := INSTALLED_PYTHON="$(abspath $(VENV))/installation/bin/python"
 .PHONY: installation
-installation: $(STAMP) ## Install dpip from its wheel, without the libraries of the tests
+installation: $(STAMP) ## checks: Install dpip from its wheel, without the libraries of the tests
 	$(BIN)/python -m tests.installation $(VENV)/installation
 
-demo: $(STAMP) ## Show the whole system, in about a minute
+demo: $(STAMP) ## first: Show the whole system, in about a minute
 	@$(BIN)/python -m demo
 
 # The lower bounds in pyproject.toml are a promise, but the locks have only the newest releases.
 LOWEST := build/lowest
-demo-lowest: $(STAMP) ## The same with the lowest versions of the dependencies that dpip allows
+demo-lowest: $(STAMP) ## checks: The same with the lowest versions of the dependencies that dpip allows
 	mkdir -p $(LOWEST)
 	VIRTUAL_ENV=$(VENV) DPIP_HOME=$(LOWEST)/home $(BIN)/dpip resolve --quiet --upgrade \
 		--resolution lowest-direct --only-binary :all: --generate-hashes \
@@ -68,22 +77,22 @@ demo-lowest: $(STAMP) ## The same with the lowest versions of the dependencies t
 	$(LOWEST)/venv/bin/python -m pip install --quiet --no-deps .
 	@$(LOWEST)/venv/bin/python -m demo
 
-demo-servers: $(STAMP) ## Show a team on two servers, with PostgreSQL, S3 and nginx
+demo-servers: $(STAMP) ## checks: Show a team on two servers, with PostgreSQL, S3 and nginx
 	@$(BIN)/python -m demo.servers
 
-test: $(STAMP) ## Run the linters, the type checks and the fast tests
+test: $(STAMP) ## first: Run the linters, the type checks and the fast tests
 	@$(MAKE) --no-print-directory -j 2 lint unit-koinode types-dpip bytecode types-koinode imports
 	@$(MAKE) --no-print-directory unit-dpip
 
-lint: $(STAMP) ## Run ruff
+lint: $(STAMP) ## checks: Run ruff
 	$(BIN)/ruff check
 	$(BIN)/ruff format --check
 
-fix: $(STAMP) ## Format the code, and apply ruff's fixes
+fix: $(STAMP) ## first: Format the code, and apply ruff's fixes
 	$(BIN)/ruff check --quiet --fix --unsafe-fixes --select I,TC,UP,RUF,PIE,SIM,RET,F401 --ignore RUF100 || true
 	$(BIN)/ruff format --quiet
 
-docs: $(STAMP) ## Write the generated reference pages
+docs: $(STAMP) ## first: Write the generated reference pages
 	$(BIN)/python docs/generate.py
 	$(BIN)/python koinode/docs/generate.py
 
@@ -91,27 +100,27 @@ docs: $(STAMP) ## Write the generated reference pages
 TOOLS := $(or $(DPIP_PEERS),.peers)
 .PHONY: docs-site dist release test-image
 
-docs-site: ## Build the documentation into build/site
+docs-site: ## first: Build the documentation into build/site
 	.ci/environment "$(TOOLS)/sphinx" peers/sphinx "$(PYTHON)"
 	rm -rf build/site build/doctrees
 	"$(TOOLS)/sphinx/bin/sphinx-build" --quiet --fail-on-warning -c docs -d build/doctrees . build/site
 	@echo "wrote build/site/index.html"
 
 # `dist` builds a release, `release` also checks it: see docs/development/releasing.md.
-dist: $(STAMP) ## Build wheels and source archives into dist/
+dist: $(STAMP) ## release: Build wheels and source archives into dist/
 	.ci/environment "$(TOOLS)/release" peers/release "$(PYTHON)"
 	$(BIN)/python scripts/release.py --tools "$(TOOLS)/release/bin" --index "$$INDEX"
 
-release: dist ## Build them, and test them in empty environments
+release: dist ## release: Build them, and test them in empty environments
 	$(BIN)/python -m pytest -n auto -q -m outside tests/release/test_wheels.py
 
 # Needs root, on Debian.
-test-image: $(STAMP) ## Build the container image, and run it with both Compose files
+test-image: $(STAMP) ## release: Build the container image, and run it with both Compose files
 	.ci/peers/containers "$(TOOLS)"
 	.ci/peers/minio "$(TOOLS)"
 	DPIP_REQUIRE_PEERS=1 $(BIN)/python -m pytest -q -m outside tests/release/test_image.py
 
-types: types-dpip types-koinode ## Run mypy
+types: types-dpip types-koinode ## checks: Run mypy
 
 types-dpip: $(STAMP)
 	$(BIN)/mypy
@@ -119,7 +128,7 @@ types-dpip: $(STAMP)
 types-koinode: $(STAMP)
 	cd koinode && ../$(BIN)/mypy
 
-imports: $(STAMP) ## Check the import contracts
+imports: $(STAMP) ## checks: Check the import contracts
 	$(BIN)/lint-imports --no-logo import-contracts.toml
 	cd koinode && ../$(BIN)/lint-imports --no-logo
 
@@ -131,7 +140,7 @@ PYTEST = "$(abspath $(BIN))/python" -m pytest -q -n $(WORKERS) --dist worksteal
 bytecode: $(STAMP)
 	@$(BIN)/python -m pytest --collect-only > /dev/null 2>&1 || true
 
-unit: unit-dpip unit-koinode ## Run only the fast tests
+unit: unit-dpip unit-koinode ## first: Run only the fast tests
 
 FAST := -m "not (process or full or long or outside)"
 unit-dpip: $(STAMP)
@@ -142,18 +151,18 @@ unit-koinode: $(STAMP)
 
 # What differs between versions of Python and of SQLite: each kind of database, and a node that
 # starts, installs, and installs again offline. CI runs this on those that get no other tests.
-test-short: installation ## Run a few tests that show whether dpip works with this Python
+test-short: installation ## checks: Run a few tests that show whether dpip works with this Python
 	$(WITH_INSTALLED) $(BIN)/python -m pytest -q -m "not (full or long)" \
 		tests/base/system/test_laptop.py::test_the_laptop_tutorial tests/base/system/test_read_pool.py \
 		tests/store/catalog/test_catalog.py tests/store/archives/test_content_store.py \
 		tests/store/state/test_state.py tests/ipfs/disk/test_collect.py
 	cd koinode && ../$(BIN)/python -m pytest -q tests/test_nodes.py
 
-test-processes: $(STAMP) ## Run the tests that start nodes and other programs
+test-processes: $(STAMP) ## first: Run the tests that start nodes and other programs
 	$(PYTEST) -m "process and not (full or alone or laptop or long or outside)"
 	cd koinode && $(PYTEST) -m "process and not full"
 
-test-full: installation ## Run the large tests, and those with browsers and other servers
+test-full: installation ## checks: Run the large tests, and those with browsers and other servers
 	$(WITH_INSTALLED) $(PYTEST) -m "(full or laptop) and not (alone or long or outside)"
 	$(BIN)/python -m pytest -q -m "alone and not long"
 	cd koinode && $(PYTEST) -n auto -m full
@@ -161,7 +170,7 @@ test-full: installation ## Run the large tests, and those with browsers and othe
 # Windows under Wine, and the conditions of a Mac: see docs/development/platforms.md.
 .PHONY: types-platforms test-without-proc test-windows test-windows-short test-platforms
 WINE_PYTEST := DPIP_PEERS="$(TOOLS)" $(BIN)/python scripts/wine.py -m pytest -q --dist worksteal
-test-platforms: types-platforms test-without-proc test-windows-short ## Run the short checks for Windows and macOS
+test-platforms: types-platforms test-without-proc test-windows-short ## checks: Run the short checks for Windows and macOS
 
 types-platforms: $(STAMP)
 	printf '%s\n' win32 darwin | xargs -P 2 -I {} \
@@ -177,7 +186,7 @@ test-windows-short: $(STAMP)
 	$(WINE_PYTEST) -n 2 -m "not alone" tests/base/system -k "not (peer or team)"
 	$(WINE_PYTEST) -n 0 -m alone tests/base/system
 
-test-windows: $(STAMP) ## Run the tests under Wine
+test-windows: $(STAMP) ## checks: Run the tests under Wine
 	.ci/peers/windows "$(TOOLS)"
 	$(WINE_PYTEST) -n 2 -m "process and not alone" tests/base/system
 	$(WINE_PYTEST) -n 0 -m alone tests/base/system
@@ -185,17 +194,17 @@ test-windows: $(STAMP) ## Run the tests under Wine
 
 # koinode as its users get it: installed into an empty environment, and tested without dpip or src/.
 .PHONY: test-koinode-alone
-test-koinode-alone: ## Install koinode without dpip, and test it
+test-koinode-alone: ## checks: Install koinode without dpip, and test it
 	work=$$(mktemp -d) && trap 'rm -rf "$$work"' EXIT && \
 	cp -R koinode "$$work" && "$(PYTHON)" -m venv "$$work/venv" && cd "$$work/koinode" && \
 	../venv/bin/python -m pip install --quiet --no-compile '.[config,test]' && rm -rf src build && \
 	../venv/bin/python -m pytest -q -m "not full"
 
 .PHONY: test-data
-test-data: ## Fetch the data of other projects that some tests read
+test-data: ## checks: Fetch the data of other projects that some tests read
 	scripts/test-data "$${DPIP_BENCH_DATA:-.bench-data}"
 
-test-outside: $(STAMP) ## Run the tests that need PyPI
+test-outside: $(STAMP) ## checks: Run the tests that need PyPI
 	$(BIN)/python -m pytest -q -m outside
 
 # Networks of twenty processes, and ten minutes of a team's servers being killed;
@@ -203,7 +212,7 @@ test-outside: $(STAMP) ## Run the tests that need PyPI
 MINUTES ?= 60
 CLIENTS ?= 4
 SEED ?= 1
-soak: $(STAMP) ## Run a node under load and faults, for MINUTES=60
+soak: $(STAMP) ## long: Run a node under load and faults, for MINUTES=60
 	$(BIN)/python -m pytest -q -m "alone and long"
 	$(BIN)/python -m tests.faults.soak --minutes $(MINUTES) --clients $(CLIENTS) --seed $(SEED) \
 		--json soak.json
@@ -211,32 +220,32 @@ soak: $(STAMP) ## Run a node under load and faults, for MINUTES=60
 # Commands with and without dpip: see docs/development/parity.md.
 .PHONY: test-parity test-parity-pairs parity
 COUNT ?= 1000
-test-parity: installation ## Compare everyday commands with and without dpip
+test-parity: installation ## first: Compare everyday commands with and without dpip
 	$(WITH_INSTALLED) $(BIN)/python -m tests.parity scenario=everyday
 
-test-parity-pairs: installation ## The same for each pair of conditions
+test-parity-pairs: installation ## long: The same for each pair of conditions
 	$(WITH_INSTALLED) $(BIN)/python -m tests.parity scenario=none
 
-parity: installation ## The same for bug reports and COUNT=1000 random combinations
+parity: installation ## long: The same for bug reports and COUNT=1000 random combinations
 	$(WITH_INSTALLED) $(BIN)/python -m tests.parity scenario=reports
 	$(WITH_INSTALLED) $(BIN)/python -m tests.parity --count $(COUNT) --seed $(SEED)
 
 # Installs on random indexes, by dpip and by the oldest and the newest pip.
 .PHONY: oracle oracle-resolve oracle-air-gap
-oracle: $(STAMP) ## Compare dpip install with pip on random indexes
+oracle: $(STAMP) ## long: Compare dpip install with pip on random indexes
 	$(BIN)/python -m tests.features.install.oracle --count $(COUNT) --seed $(SEED) $(OPTIONS)
 
-oracle-resolve: $(STAMP) ## Compare dpip resolve with pip-compile on random indexes
+oracle-resolve: $(STAMP) ## long: Compare dpip resolve with pip-compile on random indexes
 	$(BIN)/python -m tests.features.resolve.oracle --count $(COUNT) --seed $(SEED)
 
 oracle-air-gap: COUNT = 200
-oracle-air-gap: $(STAMP) ## Install random projects from snapshots and wheelhouses
+oracle-air-gap: $(STAMP) ## long: Install random projects from snapshots and wheelhouses
 	$(BIN)/python -m tests.air_gap.oracle --count $(COUNT) --seed $(SEED) $(OPTIONS)
 
 # Mutated requests, uploads, queries and recipes, for twenty minutes; before that, mutated
 # archives and blocks, a hundred kills of a process that writes to the block store, and a hundred
 # random sequences of accidents to a team's server.
-fuzz: $(STAMP) ## Run the fuzzers and the long property tests
+fuzz: $(STAMP) ## long: Run the fuzzers and the long property tests
 	$(BIN)/python -m pytest -n auto -q -m "long and not alone"
 	$(BIN)/python -m tests.attacks.fuzz
 
@@ -248,7 +257,7 @@ OVERRIDES :=
 RESOLVE := $(BIN)/dpip resolve --quiet --upgrade --universal --only-binary :all: \
 	--generate-hashes --no-annotate
 INTEL_MAC := sys_platform == 'darwin' and platform_machine == 'x86_64'
-lock: $(STAMP) ## Upgrade the files in locks/
+lock: $(STAMP) ## release: Upgrade the files in locks/
 	mkdir -p $(INTO)/peers
 	$(RESOLVE) --python-version 3.11 --required-environment "$(INTEL_MAC)" \
 		'.[postgres]' --group dev $(OVERRIDES) \
@@ -266,37 +275,37 @@ lock: $(STAMP) ## Upgrade the files in locks/
 	done
 
 # Say what `make lock` would change, and test with that, in an environment of its own.
-newest: ## Show what make lock would change
+newest: ## release: Show what make lock would change
 	$(MAKE) lock INTO=.newest/locks OVERRIDES="--override locks/unbounded.in"
 	@echo "What 'make lock' would change, without the upper bounds of those in locks/unbounded.in:"
 	@diff -rU0 locks .newest/locks | sed -n 's/^\([-+][a-z0-9].*\) \\$$/\1/p'
 
-test-newest: newest ## Run make test with the newest releases of all dependencies
+test-newest: newest ## release: Run make test with the newest releases of all dependencies
 	$(MAKE) test LOCKS=.newest/locks VENV=.newest/venv
 
-clean: ## Delete .venv, builds and caches
+clean: ## first: Delete .venv, builds and caches
 	rm -rf $(VENV) .newest build dist .mypy_cache .ruff_cache .pytest_cache .hypothesis
 
 SIZES ?= 10000 100000 1000000
-simulate: $(STAMP) ## Measure a node with up to a million projects
+simulate: $(STAMP) ## speed: Measure a node with up to a million projects
 	$(BIN)/python -m benchmarks.simulate --sizes $(SIZES)
 
 # Random schedules of joins, restarts, rebuilds and partitions: see koinode/docs/convergence.md.
 .PHONY: simulate-koi
 FIRST ?= 0
 COUNT ?= 1000
-simulate-koi: $(STAMP) ## Run random schedules of KOI-net nodes
+simulate-koi: $(STAMP) ## long: Run random schedules of KOI-net nodes
 	cd koinode && ../$(BIN)/python -m tests.schedules --first $(FIRST) --count $(COUNT)
 
-bench-koi: $(STAMP) ## Run the benchmarks of koinode
+bench-koi: $(STAMP) ## speed: Run the benchmarks of koinode
 	cd koinode && ../$(BIN)/python -m benchmarks.koi
 
 # All of docs/development/benchmark-tables.md.
 .PHONY: bench
-bench: bench-page ## Run all benchmarks, and write their tables
+bench: bench-page ## speed: Run all benchmarks, and write their tables
 
 # bench-serve, bench-node, bench-dedup, …: one for each module in benchmarks/. OPTIONS are passed on.
-bench-%: $(STAMP) ## Run one module of benchmarks/, as in make bench-install
+bench-%: $(STAMP) ## speed: Run one module of benchmarks/, as in make bench-install
 	$(BIN)/python -m benchmarks.$* $(OPTIONS)
 
 # uv is the only program that this benchmark needs. nginx adds some rows, if it is installed.
@@ -306,5 +315,5 @@ uv:
 	.ci/environment "$(TOOLS)/uv" peers/uv "$(PYTHON)"
 
 .PHONY: openapi
-openapi: $(STAMP) ## Write koinode's OpenAPI document
+openapi: $(STAMP) ## release: Write koinode's OpenAPI document
 	$(BIN)/python -m koinode.openapi > koinode/src/koinode/openapi.json
