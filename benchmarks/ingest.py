@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING
 
 from benchmarks.report import Row, alternate, print_rows
 from tests import programs
-from tests.ipfs import kubo as peer
+from tests.ipfs.kubo import daemon as peer
 
 from dpip.cache.files.partial_download import PartWriter
 

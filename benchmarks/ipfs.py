@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from benchmarks.report import Row, alternate, print_rows
-from tests.ipfs import kubo as scratch
+from tests.ipfs.kubo import daemon as scratch
 from tests.programs import directory as peers_directory
 
 from dpip.ipfs import car, ipns

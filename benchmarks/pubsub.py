@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from benchmarks.report import Row, print_rows
-from tests.ipfs.kubo_client import KuboClient
+from tests.ipfs.kubo.kubo_client import KuboClient
 from tests.ipfs.swarms import pair
 
 from dpip.ipfs import ipns

@@ -51,7 +51,7 @@ def main() -> int:
     # The reader of forms logs what it refuses.
     logging.disable(logging.WARNING)
     seed = random.randrange(10**12)
-    server = [sys.executable, "-m", "tests.node.fuzz", "--seconds", str(minutes * 60)]
+    server = [sys.executable, "-m", "tests.node.http.fuzz", "--seconds", str(minutes * 60)]
     with subprocess.Popen(server) as http, tempfile.TemporaryDirectory() as folder:
         until = time.monotonic() + minutes * 60
         count, wrong = fuzz.run(readers(Path(folder)), until, seed)

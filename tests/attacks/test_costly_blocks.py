@@ -13,8 +13,8 @@ from tests.features.snapshots.test_snapshot import export
 from tests.features.team.office import GOOD, Member, Office, in_office
 from tests.features.team.test_public_hosts import ask, file_at, listed_index
 from tests.ipfs import costly
-from tests.ipfs.archive.test_recipe_bombs import Bomb
 from tests.ipfs.costly import CountingStore
+from tests.ipfs.recipes.test_recipe_bombs import Bomb
 from tests.node.nodes import dpip
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 from tests.timeouts import patient

@@ -16,8 +16,8 @@ import psutil
 import pytest
 from starlette.routing import compile_path
 from tests.features.guard.records import ask, command
+from tests.node.http.test_server import self_signed
 from tests.node.nodes import node, node_process
-from tests.node.test_server import self_signed
 from tests.node.uploading import token, upload
 from tests.ports import free_port
 from tests.programs import ROOT

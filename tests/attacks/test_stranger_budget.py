@@ -12,9 +12,9 @@ from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
 
 import pytest
+from tests.node.http.wire import converse
 from tests.node.nodes import LocalNode, node
 from tests.node.uploading import token, upload
-from tests.node.wire import converse
 from tests.simple.fixture_index import wheel
 from tests.waiting import until
 

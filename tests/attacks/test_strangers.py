@@ -15,8 +15,8 @@ from urllib.parse import urlsplit
 import pytest
 import raw
 from tests.features.guard.records import command
+from tests.node.http.test_server import self_signed
 from tests.node.nodes import AnyNode, LocalNode, dpip, node
-from tests.node.test_server import self_signed
 from tests.node.uploading import token
 from tests.ports import free_port
 from tests.waiting import until

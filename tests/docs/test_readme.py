@@ -18,7 +18,7 @@ import pytest
 from tests import programs
 from tests.docs.tutorial import GUIDES, tutorial_of
 from tests.node.nodes import dpip, node
-from tests.node.test_clients import Place, place  # noqa: F401 - a fixture
+from tests.node.relay.test_clients import Place, place  # noqa: F401 - a fixture
 from tests.programs import ROOT
 from tests.simple.fixture_index import FixtureIndex, wheel
 

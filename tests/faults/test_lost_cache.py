@@ -12,8 +12,7 @@ from tests.features.guard.records import ask, command, path_of
 from tests.features.peers.processes import filenames, page
 from tests.features.prefetch.test_prefetch import prefetch, requirements
 from tests.features.prefetch.test_urls import LINKED, MODEL, Forge, installed
-from tests.node.nodes import dpip, node
-from tests.node.test_deleted_files import (
+from tests.node.index.test_deleted_files import (
     GONE,
     OLD,
     download,
@@ -23,6 +22,7 @@ from tests.node.test_deleted_files import (
     uv_sync,
     yanked,
 )
+from tests.node.nodes import dpip, node
 from tests.simple.fixture_index import FixtureIndex, wheel
 
 from dpip.base.system.databases import mark_damaged

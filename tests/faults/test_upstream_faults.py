@@ -19,8 +19,8 @@ from pathlib import Path
 import pytest
 from tests import programs
 from tests.faults.upstream import FaultyIndex
+from tests.node.http.test_server import running as serving
 from tests.node.nodes import node
-from tests.node.test_server import running as serving
 from tests.simple.fixture_index import wheel
 from tests.timeouts import patient, skip_time
 from tests.waiting import until_async

@@ -4,7 +4,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 from tests import programs
-from tests.ipfs import kubo as scratch
+from tests.ipfs.kubo import daemon as scratch
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -7,8 +7,8 @@ import os
 from typing import TYPE_CHECKING
 
 from tests import programs
-from tests.ipfs import kubo as scratch
-from tests.ipfs.kubo_client import KuboClient
+from tests.ipfs.kubo import daemon as scratch
+from tests.ipfs.kubo.kubo_client import KuboClient
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator

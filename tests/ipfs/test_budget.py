@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING
 
 import pytest
 from tests.ipfs import costly
-from tests.ipfs.archive.test_recipe_bombs import Bomb
 from tests.ipfs.costly import EMPTY, CountingStore, add_leaf, add_node, repeated
 from tests.ipfs.gateway.asking import world
+from tests.ipfs.recipes.test_recipe_bombs import Bomb
 
 from dpip.ipfs import CID, MemoryBlockstore, ObservedBlockstore, car, recipes, stopping_when, unixfs
 from dpip.ipfs.errors import InvalidBlock, LimitExceeded, Unavailable

@@ -14,7 +14,13 @@ from tests.programs import ROOT
 
 pytestmark = pytest.mark.full
 
-LEAN = ["test_cid.py", "test_dagpb.py", "test_car.py", "test_ipns.py", "gateway/test_trustless.py"]
+LEAN = [
+    "test_cid.py",
+    "codecs/test_dagpb.py",
+    "test_car.py",
+    "ipns/test_ipns.py",
+    "gateway/test_trustless.py",
+]
 NAME = "lifted"
 BASE = r"\bdpip\.base\.(system|backoff|debug_log|errors|hashes|turns|http\.pool)\b"
 

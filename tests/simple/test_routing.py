@@ -1,4 +1,7 @@
-"""Routing: the one source of each name. `tests/node/test_page_sources.py` has it in a node."""
+"""Routing: the one source of each name.
+
+`tests/node/index/test_page_sources.py` has it in a node.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Which machine gets a folder. `tests/node/test_shared_home.py` has machines that run at once."""
+"""Which machine gets a folder.
+
+`tests/node/shared_state/test_shared_home.py` has machines that run at once.
+"""
 
 from __future__ import annotations
 

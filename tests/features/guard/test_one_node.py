@@ -17,7 +17,7 @@ from tests.node import installers
 from tests.node.nodes import dpip, node
 from tests.node.uploading import token, upload
 from tests.programs import require
-from tests.resolver.test_builds import source
+from tests.resolver.metadata.test_builds import source
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 from tests.waiting import until
 

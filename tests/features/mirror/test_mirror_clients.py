@@ -18,8 +18,8 @@ from pathlib import Path
 
 import pytest
 from tests import programs
-from tests.ipfs import kubo as scratch
-from tests.ipfs.kubo_client import KuboClient
+from tests.ipfs.kubo import daemon as scratch
+from tests.ipfs.kubo.kubo_client import KuboClient
 from tests.node.installers import INSTALLERS, LOCKERS, install, lock
 from tests.node.nodes import dpip, node
 from tests.ports import free_port

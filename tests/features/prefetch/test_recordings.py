@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from tests.features.prefetch.reading import doubts, read
+from tests.features.prefetch.reading.first_step import doubts, read
 
 from dpip.features.prefetch.reading.tasks import PrefetchRequest, read_projects
 from dpip.features.prefetch.recordings import (

@@ -16,8 +16,8 @@ from pathlib import Path
 import pytest
 from tests import programs
 from tests.features.published.following.test_following import ask, get, run
-from tests.ipfs import kubo as scratch
 from tests.ipfs.gateway.asking import Reply
+from tests.ipfs.kubo import daemon as scratch
 from tests.node.nodes import node
 from tests.simple.fixture_index import FixtureIndex, wheel
 

@@ -21,8 +21,8 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from tests import programs
 from tests.features.published.following.test_following import ask, run
-from tests.ipfs import kubo as scratch
-from tests.ipfs.kubo_client import KuboClient
+from tests.ipfs.kubo import daemon as scratch
+from tests.ipfs.kubo.kubo_client import KuboClient
 from tests.ipfs.swarms import pair
 from tests.node.nodes import AnyNode, dpip, node
 from tests.ports import free_port

@@ -18,7 +18,7 @@ from tests.docs.tutorial import UNSHARE
 from tests.features.prefetch.test_prefetch import add_source, prefetch
 from tests.features.prefetch.test_urls import UNKNOWN_BACKEND, Forge, install, installed
 from tests.features.snapshots.test_snapshot import export
-from tests.ipfs import kubo
+from tests.ipfs.kubo import daemon as kubo
 from tests.node import installers
 from tests.node.nodes import dpip, node
 from tests.servers.teams import download, get, versions

@@ -13,7 +13,7 @@ from urllib.parse import urljoin
 
 import pytest
 from tests.air_gap.random_cases import source_archive
-from tests.features.prefetch.reading import read
+from tests.features.prefetch.reading.first_step import read
 from tests.node.nodes import dpip, node
 from tests.simple.fixture_index import FixtureIndex, wheel
 from tests.timeouts import expiring

@@ -10,7 +10,7 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 import pytest
-from tests.cli.test_setup import PIP, PROJECT, in_new_shell, index, run, user
+from tests.cli.commands.test_setup import PIP, PROJECT, in_new_shell, index, run, user
 from tests.features.guard.records import command
 from tests.features.team.test_story import TEAM, code_in
 from tests.node.nodes import LocalNode, dpip, node

@@ -18,7 +18,7 @@ import aiohttp
 import pytest
 from tests import programs
 from tests.features.team.office import JSON, Office, dpip, in_office
-from tests.node.as_proxy import relay
+from tests.node.relay.as_proxy import relay
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 from tests.waiting import until_async
 from yarl import URL

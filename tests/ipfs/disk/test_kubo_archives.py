@@ -14,7 +14,7 @@ from dpip.ipfs.unixfs.traverse import walk
 
 if TYPE_CHECKING:
     from tests.ipfs.disk.conftest import Adder, Clock
-    from tests.ipfs.kubo import Kubo
+    from tests.ipfs.kubo.daemon import Kubo
 
     from dpip.ipfs.cid import CID
     from dpip.ipfs.disk.archives import Archives

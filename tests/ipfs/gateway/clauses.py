@@ -1,8 +1,8 @@
 """Clauses of the gateway specifications, as requests with expected responses.
 
 They are tested with three gateways: ours in memory (`test_clauses.py`), a real Kubo, to validate
-the clauses themselves, and a real node (`tests/node/test_gateway_clauses.py`). They cover the
-public conformance suite group by group:
+the clauses themselves, and a real node (`tests/features/published/test_gateway_clauses.py`).
+They cover the public conformance suite group by group:
 
 | group of the suite (checks it counts there) | cases of the suite | clauses here |
 |---|---|---|

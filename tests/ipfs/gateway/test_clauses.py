@@ -20,7 +20,7 @@ from dpip.ipfs.ipns.keys import parse_name
 
 if TYPE_CHECKING:
     from tests.ipfs.gateway.clauses import Clause
-    from tests.ipfs.kubo import Kubo
+    from tests.ipfs.kubo.daemon import Kubo
 
 pytestmark = pytest.mark.process
 

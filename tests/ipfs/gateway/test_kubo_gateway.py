@@ -18,7 +18,7 @@ from dpip.ipfs.blockstore import Block
 from dpip.ipfs.cid import CID
 
 if TYPE_CHECKING:
-    from tests.ipfs.kubo import Kubo
+    from tests.ipfs.kubo.daemon import Kubo
 
 pytestmark = pytest.mark.process
 

@@ -15,8 +15,7 @@ from tests.features.guard.serving.test_bypasses import proxied
 from tests.features.peers.processes import filenames, page
 from tests.features.prefetch.test_prefetch import requirements
 from tests.features.team.office import BAD, Office, in_office
-from tests.node.nodes import LocalNode, dpip, node
-from tests.node.test_deleted_files import (
+from tests.node.index.test_deleted_files import (
     FORGED,
     GONE,
     OLD,
@@ -26,6 +25,7 @@ from tests.node.test_deleted_files import (
     uv_install,
     uv_sync,
 )
+from tests.node.nodes import LocalNode, dpip, node
 from tests.simple.fixture_index import FixtureIndex
 
 from dpip.base.errors import DiskFull

@@ -7,7 +7,7 @@ import random
 from typing import Any
 
 import pytest
-from tests.cache.downloading import wait_idle
+from tests.cache.files.downloading import wait_idle
 from tests.features.peers.transfer.local import (
     DEMO,
     PIECES,

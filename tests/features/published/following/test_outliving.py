@@ -13,7 +13,7 @@ from tests import programs
 from tests.features.published.following.test_following import ask, get, run, sync
 from tests.features.published.test_kubo import install, mounted
 from tests.ipfs import swarms
-from tests.ipfs.kubo_client import KuboClient
+from tests.ipfs.kubo.kubo_client import KuboClient
 from tests.ipfs.trees import has_all
 from tests.node.nodes import dpip, node, node_process
 from tests.simple.fixture_index import FixtureIndex, wheel
@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     import subprocess
     from pathlib import Path
 
-    from tests.ipfs import kubo as scratch
+    from tests.ipfs.kubo import daemon as scratch
 
 pytestmark = [pytest.mark.process, pytest.mark.timeout(300)]
 

@@ -50,7 +50,7 @@ The user's blocks are checked before and while a file is sent, because a block m
 only the download reveals, or may be added during it. The plan says which index's rules apply. If
 no index lists a file, its name is also checked here, before its host gets a request.
 
-`tests/node/test_file_decision.py` has a table of all kinds of requests and situations.
+`tests/node/relay/files/test_file_decision.py` has a table of all kinds of requests and situations.
 """
 
 from __future__ import annotations

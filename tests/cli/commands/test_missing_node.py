@@ -1,0 +1,318 @@
+"""After `dpip setup`, a missing node comes back or explains itself."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import shutil
+import signal
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+from tests.cli.commands.test_setup import in_new_shell, index, pip, run, user
+from tests.node.nodes import dpip, dpip_without_root, node
+from tests.node.uploading import token, upload
+from tests.ports import free_port
+from tests.simple.fixture_index import wheel
+from tests.timeouts import expiring
+from tests.waiting import until
+from tests.warm_start import DPIP
+
+from dpip.base.system import services
+from dpip.base.system.locks import try_lock
+from dpip.base.system.processes import is_suspended
+from dpip.home import Home
+from dpip.ipc.process import is_locked, read_record
+from dpip.settings import find_home
+
+__all__ = ["index", "user"]
+pytestmark = [pytest.mark.process, pytest.mark.usefixtures("user")]
+UV_INSTALL = ("uv", "pip", "install", "--dry-run", "--target", "there", "demo")
+
+
+@pytest.fixture
+def installation(tmp_path: Path) -> Path:
+    """A link to dpip's environment. Removing it uninstalls the dpip that `installed` runs."""
+    link = tmp_path / "dpip's tool"
+    link.symlink_to(sys.prefix)
+    return link
+
+
+def installed(installation: Path, *argv: str) -> None:
+    done = run(str(installation / "bin" / "python"), "-m", "dpip", *argv)
+    assert done.returncode == 0, done.stderr
+
+
+def kill_node() -> None:
+    record = read_record(find_home())
+    assert record is not None
+    os.kill(record.pid, signal.SIGKILL)
+    until(lambda: read_record(find_home()) is None and not is_locked(find_home()))
+
+
+def test_a_slow_node_is_announced_and_outlives_the_command_that_gives_up(tmp_path: Path) -> None:
+    gate = tmp_path / "gate"
+    os.mkfifo(gate)
+    code = f"import sys\nif '--background' in sys.orig_argv: open({str(gate)!r}).read()"
+    (tmp_path / "sitecustomize.py").write_text(code)
+    slow = os.environ | {"PYTHONPATH": str(tmp_path), "DPIP_PORT": "0"}
+    start = [*DPIP, "node", "start"]
+    environ = slow | expiring(silent_node_start=0)
+    with subprocess.Popen(start, env=environ, stderr=subprocess.PIPE, text=True) as waiting:
+        assert waiting.stderr is not None
+        assert "starting the node" in waiting.stderr.readline()
+        gate.write_text("")
+        assert waiting.wait() == 0
+    kill_node()
+
+    environ = slow | expiring(node_start=0)
+    done = subprocess.run(start, env=environ, capture_output=True, text=True, check=False)
+    assert "is still starting" in done.stderr
+    gate.write_text("")
+    until(lambda: dpip("status").returncode == 0)
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("obstacle", ["hung Python", "slow node", "held lock"])
+def test_a_new_shell_does_not_wait_for_long(user: Path, tmp_path: Path, obstacle: str) -> None:
+    assert dpip("setup", **expiring(new_shell=1)).returncode == 0
+    kill_node()
+    with contextlib.ExitStack() as stack:
+        gate = tmp_path / "gate"
+        stack.callback(try_lock(gate))
+        if obstacle == "held lock":
+            (users := Home(find_home()).node_users).mkdir(exist_ok=True)
+            stack.callback(try_lock(users / "users.lock"))
+        else:
+            word = "--background" if obstacle == "slow node" else "--version"
+            wait = f"fcntl.flock(open({str(gate)!r}), fcntl.LOCK_SH)"
+            code = f"import fcntl, sys\nif {word!r} in sys.orig_argv: {wait}"
+            (tmp_path / "sitecustomize.py").write_text(code)
+        # Like a login bash, this reads the startup file twice. `run` also waits for its pipes.
+        shell = run("env", f"PYTHONPATH={tmp_path}", "sh", "-euc", ". ~/.profile; . ~/.profile")
+    note = "dpip: The node is not ready yet. If pip or uv fail, run `dpip doctor`.\n"
+    assert (shell.returncode, shell.stderr) == (0, note)
+    # The start has gone on.
+    until(lambda: read_record(find_home()))
+    assert in_new_shell(*DPIP, "doctor").returncode == 0
+
+
+@pytest.mark.full
+def test_a_new_shell_names_a_data_directory_that_cannot_be_read() -> None:
+    assert dpip("setup").returncode == 0
+    kill_node()
+    find_home().chmod(0)
+    hint = dpip_without_root("node", "start", "--for-shell").stderr.split("`")[1]
+    assert run("sh", "-c", hint).returncode == 0
+    assert dpip_without_root("node", "start", "--for-shell").returncode == 0
+
+
+@pytest.mark.full
+def test_a_new_shell_resumes_a_suspended_node() -> None:
+    assert dpip("setup").returncode == 0
+    record = read_record(find_home())
+    assert record is not None
+    os.kill(record.pid, signal.SIGSTOP)
+    until(lambda: is_suspended(record.pid))
+    assert "was suspended; it now goes on" in in_new_shell("true").stderr
+    assert not is_suspended(record.pid)
+
+
+@pytest.mark.full_except("variables")
+@pytest.mark.parametrize("way", ["variables", "file"])
+def test_tools_name_dpip_until_the_next_shell_starts_the_node(user: Path, way: str) -> None:
+    assert dpip("setup", "--uv", way).returncode == 0
+    variables = in_new_shell("env", "-0").stdout.split("\0")
+    kill_node()
+    assert "/dpip/simple/demo/" in pip("download", "--retries", "1", "demo").stderr
+    of_uv = [each for each in variables if each.startswith("UV_PROXY")]
+    assert "/dpip/upstream/" in run("env", *of_uv, *UV_INSTALL).stderr
+
+    # After a reboot, another process may have the node's ID.
+    record = Home(find_home()).node_record
+    record.write_text(json.dumps(json.loads(record.read_text()) | {"pid": os.getpid()}) + "\n")
+    # This shell lacks the proxy that leads to the index, and has settings of its own.
+    bare = ("env", "-i", f"HOME={user}", "DPIP_OFFLINE=1", "PYTHONHOME=/another")
+    shell = run(*bare, "/bin/sh", "-euc", ". ~/.profile")
+    assert (shell.returncode, shell.stdout) == (0, "")
+    assert "+ demo==1.0" in run("env", *of_uv, *UV_INSTALL).stderr
+    assert "-m dpip" not in run("sh", "-x", str(user / ".config/uv/dpip-check.sh")).stderr
+
+
+def test_a_new_terminal_says_when_the_person_has_to_sign_in_again(user: Path) -> None:
+    def in_terminal() -> bytes:
+        screen, terminal = os.openpty()
+        # Like a login bash, this reads the startup file twice.
+        script = ". ~/.profile; . ~/.profile; echo ready >&2"
+        with os.fdopen(screen, "rb", buffering=0) as output, os.fdopen(terminal, "wb") as stderr:
+            subprocess.run(["/bin/sh", "-ec", script], stderr=stderr, check=True)
+            shown = b""
+            while b"ready" not in shown:
+                shown += output.read(4096)
+        return shown
+
+    assert dpip("setup").returncode == 0
+    assert in_terminal().strip() == b"ready"
+    mark = Home(find_home()).renewal_refused_mark
+    mark.parent.mkdir()
+    mark.touch()
+    assert in_terminal().count(b"To sign in again, run `dpip join`.") == 1
+    assert run("/bin/sh", "-ec", f". {user}/.profile").stderr == ""
+    kill_node()
+    assert in_terminal().count(b"To sign in again, run `dpip join`.") == 1
+
+
+def test_a_shell_leaves_the_start_to_the_service_manager(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (unit := tmp_path / "dpip.service").touch()
+    monkeypatch.setattr(services, "file_of", lambda _: unit)
+    (tmp_path / "bin" / "systemctl").write_text(f'#!/bin/sh\necho "$@" > {tmp_path}/asked\n')
+    assert "moved or replaced" in dpip("node", "start", "--for-shell").stderr
+    assert dpip("config", "set", "port", "9").returncode == 0
+    Home(find_home()).setup_record.write_text('{"port": 9}')
+    done = dpip("node", "start", "--for-shell", **expiring(node_settling=0.01))
+    assert "pip and uv need dpip's node, but its service" in done.stderr
+    assert "start dpip.service" in (tmp_path / "asked").read_text()
+    assert read_record(find_home()) is None
+
+
+@pytest.mark.full
+@pytest.mark.parametrize(
+    ("shell", "way"), [("bash", "file"), ("zsh", "variables"), ("fish", "variables")]
+)
+def test_after_an_uninstall_uv_works_and_pip_conf_says_what_to_delete(
+    user: Path, installation: Path, shell: str, way: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    if (path := shutil.which(shell)) is None:
+        pytest.skip(f"{shell} is not installed")
+    monkeypatch.setenv("SHELL", path)
+    installed(installation, "setup", "--uv", way)
+    assert dpip("block", "six", "--why", "a trial").returncode == 0
+    assert dpip("block", "--undo", "six").returncode == 0
+    kill_node()
+    installation.unlink()
+    done = run(path, "-ic" if shell == "bash" else "-c", " ".join(UV_INSTALL))
+    config = user / ".config" / "pip" / "pip.conf"
+    assert "+ demo==1.0" in done.stderr
+    assert str(config) in done.stderr
+    assert "delete the two lines `index-url` with /dpip/" in config.read_text()
+    lines = config.read_text().splitlines(keepends=True)
+    config.write_text("".join(x for x in lines if not x.startswith(("index-url", "trusted-host"))))
+    assert pip("download", "demo").returncode == 0
+
+
+@pytest.mark.full_except("block")
+@pytest.mark.parametrize("rule", ["block", "cooldown", "route", "upload", "team", "editor"])
+def test_with_rules_no_tool_bypasses_an_uninstalled_node(
+    tmp_path: Path, installation: Path, rule: str
+) -> None:
+    installed(installation, "setup")
+    kill_node()
+    if rule == "upload":
+        with node(find_home(), port=0) as running:
+            assert upload(running, token(running), wheel("acme", "1.0"))[0] == 200
+    elif rule == "editor":
+        config = Home(find_home()).config
+        config.write_text(f'cooldown = "7d"\n{config.read_text()}')
+    elif rule == "team":
+        with node(tmp_path / "server", port=0) as server:
+            installed(installation, "join", dpip("invite", "--home", str(server.home)).stdout)
+        kill_node()
+        shutil.rmtree(find_home())
+    else:
+        commands = {
+            "block": "block six --why steals",
+            "cooldown": "config set cooldown 7d",
+            "route": "rules route set acme private",
+        }
+        assert dpip(*commands[rule].split()).returncode == 0
+    installation.unlink()
+    done = in_new_shell(*UV_INSTALL)
+    assert done.returncode != 0
+    assert "/dpip/upstream/" in done.stderr
+    assert "dpip setup --undo" in done.stderr
+
+
+@pytest.mark.full
+def test_a_changed_setting_restarts_the_service(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (unit := tmp_path / "dpip.service").touch()
+    monkeypatch.setattr(services, "file_of", lambda _: unit)
+    (tmp_path / "bin" / "systemctl").write_text(f"""#!/bin/sh
+        case "$*" in
+            *show*) cat {tmp_path}/pid;;
+            *stop*) {" ".join(DPIP)} node stop;;
+            *) {" ".join(DPIP)} node run --port 0 > /dev/null 2>&1 & echo $! > {tmp_path}/pid;;
+        esac""")
+    services.start(unit)
+    until(lambda: read_record(find_home()))
+    url = "https://repo.invalid/simple/"
+    assert "Restarted the node" in dpip("config", "set", "index_url", url).stderr
+    assert f"upstream: {url}" in dpip("status").stdout
+
+
+@pytest.mark.full
+def test_a_restart_gives_the_service_the_proxy_of_the_new_network(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Like systemd, this service manager gives the node only the variables in the unit."""
+    unit = tmp_path / "dpip.service"
+    monkeypatch.setattr(services, "file_of", lambda _: unit)
+    (tmp_path / "bin" / "systemctl").write_text(f"""#!/bin/sh
+        case "$*" in
+            *MainPID*) cat {tmp_path}/pid;;
+            *stop*|*disable*) {" ".join(DPIP)} node stop;;
+            *enable*|*start*)
+                unset HTTPS_PROXY https_proxy
+                eval "$(sed -n 's/^Environment=/export /p' {unit})"
+                {" ".join(DPIP)} node run > /dev/null 2>&1 & echo $! > {tmp_path}/pid;;
+        esac""")
+    office = f"http://127.0.0.1:{free_port()}"
+    assert dpip("setup", HTTPS_PROXY=office, https_proxy=office).returncode == 0
+    assert office in unit.read_text()
+    assert pip("download", "demo").returncode != 0
+    assert dpip("node", "restart").returncode == 0
+    assert pip("download", "demo").returncode == 0
+    assert office not in unit.read_text()
+
+
+@pytest.mark.full
+def test_installing_dpip_again_is_enough_after_its_python_was_removed(installation: Path) -> None:
+    installed(installation, "setup")
+    kill_node()
+    installation.unlink()
+    assert "install dpip again: nothing else is needed" in in_new_shell("true").stderr
+    installation.symlink_to(sys.prefix)
+    done = in_new_shell(sys.executable, "-m", "pip", "download", "demo")
+    assert done.returncode == 0, done.stderr
+
+
+@pytest.mark.full
+def test_the_note_after_an_uninstall_has_all_steps(installation: Path) -> None:
+    installed(installation, "setup")
+    record = read_record(find_home())
+    assert record is not None
+    installation.unlink()
+    note = in_new_shell("true").stderr
+    assert "`UV_PROXY_INDEX= uv tool install --no-config .`" in note
+    assert "marked as replaced" in note
+    assert f"`kill {record.pid}`" in note
+
+
+@pytest.mark.full
+def test_each_login_shows_the_note_once(user: Path, installation: Path) -> None:
+    (user / ".bashrc").touch()
+    (user / ".profile").write_text(". ~/.bashrc\n")
+    installed(installation, "setup")
+    installation.unlink()
+    for _ in range(2):
+        done = run("bash", "-lc", 'echo "[$UV_PROXY_INDEX]"')
+        assert done.stderr.count("dpip was uninstalled") == 1
+        assert done.stdout == "[]\n"
+    assert dpip("setup", "--undo").returncode == 0
+    assert not list(user.glob(".config/uv/dpip*"))

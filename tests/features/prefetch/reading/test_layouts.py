@@ -1,0 +1,214 @@
+"""Files that mean something else because of the files around them."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+from tests.features.prefetch.reading.first_step import doubts, problems, read
+
+from dpip.features.prefetch.concerns import ConcernKind
+from dpip.features.prefetch.reading.needs import InstallTask
+from dpip.features.prefetch.reading.tasks import PrefetchRequest, read_projects
+from dpip.features.prefetch.reading.tools import install_commands
+
+DOCS = "[project.optional-dependencies]\ndocs = ['yak']\n"
+BUILD = "[build-system]\nrequires = ['setuptools']\n"
+WORKSPACE = "[tool.uv.workspace]\nmembers = ['parts/*']\n"
+COMPUTED = "setup(install_requires=read('deps.txt'))"
+LOCK = """version = 1
+requires-python = ">=3.11"
+manifest.members = ["api", "app"]
+[[package]]
+name = "app"
+version = "1"
+source.editable = "."
+dependencies = [{ name = "ant" }]
+dev-dependencies.dev = [{ name = "yak" }]
+metadata.requires-dist = [{ name = "ant", specifier = ">=1,<3" }]
+metadata.requires-dev.dev = [{ name = "yak" }]
+[[package]]
+name = "api"
+source.virtual = "parts/api"
+dependencies = [{ name = "yak" }]
+metadata.requires-dist = [{ name = "yak" }]
+[[package]]
+name = "ant"
+version = "1"
+[[package]]
+name = "yak"
+version = "1"
+"""
+
+
+def project(name: str, *dependencies: str) -> str:
+    return f"[project]\nname = '{name}'\nversion = '1'\ndependencies = {list(dependencies)}\n"
+
+
+APP = project("app", "Ant<3,>=1.0") + WORKSPACE + "[dependency-groups]\ndev = ['yak']\n"
+UNLOCKED = {"pyproject.toml": APP, "parts/api/pyproject.toml": project("api", "yak")}
+LOCKED = UNLOCKED | {"uv.lock": LOCK}
+
+
+@pytest.fixture(autouse=True)
+def in_project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+
+
+def tasks(files: dict[str, str], place: str = ".") -> dict[str, InstallTask]:
+    for name, text in files.items():
+        Path(name).parent.mkdir(parents=True, exist_ok=True)
+        Path(name).write_text(text)
+    return {task.project.path.as_posix(): task for task in read([Path(place)], ["3.12"])}
+
+
+def required(task: InstallTask) -> set[str]:
+    assert task.needs.requirements
+    return {each.requirement.name for each in task.needs.requirements.everything.requirements}
+
+
+@pytest.mark.parametrize(
+    "app", [{"app/pyproject.toml": project("app", "core")}, {"app/setup.py": COMPUTED}]
+)
+def test_no_index_is_asked_for_the_local_sibling_of_a_project(app: dict[str, str]) -> None:
+    files = {"requirements.txt": "-e ./lib\n-e ./app", "lib/pyproject.toml": project("core", "ant")}
+    found = tasks(files | app)
+    assert found.keys().isdisjoint(app)
+    assert required(found["requirements.txt"]) == {"ant"}
+
+
+def test_a_project_keeps_its_extras_beside_a_file_that_installs_it() -> None:
+    found = tasks({"requirements.txt": "-e .", "pyproject.toml": project("app", "ant") + DOCS})
+    assert required(found["pyproject.toml"]) == {"ant", "yak"}
+
+
+@pytest.mark.parametrize("lines", ["./lib\n./app", "core[docs]\n./lib"])
+def test_the_extras_of_a_local_project_are_asked_for_by_name(lines: str) -> None:
+    files = {
+        "lib/pyproject.toml": project("core", "ant") + DOCS,
+        "app/pyproject.toml": project("app", "core[docs]"),
+        "requirements.txt": lines,
+    }
+    assert required(tasks(files)["requirements.txt"]) == {"ant", "yak"}
+
+
+def test_paths_start_where_they_lead_to_a_project() -> None:
+    name = "docs/requirements.txt"
+    assert "has no pyproject.toml" in problems(tasks({name: ".[docs]"})[name].needs)[0]
+    assert required(tasks({"pyproject.toml": project("app", "ant") + DOCS})[name]) == {"ant", "yak"}
+    assert install_commands(Path(name), []) == [("pip", "install", "-r", str(Path(name)))]
+    assert required(tasks({name: "..[docs]"})[name]) == {"ant", "yak"}
+
+
+def test_constraints_are_no_requirements() -> None:
+    files = {"constraints.txt": "yak==1", "base.txt": "ant", "dev.txt": "-c base.txt\nbee"}
+    found = tasks({f"requirements/{name}": text for name, text in files.items()})
+    assert list(found) == ["requirements/base.txt", "requirements/dev.txt"]
+
+
+@pytest.mark.parametrize(
+    ("place", "production"), [(".", "ant"), ("pyproject.toml", "ant"), ("parts/api", "yak")]
+)
+def test_a_project_stands_for_its_lock_file(place: str, production: str) -> None:
+    [task] = tasks(LOCKED, place).values()
+    assert [each.name for each in task.needs.lock.production or ()] == [production]
+    assert not task.needs.concerns
+
+
+@pytest.mark.parametrize(
+    ("name", "text"),
+    [
+        ("uv.lock", LOCK),
+        ("uv.lock", "version = 1\nsupported-markers = ['sys_platform == \"linux\"']"),
+        ("poetry.lock", "metadata.python-versions = '^3.11'"),
+        ("pdm.lock", "metadata.targets = [{ requires_python = '>=3.11' }]"),
+    ],
+    ids=["uv", "environments", "poetry", "pdm"],
+)
+def test_a_lock_file_must_cover_the_target(name: str, text: str) -> None:
+    Path(name).write_text(text)
+    [task] = read_projects(PrefetchRequest([Path()], ["3.9"], ["windows"]), {}).tasks
+    [concern] = task.needs.concerns
+    assert concern.is_problem
+    assert concern.reason.startswith("it is locked")
+    covered = read_projects(PrefetchRequest([Path()], ["3.11"], ["linux"]), {}).tasks
+    assert not any(each.needs.concerns for each in covered)
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "doubt"),
+    [
+        ("['Ant", "['yak', 'Ant", "locked: yak"),
+        ("['yak']", "[]", "locked: yak"),
+        ("<3", "<4", "locked: ant"),
+        ("<3,>=1.0", " @ https://files.example/ant-1.zip", "locked: ant"),
+        ("['Ant", "['gnu @ https://files.example/gnu-1.zip', 'Ant", "locked: gnu"),
+        ("['Ant", "['gnu; os_name == \"nt\"', 'Ant", "gnu"),
+        ("'1'", "'1'\nrequires-python = '>=3.12'", "python has changed since it was locked"),
+        ("'1'", "'2'", "was locked as 1"),
+        ("'parts/*'", "'parts/*', 'new'", "locked: new"),
+        ("'parts/*'", "", "locked: api"),
+    ],
+)
+def test_a_change_makes_uv_lock_outdated(old: str, new: str, doubt: str) -> None:
+    files = {"pyproject.toml": APP.replace(old, new), "new/pyproject.toml": project("new")}
+    [reason] = doubts(tasks(LOCKED | files)["uv.lock"].needs)
+    assert reason.endswith(doubt)
+
+
+@pytest.mark.parametrize(
+    ("url", "locked"),
+    [
+        (
+            "https://me:secret@files.example/ant-7+a.zip",
+            "url = 'https://files.example/ant-7%2Ba.zip'",
+        ),
+        (
+            "git+https://git.example/ant.git@fix/7",
+            "git = 'https://git.example/ant.git?rev=fix%2F7'",
+        ),
+        ("git+ssh://git@git.example/ant7", "git = 'ssh://git@git.example/ant7'"),
+    ],
+)
+def test_another_url_makes_uv_lock_outdated(url: str, locked: str) -> None:
+    app = APP.replace("<3,>=1.0", f" @ {url}")
+    files = {"pyproject.toml": app, "uv.lock": LOCK.replace('specifier = ">=1,<3"', locked)}
+    assert doubts(tasks(LOCKED | files)["uv.lock"].needs) == []
+    [reason] = doubts(tasks({"pyproject.toml": app.replace("7", "8")})["uv.lock"].needs)
+    assert reason.endswith("locked: ant")
+
+
+def test_a_root_without_a_project_has_its_groups_in_uv_lock() -> None:
+    lock = "version = 1\nmanifest.dependency-groups.dev = [{ name = 'yak' }]\n"
+    lock += "[[package]]\nname = 'yak'\nversion = '1'"
+    root = "dependency-groups.dev = ['yak']"
+    assert doubts(tasks({"uv.lock": lock, "pyproject.toml": root})["uv.lock"].needs) == []
+    [reason] = doubts(tasks({"pyproject.toml": root.replace("yak", "gnu")})["uv.lock"].needs)
+    assert reason.endswith("locked: gnu, yak")
+
+
+def test_computed_dependencies_need_a_new_trial_when_an_included_file_changes() -> None:
+    dynamic = APP.replace("dependencies = ['Ant<3,>=1.0']", "dynamic = ['dependencies']")
+    files = {"pyproject.toml": dynamic, "setup.py": COMPUTED, "deps.txt": "-r more/a.txt"}
+    before = tasks(LOCKED | files | {"more/a.txt": "-r b.txt", "more/b.txt": "ant"})["uv.lock"]
+    assert "only a build can tell" in doubts(before.needs)[0]
+    assert tasks({"notes.txt": "bee"})["uv.lock"].needs.digest == before.needs.digest
+    assert tasks({"more/b.txt": "bee"})["uv.lock"].needs.digest != before.needs.digest
+
+
+def test_a_workspace_needs_a_lock_file() -> None:
+    [concern] = tasks(UNLOCKED)["pyproject.toml"].needs.concerns
+    assert concern.remedy == "run `uv lock`"
+
+
+def test_settings_of_pip_are_not_dropped_silently(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("dpip.tools.lookup.find_program", lambda name: name)
+    name, text = "pyproject.toml", project("app", "ant") + BUILD
+    assert not tasks({name: text, "limits.txt": "ant<2"})[name].needs.concerns
+    monkeypatch.setenv("PIP_CONSTRAINT", "limits.txt")
+    assert doubts(tasks({})[name].needs) == [
+        "it is resolved for uv, which ignores pip's constraint"
+    ]
+    # A trial install, which uses uv, would settle any other doubt.
+    assert tasks({})[name].needs.has_concern(ConcernKind.OTHER_TOOL)
+    assert not tasks({name: f"{text}[tool.uv]"})[name].needs.concerns
