@@ -61,7 +61,7 @@ environment: $(STAMP) ## first: Create .venv, with dpip and the tools for develo
 WITH_INSTALLED := INSTALLED_PYTHON="$(abspath $(VENV))/installation/bin/python"
 .PHONY: installation
 installation: $(STAMP) ## checks: Install dpip from its wheel, without the libraries of the tests
-	$(BIN)/python -m tests.installation $(VENV)/installation
+	$(BIN)/python -m tests.lib.installation $(VENV)/installation
 
 demo: $(STAMP) ## first: Show the whole system, in about a minute
 	@$(BIN)/python -m demo

@@ -36,9 +36,9 @@ from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
 
 from tests.ipfs import costly
-from tests.node.nodes import dpip, node_process
-from tests.node.uploading import token, upload
-from tests.simple.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.nodes import dpip, node_process
+from tests.lib.uploading import token, upload
 
 from dpip.features.peers.client import HELLO
 from dpip.settings import PUBLIC_SERVICES
@@ -47,7 +47,7 @@ from dpip.store.archives.content_store import opened
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from tests.node.nodes import NodeProcess
+    from tests.lib.nodes import NodeProcess
 
 # A KOI-net peer that sends what it is told to. koinode's tests are not importable from here.
 raw = SimpleNamespace(**runpy.run_path(str(Path(__file__).parents[1] / "koinode/tests/raw.py")))

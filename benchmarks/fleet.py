@@ -25,9 +25,9 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from tests import programs
 from tests.features.peers.transfer.lab import CLUSTER, SWITCH, CountingIndex, Lab, Machine
-from tests.simple.fixture_index import Archive, wheel
+from tests.lib import programs
+from tests.lib.fixture_index import Archive, wheel
 
 MODES = {
     "alone": {},

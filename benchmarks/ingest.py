@@ -18,8 +18,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from benchmarks.report import Row, alternate, print_rows
-from tests import programs
 from tests.ipfs.kubo import daemon as peer
+from tests.lib import programs
 
 from dpip.cache.files.partial_download import PartWriter
 

@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING
 
 from benchmarks.report import Row, alternate, print_rows
 from tests.ipfs.kubo import daemon as scratch
-from tests.programs import directory as peers_directory
+from tests.lib.programs import directory as peers_directory
 
 from dpip.ipfs import car, ipns
 from dpip.ipfs.cid import CID

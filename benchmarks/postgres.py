@@ -16,11 +16,11 @@ from pathlib import Path
 
 import psutil
 from benchmarks.serve import wrk
-from tests.isolation import isolate
-from tests.node.nodes import NodeProcess, node_process
+from tests.lib.fixture_index import Archive, FixtureIndex, noise, wheel
+from tests.lib.isolation import isolate
+from tests.lib.nodes import NodeProcess, node_process
 from tests.servers.cluster import NAMES, Cluster
 from tests.servers.teams import download, get
-from tests.simple.fixture_index import Archive, FixtureIndex, noise, wheel
 
 ROUNDS, CLIENTS = 9, 100
 JSON = "application/vnd.pypi.simple.v1+json"

@@ -28,8 +28,8 @@ from urllib.parse import urljoin, urlsplit
 
 from benchmarks import servers
 from benchmarks.report import Row, print_rows
-from tests import programs
-from tests.simple.fixture_index import Archive, noise, wheel
+from tests.lib import programs
+from tests.lib.fixture_index import Archive, noise, wheel
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

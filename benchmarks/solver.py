@@ -28,7 +28,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from benchmarks.report import Row, print_rows
-from tests.programs import bench_data_folder
+from tests.lib.programs import bench_data_folder
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

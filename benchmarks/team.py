@@ -27,8 +27,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, cast
 
 from tests.features.guard.records import command
-from tests.node.nodes import node_process
-from tests.simple.fixture_index import FixtureIndex
+from tests.lib.fixture_index import FixtureIndex
+from tests.lib.nodes import node_process
 
 from dpip.base.http.pip_config import connection_settings
 from dpip.base.invitation import Invitation
@@ -44,7 +44,7 @@ from dpip.store.databases import Databases
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
-    from tests.node.nodes import NodeProcess
+    from tests.lib.nodes import NodeProcess
 
     from dpip.features.guard.inventory import Holding
     from dpip.features.guard.rules import Subject

@@ -14,12 +14,12 @@ import tempfile
 from pathlib import Path
 
 import pytest
-from tests import programs
-from tests.isolation import isolate
-from tests.node.uploading import upload
+from tests.lib import programs
+from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.isolation import isolate
+from tests.lib.uploading import upload
 from tests.servers.cluster import NAMES, Cluster
 from tests.servers.postgres import postgres_program
-from tests.simple.fixture_index import FixtureIndex, wheel
 
 NEEDED = (
     ("PostgreSQL", postgres_program, "`apt install postgresql` or `brew install postgresql`"),

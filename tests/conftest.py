@@ -23,13 +23,13 @@ import loopback_only
 import private_home
 import pytest
 from hypothesis import HealthCheck, settings
-from tests import programs, warm_start
+from tests.lib import programs, warm_start
 
 if TYPE_CHECKING:
     from collections.abc import Generator, Iterator
     from pathlib import Path
 
-pytest_plugins = ["tests.costs"]
+pytest_plugins = ["tests.lib.costs"]
 
 # A machine under load is slow at everything, and that is no property of the code.
 settings.register_profile("load", deadline=None, suppress_health_check=[HealthCheck.too_slow])
@@ -40,7 +40,7 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)
 
 # No time-out of dpip expires, also in fixtures of a module, and a failed request is repeated at
-# once. See `tests/timeouts.py`.
+# once. See `tests/lib/timeouts.py`.
 os.environ["DPIP_TIMEOUTS"] = "all=3600,index_retry=0.01,transport_retry=0.01,silent_server=0"
 
 _may_start_processes = True

@@ -7,7 +7,7 @@ import subprocess
 from dataclasses import dataclass
 from pathlib import Path
 
-from tests.parity.network import Request, Response
+from tests.lib.network import Request, Response
 
 _ENVIRON = {
     "PATH": os.environ["PATH"],

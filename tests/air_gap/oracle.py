@@ -33,7 +33,6 @@ from typing import NamedTuple
 from packaging.requirements import Requirement
 from packaging.specifiers import SpecifierSet
 from packaging.version import Version
-from tests import programs
 from tests.air_gap.projects import LOCK
 from tests.air_gap.random_cases import (
     ADDED,
@@ -50,11 +49,12 @@ from tests.air_gap.random_cases import (
     source_tree,
 )
 from tests.air_gap.world import Machine, World
-from tests.isolation import isolate
-from tests.parity.network import COMPANY, PUBLIC, PUBLIC_FILES
-from tests.ports import free_port
-from tests.simple.fixture_index import Archive
-from tests.timeouts import expiring
+from tests.lib import programs
+from tests.lib.fixture_index import Archive
+from tests.lib.isolation import isolate
+from tests.lib.network import COMPANY, PUBLIC, PUBLIC_FILES
+from tests.lib.ports import free_port
+from tests.lib.timeouts import expiring
 
 Versions = dict[str, str]
 """The packages in an environment, by name."""

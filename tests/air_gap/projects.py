@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 from tests.air_gap import pytorch
 from tests.air_gap.world import STOOL_URL, VASE, stool_commit
-from tests.parity.network import COMPANY
+from tests.lib.network import COMPANY
 
 
 class Dependency(NamedTuple):

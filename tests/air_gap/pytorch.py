@@ -12,8 +12,8 @@ import hashlib
 from dataclasses import dataclass
 from urllib.parse import quote, unquote_plus
 
-from tests.parity.indexes import Wheel
-from tests.parity.network import TORCH, TORCH_FILES, Request, Response
+from tests.lib.network import TORCH, TORCH_FILES, Request, Response
+from tests.lib.network_index import Wheel
 
 INDEX = f"https://{TORCH}/whl/cpu"
 _DENIED = b"<Error><Code>AccessDenied</Code><Message>Access Denied</Message></Error>"

@@ -13,7 +13,6 @@ from typing import Any
 from packaging.requirements import Requirement
 from packaging.specifiers import SpecifierSet
 from packaging.version import Version
-from tests import programs
 from tests.features.install.oracle import (
     NAMES,
     SPECIFIERS,
@@ -21,9 +20,10 @@ from tests.features.install.oracle import (
     random_requirement,
     random_wheel,
 )
-from tests.parity.indexes import JSON
-from tests.parity.network import COMPANY, FORGE, PUBLIC_FILES, Request, Response
-from tests.simple.fixture_index import Archive, FixtureIndex, _tar_bytes, wheel
+from tests.lib import programs
+from tests.lib.fixture_index import Archive, FixtureIndex, _tar_bytes, wheel
+from tests.lib.network import COMPANY, FORGE, PUBLIC_FILES, Request, Response
+from tests.lib.network_index import JSON
 
 PYTHONS = ("3.11", "3.13")
 LOCKING = ("uv", "poetry")

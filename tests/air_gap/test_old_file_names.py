@@ -9,7 +9,7 @@ from dataclasses import replace
 import pytest
 from tests.air_gap.random_cases import PublicIndex, old_wheel, source_archive
 from tests.air_gap.world import World
-from tests.parity.network import PUBLIC, PUBLIC_FILES
+from tests.lib.network import PUBLIC, PUBLIC_FILES
 
 pytestmark = [pytest.mark.process, pytest.mark.timeout(600)]
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from tests.air_gap.world import World
 from tests.features.prefetch.reading.first_step import doubts, read
-from tests.parity.network import PUBLIC
+from tests.lib.network import PUBLIC
 
 pytestmark = [pytest.mark.process, pytest.mark.full, pytest.mark.timeout(600)]
 POETRY = "[tool.poetry]\npackage-mode = false\n"

@@ -17,10 +17,10 @@ from typing import Any
 from urllib.parse import unquote
 
 import pytest
-from tests import programs
 from tests.air_gap.projects import SOURCES, project
 from tests.air_gap.world import Machine, World, follow_advice
-from tests.parity.network import FORGE, PYTHONS, Response
+from tests.lib import programs
+from tests.lib.network import FORGE, PYTHONS, Response
 from tests.parity.tools import program_of
 
 pytestmark = [pytest.mark.process, pytest.mark.timeout(600)]

@@ -9,8 +9,8 @@ import pytest
 from tests.air_gap import pytorch
 from tests.air_gap.projects import INSTALL, LOCK, SOURCES, THROUGH_DPIP, Dependency, project
 from tests.air_gap.world import World
-from tests.parity.indexes import Wheel
-from tests.parity.network import PUBLIC
+from tests.lib.network import PUBLIC
+from tests.lib.network_index import Wheel
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(600)]
 

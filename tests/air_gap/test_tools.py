@@ -9,13 +9,13 @@ import zipfile
 from functools import cached_property
 
 import pytest
-from tests import programs
 from tests.air_gap import pytorch
 from tests.air_gap.projects import LOCK, SOURCES, project
 from tests.air_gap.world import Machine, World, follow_advice
-from tests.parity.indexes import Member, Wheel
+from tests.lib import programs
+from tests.lib.network_index import Member, Wheel
+from tests.lib.ports import free_port
 from tests.parity.tools import program_of
-from tests.ports import free_port
 
 pytestmark = [pytest.mark.process, pytest.mark.timeout(600)]
 SEEDS = [

@@ -23,11 +23,10 @@ from dataclasses import dataclass
 from functools import cache, cached_property
 from pathlib import Path
 
-from tests import programs
 from tests.air_gap.forge import Forge
 from tests.air_gap.pytorch import PyTorchIndex
-from tests.parity.indexes import Gate, Index, Sdist, Wheel, public_index
-from tests.parity.network import (
+from tests.lib import programs
+from tests.lib.network import (
     COMPANY,
     FORGE,
     PUBLIC,
@@ -37,9 +36,10 @@ from tests.parity.network import (
     Certificates,
     Network,
 )
+from tests.lib.network_index import Gate, Index, Sdist, Wheel, public_index
+from tests.lib.ports import free_port
+from tests.lib.warm_start import DPIP
 from tests.parity.tools import program_of
-from tests.ports import free_port
-from tests.warm_start import DPIP
 
 
 def sources_of(wheel: Wheel) -> dict[str, str]:

@@ -18,8 +18,8 @@ import time
 from pathlib import Path
 
 from tests.ipfs import fuzz
-from tests.isolation import isolate
-from tests.simple.fixture_index import sdist, wheel
+from tests.lib.fixture_index import sdist, wheel
+from tests.lib.isolation import isolate
 from tests.simple.test_fuzz import reader as archive_reader
 from tests.simple.test_upload import encode, parse
 

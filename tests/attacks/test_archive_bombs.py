@@ -20,8 +20,8 @@ from pathlib import Path
 
 import pytest
 from tests.attacks.uploading import upload
-from tests.node.nodes import NodeProcess, dpip, node_process
-from tests.simple.fixture_index import Archive, FixtureIndex, sdist
+from tests.lib.fixture_index import Archive, FixtureIndex, sdist
+from tests.lib.nodes import NodeProcess, dpip, node_process
 
 pytestmark = pytest.mark.process
 

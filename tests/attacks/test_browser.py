@@ -12,9 +12,9 @@ from queue import Queue
 from urllib.parse import unquote
 
 import pytest
-from tests import programs
 from tests.attacks.test_web_pages import node_with_private_package
-from tests.node.nodes import AnyNode
+from tests.lib import programs
+from tests.lib.nodes import AnyNode
 
 from dpip.base.system.files import user_id
 

@@ -13,9 +13,9 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 import pytest
-from tests.node.nodes import LocalNode, dpip, node
-from tests.simple.fixture_index import Archive, FixtureIndex, wheel
-from tests.waiting import until
+from tests.lib.fixture_index import Archive, FixtureIndex, wheel
+from tests.lib.nodes import LocalNode, dpip, node
+from tests.lib.waiting import until
 
 from dpip.base.http.credentials import basic
 from dpip.base.http.pip_config import public_index

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 from tests.features.resolve.resolving import built_sdist
-from tests.node.nodes import dpip, node
-from tests.simple.fixture_index import FixtureIndex, sdist, wheel
+from tests.lib.fixture_index import FixtureIndex, sdist, wheel
+from tests.lib.nodes import dpip, node
 
 from dpip.base.system.names import UnsafePath, subdirectory_in
 from dpip.resolver import IndexConfig, Pin, ResolveCache, Resolver

@@ -15,10 +15,10 @@ from tests.features.team.test_public_hosts import ask, file_at, listed_index
 from tests.ipfs import costly
 from tests.ipfs.costly import CountingStore
 from tests.ipfs.recipes.test_recipe_bombs import Bomb
-from tests.node.nodes import dpip
-from tests.simple.fixture_index import Archive, FixtureIndex, wheel
-from tests.timeouts import patient
-from tests.waiting import until_async
+from tests.lib.fixture_index import Archive, FixtureIndex, wheel
+from tests.lib.nodes import dpip
+from tests.lib.timeouts import patient
+from tests.lib.waiting import until_async
 
 from dpip.features.peers.transfer.deltas import Recipes
 from dpip.features.published import tree

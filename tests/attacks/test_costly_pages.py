@@ -13,13 +13,13 @@ import msgspec
 import pytest
 from starlette.requests import Request
 from tests.attacks.test_web_pages import ask
-from tests.node.nodes import node
+from tests.lib.fixture_index import Archive, FixtureIndex, sdist, zip_bytes
+from tests.lib.nodes import node
+from tests.lib.uploading import token
 from tests.node.seeded import download
-from tests.node.uploading import token
 from tests.simple.asking import ask as ask_application
 from tests.simple.asking import request_for
 from tests.simple.fakes import FakeFiles, FakePages, application
-from tests.simple.fixture_index import Archive, FixtureIndex, sdist, zip_bytes
 
 from dpip.base.handlers.fair_shares import SharedThreads
 from dpip.base.handlers.requests import CLIENT_LABEL, open_resources, resources
@@ -40,7 +40,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from starlette.types import Message
-    from tests.node.nodes import LocalNode
+    from tests.lib.nodes import LocalNode
 
 ATTACKER, MEMBER = "10.0.0.1", "10.0.0.2"
 JSON = "application/vnd.pypi.simple.v1+json"

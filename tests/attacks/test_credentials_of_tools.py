@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 from tests.attacks.test_claims_of_indexes import STRANGER, LinkingIndex, World
-from tests.node.nodes import node
-from tests.simple.fixture_index import FixtureIndex, IndexHandler, wheel
+from tests.lib.fixture_index import FixtureIndex, IndexHandler, wheel
+from tests.lib.nodes import node
 
 from dpip.base.http.credentials import basic
 from dpip.client import control

@@ -9,8 +9,8 @@ import sys
 from pathlib import Path
 
 import pytest
-from tests.node import nodes
-from tests.simple.fixture_index import FixtureIndex, wheel
+from tests.lib import nodes
+from tests.lib.fixture_index import FixtureIndex, wheel
 
 from dpip.base.http.credentials import Credentials, basic
 

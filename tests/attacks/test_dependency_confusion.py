@@ -9,9 +9,9 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from tests.node.nodes import AnyNode, dpip, node
-from tests.node.uploading import token, upload
-from tests.simple.fixture_index import Archive, FixtureIndex, wheel
+from tests.lib.fixture_index import Archive, FixtureIndex, wheel
+from tests.lib.nodes import AnyNode, dpip, node
+from tests.lib.uploading import token, upload
 
 pytestmark = pytest.mark.process
 

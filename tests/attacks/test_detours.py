@@ -11,12 +11,12 @@ from contextlib import AbstractContextManager
 from pathlib import Path
 
 import pytest
-from tests import programs
 from tests.attacks.test_browser import BROWSER
 from tests.attacks.test_web_pages import ask
-from tests.node.nodes import AnyNode, dpip, node, node_process
-from tests.simple.fixture_index import FixtureIndex, IndexHandler, wheel
-from tests.waiting import until
+from tests.lib import programs
+from tests.lib.fixture_index import FixtureIndex, IndexHandler, wheel
+from tests.lib.nodes import AnyNode, dpip, node, node_process
+from tests.lib.waiting import until
 
 from dpip.base.system.files import user_id
 

@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING
 import pytest
 import raw
 from tests.features.peers.processes import rid
-from tests.node.nodes import node
-from tests.waiting import until
+from tests.lib.nodes import node
+from tests.lib.waiting import until
 
 from dpip.ipfs import ipns
 from dpip.ipfs.ipns.keys import PrivateKey

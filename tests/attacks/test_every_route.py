@@ -16,15 +16,15 @@ import psutil
 import pytest
 from starlette.routing import compile_path
 from tests.features.guard.records import ask, command
+from tests.lib.fixture_index import Archive, FixtureIndex, wheel
+from tests.lib.nodes import node, node_process
+from tests.lib.ports import free_port
+from tests.lib.programs import ROOT
+from tests.lib.timeouts import patient
+from tests.lib.uploading import token, upload
+from tests.lib.waiting import until
 from tests.node.http.test_server import self_signed
-from tests.node.nodes import node, node_process
-from tests.node.uploading import token, upload
-from tests.ports import free_port
-from tests.programs import ROOT
 from tests.simple import asking
-from tests.simple.fixture_index import Archive, FixtureIndex, wheel
-from tests.timeouts import patient
-from tests.waiting import until
 
 from dpip.compose import build
 from dpip.features.peers.client import HELLO

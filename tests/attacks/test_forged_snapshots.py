@@ -19,12 +19,12 @@ from tests.features.guard.test_guarantees import index as public  # noqa: F401 -
 from tests.features.snapshots.test_commands import locked_project
 from tests.features.snapshots.test_snapshot import export, state
 from tests.features.team.office import JSON
-from tests.node.nodes import AnyNode, dpip, node
-from tests.node.uploading import token, upload
-from tests.programs import require
-from tests.simple.fixture_index import Archive, FixtureIndex, wheel
-from tests.timeouts import expiring
-from tests.warm_start import DPIP
+from tests.lib.fixture_index import Archive, FixtureIndex, wheel
+from tests.lib.nodes import AnyNode, dpip, node
+from tests.lib.programs import require
+from tests.lib.timeouts import expiring
+from tests.lib.uploading import token, upload
+from tests.lib.warm_start import DPIP
 
 from dpip.client.setup.shell_files import script_path
 from dpip.features.published.following.followed import FollowedIndex

@@ -13,9 +13,9 @@ from pathlib import Path
 import pytest
 from tests.features.resolve.conftest import resolve  # noqa: F401 - a fixture
 from tests.features.resolve.resolving import Resolve, built_sdist
-from tests.node.nodes import dpip, node
-from tests.programs import require
-from tests.simple.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.nodes import dpip, node
+from tests.lib.programs import require
 
 from dpip.base.system.users import is_root
 from dpip.client.command.command_files import ToolCommand

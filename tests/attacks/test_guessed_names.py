@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 from tests.attacks.test_every_route import PATHS
 from tests.features.guard.records import command
-from tests.node.nodes import node
-from tests.node.uploading import token, upload
-from tests.simple.fixture_index import FixtureIndex, IndexHandler, wheel
-from tests.timeouts import expiring
+from tests.lib.fixture_index import FixtureIndex, IndexHandler, wheel
+from tests.lib.nodes import node
+from tests.lib.timeouts import expiring
+from tests.lib.uploading import token, upload
 
 PRIVATE = "acme"
 UNKNOWN = "nope"

@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 from tests.features.install.sides import Sides, past_the_node
-from tests.programs import require
-from tests.simple.fixture_index import Archive, FixtureIndex, wheel
+from tests.lib.fixture_index import Archive, FixtureIndex, wheel
+from tests.lib.programs import require
 
 from dpip.features.install import commands
 from dpip.features.install.options import FallbackToPip

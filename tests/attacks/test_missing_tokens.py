@@ -13,11 +13,11 @@ from pathlib import Path
 import pytest
 from tests.features.guard.records import command
 from tests.features.guard.test_guarantees import CachedIndex, index  # noqa: F401 - a fixture
-from tests.node.nodes import AnyNode, dpip, node
-from tests.node.uploading import token, upload
-from tests.programs import require
-from tests.simple.fixture_index import FixtureIndex, wheel
-from tests.warm_start import DPIP
+from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.nodes import AnyNode, dpip, node
+from tests.lib.programs import require
+from tests.lib.uploading import token, upload
+from tests.lib.warm_start import DPIP
 
 from dpip.base.invitation import Invitation
 from dpip.client.setup.setup import poetry_file

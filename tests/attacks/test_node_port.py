@@ -14,9 +14,9 @@ from urllib.parse import urlsplit
 
 import pytest
 from tests.features.guard.records import ask
-from tests.node.nodes import AnyNode, node
-from tests.node.uploading import token, upload
-from tests.simple.fixture_index import wheel
+from tests.lib.fixture_index import wheel
+from tests.lib.nodes import AnyNode, node
+from tests.lib.uploading import token, upload
 
 from dpip.base.errors import DpipError, NotRunning
 from dpip.base.http.connection_settings import ConnectionSettings

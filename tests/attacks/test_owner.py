@@ -10,9 +10,9 @@ from pathlib import Path
 
 import pytest
 from tests.attacks.test_web_pages import ask
-from tests.node.nodes import AnyNode, dpip, node
-from tests.simple.fixture_index import FixtureIndex, wheel
-from tests.waiting import until
+from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.nodes import AnyNode, dpip, node
+from tests.lib.waiting import until
 
 from dpip.ipc.owner import LINK_TIME, Owner
 

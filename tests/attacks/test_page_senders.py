@@ -10,7 +10,7 @@ from pathlib import Path
 
 import msgspec
 from tests.features.team.office import GOOD, JSON, Member, Office, dpip, in_office
-from tests.simple.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex, wheel
 
 from dpip.home import Home
 from dpip.ipc.owner import Owner

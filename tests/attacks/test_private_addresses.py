@@ -12,8 +12,8 @@ from pathlib import Path
 from urllib.parse import urljoin
 
 import pytest
-from tests.node.nodes import node
-from tests.simple.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.nodes import node
 
 from dpip.base.http.async_transport import is_public
 from dpip.simple.client import IndexClient

@@ -11,11 +11,11 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from tests.node.nodes import AnyNode, dpip, node, node_process
-from tests.node.uploading import token, upload
-from tests.simple.fixture_index import Archive, FixtureIndex, wheel
-from tests.timeouts import expiring
-from tests.waiting import until
+from tests.lib.fixture_index import Archive, FixtureIndex, wheel
+from tests.lib.nodes import AnyNode, dpip, node, node_process
+from tests.lib.timeouts import expiring
+from tests.lib.uploading import token, upload
+from tests.lib.waiting import until
 
 from dpip.ipfs.archive import LocalArchives
 from dpip.ipfs.cid import CID, RAW

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from tests.cli.projects import Checkout, checkout_fixture  # noqa: F401
 from tests.features.install.sides import Sides
-from tests.node.nodes import dpip
+from tests.lib.nodes import dpip
 
 from dpip.__main__ import main
 

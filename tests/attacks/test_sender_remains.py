@@ -13,7 +13,7 @@ import pytest
 from msgspec import structs
 from tests.attacks.test_page_senders import FORGED, forge_page
 from tests.features.team.office import BAD, GOOD, JSON, Member, Office, in_office
-from tests.simple.fixture_index import FixtureIndex
+from tests.lib.fixture_index import FixtureIndex
 
 from dpip.cache.pages.storing import store_page
 from dpip.ipc.owner import Owner

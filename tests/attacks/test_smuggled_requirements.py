@@ -11,7 +11,7 @@ import msgspec
 import pytest
 from tests.cli.projects import Checkout, checkout_fixture, commit, project  # noqa: F401
 from tests.features.install.sides import Sides
-from tests.simple.fixture_index import FixtureIndex, _tar_bytes, wheel
+from tests.lib.fixture_index import FixtureIndex, _tar_bytes, wheel
 
 from dpip.base.cache_directory import FILE_NAME
 from dpip.base.http.errors import BadAnswer

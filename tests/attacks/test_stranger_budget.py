@@ -12,11 +12,11 @@ from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
 
 import pytest
+from tests.lib.fixture_index import wheel
+from tests.lib.nodes import LocalNode, node
+from tests.lib.uploading import token, upload
+from tests.lib.waiting import until
 from tests.node.http.wire import converse
-from tests.node.nodes import LocalNode, node
-from tests.node.uploading import token, upload
-from tests.simple.fixture_index import wheel
-from tests.waiting import until
 
 from dpip.node.http import stranger_budget
 from dpip.node.http.stranger_budget import FREE_BODY, FREE_HEAD, StrangerBudget

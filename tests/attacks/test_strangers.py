@@ -15,11 +15,11 @@ from urllib.parse import urlsplit
 import pytest
 import raw
 from tests.features.guard.records import command
+from tests.lib.nodes import AnyNode, LocalNode, dpip, node
+from tests.lib.ports import free_port
+from tests.lib.uploading import token
+from tests.lib.waiting import until
 from tests.node.http.test_server import self_signed
-from tests.node.nodes import AnyNode, LocalNode, dpip, node
-from tests.node.uploading import token
-from tests.ports import free_port
-from tests.waiting import until
 
 from dpip.features.peers.discovery.koi import PeerGraph
 from koinode import RID, NodeInterface

@@ -11,8 +11,8 @@ from unittest.mock import Mock
 import pytest
 from tests.attacks.test_every_route import paths_to
 from tests.features.team.office import GOOD, Office, in_office
-from tests.simple.fixture_index import FixtureIndex, IndexHandler, wheel
-from tests.timeouts import patient
+from tests.lib.fixture_index import FixtureIndex, IndexHandler, wheel
+from tests.lib.timeouts import patient
 
 from dpip.base.http.urls import may_hold_token, without_urls
 from dpip.compose import CompleteNode

@@ -13,9 +13,9 @@ from typing import Any
 import pytest
 from tests.features.published.test_ipfs_content import RECORD
 from tests.ipfs.trees import add_to_home
-from tests.node.nodes import AnyNode, dpip, node
-from tests.simple.fixture_index import FixtureIndex, wheel
-from tests.waiting import until
+from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.nodes import AnyNode, dpip, node
+from tests.lib.waiting import until
 
 from dpip.ipfs import ipns
 from dpip.ipfs.ipns.keys import PrivateKey

@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from tests.programs import ROOT
+from tests.lib.programs import ROOT
 
 from dpip.base import output
 from dpip.base.errors import DiskFull, OutputNotWritable

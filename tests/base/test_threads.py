@@ -3,7 +3,7 @@ from __future__ import annotations
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from tests.waiting import until
+from tests.lib.waiting import until
 
 from dpip.base.threads import WorkerPool, in_parallel
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 
 import pytest
-from tests.timeouts import patient
+from tests.lib.timeouts import patient
 
 from dpip import settings
 from dpip.__main__ import main

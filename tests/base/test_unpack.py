@@ -8,7 +8,7 @@ from pathlib import Path
 from tarfile import CHRTYPE, DIRTYPE, FIFOTYPE, LNKTYPE, REGTYPE, SYMTYPE
 
 import pytest
-from tests.systems import needs_symlinks
+from tests.lib.systems import needs_symlinks
 
 from dpip.base.unpack import unpack_tar
 

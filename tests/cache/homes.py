@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import pytest
 from tests.cache.fakes import Clock, FakeIndex
-from tests.timeouts import patient
+from tests.lib.timeouts import patient
 
 from dpip.cache.files.downloads import Downloader
 from dpip.cache.files.files import Files

@@ -6,7 +6,7 @@ import asyncio
 from unittest.mock import AsyncMock, patch
 
 import pytest
-from tests.timeouts import patient
+from tests.lib.timeouts import patient
 
 from dpip.base.http.connection_settings import ConnectionSettings
 from dpip.cache import outages

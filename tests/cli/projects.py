@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
-from tests.simple.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex, wheel
 
 from dpip.__main__ import main
 

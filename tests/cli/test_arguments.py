@@ -6,7 +6,7 @@ import time
 from datetime import UTC, datetime
 
 import pytest
-from tests.systems import not_on_windows
+from tests.lib.systems import not_on_windows
 
 from dpip.__main__ import main
 from dpip.base.errors import UsageError

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from tests.programs import ROOT
+from tests.lib.programs import ROOT
 
 from dpip import command_table
 from dpip.__main__ import main

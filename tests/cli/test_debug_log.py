@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING
 
 import pytest
 from tests.features.guard.records import command
-from tests.node.nodes import dpip, node
-from tests.simple.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.nodes import dpip, node
 
 from dpip.base.system.processes import HAS_PROC
 from dpip.cli.verbosity import verbosity_in
@@ -21,7 +21,7 @@ from dpip.cli.verbosity import verbosity_in
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from tests.node.nodes import Done
+    from tests.lib.nodes import Done
 
 pytestmark = pytest.mark.process
 

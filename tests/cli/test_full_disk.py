@@ -12,8 +12,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from tests.lib.fixture_index import FixtureIndex, wheel
 from tests.resolver.metadata.test_builds import source
-from tests.simple.fixture_index import FixtureIndex, wheel
 
 from dpip.__main__ import main
 

@@ -13,9 +13,9 @@ from pathlib import Path
 
 import pytest
 from tests.features.peers.processes import filenames
-from tests.node.nodes import dpip, node
-from tests.simple.fixture_index import FixtureIndex, wheel
-from tests.simple.public_index import PublicIndex
+from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.nodes import dpip, node
+from tests.lib.public_index import PublicIndex
 
 from dpip import settings
 from dpip.home import Home

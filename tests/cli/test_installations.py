@@ -12,9 +12,9 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 import pytest
-from tests.node.nodes import dpip, dpip_process
-from tests.programs import ROOT
-from tests.systems import not_on_windows
+from tests.lib.nodes import dpip, dpip_process
+from tests.lib.programs import ROOT
+from tests.lib.systems import not_on_windows
 
 from dpip import __main__, __version__, command_table, settings
 from dpip.client import control

@@ -10,7 +10,7 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from tests.node.nodes import dpip, node
+from tests.lib.nodes import dpip, node
 
 from dpip import __version__, command_table
 from dpip.__main__ import main

@@ -12,8 +12,8 @@ from pathlib import Path
 
 import pytest
 from tests.base.test_output import names, root_only
-from tests.node.nodes import dpip, dpip_process
-from tests.simple.fixture_index import FixtureIndex, Switches, wheel
+from tests.lib.fixture_index import FixtureIndex, Switches, wheel
+from tests.lib.nodes import dpip, dpip_process
 
 from dpip.__main__ import main
 

@@ -9,8 +9,8 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from tests.simple.fixture_index import Archive, FixtureIndex, sdist, wheel
-from tests.simple.public_index import PublicIndex
+from tests.lib.fixture_index import Archive, FixtureIndex, sdist, wheel
+from tests.lib.public_index import PublicIndex
 
 from dpip.__main__ import main
 from dpip.cli import arguments

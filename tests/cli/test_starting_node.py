@@ -8,8 +8,8 @@ import sys
 from pathlib import Path
 
 import pytest
-from tests.node.nodes import dpip
-from tests.timeouts import expiring
+from tests.lib.nodes import dpip
+from tests.lib.timeouts import expiring
 
 from dpip.home import Home
 

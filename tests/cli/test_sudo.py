@@ -15,12 +15,12 @@ from functools import partial
 from pathlib import Path
 
 import pytest
-from tests import programs
-from tests.node.nodes import Done, node
-from tests.node.nodes import dpip as in_process
-from tests.node.uploading import token, upload
-from tests.simple.fixture_index import FixtureIndex, wheel
-from tests.simple.public_index import PublicIndex
+from tests.lib import programs
+from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.nodes import Done, node
+from tests.lib.nodes import dpip as in_process
+from tests.lib.public_index import PublicIndex
+from tests.lib.uploading import token, upload
 
 import dpip
 from dpip.base.errors import OutputNotWritable

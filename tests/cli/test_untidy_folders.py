@@ -7,8 +7,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from tests.node.nodes import dpip, dpip_without_root
-from tests.systems import not_on_windows
+from tests.lib.nodes import dpip, dpip_without_root
+from tests.lib.systems import not_on_windows
 
 pytestmark = [pytest.mark.process, not_on_windows("permissions are different on Windows")]
 

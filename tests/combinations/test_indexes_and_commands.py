@@ -20,9 +20,9 @@ from typing import Any, NamedTuple
 import pytest
 from tests.features.peers.processes import filenames
 from tests.ipfs.trees import write_tree
-from tests.node.nodes import dpip, node
-from tests.node.uploading import token, upload
-from tests.simple.fixture_index import Archive, FixtureIndex, wheel
+from tests.lib.fixture_index import Archive, FixtureIndex, wheel
+from tests.lib.nodes import dpip, node
+from tests.lib.uploading import token, upload
 
 from dpip import settings
 from dpip.__main__ import main

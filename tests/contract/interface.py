@@ -19,7 +19,7 @@ from typing import Any
 
 from tests.contract.make_home import HERE, OLDEST_BACKUP
 from tests.features.peers.processes import rid
-from tests.node.nodes import node
+from tests.lib.nodes import node
 
 import dpip
 from dpip import command_table, settings

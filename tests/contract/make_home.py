@@ -18,10 +18,10 @@ from contextlib import closing
 from pathlib import Path
 from urllib.parse import urljoin
 
-from tests.isolation import isolate
-from tests.node.nodes import dpip, node
-from tests.simple.fixture_index import Archive, FixtureIndex, noise, wheel
-from tests.waiting import until
+from tests.lib.fixture_index import Archive, FixtureIndex, noise, wheel
+from tests.lib.isolation import isolate
+from tests.lib.nodes import dpip, node
+from tests.lib.waiting import until
 
 HERE = Path(__file__).parent
 OLDEST_BACKUP = HERE / "format-7" / "backup.tar.gz"

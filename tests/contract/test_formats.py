@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 from tests.contract.make_home import OLDEST_BACKUP, WHOLE, fetch
-from tests.node.nodes import dpip, node
-from tests.waiting import until
+from tests.lib.nodes import dpip, node
+from tests.lib.waiting import until
 
 from dpip.base.system.databases import DatabaseFormat, connect
 from dpip.store.backup import restore

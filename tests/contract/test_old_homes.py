@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 from tests.contract.make_home import OLDEST_BACKUP
-from tests.node.nodes import dpip
+from tests.lib.nodes import dpip
 from tests.store.backup.packing import pack_with_manifest
 
 from dpip.base.errors import HomeTooOld

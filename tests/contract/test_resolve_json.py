@@ -7,7 +7,7 @@ import re
 from collections.abc import Iterator
 from typing import Any
 
-from tests.programs import ROOT
+from tests.lib.programs import ROOT
 
 from dpip.resolver.formats.lockfile import as_json
 from dpip.resolver.search.facts import CandidateFile, Dependencies

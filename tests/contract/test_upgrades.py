@@ -21,8 +21,8 @@ import pytest
 from tests.contract.make_home import HERE, MALWARE, OLDEST_BACKUP, OTHER_INDEX, WHOLE, fetch, upload
 from tests.faults.test_damaged_files import answer
 from tests.features.peers.processes import page, rid
-from tests.node.nodes import dpip, node
-from tests.simple.fixture_index import wheel
+from tests.lib.fixture_index import wheel
+from tests.lib.nodes import dpip, node
 
 from dpip.base.unpack import unpack_tar
 from dpip.features.guard.policy.store import RuleLog

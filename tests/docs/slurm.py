@@ -9,7 +9,7 @@ import threading
 from itertools import count
 from pathlib import Path
 
-from tests.machines import Machine, Network
+from tests.lib.lan import Machine, Network
 
 _SBATCH = """#!/bin/bash
 echo "$PWD/${{@: -1}}" > {queue}

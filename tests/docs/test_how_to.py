@@ -6,7 +6,7 @@ import re
 from pathlib import Path
 
 import pytest
-from tests.programs import ROOT
+from tests.lib.programs import ROOT
 
 from dpip import settings
 from dpip.features.mirror.rules.config import KINDS

@@ -15,12 +15,12 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 import pytest
-from tests import programs
 from tests.docs.tutorial import GUIDES, tutorial_of
-from tests.node.nodes import dpip, node
+from tests.lib import programs
+from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.nodes import dpip, node
+from tests.lib.programs import ROOT
 from tests.node.relay.test_clients import Place, place  # noqa: F401 - a fixture
-from tests.programs import ROOT
-from tests.simple.fixture_index import FixtureIndex, wheel
 
 pytestmark = pytest.mark.process
 

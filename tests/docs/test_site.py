@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 from tests.docs.tutorial import GUIDES, TUTORIALS, follow
-from tests.programs import INSTALLED_DPIP, ROOT, require
+from tests.lib.programs import INSTALLED_DPIP, ROOT, require
 
 pytestmark = [pytest.mark.process, pytest.mark.timeout(400)]
 

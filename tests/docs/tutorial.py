@@ -21,10 +21,10 @@ import sys
 from collections.abc import Sequence
 from pathlib import Path
 
-from tests import programs
 from tests.docs.slurm import login_node
-from tests.machines import Machine, Network
-from tests.simple.fixture_index import wheel
+from tests.lib import programs
+from tests.lib.fixture_index import wheel
+from tests.lib.lan import Machine, Network
 
 TUTORIALS = programs.ROOT / "docs" / "tutorials"
 GUIDES = programs.ROOT / "docs" / "how-to"

@@ -12,8 +12,8 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
-from tests.programs import ROOT
-from tests.waiting import until
+from tests.lib.programs import ROOT
+from tests.lib.waiting import until
 
 if sys.platform != "win32":
     import fcntl

@@ -41,10 +41,10 @@ from urllib.parse import urljoin
 from tests.faults.disks import LoopDisk
 from tests.faults.pip_client import BACKOFF, RETRIES, Failed, PipClient
 from tests.faults.upstream import KINDS, FaultyIndex
-from tests.isolation import isolate
-from tests.node.nodes import NodeProcess, dpip_process
-from tests.node.uploading import upload
-from tests.simple.fixture_index import Archive, noise, wheel
+from tests.lib.fixture_index import Archive, noise, wheel
+from tests.lib.isolation import isolate
+from tests.lib.nodes import NodeProcess, dpip_process
+from tests.lib.uploading import upload
 
 if sys.platform != "win32":
     import resource

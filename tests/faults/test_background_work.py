@@ -17,10 +17,10 @@ from typing import Any
 from urllib.parse import urlsplit
 
 import pytest
-from tests.node.nodes import NodeProcess, dpip, node, node_process
-from tests.ports import free_port
-from tests.simple.fixture_index import FixtureIndex, wheel
-from tests.waiting import until
+from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.nodes import NodeProcess, dpip, node, node_process
+from tests.lib.ports import free_port
+from tests.lib.waiting import until
 
 if sys.platform != "win32":
     import resource

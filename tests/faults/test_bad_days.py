@@ -33,10 +33,10 @@ from hypothesis.stateful import (
     rule,
     run_state_machine_as_test,
 )
-from tests.node.nodes import Done, LocalNode, dpip, node
-from tests.node.uploading import upload
-from tests.ports import free_port
-from tests.simple.fixture_index import Archive, FixtureIndex, wheel
+from tests.lib.fixture_index import Archive, FixtureIndex, wheel
+from tests.lib.nodes import Done, LocalNode, dpip, node
+from tests.lib.ports import free_port
+from tests.lib.uploading import upload
 
 from dpip.cli.output import Progress
 

@@ -9,9 +9,9 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 
 import pytest
-from tests.node.nodes import dpip, node, node_process
-from tests.simple.fixture_index import FixtureIndex, wheel
-from tests.timeouts import expiring
+from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.nodes import dpip, node, node_process
+from tests.lib.timeouts import expiring
 
 from dpip.home import Home
 from dpip.ipfs.disk.index import store_errors

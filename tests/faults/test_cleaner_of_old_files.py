@@ -7,8 +7,8 @@ import time
 from pathlib import Path
 
 import pytest
-from tests.node.nodes import dpip, node
-from tests.simple.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.nodes import dpip, node
 
 from dpip.home import Home
 

@@ -9,8 +9,8 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from tests.node.nodes import AnyNode, dpip, node
-from tests.simple.fixture_index import Archive, FixtureIndex, wheel
+from tests.lib.fixture_index import Archive, FixtureIndex, wheel
+from tests.lib.nodes import AnyNode, dpip, node
 
 from dpip.store.archives.content_store import maintain, opened
 

@@ -13,9 +13,9 @@ from tests.faults.disks import MAKE_EXT4
 from tests.faults.test_background_work import ask
 from tests.faults.test_upstream_faults import pip_succeeds
 from tests.faults.upstream import FaultyIndex
-from tests.node.nodes import AnyNode, dpip, node, node_process
-from tests.simple.fixture_index import FixtureIndex, wheel
-from tests.waiting import until
+from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.nodes import AnyNode, dpip, node, node_process
+from tests.lib.waiting import until
 
 pytestmark = pytest.mark.process
 

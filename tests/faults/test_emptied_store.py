@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 from tests.contract.make_home import fetch, upload
 from tests.features.published.test_private_hashes import store
-from tests.node.nodes import dpip, node
-from tests.simple.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.nodes import dpip, node
 
 from dpip.cache.files.restricted_files import PrivateFiles
 from dpip.cache.sharing import UpstreamSharing

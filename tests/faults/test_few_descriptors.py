@@ -9,8 +9,8 @@ from urllib.parse import urlsplit
 
 import pytest
 from tests.faults.test_background_work import ask
-from tests.node.nodes import node_process
-from tests.simple.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.nodes import node_process
 
 if sys.platform != "win32":
     import resource

@@ -9,8 +9,8 @@ import pytest
 from tests.contract.make_home import fetch
 from tests.faults.disks import in_own_mounts, small_disk
 from tests.features.guard.records import ask, command, path_of
-from tests.node.nodes import dpip, node
-from tests.simple.fixture_index import Archive, FixtureIndex, wheel
+from tests.lib.fixture_index import Archive, FixtureIndex, wheel
+from tests.lib.nodes import dpip, node
 
 from dpip.base.errors import DiskFull
 from dpip.store import disk_reserve

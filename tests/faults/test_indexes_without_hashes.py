@@ -17,8 +17,8 @@ from urllib.parse import urljoin
 
 import pytest
 from tests.features.resolve.resolving import built_sdist
-from tests.node.nodes import AnyNode, dpip, node
-from tests.simple.fixture_index import Archive, FixtureIndex, sdist, wheel
+from tests.lib.fixture_index import Archive, FixtureIndex, sdist, wheel
+from tests.lib.nodes import AnyNode, dpip, node
 
 pytestmark = pytest.mark.process
 

@@ -12,6 +12,8 @@ from tests.features.guard.records import ask, command, path_of
 from tests.features.peers.processes import filenames, page
 from tests.features.prefetch.test_prefetch import prefetch, requirements
 from tests.features.prefetch.test_urls import LINKED, MODEL, Forge, installed
+from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.nodes import dpip, node
 from tests.node.index.test_deleted_files import (
     GONE,
     OLD,
@@ -22,8 +24,6 @@ from tests.node.index.test_deleted_files import (
     uv_sync,
     yanked,
 )
-from tests.node.nodes import dpip, node
-from tests.simple.fixture_index import FixtureIndex, wheel
 
 from dpip.base.system.databases import mark_damaged
 from dpip.store.archives.content_store import Limit

@@ -9,8 +9,8 @@ from urllib.parse import urljoin
 import pytest
 from tests.faults.pip_client import Failed, PipClient
 from tests.faults.upstream import FaultyIndex
-from tests.node.nodes import node_process
-from tests.simple.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.nodes import node_process
 
 pytestmark = pytest.mark.process
 

@@ -13,8 +13,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from tests.node.nodes import dpip, node
-from tests.simple.fixture_index import Archive, FixtureIndex, wheel
+from tests.lib.fixture_index import Archive, FixtureIndex, wheel
+from tests.lib.nodes import dpip, node
 
 from dpip.store.catalog.catalog import Catalog
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from tests.contract.make_home import NEWER_PRIVATE, OLDEST_BACKUP, RECIPE, WHOLE, fetch
 from tests.faults.disks import in_own_mounts, turn_read_only
-from tests.node.nodes import dpip_process, node_process
+from tests.lib.nodes import dpip_process, node_process
 
 from dpip.store.backup import restore
 

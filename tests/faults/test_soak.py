@@ -8,7 +8,7 @@ import sys
 from pathlib import Path
 
 import pytest
-from tests.programs import ROOT
+from tests.lib.programs import ROOT
 
 pytestmark = pytest.mark.process
 

@@ -17,13 +17,13 @@ from functools import partial
 from pathlib import Path
 
 import pytest
-from tests import programs
 from tests.faults.upstream import FaultyIndex
+from tests.lib import programs
+from tests.lib.fixture_index import wheel
+from tests.lib.nodes import node
+from tests.lib.timeouts import patient, skip_time
+from tests.lib.waiting import until_async
 from tests.node.http.test_server import running as serving
-from tests.node.nodes import node
-from tests.simple.fixture_index import wheel
-from tests.timeouts import patient, skip_time
-from tests.waiting import until_async
 
 from dpip.compose import build
 from dpip.node.http.limits import Limits

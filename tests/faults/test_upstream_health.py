@@ -11,11 +11,11 @@ from pathlib import Path
 import pytest
 from tests.faults.test_background_work import ask
 from tests.faults.test_disk_while_running import parts
-from tests.node.nodes import dpip, node
-from tests.ports import free_port
-from tests.simple.fixture_index import FixtureIndex, Switches, wheel
-from tests.timeouts import expiring
-from tests.waiting import until
+from tests.lib.fixture_index import FixtureIndex, Switches, wheel
+from tests.lib.nodes import dpip, node
+from tests.lib.ports import free_port
+from tests.lib.timeouts import expiring
+from tests.lib.waiting import until
 
 from dpip.cache.configured import LONGEST_BACKOFF
 

@@ -33,7 +33,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from urllib.parse import unquote, urlsplit
 
-from tests.simple.fixture_index import FixtureIndex, IndexHandler, Seen
+from tests.lib.fixture_index import FixtureIndex, IndexHandler, Seen
 
 KINDS = (
     "429", "500", "502", "503", "504", "nothing", "reset", "empty", "half", "late", "flipped",

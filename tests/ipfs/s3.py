@@ -10,9 +10,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from unittest import mock
 
-from tests import programs
-from tests.ports import free_port
-from tests.waiting import until
+from tests.lib import programs
+from tests.lib.ports import free_port
+from tests.lib.waiting import until
 
 
 @dataclass

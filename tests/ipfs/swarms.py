@@ -6,9 +6,9 @@ import contextlib
 import os
 from typing import TYPE_CHECKING
 
-from tests import programs
 from tests.ipfs.kubo import daemon as scratch
 from tests.ipfs.kubo.kubo_client import KuboClient
+from tests.lib import programs
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator

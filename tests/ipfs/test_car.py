@@ -5,7 +5,7 @@ import io
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from tests import programs
+from tests.lib import programs
 
 from dpip.ipfs import car, varint
 from dpip.ipfs.blockstore import Block

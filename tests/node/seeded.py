@@ -15,10 +15,10 @@ from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 
 from tests.features.peers.processes import fetch
-from tests.node.nodes import AnyNode, NodeProcess, dpip, node_process
-from tests.node.uploading import token, upload
-from tests.simple.fixture_index import Archive, FixtureIndex, noise, zip_bytes
-from tests.waiting import until
+from tests.lib.fixture_index import Archive, FixtureIndex, noise, zip_bytes
+from tests.lib.nodes import AnyNode, NodeProcess, dpip, node_process
+from tests.lib.uploading import token, upload
+from tests.lib.waiting import until
 
 from dpip.cache.files.traffic import HOUR, MissReason, Traffic
 from dpip.features.mirror import mirror

@@ -12,12 +12,12 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from tests import programs
 from tests.features.peers.processes import fetch, rid
-from tests.node.nodes import AnyNode, NodeProcess, dpip, node, node_process
-from tests.ports import free_port
-from tests.simple.fixture_index import FixtureIndex, wheel
-from tests.waiting import until
+from tests.lib import programs
+from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.nodes import AnyNode, NodeProcess, dpip, node, node_process
+from tests.lib.ports import free_port
+from tests.lib.waiting import until
 
 pytestmark = pytest.mark.process
 

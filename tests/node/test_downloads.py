@@ -11,10 +11,10 @@ from urllib.parse import urlsplit
 
 import pytest
 from tests.features.peers.transfer.lab import CountingIndex
-from tests.node.nodes import AnyNode, node, node_process
-from tests.simple.fixture_index import Archive, FixtureIndex, wheel
-from tests.timeouts import STREAMING
-from tests.waiting import until
+from tests.lib.fixture_index import Archive, FixtureIndex, wheel
+from tests.lib.nodes import AnyNode, node, node_process
+from tests.lib.timeouts import STREAMING
+from tests.lib.waiting import until
 
 pytestmark = pytest.mark.process
 

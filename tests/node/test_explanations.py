@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 import urllib3
-from tests.node.nodes import dpip, node
-from tests.simple.fixture_index import Archive, FixtureIndex, noise, wheel
+from tests.lib.fixture_index import Archive, FixtureIndex, noise, wheel
+from tests.lib.nodes import dpip, node
 from tests.store.homes import add_uploads
 
 pytestmark = pytest.mark.process

@@ -7,7 +7,7 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from tests.node.nodes import dpip, node
+from tests.lib.nodes import dpip, node
 
 from dpip.home import ENTRIES, prepare
 from dpip.store.backup import restore

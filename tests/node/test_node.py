@@ -12,8 +12,8 @@ import urllib.request
 from pathlib import Path
 
 import pytest
-from tests.node.nodes import dpip, dpip_without_root, node, node_process
-from tests.simple.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.nodes import dpip, dpip_without_root, node, node_process
 
 pytestmark = pytest.mark.process
 

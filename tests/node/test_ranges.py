@@ -9,10 +9,10 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from tests.node.nodes import LocalNode, dpip, node
-from tests.programs import require
-from tests.simple.fixture_index import Archive, FixtureIndex, wheel
-from tests.timeouts import STREAMING
+from tests.lib.fixture_index import Archive, FixtureIndex, wheel
+from tests.lib.nodes import LocalNode, dpip, node
+from tests.lib.programs import require
+from tests.lib.timeouts import STREAMING
 
 from dpip.client import control
 from dpip.ipc.owner import Owner

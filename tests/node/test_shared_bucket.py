@@ -10,8 +10,8 @@ import pytest
 from tests.features.published.following.test_following import ask, get, run
 from tests.ipfs.s3 import s3_server
 from tests.ipfs.stores import leaf_cids
-from tests.node.nodes import node
-from tests.simple.fixture_index import Archive, FixtureIndex, wheel
+from tests.lib.fixture_index import Archive, FixtureIndex, wheel
+from tests.lib.nodes import node
 
 from dpip.store.archives.content_store import opened
 from dpip.store.bucket import connect

@@ -11,9 +11,9 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 import pytest
-from tests.node.nodes import node
-from tests.simple.fixture_index import Archive, FixtureIndex, Switches, wheel
-from tests.waiting import until
+from tests.lib.fixture_index import Archive, FixtureIndex, Switches, wheel
+from tests.lib.nodes import node
+from tests.lib.waiting import until
 
 pytestmark = pytest.mark.process
 

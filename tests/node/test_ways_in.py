@@ -18,8 +18,8 @@ from typing import NamedTuple
 from urllib.parse import urljoin, urlsplit
 
 import pytest
-from tests.node.nodes import LocalNode, dpip, node
-from tests.simple.fixture_index import FixtureIndex, Switches, wheel
+from tests.lib.fixture_index import FixtureIndex, Switches, wheel
+from tests.lib.nodes import LocalNode, dpip, node
 
 from dpip.base.http.credentials import basic
 from dpip.home import Home

@@ -9,9 +9,9 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from tests.node.nodes import dpip, dpip_process
-from tests.programs import require
-from tests.simple.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.nodes import dpip, dpip_process
+from tests.lib.programs import require
 
 pytestmark = pytest.mark.process
 

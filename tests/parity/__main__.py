@@ -17,13 +17,13 @@ from concurrent.futures import ThreadPoolExecutor, as_completed
 from pathlib import Path
 
 import pytest
-from tests import costs
-from tests.isolation import isolate
+from tests.lib import costs
+from tests.lib.isolation import isolate
+from tests.lib.network import Certificates, Network
 from tests.parity import cases
 from tests.parity.cases import DIMENSIONS, Case
 from tests.parity.compare import Outcome, differences
 from tests.parity.known import KNOWN, verdict
-from tests.parity.network import Certificates, Network
 from tests.parity.reports import REPORTS
 from tests.parity.scenarios import SCENARIOS, combination
 from tests.parity.servers import Servers

@@ -11,10 +11,10 @@ import subprocess
 from collections.abc import Callable
 from urllib.parse import quote
 
+from tests.lib.network import PUBLIC, Request, Response
+from tests.lib.network_index import Wheel
 from tests.parity.cases import Case, is_refused
 from tests.parity.compare import Difference
-from tests.parity.indexes import Wheel
-from tests.parity.network import PUBLIC, Request, Response
 from tests.parity.sides import SECRET, Side
 from tests.parity.tools import PIP_CONF, USER, Command, bare, with_credentials
 

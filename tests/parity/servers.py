@@ -13,12 +13,12 @@ import threading
 from dataclasses import dataclass
 from pathlib import Path
 
-from tests import programs
-from tests.parity.indexes import COMPANY_WHEELS, Wheel
-from tests.parity.network import COMPANY, LOOPBACK, Request, Response
-from tests.ports import free_port
-from tests.programs import INSTALLED_DPIP
-from tests.waiting import until
+from tests.lib import programs
+from tests.lib.network import COMPANY, LOOPBACK, Request, Response
+from tests.lib.network_index import COMPANY_WHEELS, Wheel
+from tests.lib.ports import free_port
+from tests.lib.programs import INSTALLED_DPIP
+from tests.lib.waiting import until
 
 PATIENCE = 300
 """Seconds for anything to happen on a busy machine."""

@@ -14,14 +14,14 @@ from collections.abc import Iterator
 from pathlib import Path
 from urllib.parse import urlsplit
 
+from tests.lib.network import COMPANY, LOOPBACK, PUBLIC, PUBLIC_FILES, STORE, Network
+from tests.lib.network_index import COMPANY_WHEELS, Gate, Index, hash_and_size, public_index
+from tests.lib.programs import INSTALLED_DPIP
 from tests.parity import tools
 from tests.parity.cases import PIPS, Case
 from tests.parity.compare import Difference, Outcome
-from tests.parity.indexes import COMPANY_WHEELS, Gate, Index, hash_and_size, public_index
-from tests.parity.network import COMPANY, LOOPBACK, PUBLIC, PUBLIC_FILES, STORE, Network
 from tests.parity.servers import INDEX_PATHS, PATIENCE, Servers
 from tests.parity.tools import Command
-from tests.programs import INSTALLED_DPIP
 
 SECRET = "s3cr3t"
 """Every password has this in it."""

@@ -104,8 +104,10 @@ def test_a_misspelled_value_is_an_error() -> None:
 
 
 def test_dpip_is_a_black_box() -> None:
-    allowed = ("isolation", "parity", "ports", "programs", "waiting")
-    for path in Path(__file__).parent.glob("*.py"):
+    of_kit = ("isolation", "network", "network_index", "ports", "programs", "waiting")
+    allowed = ("parity", *(f"lib.{name}" for name in of_kit))
+    suite = Path(__file__).parent
+    for path in [*suite.glob("*.py"), *(suite.parent / "lib" / f"{name}.py" for name in of_kit)]:
         for node in ast.walk(ast.parse(path.read_text("utf-8"))):
             if isinstance(node, ast.Import | ast.ImportFrom):
                 prefix = f"{node.module}." if isinstance(node, ast.ImportFrom) else ""

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from urllib.parse import quote, urlsplit
 
-from tests import programs
+from tests.lib import programs
 from tests.parity.cases import PIPS, Case
 
 USER = "me"

@@ -13,8 +13,8 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
-from tests import programs
-from tests.waiting import until
+from tests.lib import programs
+from tests.lib.waiting import until
 
 from dpip.base.http.pip_config import pip_indexes
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import runpy
 from pathlib import Path
 
-from tests.programs import ROOT
+from tests.lib.programs import ROOT
 
 REPOSITORY = "https://git.example/dpip"
 

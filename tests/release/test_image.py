@@ -15,10 +15,10 @@ from pathlib import Path
 
 import pytest
 from ruamel.yaml import YAML
-from tests import programs
+from tests.lib import programs
+from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.waiting import until
 from tests.release.containers import HOST, Engine, Images, run, running_engine
-from tests.simple.fixture_index import FixtureIndex, wheel
-from tests.waiting import until
 
 pytestmark = [pytest.mark.outside, pytest.mark.timeout(1800)]
 

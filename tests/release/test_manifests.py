@@ -11,8 +11,8 @@ import pytest
 from ruamel.yaml import YAML
 from tests.contract.interface import OPENER
 from tests.docs.tutorial import TUTORIALS
-from tests.node.nodes import node
-from tests.programs import ROOT, require
+from tests.lib.nodes import node
+from tests.lib.programs import ROOT, require
 
 from dpip import settings
 

@@ -10,11 +10,11 @@ import zipfile
 from pathlib import Path
 
 import pytest
-from tests import interpreters, programs
 from tests.contract.interface import OPENER
 from tests.docs.tutorial import GUIDES, STEP, TUTORIALS, follow
-from tests.programs import ROOT
-from tests.simple.fixture_index import FixtureIndex, wheel
+from tests.lib import interpreters, programs
+from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.programs import ROOT
 
 from dpip import __version__
 from dpip.base.http.pip_config import pip_indexes

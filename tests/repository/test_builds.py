@@ -9,10 +9,10 @@ from pathlib import Path
 import pytest
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
-from tests.installation import build_wheel, pip
-from tests.programs import ROOT
+from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.installation import build_wheel, pip
+from tests.lib.programs import ROOT
 from tests.repository.test_dependencies import dependencies
-from tests.simple.fixture_index import FixtureIndex, wheel
 
 pytestmark = pytest.mark.process
 

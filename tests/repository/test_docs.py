@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from tests.programs import ROOT
+from tests.lib.programs import ROOT
 
 REFERENCE = ROOT / "docs" / "reference"
 

@@ -6,7 +6,7 @@ import ast
 from collections.abc import Iterator
 
 import pytest
-from tests.programs import ROOT
+from tests.lib.programs import ROOT
 
 SOURCE = ROOT / "src/dpip"
 SEND_RESPONSES = {"node/monitoring/monitor.py", "node/http/asgi_adapter.py"}

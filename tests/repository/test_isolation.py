@@ -10,7 +10,7 @@ from pathlib import Path
 
 import loopback_only
 import pytest
-from tests import programs
+from tests.lib import programs
 
 DOCUMENTATION_ADDRESS = "192.0.2.1"
 """Reserved by RFC 5737, so no real host has it."""

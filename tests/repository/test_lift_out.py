@@ -10,7 +10,7 @@ from functools import partial
 from pathlib import Path
 
 import pytest
-from tests.programs import ROOT
+from tests.lib.programs import ROOT
 
 pytestmark = pytest.mark.full
 
@@ -35,8 +35,8 @@ def lift(into: Path) -> None:
     for name in ("backoff", "debug_log", "errors", "hashes", "http/pool", "turns"):
         shutil.copy(ROOT / f"src/dpip/base/{name}.py", into / f"{NAME}_base/{name}.py")
     copy(ROOT / "tests/ipfs", into / "tests/ipfs")
-    for name in ("conftest", "costs", "ports", "programs", "systems", "waiting", "warm_start"):
-        shutil.copy(ROOT / f"tests/{name}.py", into / "tests")
+    shutil.copy(ROOT / "tests/conftest.py", into / "tests")
+    copy(ROOT / "tests/lib", into / "tests/lib")
     for name in ("loopback_only.py", "private_home.py"):
         shutil.copy(ROOT / "koinode/tests" / name, into)
     for path in into.rglob("*.py"):

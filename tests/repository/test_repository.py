@@ -8,7 +8,7 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from tests.programs import ROOT, require
+from tests.lib.programs import ROOT, require
 
 TEXT = {".py", ".md", ".toml", ".yml", ".yaml", ".cfg", ".json", ".html", ".c", ".h", ".sh", ""}
 MOST_LINES = 800
@@ -72,6 +72,7 @@ def test_every_test_folder_mirrors_a_package() -> None:
         "docs",
         "faults",
         "combinations",
+        "lib",
         "mutation",
         "parity",
         "repository",

@@ -7,7 +7,7 @@ import re
 from typing import TYPE_CHECKING
 
 import pytest
-from tests.programs import ROOT
+from tests.lib.programs import ROOT
 
 from dpip.tools import TOOLS
 

@@ -10,9 +10,9 @@ from pathlib import Path
 from subprocess import run
 
 import pytest
-from tests.interpreters import SUPPORTED, VERSIONS
-from tests.programs import ROOT, require
-from tests.systems import not_on_windows
+from tests.lib.interpreters import SUPPORTED, VERSIONS
+from tests.lib.programs import ROOT, require
+from tests.lib.systems import not_on_windows
 
 from dpip.features.snapshots.creating import OLDEST_PYTHON
 from dpip.home import OLDEST_SQLITE

@@ -18,7 +18,7 @@ from pathlib import Path
 
 import pytest
 from packaging.version import Version
-from tests import programs
+from tests.lib import programs
 from tests.resolver.random_scenarios import Scenario, scenario
 from tests.resolver.scenario_index import ScenarioIndex
 from tests.resolver.validity import Judge, environment, tags_of

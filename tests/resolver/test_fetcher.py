@@ -6,7 +6,7 @@ import time
 from pathlib import Path
 
 import pytest
-from tests.simple.fixture_index import FixtureIndex, Switches, wheel
+from tests.lib.fixture_index import FixtureIndex, Switches, wheel
 
 from dpip.base.http.errors import Unreachable
 from dpip.base.http.transport import Request, Response, Transport

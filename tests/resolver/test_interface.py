@@ -11,8 +11,8 @@ import tomllib
 from pathlib import Path
 
 import pytest
-from tests.programs import ROOT
-from tests.simple.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.programs import ROOT
 
 from dpip import resolver
 

@@ -13,8 +13,8 @@ from packaging.markers import Marker
 from packaging.requirements import Requirement
 from packaging.specifiers import SpecifierSet
 from packaging.utils import canonicalize_name
+from tests.lib.fixture_index import wheel
 from tests.resolver.markers.test_parser import ENVIRONMENT
-from tests.simple.fixture_index import wheel
 
 from dpip.resolver.errors import BadMetadata
 from dpip.resolver.formats import read_locks, requirement

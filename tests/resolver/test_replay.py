@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from tests import programs
+from tests.lib import programs
 
 from dpip.__main__ import main
 

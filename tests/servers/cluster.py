@@ -9,12 +9,12 @@ import subprocess
 from pathlib import Path
 
 import psutil
-from tests import programs
 from tests.ipfs.s3 import s3_server
-from tests.node.nodes import AnyNode, Done, NodeProcess, dpip_process, node_process
-from tests.ports import free_port
+from tests.lib import programs
+from tests.lib.nodes import AnyNode, Done, NodeProcess, dpip_process, node_process
+from tests.lib.ports import free_port
+from tests.lib.waiting import until
 from tests.servers.postgres import postgres_server
-from tests.waiting import until
 
 NAMES = ("dpip-1", "dpip-2")
 

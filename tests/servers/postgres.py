@@ -15,9 +15,9 @@ from typing import Any
 
 import psutil
 import psycopg
-from tests import programs
-from tests.ports import free_port
-from tests.waiting import until
+from tests.lib import programs
+from tests.lib.ports import free_port
+from tests.lib.waiting import until
 
 PASSWORD = "s3cret-of-the-database"
 

@@ -13,10 +13,10 @@ from pathlib import Path
 from typing import Any
 
 from tests.ipfs.s3 import S3Server
-from tests.node.nodes import AnyNode, Done, LocalNode, dpip, node
-from tests.node.uploading import upload
+from tests.lib.fixture_index import Archive, FixtureIndex, wheel
+from tests.lib.nodes import AnyNode, Done, LocalNode, dpip, node
+from tests.lib.uploading import upload
 from tests.servers.postgres import Postgres
-from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 
 ACME = wheel("acme", "1.0")
 LAMP, BAD_LAMP = wheel("lamp", "1.0"), wheel("lamp", "2.0")

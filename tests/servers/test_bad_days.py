@@ -20,8 +20,8 @@ from tests.faults.test_bad_days import (
     pick,
 )
 from tests.ipfs.s3 import S3Server
+from tests.lib.fixture_index import Archive
 from tests.servers.postgres import Postgres, dump, entries_of, restore, restore_entries
-from tests.simple.fixture_index import Archive
 
 from dpip.store.bucket import connect
 

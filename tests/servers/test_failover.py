@@ -10,9 +10,9 @@ from urllib.parse import urlsplit
 import psycopg
 import pytest
 from tests.ipfs.s3 import S3Server
+from tests.lib.waiting import until
 from tests.servers.postgres import Postgres, postgres_server, sql
 from tests.servers.teams import ACME, BAD_LAMP, Team, download, get, versions
-from tests.waiting import until
 
 from dpip.features.private import service
 

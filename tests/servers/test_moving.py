@@ -11,9 +11,9 @@ from unittest.mock import patch
 
 import pytest
 from tests.ipfs.s3 import S3Server
-from tests.node.nodes import dpip_process
-from tests.node.uploading import upload
-from tests.ports import free_port
+from tests.lib.nodes import dpip_process
+from tests.lib.ports import free_port
+from tests.lib.uploading import upload
 from tests.servers.postgres import PASSWORD, Postgres, sql
 from tests.servers.teams import ACME, ALONE, BAD_LAMP, LAMP, Team, download, get, versions
 

@@ -13,11 +13,11 @@ from unittest.mock import patch
 from urllib.parse import urlsplit
 
 import pytest
-from tests.node.nodes import AnyNode
-from tests.node.uploading import upload
+from tests.lib.fixture_index import wheel
+from tests.lib.nodes import AnyNode
+from tests.lib.uploading import upload
+from tests.lib.waiting import until
 from tests.servers.teams import ACME, ALONE, BAD_LAMP, LAMP, Team, download, get, versions
-from tests.simple.fixture_index import wheel
-from tests.waiting import until
 
 from dpip.features.guard.feeds.advisories import copy_of, last_fetch
 from dpip.features.private.packages import PrivatePackages

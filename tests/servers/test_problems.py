@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import psycopg
 import pytest
-from tests.node.nodes import LocalNode
+from tests.lib.nodes import LocalNode
+from tests.lib.timeouts import expiring
+from tests.lib.waiting import until
 from tests.servers.postgres import Postgres, dump, restore, sql
 from tests.servers.teams import Team, get, versions
-from tests.timeouts import expiring
-from tests.waiting import until
 
 pytestmark = pytest.mark.process
 WAITS = expiring(silent_server=60)

@@ -11,13 +11,13 @@ from typing import Any
 from unittest.mock import patch
 
 import pytest
-from tests import programs
-from tests.node.nodes import AnyNode, LocalNode, dpip, node
+from tests.lib import programs
+from tests.lib.fixture_index import Archive, FixtureIndex, wheel
+from tests.lib.nodes import AnyNode, LocalNode, dpip, node
+from tests.lib.timeouts import expiring
+from tests.lib.waiting import until
 from tests.servers.postgres import dump, restore
 from tests.servers.teams import ALONE, BAD_LAMP, LAMP, Team, download, get, versions
-from tests.simple.fixture_index import Archive, FixtureIndex, wheel
-from tests.timeouts import expiring
-from tests.waiting import until
 
 from dpip.store.archives import team_pins
 from dpip.store.bucket import connect

@@ -16,9 +16,12 @@ from unittest.mock import patch
 import psutil
 import pytest
 from tests.ipfs.s3 import S3Server
-from tests.node.nodes import LocalNode
-from tests.node.uploading import upload
-from tests.ports import free_port
+from tests.lib.fixture_index import wheel
+from tests.lib.nodes import LocalNode
+from tests.lib.ports import free_port
+from tests.lib.timeouts import expiring
+from tests.lib.uploading import upload
+from tests.lib.waiting import until
 from tests.servers.postgres import (
     Postgres,
     client,
@@ -30,9 +33,6 @@ from tests.servers.postgres import (
     sql,
 )
 from tests.servers.teams import ACME, ALONE, BAD_LAMP, Team, download, get, versions
-from tests.simple.fixture_index import wheel
-from tests.timeouts import expiring
-from tests.waiting import until
 
 from dpip.ipfs.archive import RemoteStoreError
 from dpip.store.bucket import connect

@@ -19,13 +19,13 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
-from tests import programs
-from tests.node.nodes import node_process
+from tests.lib import programs
+from tests.lib.fixture_index import Archive, FixtureIndex, wheel
+from tests.lib.nodes import node_process
+from tests.lib.timeouts import expiring
+from tests.lib.waiting import until
 from tests.servers.cluster import NAMES, Cluster
 from tests.servers.teams import LAMP, download, get, versions
-from tests.simple.fixture_index import Archive, FixtureIndex, wheel
-from tests.timeouts import expiring
-from tests.waiting import until
 
 from dpip.base.timeouts import Timeouts
 

@@ -9,15 +9,15 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from tests import programs
-from tests.node.nodes import NodeProcess, dpip_process, node, node_process
-from tests.node.uploading import upload
-from tests.ports import free_port
+from tests.lib import programs
+from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.nodes import NodeProcess, dpip_process, node, node_process
+from tests.lib.ports import free_port
+from tests.lib.timeouts import expiring
+from tests.lib.uploading import upload
+from tests.lib.waiting import until
 from tests.servers.postgres import sql
 from tests.servers.teams import ACME, BAD_LAMP, LAMP, Team, download, get, versions
-from tests.simple.fixture_index import FixtureIndex, wheel
-from tests.timeouts import expiring
-from tests.waiting import until
 
 pytestmark = [pytest.mark.process, pytest.mark.full, pytest.mark.timeout(900)]
 EARLIER_COMMIT = "f013f475"

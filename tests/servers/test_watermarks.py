@@ -15,13 +15,13 @@ from unittest.mock import patch
 
 import psycopg
 import pytest
-from tests.node.nodes import LocalNode, dpip_process
-from tests.node.uploading import upload
+from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.nodes import LocalNode, dpip_process
+from tests.lib.timeouts import expiring
+from tests.lib.uploading import upload
+from tests.lib.waiting import until
 from tests.servers.postgres import Postgres, sql
 from tests.servers.teams import ACME, BAD_LAMP, Team, download, versions
-from tests.simple.fixture_index import FixtureIndex, wheel
-from tests.timeouts import expiring
-from tests.waiting import until
 
 from dpip.node.shared_state.team_database import QUICK_ATTEMPTS, SLOW_ATTEMPT_ROUNDS
 from dpip.store.state.postgres import watermarks

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 from tests.ipfs import fuzz
-from tests.simple.fixture_index import Archive, sdist, wheel, zip_bytes
+from tests.lib.fixture_index import Archive, sdist, wheel, zip_bytes
 
 from dpip.simple.archive_metadata import DistributionInvalid, read_distribution
 

@@ -7,7 +7,7 @@ import subprocess
 import sys
 
 import pytest
-from tests.simple.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex, wheel
 
 import dpip.simple
 from dpip.simple import codecs

@@ -11,8 +11,8 @@ from typing import TypeVar
 
 import pytest
 from msgspec import structs
-from tests.ports import free_port
-from tests.simple.fixture_index import FixtureIndex, sdist, wheel
+from tests.lib.fixture_index import FixtureIndex, sdist, wheel
+from tests.lib.ports import free_port
 
 from dpip.base.http.async_transport import AsyncPool
 from dpip.base.http.connection_settings import from_environment

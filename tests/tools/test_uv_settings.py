@@ -8,7 +8,7 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from tests.programs import require
+from tests.lib.programs import require
 
 from dpip.tools.uv_settings import possible_settings, settings_of_uv
 

@@ -21,7 +21,7 @@ from packaging.requirements import InvalidRequirement, Requirement
 from tests.attacks.hostile_values.fields import DASH, filled
 from tests.attacks.hostile_values.samples import Sample
 from tests.attacks.hostile_values.world import BUILD_SYSTEM, World
-from tests.node.nodes import Done, dpip
+from tests.lib.nodes import Done, dpip
 
 from dpip.home import Home
 

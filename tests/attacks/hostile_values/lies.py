@@ -21,9 +21,9 @@ from urllib.error import HTTPError
 from tests.attacks.hostile_values.judge import COMMANDS
 from tests.attacks.hostile_values.world import INTRUDER, OIL, World
 from tests.features.peers.processes import fetch
-from tests.node.nodes import dpip
-from tests.simple.fixture_index import Archive, FixtureIndex, wheel
-from tests.timeouts import expiring
+from tests.lib.fixture_index import Archive, FixtureIndex, wheel
+from tests.lib.nodes import dpip
+from tests.lib.timeouts import expiring
 
 # Large enough to be read by ranges.
 TRUE = wheel("lamp", "1.0", size=100_000, files={"lamp/__main__.py": b""})

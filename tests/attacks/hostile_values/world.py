@@ -27,9 +27,7 @@ import msgspec
 from tests.air_gap.forge import Forge
 from tests.features.peers.processes import fetch, filenames, rid
 from tests.features.resolve.resolving import BACKEND
-from tests.node.nodes import Done, LocalNode, dpip, node
-from tests.parity.network import Request
-from tests.simple.fixture_index import (
+from tests.lib.fixture_index import (
     Archive,
     FixtureIndex,
     IndexHandler,
@@ -37,8 +35,10 @@ from tests.simple.fixture_index import (
     wheel,
     zip_bytes,
 )
-from tests.timeouts import expiring
-from tests.waiting import until
+from tests.lib.network import Request
+from tests.lib.nodes import Done, LocalNode, dpip, node
+from tests.lib.timeouts import expiring
+from tests.lib.waiting import until
 
 from dpip.base.cache_directory import default_directory
 from dpip.base.errors import DpipError

@@ -13,7 +13,7 @@ from pathlib import Path
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
-from tests.simple.fixture_index import FixtureIndex
+from tests.lib.fixture_index import FixtureIndex
 
 
 @dataclass(frozen=True)

@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 from tests.base.http.certificates import Authority, authority, over_tls
-from tests.node.nodes import dpip, node
-from tests.simple.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.nodes import dpip, node
 
 pytestmark = pytest.mark.process
 

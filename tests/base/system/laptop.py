@@ -10,8 +10,8 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-from tests.programs import INSTALLED_PYTHON
-from tests.waiting import until
+from tests.lib.programs import INSTALLED_PYTHON
+from tests.lib.waiting import until
 
 from dpip.base.system.places import PYTHON
 from dpip.base.system.processes import request_stop

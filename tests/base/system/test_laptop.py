@@ -15,13 +15,13 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
-from tests import programs
 from tests.base.system.laptop import PATIENCE, Laptop
 from tests.docs.tutorial import STEP, TUTORIALS
-from tests.simple.fixture_index import wheel
-from tests.simple.public_index import PublicIndex
-from tests.timeouts import STREAMING
-from tests.waiting import until
+from tests.lib import programs
+from tests.lib.fixture_index import wheel
+from tests.lib.public_index import PublicIndex
+from tests.lib.timeouts import STREAMING
+from tests.lib.waiting import until
 
 from dpip.base.system import files, services
 from dpip.home import Home

@@ -8,8 +8,8 @@ import venv
 from pathlib import Path
 
 import pytest
-from tests.node.nodes import dpip
-from tests.simple.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.nodes import dpip
 
 pytestmark = [pytest.mark.process, pytest.mark.laptop]
 FILES = {

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from tests.systems import needs_limits
+from tests.lib.systems import needs_limits
 
 from dpip.cache.files.archive_metadata import NotAWheel, read_remote_metadata, read_wheel_metadata
 from dpip.ipfs.archive.store import local_archive

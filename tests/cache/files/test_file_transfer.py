@@ -13,7 +13,7 @@ from tests.cache.fakes import BASE
 from tests.cache.files.downloading import wait_idle
 from tests.cache.files.test_downloads import DATA, NAME, SHA256, collect, listed, receive
 from tests.cache.homes import Mirror
-from tests.waiting import until_async
+from tests.lib.waiting import until_async
 
 from dpip.cache.files.sources import BlobReader, FileRequest, Sink
 from dpip.simple.client import Range

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 from tests.features.peers.processes import fetch
-from tests.node.nodes import node
-from tests.simple.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.nodes import node
 
 pytestmark = pytest.mark.process
 

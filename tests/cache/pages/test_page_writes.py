@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 from functools import partial
 
-from tests.timeouts import patient
+from tests.lib.timeouts import patient
 
 from dpip.cache.pages.writes import LARGE_AT_ONCE, MAX_POSTPONED, SMALL, PageWrites
 from dpip.simple.client import QUICK

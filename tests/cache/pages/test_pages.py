@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 from msgspec import structs
 from tests.cache.homes import Mirror, Served
-from tests.timeouts import patient, skip_time
-from tests.waiting import until_async
+from tests.lib.timeouts import patient, skip_time
+from tests.lib.waiting import until_async
 
 from dpip.cache.outages import HostHealth
 from dpip.cache.pages.available import AvailableFiles

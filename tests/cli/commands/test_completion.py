@@ -8,7 +8,7 @@ import sys
 from pathlib import Path
 
 import pytest
-from tests import programs
+from tests.lib import programs
 
 from dpip import command_table
 from dpip.cli.commands.completion import complete

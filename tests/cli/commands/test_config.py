@@ -4,7 +4,7 @@ import json
 from pathlib import Path
 
 import pytest
-from tests.systems import needs_symlinks
+from tests.lib.systems import needs_symlinks
 
 from dpip import settings
 from dpip.__main__ import main

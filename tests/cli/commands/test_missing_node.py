@@ -13,13 +13,13 @@ from pathlib import Path
 
 import pytest
 from tests.cli.commands.test_setup import in_new_shell, index, pip, run, user
-from tests.node.nodes import dpip, dpip_without_root, node
-from tests.node.uploading import token, upload
-from tests.ports import free_port
-from tests.simple.fixture_index import wheel
-from tests.timeouts import expiring
-from tests.waiting import until
-from tests.warm_start import DPIP
+from tests.lib.fixture_index import wheel
+from tests.lib.nodes import dpip, dpip_without_root, node
+from tests.lib.ports import free_port
+from tests.lib.timeouts import expiring
+from tests.lib.uploading import token, upload
+from tests.lib.waiting import until
+from tests.lib.warm_start import DPIP
 
 from dpip.base.system import services
 from dpip.base.system.locks import try_lock

@@ -19,13 +19,13 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
-from tests.node.nodes import dpip, node
-from tests.node.uploading import token, upload
-from tests.ports import free_port
-from tests.programs import require
-from tests.simple.fixture_index import FixtureIndex, wheel
-from tests.simple.public_index import PublicIndex
-from tests.warm_start import DPIP
+from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.nodes import dpip, node
+from tests.lib.ports import free_port
+from tests.lib.programs import require
+from tests.lib.public_index import PublicIndex
+from tests.lib.uploading import token, upload
+from tests.lib.warm_start import DPIP
 
 from dpip.client import control
 from dpip.client.command.command_files import ToolCommand

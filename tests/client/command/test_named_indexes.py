@@ -10,10 +10,10 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
-from tests import programs
-from tests.node.nodes import node
-from tests.simple.fixture_index import FixtureIndex, wheel
-from tests.warm_start import DPIP
+from tests.lib import programs
+from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.nodes import node
+from tests.lib.warm_start import DPIP
 
 pytestmark = pytest.mark.process
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import subprocess
 
 import pytest
-from tests.programs import require
+from tests.lib.programs import require
 
 from dpip.client.command.pip_commands import OPTIONS_WITH_VALUES, command_name
 

@@ -9,8 +9,8 @@ import venv
 from pathlib import Path
 
 import pytest
-from tests.node.nodes import dpip
-from tests.simple.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.nodes import dpip
 
 from dpip.base.http.pip_config import PipMissing
 from dpip.client.environments.target_environment import (

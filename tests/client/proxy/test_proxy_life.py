@@ -18,9 +18,9 @@ from urllib.parse import urlsplit
 
 import pytest
 from tests.features.guard.records import aged
-from tests.node.nodes import dpip, node, node_process
-from tests.simple.fixture_index import FixtureIndex, wheel
-from tests.waiting import until
+from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.nodes import dpip, node, node_process
+from tests.lib.waiting import until
 
 from dpip import __version__, settings
 from dpip.base.errors import NotRunning

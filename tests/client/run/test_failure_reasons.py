@@ -9,9 +9,9 @@ from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
-from tests.node.nodes import dpip, node
-from tests.programs import require
-from tests.simple.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.nodes import dpip, node
+from tests.lib.programs import require
 
 from dpip.base.errors import UsageError
 from dpip.client import control

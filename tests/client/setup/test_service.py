@@ -6,8 +6,8 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from tests import programs
-from tests.node.nodes import node_process
+from tests.lib import programs
+from tests.lib.nodes import node_process
 
 from dpip.base.system import services
 from dpip.client.command.uv_caches import caches_of_user, remember_caches

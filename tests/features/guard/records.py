@@ -12,9 +12,9 @@ from io import StringIO
 from pathlib import Path
 from typing import Any
 
-from tests.node.nodes import LocalNode
-from tests.simple.fixture_index import Archive
-from tests.waiting import until
+from tests.lib.fixture_index import Archive
+from tests.lib.nodes import LocalNode
+from tests.lib.waiting import until
 
 from dpip.__main__ import main
 

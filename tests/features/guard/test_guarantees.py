@@ -21,11 +21,11 @@ from pathlib import Path
 
 import pytest
 from tests.features.guard.records import aged
-from tests.node.nodes import dpip
-from tests.programs import require
-from tests.simple.fixture_index import Archive, FixtureIndex, wheel
-from tests.simple.public_index import PublicIndex
-from tests.warm_start import DPIP
+from tests.lib.fixture_index import Archive, FixtureIndex, wheel
+from tests.lib.nodes import dpip
+from tests.lib.programs import require
+from tests.lib.public_index import PublicIndex
+from tests.lib.warm_start import DPIP
 
 from dpip.client.setup.shell_files import script_path
 from dpip.features.guard.guarantees import (

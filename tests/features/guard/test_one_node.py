@@ -13,13 +13,13 @@ from pathlib import Path
 import pytest
 from tests.features.guard.records import aged, ask, command, path_of, record, wait_for_feeds
 from tests.features.peers.processes import filenames, page
-from tests.node import installers
-from tests.node.nodes import dpip, node
-from tests.node.uploading import token, upload
-from tests.programs import require
+from tests.lib import installers
+from tests.lib.fixture_index import Archive, FixtureIndex, wheel
+from tests.lib.nodes import dpip, node
+from tests.lib.programs import require
+from tests.lib.uploading import token, upload
+from tests.lib.waiting import until
 from tests.resolver.metadata.test_builds import source
-from tests.simple.fixture_index import Archive, FixtureIndex, wheel
-from tests.waiting import until
 
 from dpip.__main__ import main
 from dpip.client import control

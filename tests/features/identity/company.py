@@ -14,12 +14,12 @@ from typing import Any
 from unittest.mock import patch
 
 from tests.features.identity.issuer import CLIENT_ID, RUNNER_SECRET, Issuer
-from tests.node.nodes import AnyNode, Done, LocalNode, dpip, node
-from tests.node.uploading import upload
-from tests.ports import free_port
-from tests.programs import INSTALLED_DPIP, require
+from tests.lib.fixture_index import Archive, FixtureIndex, wheel
+from tests.lib.nodes import AnyNode, Done, LocalNode, dpip, node
+from tests.lib.ports import free_port
+from tests.lib.programs import INSTALLED_DPIP, require
+from tests.lib.uploading import upload
 from tests.servers.teams import get
-from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 
 from dpip import settings
 from dpip.base.invitation import Invitation

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 from tests.features.identity.company import Company
-from tests.timeouts import expiring
+from tests.lib.timeouts import expiring
 
 
 @pytest.fixture

@@ -9,11 +9,11 @@ import shlex
 import pytest
 from ruamel.yaml import YAML
 from tests.features.identity.company import HOST, LAMP, TOOL, Company, post
-from tests.node.uploading import upload
-from tests.ports import free_port
-from tests.programs import ROOT, require
+from tests.lib.fixture_index import wheel
+from tests.lib.ports import free_port
+from tests.lib.programs import ROOT, require
+from tests.lib.uploading import upload
 from tests.servers.teams import download, get, versions
-from tests.simple.fixture_index import wheel
 
 pytestmark = pytest.mark.process
 SYSTEMS = pytest.mark.parametrize("system", ["github", "gitlab"])

@@ -17,12 +17,12 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import Page, sync_playwright
 from tests.features.identity.company import ALICE, Company, may_read
-from tests.node.nodes import dpip_process
-from tests.ports import free_port
-from tests.programs import require
+from tests.lib.nodes import dpip_process
+from tests.lib.ports import free_port
+from tests.lib.programs import require
+from tests.lib.timeouts import expiring
+from tests.lib.waiting import until
 from tests.servers.teams import versions
-from tests.timeouts import expiring
-from tests.waiting import until
 
 from dpip.base.invitation import Invitation
 

@@ -15,11 +15,11 @@ from unittest.mock import patch
 from urllib.parse import urlencode, urljoin
 
 import pytest
-from tests import programs
 from tests.features.identity.company import ALICE, TOOL, Company
-from tests.node.nodes import dpip
-from tests.node.uploading import upload
-from tests.ports import free_port
+from tests.lib import programs
+from tests.lib.nodes import dpip
+from tests.lib.ports import free_port
+from tests.lib.uploading import upload
 from tests.servers.teams import versions
 
 pytestmark = pytest.mark.full

@@ -13,9 +13,9 @@ from unittest.mock import Mock, patch
 import pytest
 from tests.features.identity.company import ALICE, HOST, LAMP, TOOL, Company, may_read, post
 from tests.features.identity.issuer import Fields
-from tests.node.uploading import upload
+from tests.lib.timeouts import expiring
+from tests.lib.uploading import upload
 from tests.servers.teams import download, get, versions
-from tests.timeouts import expiring
 
 from dpip.base.errors import PortTaken
 from dpip.base.invitation import Invitation

@@ -14,8 +14,8 @@ from unittest.mock import patch
 import pytest
 from tests.features.identity.company import ALICE, HOST, Company, may_read, post
 from tests.features.identity.issuer import ACCESS_TOKEN, CLIENT_ID
-from tests.ports import free_port
-from tests.timeouts import expiring
+from tests.lib.ports import free_port
+from tests.lib.timeouts import expiring
 
 from dpip.features.identity.client.callback import CallbackServer
 from dpip.features.identity.protocol import SignInFailed

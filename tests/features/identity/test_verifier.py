@@ -13,7 +13,7 @@ import msgspec
 import pytest
 from jwt.algorithms import ECAlgorithm
 from tests.features.identity.issuer import Issuer
-from tests.timeouts import patient
+from tests.lib.timeouts import patient
 
 from dpip.base.invitation import Invitation
 from dpip.features.identity.client.callback import CallbackServer

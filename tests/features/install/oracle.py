@@ -27,9 +27,9 @@ from itertools import product
 from pathlib import Path
 
 from tests.features.install.sides import PIPS, Sides, Twins
-from tests.isolation import isolate
-from tests.node.nodes import node_process
-from tests.simple.fixture_index import Archive, FixtureIndex, wheel
+from tests.lib.fixture_index import Archive, FixtureIndex, wheel
+from tests.lib.isolation import isolate
+from tests.lib.nodes import node_process
 
 NAMES = ("ant", "bee", "cat", "dog", "elk", "fox")
 VERSIONS = ("1.0", "1.5", "2.0rc1", "2.0", "3.0", "4.0b1")

@@ -29,8 +29,8 @@ from unittest.mock import patch
 
 import pytest
 from packaging.requirements import Requirement
-from tests import programs
 from tests.client.proxy.routings import node_access
+from tests.lib import programs
 
 from dpip import command_table
 from dpip.base.http.connection_settings import from_environment

@@ -21,8 +21,8 @@ from unittest.mock import patch
 
 import pytest
 from tests.features.install.sides import Sides, mounted
-from tests.node.nodes import dpip
-from tests.simple.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.nodes import dpip
 
 from dpip.client.environments.target_environment import STAGING_FOLDER
 from dpip.features.install import staging

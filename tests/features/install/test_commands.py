@@ -16,9 +16,9 @@ import pytest
 from tests.attacks.uploading import upload
 from tests.features.install.oracle import TARGETS
 from tests.features.install.sides import mounted, whole_python
-from tests.node.nodes import dpip, node
-from tests.simple.fixture_index import FixtureIndex, Switches, noise, wheel
-from tests.timeouts import expiring
+from tests.lib.fixture_index import FixtureIndex, Switches, noise, wheel
+from tests.lib.nodes import dpip, node
+from tests.lib.timeouts import expiring
 
 from dpip.base.timeouts import VARIABLE
 from dpip.features.install import known_pips

@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 from tests.features.install.oracle import TARGETS, try_seeds
 from tests.features.install.sides import PIPS, Sides
-from tests.simple.fixture_index import Archive, FixtureIndex, wheel, zip_bytes
+from tests.lib.fixture_index import Archive, FixtureIndex, wheel, zip_bytes
 
 pytestmark = pytest.mark.process
 FILES = {

@@ -14,14 +14,14 @@ from typing import Any
 from unittest.mock import patch
 
 import pytest
-from tests import programs
 from tests.features.install.oracle import TARGETS
 from tests.features.install.sides import Sides, Twins, mounted
 from tests.features.install.test_commands import Installs
 from tests.features.install.test_like_pip import FILES, with_modes
-from tests.node.nodes import dpip, node
-from tests.simple.fixture_index import FixtureIndex, IndexHandler, noise, wheel
-from tests.waiting import PATIENCE, until
+from tests.lib import programs
+from tests.lib.fixture_index import FixtureIndex, IndexHandler, noise, wheel
+from tests.lib.nodes import dpip, node
+from tests.lib.waiting import PATIENCE, until
 
 from dpip import settings
 from dpip.base.errors import UsageError

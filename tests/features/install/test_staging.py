@@ -15,7 +15,7 @@ from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
-from tests.systems import needs_symlinks, not_on_windows
+from tests.lib.systems import needs_symlinks, not_on_windows
 
 from dpip.client.environments.target_environment import STAGING_FOLDER
 from dpip.features.install.destination import Destination, destination_of

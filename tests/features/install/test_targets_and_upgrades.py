@@ -10,10 +10,10 @@ from pathlib import Path
 from unittest.mock import patch
 
 import pytest
-from tests import programs
 from tests.features.install.sides import PIPS, Sides, past_the_node
 from tests.features.install.test_like_pip import FILES, project_files, source_archive, with_modes
-from tests.simple.fixture_index import Archive, FixtureIndex, wheel
+from tests.lib import programs
+from tests.lib.fixture_index import Archive, FixtureIndex, wheel
 
 from dpip.cli.output import Progress
 from dpip.features.install import commands

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from tests.node.nodes import node
-from tests.simple.fixture_index import FixtureIndex
+from tests.lib.fixture_index import FixtureIndex
+from tests.lib.nodes import node
 
 from dpip import settings
 from dpip.client import control

@@ -9,9 +9,9 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from tests import programs
-from tests.node.nodes import dpip, node
-from tests.simple.fixture_index import FixtureIndex, sdist, wheel
+from tests.lib import programs
+from tests.lib.fixture_index import FixtureIndex, sdist, wheel
+from tests.lib.nodes import dpip, node
 
 pytestmark = pytest.mark.process
 

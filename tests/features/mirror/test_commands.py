@@ -12,9 +12,9 @@ from urllib.parse import urljoin
 
 import pytest
 from tests.features.peers.transfer.lab import CountingIndex
-from tests.node.nodes import dpip, node, node_process
-from tests.simple.fixture_index import FixtureIndex, sdist, wheel
-from tests.waiting import until
+from tests.lib.fixture_index import FixtureIndex, sdist, wheel
+from tests.lib.nodes import dpip, node, node_process
+from tests.lib.waiting import until
 
 from dpip.ipc.process import read_record
 

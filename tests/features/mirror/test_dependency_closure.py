@@ -2,7 +2,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from tests.simple.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex, wheel
 
 from dpip.features.mirror.dependency_closure import find_closure
 from dpip.features.mirror.rules.config import parse_config

@@ -9,8 +9,8 @@ from typing import Any
 from unittest.mock import patch
 
 import pytest
-from tests.node.nodes import dpip, node
-from tests.simple.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.nodes import dpip, node
 
 from dpip.features.mirror.sync import due, plan
 from dpip.features.mirror.sync.queue import SyncQueue

@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 from tests.features.mirror.syncing import sync, sync_in_running_node
 from tests.features.peers.processes import fetch
-from tests.node.nodes import AnyNode, node
-from tests.simple.fixture_index import Archive, FixtureIndex, wheel
-from tests.waiting import until
+from tests.lib.fixture_index import Archive, FixtureIndex, wheel
+from tests.lib.nodes import AnyNode, node
+from tests.lib.waiting import until
 
 from dpip.features.mirror import mirror
 from dpip.store.databases import Databases

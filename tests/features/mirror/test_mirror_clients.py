@@ -17,13 +17,13 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
-from tests import programs
 from tests.ipfs.kubo import daemon as scratch
 from tests.ipfs.kubo.kubo_client import KuboClient
-from tests.node.installers import INSTALLERS, LOCKERS, install, lock
-from tests.node.nodes import dpip, node
-from tests.ports import free_port
-from tests.simple.fixture_index import FixtureIndex, sdist, wheel
+from tests.lib import programs
+from tests.lib.fixture_index import FixtureIndex, sdist, wheel
+from tests.lib.installers import INSTALLERS, LOCKERS, install, lock
+from tests.lib.nodes import dpip, node
+from tests.lib.ports import free_port
 
 from dpip.ipfs.cid import CID
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from tests.simple.fixture_index import FixtureIndex, sdist, wheel
+from tests.lib.fixture_index import FixtureIndex, sdist, wheel
 
 from dpip.__main__ import main
 from dpip.base.errors import UsageError

@@ -9,9 +9,9 @@ import pytest
 from tests.features.mirror.test_mirror_clients import mirrored
 from tests.features.published.test_installing_by_name import NOWHERE, pip, publish
 from tests.features.published.test_kubo import fetching_kubo
-from tests.node.nodes import dpip, node
-from tests.ports import free_port
-from tests.simple.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.nodes import dpip, node
+from tests.lib.ports import free_port
 
 pytestmark = pytest.mark.process
 

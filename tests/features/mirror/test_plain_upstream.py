@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 from tests.features.mirror.syncing import sync
-from tests.simple.fixture_index import FixtureIndex, Switches, sdist, wheel
+from tests.lib.fixture_index import FixtureIndex, Switches, sdist, wheel
 
 from dpip.features.mirror import mirror
 from dpip.ipfs.archive.store import LocalArchives

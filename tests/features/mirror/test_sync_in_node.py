@@ -12,11 +12,11 @@ from typing import Any
 import pytest
 from tests.contract.make_home import fetch
 from tests.features.guard.records import command
-from tests.node.nodes import dpip, node, node_process
+from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.nodes import dpip, node, node_process
+from tests.lib.timeouts import patient
+from tests.lib.waiting import until
 from tests.simple.asking import monitored, request_for
-from tests.simple.fixture_index import FixtureIndex, wheel
-from tests.timeouts import patient
-from tests.waiting import until
 
 from dpip.__main__ import main
 from dpip.base.errors import DpipError

@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 from tests.ipfs.stores import delete
-from tests.node.nodes import dpip, node
-from tests.simple.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.nodes import dpip, node
 
 from dpip.store.archives.content_store import opened
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 from pathlib import Path
 
-from tests.simple.fixture_index import Archive, FixtureIndex
+from tests.lib.fixture_index import Archive, FixtureIndex
 
 from dpip.__main__ import main
 

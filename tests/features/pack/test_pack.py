@@ -16,12 +16,12 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from tests import interpreters
 from tests.features.pack.packing import SCRIPTS, pack, source_project, tagged
-from tests.node.nodes import node
-from tests.node.uploading import token, upload
-from tests.simple.fixture_index import FixtureIndex, wheel
-from tests.waiting import until
+from tests.lib import interpreters
+from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.nodes import node
+from tests.lib.uploading import token, upload
+from tests.lib.waiting import until
 
 from dpip.__main__ import main
 from dpip.features.guard.copies.environments import installed

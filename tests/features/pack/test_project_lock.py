@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 from tests.features.pack.packing import pack, source_project
-from tests.simple.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex, wheel
 
 pytestmark = pytest.mark.process
 

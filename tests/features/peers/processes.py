@@ -14,9 +14,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from tests.node.nodes import NodeProcess, node_process
-from tests.simple.fixture_index import FixtureIndex
-from tests.waiting import PATIENCE, until
+from tests.lib.fixture_index import FixtureIndex
+from tests.lib.nodes import NodeProcess, node_process
+from tests.lib.waiting import PATIENCE, until
 
 from dpip.home import Home
 

@@ -13,9 +13,9 @@ from typing import Any
 
 import pytest
 from tests.features.peers.processes import filenames, rid, stored_rids
-from tests.node.nodes import AnyNode, dpip, node
-from tests.simple.fixture_index import FixtureIndex, wheel
-from tests.waiting import until
+from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.nodes import AnyNode, dpip, node
+from tests.lib.waiting import until
 
 from dpip.__main__ import main
 

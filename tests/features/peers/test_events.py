@@ -14,10 +14,10 @@ from interop.peers import require
 from tests.faults.test_lost_cache import lose_cache
 from tests.features.peers.processes import filenames, rid, stored_rids
 from tests.features.private.old_index import import_archives
-from tests.node.nodes import AnyNode, dpip, node
-from tests.programs import ROOT
-from tests.simple.fixture_index import FixtureIndex, wheel
-from tests.waiting import until
+from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.nodes import AnyNode, dpip, node
+from tests.lib.programs import ROOT
+from tests.lib.waiting import until
 
 from dpip.features.peers.events.rids import PrivateRelease, PypiSignedRule
 from dpip.features.peers.status import KoiState

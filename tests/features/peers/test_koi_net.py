@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING, Any
 import pytest
 from interop.child import EDGE, NODE, SIGNED, Child
 from tests.features.peers.processes import fetch, filenames, rid, stored_rids
-from tests.node.nodes import AnyNode, node
-from tests.simple.fixture_index import Archive, FixtureIndex, wheel
-from tests.waiting import until
+from tests.lib.fixture_index import Archive, FixtureIndex, wheel
+from tests.lib.nodes import AnyNode, node
+from tests.lib.waiting import until
 
 from dpip.features.mirror.mirror import write as make_mirror
 

@@ -9,9 +9,9 @@ from random import Random
 
 import pytest
 from tests.features.peers.processes import Network, fetch, filenames, network, page
-from tests.simple.fixture_index import FixtureIndex, wheel
-from tests.timeouts import expiring
-from tests.waiting import until
+from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.timeouts import expiring
+from tests.lib.waiting import until
 
 pytestmark = pytest.mark.process
 

@@ -10,9 +10,9 @@ from typing import Any
 import pytest
 from tests.features.peers.processes import fetch, filenames, rid
 from tests.features.private.old_index import import_archives
-from tests.node.nodes import node
-from tests.simple.fixture_index import FixtureIndex, wheel
-from tests.waiting import until
+from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.nodes import node
+from tests.lib.waiting import until
 
 pytestmark = pytest.mark.process
 

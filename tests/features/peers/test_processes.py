@@ -7,9 +7,9 @@ from unittest.mock import patch
 
 import pytest
 from tests.features.peers.processes import fetch, filenames, page, rid
-from tests.node.nodes import dpip, node, node_process
-from tests.simple.fixture_index import Archive, FixtureIndex, wheel
-from tests.waiting import until
+from tests.lib.fixture_index import Archive, FixtureIndex, wheel
+from tests.lib.nodes import dpip, node, node_process
+from tests.lib.waiting import until
 
 from dpip.base.units import format_size
 from dpip.features.peers.events.handlers import EventHandlers

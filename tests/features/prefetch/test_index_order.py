@@ -10,9 +10,9 @@ import pytest
 from tests.features.prefetch.test_index_rules import Indexes, indexes
 from tests.features.prefetch.test_prefetch import PYTHON
 from tests.features.resolve.resolving import pins_in
-from tests.node.nodes import dpip
-from tests.programs import require
-from tests.simple.fixture_index import wheel
+from tests.lib.fixture_index import wheel
+from tests.lib.nodes import dpip
+from tests.lib.programs import require
 
 __all__ = ["indexes"]
 pytestmark = pytest.mark.process

@@ -11,8 +11,8 @@ from typing import NamedTuple
 import pytest
 from tests.features.pack.packing import tagged
 from tests.features.prefetch.test_prefetch import PYTHON, prefetch, was_downloaded
-from tests.node.nodes import dpip, node
-from tests.simple.fixture_index import FixtureIndex, IndexHandler, wheel
+from tests.lib.fixture_index import FixtureIndex, IndexHandler, wheel
+from tests.lib.nodes import dpip, node
 
 from dpip.client.changes import change
 from dpip.features.private.changes import add_upload

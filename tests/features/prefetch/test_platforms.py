@@ -12,8 +12,8 @@ import pytest
 from tests.features.pack.packing import tagged
 from tests.features.prefetch.test_prefetch import PYTHON, add_source, prefetch
 from tests.features.snapshots.test_commands import create
-from tests.node.nodes import dpip, node
-from tests.simple.fixture_index import Archive, FixtureIndex, sdist, wheel
+from tests.lib.fixture_index import Archive, FixtureIndex, sdist, wheel
+from tests.lib.nodes import dpip, node
 
 from dpip.features.prefetch.platforms import coverage
 

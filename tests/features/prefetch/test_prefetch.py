@@ -15,11 +15,10 @@ from typing import Any
 from urllib.parse import urljoin
 
 import pytest
-from tests import programs
-from tests.node import installers
-from tests.node.nodes import AnyNode, dpip, node
-from tests.simple.fixture_index import Archive, FixtureIndex, _metadata, _tar_bytes, wheel
-from tests.waiting import until
+from tests.lib import installers, programs
+from tests.lib.fixture_index import Archive, FixtureIndex, _metadata, _tar_bytes, wheel
+from tests.lib.nodes import AnyNode, dpip, node
+from tests.lib.waiting import until
 
 from dpip.store.archives.content_store import maintain, opened
 

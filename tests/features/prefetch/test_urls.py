@@ -11,11 +11,10 @@ from pathlib import Path
 from typing import Self
 
 import pytest
-from tests import programs
 from tests.features.prefetch.test_prefetch import add_source, prefetch, requirements
-from tests.node import installers
-from tests.node.nodes import dpip, node
-from tests.simple.fixture_index import Archive, FixtureIndex, IndexHandler, _tar_bytes, wheel
+from tests.lib import installers, programs
+from tests.lib.fixture_index import Archive, FixtureIndex, IndexHandler, _tar_bytes, wheel
+from tests.lib.nodes import dpip, node
 
 from dpip.client.command.command_files import ToolCommand
 from dpip.client.command.named_files import named_files

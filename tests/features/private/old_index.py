@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from tests.features.guard.records import command
-from tests.simple.fixture_index import Archive, FixtureIndex
+from tests.lib.fixture_index import Archive, FixtureIndex
 
 from dpip.simple.names import project_from_filename
 

@@ -18,10 +18,10 @@ from starlette.requests import Request
 from starlette.responses import HTMLResponse, JSONResponse, Response
 from tests.features.team.office import GOOD, Member, Office, in_office
 from tests.features.team.office import dpip as in_home
-from tests.node.nodes import dpip
-from tests.parity.indexes import COMPANY_WHEELS
+from tests.lib.fixture_index import Archive, FixtureIndex, sdist, wheel
+from tests.lib.network_index import COMPANY_WHEELS
+from tests.lib.nodes import dpip
 from tests.parity.servers import Server, Servers
-from tests.simple.fixture_index import Archive, FixtureIndex, sdist, wheel
 
 from dpip.base.errors import UsageError
 from dpip.compose import CompleteNode

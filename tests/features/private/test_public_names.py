@@ -11,9 +11,9 @@ from unittest.mock import patch
 import pytest
 from tests.features.guard.records import command
 from tests.features.team.office import BAD, GOOD, JSON, Member, Office, dpip, in_office
-from tests.node import nodes
+from tests.lib import nodes
+from tests.lib.fixture_index import Archive, FixtureIndex, wheel
 from tests.node.operations import operation
-from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 
 from dpip.base.errors import UsageError
 from dpip.features.guard.copies.copies import Copy, Fault

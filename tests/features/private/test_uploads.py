@@ -14,9 +14,9 @@ from typing import Any
 from urllib.parse import urljoin
 
 import pytest
-from tests import programs
-from tests.node.nodes import AnyNode, dpip, node, node_process
-from tests.simple.fixture_index import FixtureIndex, wheel
+from tests.lib import programs
+from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.nodes import AnyNode, dpip, node, node_process
 
 pytestmark = pytest.mark.process
 

@@ -17,13 +17,13 @@ from tests.ipfs.gateway import fixtures as made
 from tests.ipfs.gateway.checking import check
 from tests.ipfs.gateway.clauses import OURS
 from tests.ipfs.gateway.test_clauses import over_http
-from tests.node.nodes import dpip, node
-from tests.simple.fixture_index import wheel
+from tests.lib.fixture_index import wheel
+from tests.lib.nodes import dpip, node
 
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from tests.node.nodes import AnyNode
+    from tests.lib.nodes import AnyNode
 
 pytestmark = pytest.mark.process
 

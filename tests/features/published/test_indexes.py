@@ -11,8 +11,8 @@ from typing import Any
 
 import pytest
 from filelock import FileLock
-from tests.simple.fixture_index import Archive, wheel
-from tests.timeouts import patient
+from tests.lib.fixture_index import Archive, wheel
+from tests.lib.timeouts import patient
 
 from dpip.base.errors import AlreadyRunning, UsageError
 from dpip.features.published import ipfs_content, own_index, publish

@@ -11,9 +11,9 @@ from typing import Any
 
 import pytest
 from filelock import FileLock
-from tests.node.nodes import AnyNode, dpip, node
-from tests.simple.fixture_index import FixtureIndex, wheel
-from tests.waiting import until
+from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.nodes import AnyNode, dpip, node
+from tests.lib.waiting import until
 
 from dpip.ipfs.ipns.keys import PrivateKey
 

@@ -14,12 +14,12 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
-from tests import programs
 from tests.features.published.following.test_following import ask, get, run
 from tests.ipfs.gateway.asking import Reply
 from tests.ipfs.kubo import daemon as scratch
-from tests.node.nodes import node
-from tests.simple.fixture_index import FixtureIndex, wheel
+from tests.lib import programs
+from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.nodes import node
 
 pytestmark = pytest.mark.process
 

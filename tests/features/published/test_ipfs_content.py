@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 from tests.ipfs.conformance.archive_store import put
 from tests.ipfs.trees import add_to_home, has_all
-from tests.node.nodes import dpip, node
+from tests.lib.nodes import dpip, node
 
 from dpip.features.published.content_routing import own_provider
 from dpip.ipfs import ipns

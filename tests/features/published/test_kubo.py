@@ -19,15 +19,15 @@ import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
-from tests import programs
 from tests.features.published.following.test_following import ask, run
 from tests.ipfs.kubo import daemon as scratch
 from tests.ipfs.kubo.kubo_client import KuboClient
 from tests.ipfs.swarms import pair
-from tests.node.nodes import AnyNode, dpip, node
-from tests.ports import free_port
-from tests.simple.fixture_index import FixtureIndex, wheel
-from tests.waiting import until
+from tests.lib import programs
+from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.nodes import AnyNode, dpip, node
+from tests.lib.ports import free_port
+from tests.lib.waiting import until
 
 from dpip.features.published.kubo import FULL_INTERVAL, KuboConnection
 from dpip.home import Home

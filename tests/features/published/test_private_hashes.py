@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 from tests.features.snapshots.test_snapshot import export
-from tests.node.nodes import dpip, node
-from tests.simple.fixture_index import Archive, FixtureIndex, wheel
+from tests.lib.fixture_index import Archive, FixtureIndex, wheel
+from tests.lib.nodes import dpip, node
 
 from dpip import settings
 from dpip.__main__ import main

@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING
 from unittest.mock import patch
 
 import pytest
-from tests.node.nodes import node
-from tests.waiting import until
+from tests.lib.nodes import node
+from tests.lib.waiting import until
 
 from dpip.features.published import ipfs_content
 from dpip.features.published.own_index import renew

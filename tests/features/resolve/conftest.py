@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 from tests.features.resolve.resolving import Resolve
-from tests.simple.fixture_index import FixtureIndex
+from tests.lib.fixture_index import FixtureIndex
 
 
 @pytest.fixture

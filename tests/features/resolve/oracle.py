@@ -31,7 +31,6 @@ from collections import Counter
 from pathlib import Path
 
 from packaging.version import Version
-from tests import programs
 from tests.features.install.oracle import (
     NAMES,
     SPECIFIERS,
@@ -40,9 +39,10 @@ from tests.features.install.oracle import (
     random_wheel,
 )
 from tests.features.resolve.resolving import built_sdist, pins_in
-from tests.isolation import isolate
-from tests.simple.fixture_index import Archive, FixtureIndex, wheel
-from tests.warm_start import DPIP
+from tests.lib import programs
+from tests.lib.fixture_index import Archive, FixtureIndex, wheel
+from tests.lib.isolation import isolate
+from tests.lib.warm_start import DPIP
 
 IN_FILES = {"extra-index-url", "find-links", "no-index", "only-binary", "no-binary", "pre"}
 """The settings that may be lines of the input instead."""

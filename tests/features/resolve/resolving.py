@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 import pytest
-from tests.simple.fixture_index import Archive, FixtureIndex, _tar_bytes
+from tests.lib.fixture_index import Archive, FixtureIndex, _tar_bytes
 
 from dpip.__main__ import main
 

@@ -10,7 +10,7 @@ import time
 from pathlib import Path
 
 import pytest
-from tests.simple.fixture_index import FixtureIndex, Switches, wheel
+from tests.lib.fixture_index import FixtureIndex, Switches, wheel
 
 from dpip.__main__ import main
 from dpip.base.http import pip_config

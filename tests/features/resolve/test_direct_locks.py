@@ -12,8 +12,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from tests import programs
-from tests.simple.fixture_index import Archive, FixtureIndex, wheel
+from tests.lib import programs
+from tests.lib.fixture_index import Archive, FixtureIndex, wheel
 
 from dpip.__main__ import main
 

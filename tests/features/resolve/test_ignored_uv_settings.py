@@ -10,10 +10,10 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from tests import programs
 from tests.features.resolve.resolving import Resolve
-from tests.node.nodes import node
-from tests.simple.fixture_index import FixtureIndex, wheel
+from tests.lib import programs
+from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.nodes import node
 
 from dpip import settings
 from dpip.base.http.pip_config import public_index_url

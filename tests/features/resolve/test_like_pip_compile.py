@@ -8,10 +8,10 @@ import sys
 from pathlib import Path
 
 import pytest
-from tests import programs
 from tests.features.resolve.oracle import SOLVED, try_seed
 from tests.features.resolve.resolving import BACKEND, Resolve
-from tests.simple.fixture_index import wheel
+from tests.lib import programs
+from tests.lib.fixture_index import wheel
 
 from dpip.__main__ import main
 from dpip.cli.arguments import Parser

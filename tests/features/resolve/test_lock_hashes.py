@@ -12,10 +12,10 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 import pytest
-from tests import programs
 from tests.cli.projects import commit, git, project
-from tests.node.nodes import node
-from tests.simple.fixture_index import Archive, FixtureIndex, sdist, wheel
+from tests.lib import programs
+from tests.lib.fixture_index import Archive, FixtureIndex, sdist, wheel
+from tests.lib.nodes import node
 
 from dpip.__main__ import main
 

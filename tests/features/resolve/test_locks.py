@@ -11,8 +11,8 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from tests import programs
-from tests.simple.fixture_index import FixtureIndex, wheel
+from tests.lib import programs
+from tests.lib.fixture_index import FixtureIndex, wheel
 
 from dpip.__main__ import main
 

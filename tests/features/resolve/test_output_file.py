@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 from tests.features.resolve.resolving import Resolve, pins_in
-from tests.node.nodes import node
-from tests.simple.fixture_index import FixtureIndex, sdist, wheel
+from tests.lib.fixture_index import FixtureIndex, sdist, wheel
+from tests.lib.nodes import node
 
 pytestmark = pytest.mark.process
 

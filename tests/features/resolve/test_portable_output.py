@@ -11,10 +11,10 @@ import venv
 from pathlib import Path
 
 import pytest
-from tests import programs
 from tests.cli.projects import Checkout, checkout_fixture, commit, git, project  # noqa: F401
 from tests.features.resolve.test_direct_locks import FILES, tarball
-from tests.simple.fixture_index import Archive, wheel
+from tests.lib import programs
+from tests.lib.fixture_index import Archive, wheel
 
 from dpip.resolver.locations import without_password
 

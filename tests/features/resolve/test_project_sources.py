@@ -11,8 +11,8 @@ import zipfile
 import pytest
 from tests.cli.projects import Checkout, checkout_fixture, commit, project  # noqa: F401
 from tests.features.resolve.test_direct_locks import FILES
-from tests.programs import ROOT
-from tests.simple.fixture_index import wheel
+from tests.lib.fixture_index import wheel
+from tests.lib.programs import ROOT
 
 from dpip.resolver.formats import requirements_txt
 from dpip.resolver.project import settings, sources

@@ -6,7 +6,7 @@ import json
 from pathlib import Path
 
 import pytest
-from tests.simple.fixture_index import FixtureIndex, sdist, wheel
+from tests.lib.fixture_index import FixtureIndex, sdist, wheel
 
 from dpip.__main__ import main
 

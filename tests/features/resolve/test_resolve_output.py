@@ -14,9 +14,9 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from tests import programs
-from tests.node.nodes import dpip, node
-from tests.simple.fixture_index import Archive, FixtureIndex, sdist, wheel
+from tests.lib import programs
+from tests.lib.fixture_index import Archive, FixtureIndex, sdist, wheel
+from tests.lib.nodes import dpip, node
 
 from dpip.__main__ import main
 

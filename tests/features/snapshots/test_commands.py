@@ -13,18 +13,17 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from tests import programs
 from tests.docs.tutorial import UNSHARE
 from tests.features.prefetch.test_prefetch import add_source, prefetch
 from tests.features.prefetch.test_urls import UNKNOWN_BACKEND, Forge, install, installed
 from tests.features.snapshots.test_snapshot import export
 from tests.ipfs.kubo import daemon as kubo
-from tests.node import installers
-from tests.node.nodes import dpip, node
+from tests.lib import installers, programs
+from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.nodes import dpip, node
+from tests.lib.public_index import PublicIndex
+from tests.lib.timeouts import expiring
 from tests.servers.teams import download, get, versions
-from tests.simple.fixture_index import FixtureIndex, wheel
-from tests.simple.public_index import PublicIndex
-from tests.timeouts import expiring
 
 pytestmark = [pytest.mark.process, pytest.mark.timeout(300)]
 

@@ -14,9 +14,9 @@ from urllib.parse import urljoin
 import pytest
 from tests.air_gap.random_cases import source_archive
 from tests.features.prefetch.reading.first_step import read
-from tests.node.nodes import dpip, node
-from tests.simple.fixture_index import FixtureIndex, wheel
-from tests.timeouts import expiring
+from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.nodes import dpip, node
+from tests.lib.timeouts import expiring
 
 from dpip.features.prefetch.platforms import platform_of
 from dpip.features.prefetch.recordings import (

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
-from tests.systems import needs_symlinks, not_on_windows
+from tests.lib.systems import needs_symlinks, not_on_windows
 
 from dpip.base.errors import OutputNotWritable
 from dpip.features.prefetch.reading.search import WHEELHOUSE_LIST, find

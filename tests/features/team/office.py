@@ -15,8 +15,8 @@ from typing import Any
 from unittest.mock import patch
 
 import aiohttp
-from tests.simple.fixture_index import Archive, FixtureIndex, wheel
-from tests.timeouts import patient
+from tests.lib.fixture_index import Archive, FixtureIndex, wheel
+from tests.lib.timeouts import patient
 
 from dpip.__main__ import main
 from dpip.base.invitation import Invitation

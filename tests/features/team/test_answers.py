@@ -11,8 +11,8 @@ from unittest.mock import AsyncMock, Mock
 import msgspec
 import pytest
 from starlette.requests import Request
+from tests.lib.timeouts import patient
 from tests.node.access.asking import request, with_token
-from tests.timeouts import patient
 
 from dpip.base.errors import DiskFull
 from dpip.base.invitation import Invitation

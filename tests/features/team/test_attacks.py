@@ -12,7 +12,7 @@ import msgspec
 from starlette.requests import Request
 from starlette.responses import Response
 from tests.features.team.office import BAD, GOOD, Member, Office, dpip, in_office
-from tests.timeouts import patient
+from tests.lib.timeouts import patient
 
 from dpip.base.handlers.requests import read_body
 from dpip.features.guard.rules import Action

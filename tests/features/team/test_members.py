@@ -13,9 +13,9 @@ import pytest
 from starlette.responses import RedirectResponse
 from tests.features.guard.records import aged, command, record
 from tests.features.team.office import BAD, GOOD, Office, dpip, in_office
+from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.waiting import until_async
 from tests.node.operations import operation
-from tests.simple.fixture_index import FixtureIndex, wheel
-from tests.waiting import until_async
 
 from dpip.base.errors import DiskFull
 from dpip.cli.output import lines_of

@@ -13,12 +13,12 @@ import pytest
 from tests.cli.commands.test_setup import PIP, PROJECT, in_new_shell, index, run, user
 from tests.features.guard.records import command
 from tests.features.team.test_story import TEAM, code_in
-from tests.node.nodes import LocalNode, dpip, node
-from tests.node.uploading import token, upload
-from tests.programs import require
-from tests.simple.fixture_index import FixtureIndex, wheel
-from tests.simple.public_index import PublicIndex
-from tests.warm_start import DPIP
+from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.nodes import LocalNode, dpip, node
+from tests.lib.programs import require
+from tests.lib.public_index import PublicIndex
+from tests.lib.uploading import token, upload
+from tests.lib.warm_start import DPIP
 
 from dpip.cli.commands.setup import SetupRecord
 from dpip.settings import find_home

@@ -9,7 +9,7 @@ import pytest
 from tests.features.private.test_import import NEW, old_index, run_import
 from tests.features.team.office import GOOD, Member, Office, in_office
 from tests.features.team.test_members import IMPOSTOR, TOOL, company_index
-from tests.simple.fixture_index import Archive, FixtureIndex
+from tests.lib.fixture_index import Archive, FixtureIndex
 
 from dpip.__main__ import main
 from dpip.base.errors import DiskFull

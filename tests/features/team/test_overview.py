@@ -10,8 +10,8 @@ import msgspec
 import pytest
 from tests.features.guard.records import command
 from tests.features.team.office import GOOD, Office, in_office
-from tests.node.nodes import dpip, node
-from tests.waiting import until
+from tests.lib.nodes import dpip, node
+from tests.lib.waiting import until
 
 from dpip import __version__
 from dpip.compose import build

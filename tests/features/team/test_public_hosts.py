@@ -16,11 +16,11 @@ from urllib.parse import urljoin
 
 import aiohttp
 import pytest
-from tests import programs
 from tests.features.team.office import JSON, Office, dpip, in_office
+from tests.lib import programs
+from tests.lib.fixture_index import Archive, FixtureIndex, wheel
+from tests.lib.waiting import until_async
 from tests.node.relay.as_proxy import relay
-from tests.simple.fixture_index import Archive, FixtureIndex, wheel
-from tests.waiting import until_async
 from yarl import URL
 
 from dpip.base.http.credentials import basic

@@ -10,7 +10,7 @@ from urllib.parse import urldefrag, urljoin
 
 import pytest
 from tests.features.team.office import GOOD, Office, in_office
-from tests.programs import ROOT
+from tests.lib.programs import ROOT
 
 PUBLIC = "https://packages.example/python"
 LINK = re.compile(r'(?:href|src|action)="([^"]+)"|"url": ?"([^"]+)"')

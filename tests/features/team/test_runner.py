@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 from tests.features.guard.records import command
-from tests.node.nodes import dpip, node
-from tests.node.uploading import token, upload
-from tests.simple.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.nodes import dpip, node
+from tests.lib.uploading import token, upload
 
 from dpip.features.team.stored_rules import Teams
 from dpip.settings import find_home

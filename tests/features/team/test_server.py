@@ -10,8 +10,8 @@ from unittest.mock import patch
 import pytest
 from tests.features.guard.records import command
 from tests.features.team.office import BAD, GOOD, Office, in_office
-from tests.timeouts import patient
-from tests.waiting import until_async
+from tests.lib.timeouts import patient
+from tests.lib.waiting import until_async
 
 from dpip.__main__ import main
 from dpip.base.errors import UsageError

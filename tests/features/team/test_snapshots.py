@@ -10,8 +10,8 @@ from tests.features.private.test_public_names import TOOL, upload
 from tests.features.snapshots.test_snapshot import export
 from tests.features.team.office import Office, dpip, in_office
 from tests.features.team.test_public_hosts import ask
+from tests.lib.fixture_index import wheel
 from tests.node.relay.as_proxy import relay
-from tests.simple.fixture_index import wheel
 
 from dpip import settings
 from dpip.features.guard.rules import Action

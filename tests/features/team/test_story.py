@@ -16,12 +16,12 @@ from pathlib import Path
 
 import pytest
 from tests.features.peers.transfer.lab import inside, is_supported
-from tests.machines import TEAM_HOST, Machine, Network
-from tests.parity.indexes import COMPANY_WHEELS, Wheel
+from tests.lib.fixture_index import wheel
+from tests.lib.lan import TEAM_HOST, Machine, Network
+from tests.lib.network_index import COMPANY_WHEELS, Wheel
+from tests.lib.programs import INSTALLED_DPIP, ROOT, absent, require
+from tests.lib.waiting import until
 from tests.parity.servers import INDEX_PATHS, Servers, upload_to_devpi
-from tests.programs import INSTALLED_DPIP, ROOT, absent, require
-from tests.simple.fixture_index import wheel
-from tests.waiting import until
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(1200)]
 TEAM = f"https://{TEAM_HOST}/python"

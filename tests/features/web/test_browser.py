@@ -6,11 +6,11 @@ from collections.abc import Iterator
 
 import pytest
 from playwright.sync_api import Browser, Page, expect, sync_playwright
-from tests.node.nodes import AnyNode
+from tests.lib.fixture_index import FixtureIndex
+from tests.lib.nodes import AnyNode
+from tests.lib.programs import require
+from tests.lib.waiting import until
 from tests.node.seeded import seeded
-from tests.programs import require
-from tests.simple.fixture_index import FixtureIndex
-from tests.waiting import until
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(400)]
 expect.set_options(timeout=60_000)

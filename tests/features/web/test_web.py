@@ -18,11 +18,11 @@ from packaging.metadata import parse_email
 from tests.attacks.test_private_bytes import Claim
 from tests.attacks.test_web_pages import ask
 from tests.features.team.office import Office, in_office
-from tests.node.nodes import LocalNode, dpip, node
+from tests.lib.fixture_index import FixtureIndex
+from tests.lib.nodes import LocalNode, dpip, node
+from tests.lib.timeouts import expiring
+from tests.lib.uploading import token, upload
 from tests.node.seeded import download, release
-from tests.node.uploading import token, upload
-from tests.simple.fixture_index import FixtureIndex
-from tests.timeouts import expiring
 
 from dpip.cache.files.traffic import HOUR, Traffic
 from dpip.features.web.commands import addresses

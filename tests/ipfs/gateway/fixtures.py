@@ -12,7 +12,7 @@ import time
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from tests import programs
+from tests.lib import programs
 
 from dpip.ipfs import car, ipns
 from dpip.ipfs.blockstore import Block, MemoryBlockstore

@@ -9,9 +9,9 @@ import urllib.parse
 from typing import TYPE_CHECKING
 
 import pytest
-from tests import programs
 from tests.ipfs.gateway.asking import KEY, Reply, World
 from tests.ipfs.stores import multihashes
+from tests.lib import programs
 
 from dpip.ipfs import car
 from dpip.ipfs.blockstore import Block

@@ -11,7 +11,7 @@ from starlette.requests import Request
 from tests.ipfs import costly
 from tests.ipfs.gateway.asking import Reply
 from tests.ipfs.in_memory import MemoryRecords
-from tests.waiting import until_async
+from tests.lib.waiting import until_async
 
 from dpip.ipfs import CID, MemoryBlockstore
 from dpip.ipfs.gateway import ContentSource, GatewayWorkers, serve, workers

@@ -8,7 +8,7 @@ from cryptography.hazmat.primitives.serialization import (
 )
 from hypothesis import given
 from hypothesis import strategies as st
-from tests import programs
+from tests.lib import programs
 
 from dpip.ipfs import ipns
 from dpip.ipfs.cid import CID

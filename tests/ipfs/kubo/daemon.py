@@ -12,7 +12,7 @@ import uuid
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
-from tests.waiting import until
+from tests.lib.waiting import until
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -8,10 +8,10 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from tests import programs
 from tests.ipfs.kubo import daemon as scratch
 from tests.ipfs.kubo.kubo_client import KuboClient
 from tests.ipfs.stores import delete
+from tests.lib import programs
 
 from dpip.ipfs.blockstore import Block, MemoryBlockstore
 from dpip.ipfs.cid import CID

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
 
 import pytest
-from tests.ports import free_port
+from tests.lib.ports import free_port
 
 from dpip.ipfs.errors import InvalidArgument, IpfsError, NotFound, Unavailable
 from dpip.ipfs.kubo.http import MultipartFile, RpcClient, RpcError, Unauthorized

@@ -10,7 +10,7 @@ import pytest
 from tests.ipfs.in_memory import MemoryRecords
 from tests.ipfs.kubo.kubo_client import KuboClient
 from tests.ipfs.swarms import pair
-from tests.waiting import until
+from tests.lib.waiting import until
 
 from dpip.ipfs import ipns
 from dpip.ipfs.errors import NotFound, Unavailable

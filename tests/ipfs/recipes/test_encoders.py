@@ -7,8 +7,8 @@ import zlib
 from collections.abc import Iterator
 
 import pytest
-from tests import programs
 from tests.ipfs.archive import made
+from tests.lib import programs
 
 from dpip.ipfs.recipes import encoders
 from dpip.ipfs.recipes.encoders import Search, reproduces

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from tests.ipfs.stores import multihashes
-from tests.waiting import until
+from tests.lib.waiting import until
 
 from dpip.ipfs.blockstore import Block, MemoryBlockstore
 from dpip.ipfs.cid import CID, verify

@@ -8,8 +8,8 @@ import json
 from typing import TYPE_CHECKING
 
 import pytest
-from tests import programs
 from tests.ipfs.kubo import daemon as scratch
+from tests.lib import programs
 
 from dpip.ipfs import car
 from dpip.ipfs.blockstore import Block, MemoryBlockstore

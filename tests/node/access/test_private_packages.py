@@ -14,12 +14,12 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from tests import programs
 from tests.features.peers.processes import fetch
 from tests.ipfs.stores import leaf_cids
-from tests.node.nodes import AnyNode, dpip, node
+from tests.lib import programs
+from tests.lib.fixture_index import Archive, FixtureIndex, wheel
+from tests.lib.nodes import AnyNode, dpip, node
 from tests.simple.asking import request_for
-from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 
 from dpip.base.errors import UsageError
 from dpip.ipfs.archive import LocalArchives

@@ -10,8 +10,8 @@ from typing import Any
 from unittest.mock import Mock
 
 import pytest
+from tests.lib.systems import not_on_windows
 from tests.node.access.asking import request, with_token
-from tests.systems import not_on_windows
 
 from dpip.base.handlers.requests import PUBLIC_URL
 from dpip.home import Home

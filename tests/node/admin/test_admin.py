@@ -15,11 +15,11 @@ from urllib.parse import urlsplit
 import pytest
 from tests.contract.make_home import upload
 from tests.features.peers.processes import filenames, page
-from tests.node.nodes import AnyNode, node
-from tests.ports import free_port
-from tests.simple.fixture_index import FixtureIndex, wheel
-from tests.timeouts import expiring
-from tests.waiting import until
+from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.nodes import AnyNode, node
+from tests.lib.ports import free_port
+from tests.lib.timeouts import expiring
+from tests.lib.waiting import until
 
 from dpip.__main__ import main
 from dpip.base.errors import DpipError, NotRunning

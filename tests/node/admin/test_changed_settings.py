@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 from tests.features.peers.processes import filenames
-from tests.node.nodes import node_process
-from tests.simple.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.nodes import node_process
 
 from dpip import settings
 from dpip.__main__ import main

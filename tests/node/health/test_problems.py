@@ -8,11 +8,11 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from tests.node.nodes import Done, LocalNode, dpip, node
-from tests.node.uploading import upload
+from tests.lib.fixture_index import FixtureIndex
+from tests.lib.nodes import Done, LocalNode, dpip, node
+from tests.lib.uploading import upload
+from tests.lib.waiting import until
 from tests.servers.teams import ACME, LAMP, download, get
-from tests.simple.fixture_index import FixtureIndex
-from tests.waiting import until
 
 from dpip.home import Home
 

@@ -5,7 +5,7 @@ import logging
 from collections.abc import Awaitable, Callable
 
 import pytest
-from tests.waiting import until_async
+from tests.lib.waiting import until_async
 
 from dpip.node.health.supervisor import (
     LONGEST_BACKOFF,

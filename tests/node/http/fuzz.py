@@ -23,7 +23,7 @@ from collections.abc import AsyncIterator
 from typing import Any
 
 import httptools
-from tests.isolation import isolate
+from tests.lib.isolation import isolate
 from tests.node.http.test_requests import ANSWERED, LAST, REFUSED, bodies, echo, statuses
 from tests.node.http.test_server import connected, running
 from tests.node.http.wire import converse

@@ -14,12 +14,12 @@ from urllib.parse import urlsplit
 
 import pytest
 from tests.features.guard.records import ask
+from tests.lib.fixture_index import noise, wheel
+from tests.lib.nodes import dpip, node, node_process
+from tests.lib.ports import free_port
+from tests.lib.waiting import until
 from tests.node.http.test_server import self_signed
-from tests.node.nodes import dpip, node, node_process
-from tests.ports import free_port
-from tests.simple.fixture_index import noise, wheel
 from tests.store.homes import add_uploads
-from tests.waiting import until
 
 pytestmark = pytest.mark.process
 

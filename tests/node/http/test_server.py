@@ -21,8 +21,8 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from starlette.requests import Request
 from starlette.responses import Response
+from tests.lib.waiting import until_async
 from tests.simple.asking import monitored
-from tests.waiting import until_async
 
 from dpip.base.errors import PortTaken, UsageError
 from dpip.base.handlers.requests import BadRequest, resources

@@ -14,10 +14,10 @@ from pathlib import Path
 from urllib.parse import urljoin, urlsplit
 
 import pytest
-from tests.node.nodes import dpip, dpip_process, node, node_process
-from tests.parity.indexes import Gate, Index, Wheel
-from tests.parity.network import LOOPBACK, Certificates, Network
-from tests.waiting import until
+from tests.lib.network import LOOPBACK, Certificates, Network
+from tests.lib.network_index import Gate, Index, Wheel
+from tests.lib.nodes import dpip, dpip_process, node, node_process
+from tests.lib.waiting import until
 
 from dpip.base.http.credentials import RENEWAL_INTERVAL, RenewedCredentials, basic
 

@@ -14,12 +14,12 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from tests import programs
-from tests.node.installers import INSTALLERS, install
-from tests.node.nodes import LocalNode, dpip, node
-from tests.simple.fixture_index import Archive, FixtureIndex, sdist, wheel
-from tests.timeouts import expiring
-from tests.waiting import until
+from tests.lib import programs
+from tests.lib.fixture_index import Archive, FixtureIndex, sdist, wheel
+from tests.lib.installers import INSTALLERS, install
+from tests.lib.nodes import LocalNode, dpip, node
+from tests.lib.timeouts import expiring
+from tests.lib.waiting import until
 
 from dpip.base.timeouts import Timeouts
 from dpip.client import control

@@ -18,15 +18,15 @@ from unittest import mock
 import pytest
 from tests.features.guard.records import ask, command, path_of, record, wait_for_feeds
 from tests.features.peers.processes import filenames, page
-from tests.node import installers
-from tests.node.nodes import LocalNode, dpip, node
+from tests.lib import installers
+from tests.lib.fixture_index import Archive, FixtureIndex, wheel
+from tests.lib.network import COMPANY, Certificates, Network, Response
+from tests.lib.network_index import JSON, Index
+from tests.lib.nodes import LocalNode, dpip, node
+from tests.lib.programs import require
+from tests.lib.timeouts import expiring
+from tests.lib.waiting import until
 from tests.node.relay.test_relay import FILE, INDEX, LAMP, PAGE, Command, World
-from tests.parity.indexes import JSON, Index
-from tests.parity.network import COMPANY, Certificates, Network, Response
-from tests.programs import require
-from tests.simple.fixture_index import Archive, FixtureIndex, wheel
-from tests.timeouts import expiring
-from tests.waiting import until
 
 from dpip.base.timeouts import VARIABLE
 from dpip.cache.pages.writes import PageWrites

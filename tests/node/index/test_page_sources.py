@@ -10,8 +10,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from tests.node.nodes import LocalNode, dpip, node
-from tests.simple.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.nodes import LocalNode, dpip, node
 
 OURS, STRANGERS = wheel("acme-tool", "1.0"), wheel("acme-tool", "9.9")
 

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 from tests.faults.test_background_work import ask
 from tests.faults.upstream import FaultyIndex
-from tests.node.nodes import node, node_process
-from tests.simple.fixture_index import wheel
+from tests.lib.fixture_index import wheel
+from tests.lib.nodes import node, node_process
 
 from dpip.node.monitoring.logs import logging_to, write_repeats
 

@@ -13,12 +13,12 @@ from pathlib import Path
 
 import pytest
 from pip._internal.models.index import PyPI
-from tests import programs
-from tests.node.nodes import dpip, node
-from tests.node.uploading import token, upload
-from tests.simple.fixture_index import FixtureIndex, sdist, wheel
-from tests.simple.public_index import PublicIndex
-from tests.warm_start import DPIP
+from tests.lib import programs
+from tests.lib.fixture_index import FixtureIndex, sdist, wheel
+from tests.lib.nodes import dpip, node
+from tests.lib.public_index import PublicIndex
+from tests.lib.uploading import token, upload
+from tests.lib.warm_start import DPIP
 
 from dpip.client.setup.setup import uv_values
 from dpip.store.catalog.catalog import Catalog

@@ -10,12 +10,12 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from tests import programs
-from tests.node.nodes import dpip, node
+from tests.lib import programs
+from tests.lib.fixture_index import FixtureIndex, Switches, wheel
+from tests.lib.nodes import dpip, node
+from tests.lib.uploading import token, upload
+from tests.lib.warm_start import DPIP
 from tests.node.relay.test_clients import PYPROJECT, TOOLS, Place, place  # noqa: F401 - a fixture
-from tests.node.uploading import token, upload
-from tests.simple.fixture_index import FixtureIndex, Switches, wheel
-from tests.warm_start import DPIP
 
 from dpip.base.http.connection_settings import ConnectionSettings
 from dpip.base.http.transport import Request, Transport

@@ -10,10 +10,10 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
-from tests.node.nodes import AnyNode, dpip, node
-from tests.parity.indexes import Index, Wheel, public_index
-from tests.parity.network import PUBLIC, PUBLIC_FILES, Certificates, Network, Request, Response
-from tests.programs import require
+from tests.lib.network import PUBLIC, PUBLIC_FILES, Certificates, Network, Request, Response
+from tests.lib.network_index import Index, Wheel, public_index
+from tests.lib.nodes import AnyNode, dpip, node
+from tests.lib.programs import require
 
 from dpip.base.http.connection_settings import ConnectionSettings
 from dpip.ipc.owner import Owner

@@ -16,9 +16,9 @@ from urllib.parse import urlsplit
 
 import pytest
 from tests.client.proxy.routings import node_access
-from tests.node.nodes import AnyNode, dpip, node
-from tests.parity.indexes import Gate, Index, Wheel
-from tests.parity.network import COMPANY, STORE, Certificates, Network, Request, Response
+from tests.lib.network import COMPANY, STORE, Certificates, Network, Request, Response
+from tests.lib.network_index import Gate, Index, Wheel
+from tests.lib.nodes import AnyNode, dpip, node
 
 from dpip.base.errors import NotRunning
 from dpip.base.http.connection_settings import ConnectionSettings

@@ -12,8 +12,8 @@ from unittest.mock import AsyncMock, MagicMock, Mock
 
 import pytest
 from tests.features.guard.guarded_home import EXTRA, OLD, YOUNG, GuardedHome
+from tests.lib.fixture_index import wheel
 from tests.node.access.asking import request
-from tests.simple.fixture_index import wheel
 from tests.store.homes import add_to_cache
 
 from dpip.node.index.deleted_files import kept_files, restorable_files

@@ -10,10 +10,10 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
-from tests import programs
 from tests.features.guard.records import ask, path_of
-from tests.node.nodes import AnyNode, dpip, node
-from tests.simple.fixture_index import Archive, FixtureIndex, IndexHandler, Switches, wheel
+from tests.lib import programs
+from tests.lib.fixture_index import Archive, FixtureIndex, IndexHandler, Switches, wheel
+from tests.lib.nodes import AnyNode, dpip, node
 
 from dpip.base.http.transport import Request, Transport
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 from pathlib import Path
 
+from tests.lib.timeouts import patient, skip_time
 from tests.simple.asking import request_for
-from tests.timeouts import patient, skip_time
 
 from dpip.cache.outages import HostHealth
 from dpip.ipc.relay_protocol import RelayContext

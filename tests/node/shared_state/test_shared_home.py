@@ -11,12 +11,12 @@ from urllib.parse import urlsplit
 
 import pytest
 from tests.features.peers.transfer.lab import is_supported
-from tests.machines import Network
-from tests.node.nodes import node
-from tests.programs import absent, require
-from tests.simple.fixture_index import wheel
+from tests.lib.fixture_index import wheel
+from tests.lib.lan import Network
+from tests.lib.nodes import node
+from tests.lib.programs import absent, require
+from tests.lib.waiting import until
 from tests.store.state.test_shared_state import secondary_of
-from tests.waiting import until
 
 from dpip import settings
 from dpip.base.http.pip_config import public_index

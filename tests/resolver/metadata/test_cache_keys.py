@@ -10,9 +10,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from tests.lib.fixture_index import Archive, FixtureIndex, Switches, wheel
+from tests.lib.public_index import PublicIndex
 from tests.resolver.metadata.test_sources import BACKEND, dynamic_sdist, solve, versions
-from tests.simple.fixture_index import Archive, FixtureIndex, Switches, wheel
-from tests.simple.public_index import PublicIndex
 
 from dpip.base.http.connection_settings import ConnectionSettings
 from dpip.base.http.errors import HttpFailure, Unreachable

@@ -8,9 +8,9 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from tests import programs
+from tests.lib import programs
+from tests.lib.fixture_index import FixtureIndex, wheel
 from tests.resolver.indexes import LINUX
-from tests.simple.fixture_index import FixtureIndex, wheel
 
 from dpip.__main__ import main
 from dpip.resolver.errors import BadMetadata

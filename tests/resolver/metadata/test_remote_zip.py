@@ -8,8 +8,8 @@ from functools import partial
 from pathlib import Path
 
 import pytest
+from tests.lib.fixture_index import noise
 from tests.resolver.range_server import MANNERS, serving
-from tests.simple.fixture_index import noise
 
 from dpip.base.http.errors import BadAnswer, HttpFailure
 from dpip.base.http.transport import Transport
@@ -156,7 +156,7 @@ def test_missing_file_does_not_change_the_range_mode(remote: Remote) -> None:
 
 
 def test_forbidden_file(remote: Remote) -> None:
-    from tests.simple.fixture_index import FixtureIndex
+    from tests.lib.fixture_index import FixtureIndex
 
     with FixtureIndex() as index:
         with pytest.raises(HttpFailure) as caught:

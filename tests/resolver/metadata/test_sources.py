@@ -8,7 +8,7 @@ from pathlib import Path
 
 import msgspec
 import pytest
-from tests.simple.fixture_index import Archive, FixtureIndex, _tar_bytes, sdist, wheel
+from tests.lib.fixture_index import Archive, FixtureIndex, _tar_bytes, sdist, wheel
 
 from dpip.resolver.config import IndexConfig
 from dpip.resolver.download_pins import download
@@ -177,7 +177,7 @@ def test_metadata_of_another_project_is_rejected(
     resolver: Resolver, index: FixtureIndex, text: bytes
 ) -> None:
     good = wheel("bad", "1.0")
-    from tests.simple.fixture_index import zip_bytes
+    from tests.lib.fixture_index import zip_bytes
 
     content = zip_bytes({"bad-1.0.dist-info/METADATA": text})
     index.add("bad", replace(good, content=content, metadata=text))

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 from packaging.version import InvalidVersion, Version
-from tests import programs
+from tests.lib import programs
 from tests.resolver.indexes import LINUX, World, given, pins
 
 from dpip.resolver import names

@@ -5,7 +5,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from tests import programs
+from tests.lib import programs
 from tests.resolver.indexes import (
     LINUX,
     InMemoryFacts,

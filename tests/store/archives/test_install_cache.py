@@ -6,10 +6,10 @@ import tarfile
 from pathlib import Path
 
 import pytest
-from tests.node.nodes import dpip
-from tests.simple.fixture_index import noise
+from tests.lib.fixture_index import noise
+from tests.lib.nodes import dpip
+from tests.lib.systems import not_on_windows
 from tests.store.archives.test_prepared_wheel import write_entry
-from tests.systems import not_on_windows
 
 from dpip.home import Home, prepare
 from dpip.store.archives.content_store import opened

@@ -9,8 +9,8 @@ from collections.abc import Mapping
 from pathlib import Path
 
 import pytest
-from tests.simple.fixture_index import noise
-from tests.systems import not_on_windows
+from tests.lib.fixture_index import noise
+from tests.lib.systems import not_on_windows
 
 from dpip.installer.wheel_install import FLAT, PIECE, InstallPlan, PlannedFile
 from dpip.store.archives.prepared_wheel import (

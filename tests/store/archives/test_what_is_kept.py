@@ -10,10 +10,10 @@ from unittest.mock import Mock
 import msgspec
 import pytest
 from tests.features.guard.guarded_home import ACME, OLD, YOUNG, GuardedHome, project_with
-from tests.node.nodes import dpip
-from tests.simple.fixture_index import wheel
+from tests.lib.fixture_index import wheel
+from tests.lib.nodes import dpip
+from tests.lib.systems import needs_symlinks
 from tests.store.homes import add_to_cache, add_uploads
-from tests.systems import needs_symlinks
 
 from dpip.home import Home
 from dpip.simple.model import File, Project

@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 from tests.ipfs.stores import multihashes
+from tests.lib.systems import needs_symlinks
 from tests.store.backup.packing import pack_with_manifest
 from tests.store.homes import ACME, add_uploads
-from tests.systems import needs_symlinks
 
 from dpip.base.errors import OutputNotWritable
 from dpip.features.private.packages import PrivatePackages

@@ -8,9 +8,9 @@ from typing import Any
 from unittest.mock import Mock
 
 import pytest
+from tests.lib.systems import needs_symlinks, not_on_windows
 from tests.store.backup.packing import pack_with_manifest
 from tests.store.homes import ACME, LAMP, add_to_cache, add_uploads, file_of
-from tests.systems import needs_symlinks, not_on_windows
 
 from dpip.base.errors import DpipError
 from dpip.base.system.locks import try_lock

@@ -7,7 +7,7 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
-from tests.node.nodes import dpip, dpip_process
+from tests.lib.nodes import dpip, dpip_process
 
 from dpip.base.errors import DpipError, HomeTooOld
 from dpip.features.peers.events.database import PeerDatabase

@@ -6,7 +6,7 @@ import os
 from pathlib import Path
 
 import pytest
-from tests.node.nodes import dpip, node
+from tests.lib.nodes import dpip, node
 
 from dpip import settings
 from dpip.features.guard.policy.in_force import rules_in_force

@@ -10,9 +10,9 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from tests.node.nodes import dpip
-from tests.simple.fixture_index import FixtureIndex, wheel
-from tests.simple.public_index import PublicIndex
+from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.nodes import dpip
+from tests.lib.public_index import PublicIndex
 
 from dpip import settings
 from dpip.home import Home

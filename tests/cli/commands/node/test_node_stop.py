@@ -12,9 +12,9 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from tests.node.nodes import dpip, node_process
-from tests.timeouts import expiring
-from tests.waiting import until
+from tests.lib.nodes import dpip, node_process
+from tests.lib.timeouts import expiring
+from tests.lib.waiting import until
 
 from dpip import settings
 from dpip.base.system.processes import is_suspended, start_time

@@ -9,7 +9,7 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
-from tests.simple.fixture_index import Archive, wheel
+from tests.lib.fixture_index import Archive, wheel
 
 from dpip.__main__ import main
 from dpip.features.private.packages import PrivatePackages

@@ -14,11 +14,11 @@ from tests.features.guard.records import ask, command
 from tests.features.guard.test_one_node import NEW, OLD, home, index  # noqa: F401 - fixtures
 from tests.features.private.old_index import import_archives
 from tests.features.resolve.resolving import built_sdist
-from tests.node.nodes import dpip, node
-from tests.node.uploading import token, upload
-from tests.programs import require
-from tests.simple.fixture_index import FixtureIndex, wheel
-from tests.waiting import until
+from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.nodes import dpip, node
+from tests.lib.programs import require
+from tests.lib.uploading import token, upload
+from tests.lib.waiting import until
 
 from dpip.client.command.command_files import ToolCommand
 from dpip.client.command.uv_caches import caches_of_command, project_cache, remember_caches

@@ -13,10 +13,10 @@ from typing import Any
 import pytest
 from tests.features.guard.records import ask, command, path_of, record, wait_for_feeds
 from tests.features.peers.processes import filenames
-from tests.node.nodes import AnyNode, dpip, node
-from tests.simple.fixture_index import Archive, FixtureIndex, wheel, zip_bytes
-from tests.timeouts import expiring
-from tests.waiting import until
+from tests.lib.fixture_index import Archive, FixtureIndex, wheel, zip_bytes
+from tests.lib.nodes import AnyNode, dpip, node
+from tests.lib.timeouts import expiring
+from tests.lib.waiting import until
 
 from dpip.base.http.pip_config import public_index_url
 from dpip.base.http.transport import Transport

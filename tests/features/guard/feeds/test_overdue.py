@@ -12,11 +12,11 @@ from typing import Any
 from unittest.mock import patch
 
 import pytest
-from tests.clock import WallClock
 from tests.features.guard.records import record
-from tests.node.nodes import dpip, dpip_process, node, node_process
+from tests.lib.clock import WallClock
+from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.nodes import dpip, dpip_process, node, node_process
 from tests.servers.teams import versions
-from tests.simple.fixture_index import FixtureIndex, wheel
 
 from dpip.client import control
 from dpip.features.guard.copies.tool_runs import WARNINGS

@@ -15,6 +15,8 @@ from tests.features.guard.serving.test_bypasses import proxied
 from tests.features.peers.processes import filenames, page
 from tests.features.prefetch.test_prefetch import requirements
 from tests.features.team.office import BAD, Office, in_office
+from tests.lib.fixture_index import FixtureIndex
+from tests.lib.nodes import LocalNode, dpip, node
 from tests.node.index.test_deleted_files import (
     FORGED,
     GONE,
@@ -25,8 +27,6 @@ from tests.node.index.test_deleted_files import (
     uv_install,
     uv_sync,
 )
-from tests.node.nodes import LocalNode, dpip, node
-from tests.simple.fixture_index import FixtureIndex
 
 from dpip.base.errors import DiskFull
 from dpip.features.private.recovery import recover

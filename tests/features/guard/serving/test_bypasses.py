@@ -14,11 +14,11 @@ import pytest
 from tests.features.guard.records import aged, ask, command, path_of, record, wait_for_feeds
 from tests.features.guard.test_one_node import NEW, OLD, home, index, said  # noqa: F401 - fixtures
 from tests.features.peers.processes import filenames, page
-from tests.node.nodes import AnyNode, dpip, node, node_process
-from tests.programs import require
-from tests.simple.fixture_index import FixtureIndex, wheel
-from tests.timeouts import STREAMING
-from tests.waiting import until
+from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.nodes import AnyNode, dpip, node, node_process
+from tests.lib.programs import require
+from tests.lib.timeouts import STREAMING
+from tests.lib.waiting import until
 
 from dpip.__main__ import main
 from dpip.client import control

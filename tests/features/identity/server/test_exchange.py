@@ -9,10 +9,10 @@ import jwt
 import pytest
 from tests.features.identity.company import HOST, TOOL, Company, may_read, post
 from tests.features.identity.issuer import CLIENT_ID, JOB, Issuer
-from tests.node.uploading import upload
+from tests.lib.fixture_index import wheel
+from tests.lib.timeouts import expiring
+from tests.lib.uploading import upload
 from tests.servers.teams import get
-from tests.simple.fixture_index import wheel
-from tests.timeouts import expiring
 
 pytestmark = pytest.mark.process
 MINT, JOIN, BURN = "/_/oidc/mint-token", "/_/oidc/join", "/_/oidc/burn-token"

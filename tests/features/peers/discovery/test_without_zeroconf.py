@@ -6,8 +6,8 @@ from typing import TYPE_CHECKING
 
 import pytest
 from tests.features.guard.records import command
-from tests.node.nodes import dpip, node
-from tests.waiting import until
+from tests.lib.nodes import dpip, node
+from tests.lib.waiting import until
 
 if TYPE_CHECKING:
     from pathlib import Path

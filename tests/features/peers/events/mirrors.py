@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 from tests.cache.fakes import FakeIndex
 from tests.features.peers.own_index import PrivateNames
 from tests.ipfs.in_memory import MemoryRecords
-from tests.timeouts import patient
+from tests.lib.timeouts import patient
 
 from dpip.cache.outages import HostHealth
 from dpip.cache.pages.cache import PageCache

@@ -6,7 +6,7 @@ from pathlib import Path
 from unittest import mock
 
 import pytest
-from tests.waiting import until_async
+from tests.lib.waiting import until_async
 
 from dpip.features.peers.events import publisher
 from dpip.features.peers.events.database import PeerDatabase

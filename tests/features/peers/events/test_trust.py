@@ -10,7 +10,7 @@ from unittest.mock import Mock
 import pytest
 from msgspec import structs
 from tests.features.peers.own_index import PrivateNames
-from tests.timeouts import patient
+from tests.lib.timeouts import patient
 
 from dpip.compose import build
 from dpip.features.peers.blocked_nodes import BlockedNodes

@@ -24,8 +24,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from tests.simple.fixture_index import Archive, FixtureIndex, IndexHandler
-from tests.waiting import until
+from tests.lib.fixture_index import Archive, FixtureIndex, IndexHandler
+from tests.lib.waiting import until
 
 SWITCH = "10.47.0.254"
 CLUSTER = "nodes.test"

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 from tests.features.prefetch.reading.first_step import doubts, problems, read
-from tests.simple.fixture_index import Archive, FixtureIndex
+from tests.lib.fixture_index import Archive, FixtureIndex
 
 from dpip.features.prefetch.reading import files
 

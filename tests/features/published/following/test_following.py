@@ -15,9 +15,9 @@ from unittest import mock
 
 import pytest
 from tests.ipfs.name_server import name_server
-from tests.node.nodes import dpip, node, node_process
-from tests.simple.fixture_index import Archive, FixtureIndex, wheel
-from tests.waiting import until
+from tests.lib.fixture_index import Archive, FixtureIndex, wheel
+from tests.lib.nodes import dpip, node, node_process
+from tests.lib.waiting import until
 
 from dpip import command_table, settings
 from dpip.__main__ import main

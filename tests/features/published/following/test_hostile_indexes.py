@@ -10,8 +10,8 @@ from typing import Any
 import aiohttp
 from tests.features.snapshots.test_snapshot import export
 from tests.features.team.office import JSON, Member, Office, in_office
-from tests.ports import free_port
-from tests.simple.fixture_index import Archive, sdist, wheel
+from tests.lib.fixture_index import Archive, sdist, wheel
+from tests.lib.ports import free_port
 
 from dpip.__main__ import main
 from dpip.base.http.connection_settings import ConnectionSettings

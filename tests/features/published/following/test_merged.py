@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from tests.cache.fakes import BASE, FakeIndex
 from tests.cache.homes import Mirror
-from tests.timeouts import patient
+from tests.lib.timeouts import patient
 
 from dpip.cache.pages.storing import store_page
 from dpip.features.published.following.merged import (

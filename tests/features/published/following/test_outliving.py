@@ -9,15 +9,15 @@ import urllib.error
 from typing import TYPE_CHECKING, Any
 
 import pytest
-from tests import programs
 from tests.features.published.following.test_following import ask, get, run, sync
 from tests.features.published.test_kubo import install, mounted
 from tests.ipfs import swarms
 from tests.ipfs.kubo.kubo_client import KuboClient
 from tests.ipfs.trees import has_all
-from tests.node.nodes import dpip, node, node_process
-from tests.simple.fixture_index import FixtureIndex, wheel
-from tests.waiting import until
+from tests.lib import programs
+from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.nodes import dpip, node, node_process
+from tests.lib.waiting import until
 
 from dpip.home import Home
 from dpip.ipc.process import read_record

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 from tests.ipfs.stores import delete
-from tests.timeouts import patient
+from tests.lib.timeouts import patient
 
 from dpip.base.errors import DpipError
 from dpip.features.published.following.subscribed import PublishedIndex

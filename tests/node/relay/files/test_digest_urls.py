@@ -13,11 +13,11 @@ from pathlib import Path
 import pytest
 from pip._internal.models.index import PyPI
 from tests.ipfs.s3 import s3_server
-from tests.node.nodes import LocalNode, dpip, node
-from tests.node.uploading import token, upload
-from tests.simple.fixture_index import Archive, FixtureIndex, wheel
-from tests.simple.public_index import PublicIndex
-from tests.waiting import until
+from tests.lib.fixture_index import Archive, FixtureIndex, wheel
+from tests.lib.nodes import LocalNode, dpip, node
+from tests.lib.public_index import PublicIndex
+from tests.lib.uploading import token, upload
+from tests.lib.waiting import until
 
 from dpip.base.http.connection_settings import ConnectionSettings
 from dpip.home import Home

@@ -6,10 +6,10 @@ import hashlib
 import time
 
 import pytest
-from tests.node.nodes import dpip
+from tests.lib.network import COMPANY, STORE, Request, Response
+from tests.lib.network_index import Index
+from tests.lib.nodes import dpip
 from tests.node.relay.test_relay import FILE, FORGED, LAMP, PAGE, Answer, World, world
-from tests.parity.indexes import Index
-from tests.parity.network import COMPANY, STORE, Request, Response
 
 from dpip.base.http.credentials import basic
 from dpip.client.run.failure import failure_reason

@@ -11,15 +11,15 @@ from pathlib import Path
 from unittest import mock
 
 import pytest
-from tests.node import installers
-from tests.node.nodes import dpip, node
+from tests.lib import installers
+from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.network import COMPANY, STORE, Certificates, Network
+from tests.lib.network_index import Index
+from tests.lib.nodes import dpip, node
+from tests.lib.programs import require
+from tests.lib.timeouts import expiring
+from tests.lib.waiting import until
 from tests.node.relay.test_relay import FILE, FORGED, LAMP, PAGE, World, world
-from tests.parity.indexes import Index
-from tests.parity.network import COMPANY, STORE, Certificates, Network
-from tests.programs import require
-from tests.simple.fixture_index import FixtureIndex, wheel
-from tests.timeouts import expiring
-from tests.waiting import until
 
 from dpip.home import Home
 

@@ -12,12 +12,12 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
-from tests.node.nodes import AnyNode, LocalNode, NodeProcess, dpip, node, node_process
+from tests.lib.network import COMPANY, Certificates, Network, Response
+from tests.lib.network_index import JSON, Index
+from tests.lib.nodes import AnyNode, LocalNode, NodeProcess, dpip, node, node_process
+from tests.lib.timeouts import expiring
+from tests.lib.waiting import until
 from tests.node.relay.test_relay import FILE, FORGED, INDEX, LAMP, PAGE, World
-from tests.parity.indexes import JSON, Index
-from tests.parity.network import COMPANY, Certificates, Network, Response
-from tests.timeouts import expiring
-from tests.waiting import until
 
 from dpip.home import Home
 from dpip.simple.client import QUICK

@@ -15,8 +15,8 @@ from starlette.requests import Request
 from tests.features.private.test_public_names import PATCH, change, upload
 from tests.features.team.office import BAD, GOOD, Office, in_office
 from tests.features.team.test_public_hosts import CPU, ask, file_at, listed_index, pin
+from tests.lib.fixture_index import wheel
 from tests.node.relay.as_proxy import relay
-from tests.simple.fixture_index import wheel
 
 from dpip.base.http.connection_settings import ConnectionSettings
 from dpip.base.http.credentials import basic

@@ -3,8 +3,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 import pytest
-from tests import programs
 from tests.ipfs.kubo import daemon as scratch
+from tests.lib import programs
 
 from dpip.__main__ import main
 

@@ -13,7 +13,7 @@ import venv
 from collections.abc import Sequence
 from pathlib import Path
 
-from tests import programs
+from tests.lib import programs
 
 INSTALLERS = ("pip", "uv", "poetry", "pdm")
 LOCKERS = ("uv", "poetry", "pdm")

@@ -1,6 +1,6 @@
 """Install dpip as its users have it: from its wheel, and without the libraries of the tests.
 
-    python -m tests.installation FOLDER
+    python -m tests.lib.installation FOLDER
 
 The dependencies are copied from the environment of the tests. So they have the locked versions,
 and no index is asked. pip then installs the wheel, and fails if that needs anything else.
@@ -19,8 +19,8 @@ from importlib import metadata
 from pathlib import Path
 
 from packaging.requirements import Requirement
-from tests.isolation import isolate
-from tests.programs import ROOT
+from tests.lib.isolation import isolate
+from tests.lib.programs import ROOT
 
 
 def build_wheel(project: Path, output: Path) -> Path:

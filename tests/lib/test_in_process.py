@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 from tests.features.peers.processes import fetch
-from tests.node.nodes import LocalNode, node
-from tests.simple.fixture_index import FixtureIndex, wheel
-from tests.waiting import until
+from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.nodes import LocalNode, node
+from tests.lib.waiting import until
 
 from dpip.node.foundation import TRAFFIC_MARK
 

@@ -10,7 +10,7 @@ from functools import cache
 from pathlib import Path
 
 import pytest
-from tests import programs
+from tests.lib import programs
 
 VERSIONS = {
     name: value.split()

@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Any, Self
 
 from pip._internal.models.index import PyPI
-from tests.simple.fixture_index import Archive, FixtureIndex, IndexHandler
+from tests.lib.fixture_index import Archive, FixtureIndex, IndexHandler
 
 from dpip.ipc.certificates import certificate_for, trusted
 

@@ -14,7 +14,7 @@ from pathlib import PurePosixPath
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 import pytest
-from tests import warm_start
+from tests.lib import warm_start
 
 if TYPE_CHECKING:
     from collections.abc import Generator, Iterable, Iterator, Mapping

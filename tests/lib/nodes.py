@@ -24,9 +24,8 @@ from pathlib import Path
 from unittest.mock import patch
 
 import pytest
-from tests import programs, warm_start
-from tests.node import surroundings
-from tests.node.in_process import NodeThread
+from tests.lib import programs, surroundings, warm_start
+from tests.lib.in_process import NodeThread
 
 from dpip import settings
 from dpip.__main__ import main

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-ROOT = Path(__file__).resolve().parent.parent
+ROOT = Path(__file__).resolve().parents[2]
 SKIP_PREFIX = "peer missing: "
 INSTALLED_PYTHON = Path(os.environ.get("INSTALLED_PYTHON") or sys.executable)
 """The Python that has the dpip for the parity suite and the docs. `make` sets the variable to an

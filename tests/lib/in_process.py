@@ -15,7 +15,7 @@ from concurrent.futures import Future
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from tests.node import surroundings
+from tests.lib import surroundings
 
 from dpip import command_table, settings
 from dpip.cli.command_tree import parser_of

@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import Self
 
 from tests.features.peers.transfer.lab import SWITCH, inside, ip
-from tests.simple.public_index import PublicIndex
+from tests.lib.public_index import PublicIndex
 
 TEAM_HOST = "packages.example"
 _UNSHARE = ["unshare", "--net", "--uts", "--pid", "--mount-proc", "--kill-child"]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 
-from tests import programs
+from tests.lib import programs
 
 sys.path.append(str(programs.ROOT / "koinode" / "tests"))
 

@@ -6,8 +6,8 @@ import base64
 import urllib.error
 import urllib.request
 
-from tests.node.nodes import AnyNode, dpip
-from tests.simple.fixture_index import Archive
+from tests.lib.fixture_index import Archive
+from tests.lib.nodes import AnyNode, dpip
 
 BOUNDARY = "a-boundary-between-fields"
 

@@ -9,9 +9,9 @@ import sys
 from pathlib import Path
 
 import pytest
-from tests.node.nodes import dpip
-from tests.waiting import until
-from tests.warm_start import DPIP
+from tests.lib.nodes import dpip
+from tests.lib.waiting import until
+from tests.lib.warm_start import DPIP
 
 from dpip.base.system.processes import launch_of, start_time
 from dpip.ipc.process import read_record

@@ -17,7 +17,7 @@ from functools import cached_property
 from typing import Any, NamedTuple
 from urllib.parse import unquote
 
-from tests.parity.network import PUBLIC_FILES, STORE, Host, Request, Response
+from tests.lib.network import PUBLIC_FILES, STORE, Host, Request, Response
 
 JSON = "application/vnd.pypi.simple.v1+json"
 SIGNED = "type=application%2Fzip&until=12%3A00"
