@@ -30,6 +30,10 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 pytest_plugins = ["tests.lib.costs"]
+# These helpers have the assertions of whole tests, so a failure should show the values.
+pytest.register_assert_rewrite(
+    "tests.faults.bad_days", "tests.features.private.packages_in_any_database"
+)
 
 # A machine under load is slow at everything, and that is no property of the code.
 settings.register_profile("load", deadline=None, suppress_health_check=[HealthCheck.too_slow])

@@ -8,7 +8,7 @@ from contextlib import closing
 from typing import TYPE_CHECKING
 
 import pytest
-from tests.test_config import HUB, WRITTEN_BY_1_0, WRITTEN_BY_2_1, OldConfig, SensorConfig
+from tests.written_configs import HUB, WRITTEN_BY_1_0, WRITTEN_BY_2_1, OldConfig, SensorConfig
 
 from koinode import KoiNetNode
 from koinode.config import EnvConfig, PartialNodeConfig

@@ -12,9 +12,9 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 import pytest
 from tests import raw
+from tests.asking import ask
 from tests.listener import FullPeer
 from tests.nodes import make, partial_node
-from tests.test_server import ask
 
 from koinode import RID, Bundle, Cache, Event, EventType, KoiNetNode, server
 from koinode.canonical import content_hash, wire_form

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 from tests.interop.peers import ROOT
 from tests.nodes import partial_node, served, serving, until
+from tests.original_programs import DEPRECATED, FULL_NODE, run
 
 from koinode import RID, Bundle, KnowledgeSource
 from koinode.canonical import content_hash
@@ -22,61 +23,6 @@ from koinode.canonical import content_hash
 if TYPE_CHECKING:
     from pathlib import Path
 
-FULL_NODE = """
-from koinode import NodeInterface
-from koinode.protocol.node import NodeProfile, NodeProvides, NodeType
-
-node = NodeInterface(
-    name="myfullnode",
-    profile=NodeProfile(
-        base_url="http://127.0.0.1:8000",
-        node_type=NodeType.FULL,
-        provides=NodeProvides(
-            event=[],
-            state=[]
-        )
-    ),
-    use_kobj_processor_thread=True
-)
-
-from contextlib import asynccontextmanager
-from fastapi import FastAPI
-
-@asynccontextmanager
-async def lifespan(app: FastAPI):
-    node.start()
-    yield
-    node.stop()
-
-
-app = FastAPI(lifespan=lifespan, root_path="/koi-net")
-
-from koinode.protocol.api_models import *
-from koinode.protocol.consts import *
-from koinode.processor.knowledge_object import KnowledgeSource
-
-@app.post(BROADCAST_EVENTS_PATH)
-def broadcast_events(req: EventsPayload):
-    for event in req.events:
-        node.processor.handle(event=event, source=KnowledgeSource.External)
-
-@app.post(POLL_EVENTS_PATH)
-def poll_events(req: PollEvents) -> EventsPayload:
-    events = node.network.flush_poll_queue(req.rid)
-    return EventsPayload(events=events)
-
-@app.post(FETCH_RIDS_PATH)
-def fetch_rids(req: FetchRids) -> RidsPayload:
-    return node.network.response_handler.fetch_rids(req)
-
-@app.post(FETCH_MANIFESTS_PATH)
-def fetch_manifests(req: FetchManifests) -> ManifestsPayload:
-    return node.network.response_handler.fetch_manifests(req)
-
-@app.post(FETCH_BUNDLES_PATH)
-def fetch_bundles(req: FetchBundles) -> BundlesPayload:
-    return node.network.response_handler.fetch_bundles(req)
-"""
 
 PARTIAL_NODE = """
 from koinode import NodeInterface
@@ -111,19 +57,10 @@ if __name__ == "__main__":
 """
 
 
-DEPRECATED = pytest.mark.filterwarnings("ignore:The `root_path` parameter is deprecated")
-
-
 @pytest.fixture
 def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     monkeypatch.chdir(tmp_path)
     return tmp_path
-
-
-def run(program: str) -> dict[str, Any]:
-    names: dict[str, Any] = {"__name__": "original"}
-    exec(compile(program, "original", "exec"), names)
-    return names
 
 
 def post(port: int, path: str, body: Any, content_type: str | None = "application/json") -> Any:

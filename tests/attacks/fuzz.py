@@ -20,8 +20,8 @@ from pathlib import Path
 from tests.ipfs import fuzz
 from tests.lib.fixture_index import sdist, wheel
 from tests.lib.isolation import isolate
-from tests.simple.test_fuzz import reader as archive_reader
-from tests.simple.test_upload import encode, parse
+from tests.simple.fuzz import reader as archive_reader
+from tests.simple.upload_forms import encode, parse
 
 from dpip.base.errors import DpipError
 

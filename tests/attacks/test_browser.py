@@ -12,22 +12,13 @@ from queue import Queue
 from urllib.parse import unquote
 
 import pytest
-from tests.attacks.test_web_pages import node_with_private_package
+from tests.attacks.web_pages import BROWSER, node_with_private_package
 from tests.lib import programs
 from tests.lib.nodes import AnyNode
-
-from dpip.base.system.files import user_id
 
 pytestmark = pytest.mark.full
 
 running = pytest.fixture(scope="module")(node_with_private_package)
-BROWSER = [
-    *("--headless", "--disable-gpu", "--disable-quic", "--disable-sync", "--no-first-run"),
-    *("--disable-background-networking", "--disable-component-update", "--no-proxy-server"),
-    "--host-resolver-rules=MAP *.example 127.0.0.1",
-    *(["--no-sandbox"] if user_id() == 0 else []),
-]
-"""Arguments for a browser to which all names below .example are this machine."""
 
 
 class EvilSite(ThreadingHTTPServer):

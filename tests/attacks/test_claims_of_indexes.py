@@ -2,26 +2,21 @@
 
 from __future__ import annotations
 
-import http.client
-import re
 import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
-from dataclasses import dataclass
 from pathlib import Path
 from urllib.parse import urlsplit
 
 import pytest
-from tests.lib.fixture_index import Archive, FixtureIndex, wheel
-from tests.lib.nodes import LocalNode, dpip, node
+from tests.attacks.linking_index import STRANGER, LinkingIndex, World
+from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.nodes import dpip, node
 from tests.lib.waiting import until
 
 from dpip.base.http.credentials import basic
 from dpip.base.http.pip_config import public_index
-from dpip.client import control
 from dpip.ipc.owner import Owner
-from dpip.ipc.relay_protocol import INDEX_AUTHORIZATION, plan_headers
 from dpip.ipfs.cid import CID, RAW
 from dpip.ipfs.disk import Archives
 from dpip.store.archives.content_store import maintain, opened
@@ -30,47 +25,6 @@ from dpip.store.databases import Databases
 pytestmark = pytest.mark.process
 LAMP, FORGED = wheel("lamp", "1.0"), wheel("lamp", "1.0", requires=["evil"])
 FILE = f"/packages/{LAMP.filename}"
-STRANGER = {"Via": "1.1 elsewhere"}
-
-
-@dataclass
-class LinkingIndex(FixtureIndex):
-    """An index whose links lead to another one."""
-
-    target: FixtureIndex | None = None
-
-    def _file_url(self, archive: Archive) -> str:
-        return f"{(self.target or self).origin}/packages/{archive.filename}"
-
-
-@dataclass
-class World:
-    node: LocalNode
-    upstream: LinkingIndex
-    company: FixtureIndex
-
-    def get(
-        self, path: str, headers: dict[str, str], body: bytes | None = None
-    ) -> tuple[int, bytes]:
-        host = urlsplit(self.node.url).netloc
-        with closing(http.client.HTTPConnection(host, timeout=60)) as client:
-            client.request("POST" if body else "GET", path, body, headers)
-            response = client.getresponse()
-            return response.status, response.read()
-
-    def relay(self, url: str, credentials: str = "", **more: str) -> tuple[int, bytes]:
-        """Request a URL as the proxy of a command that also uses the company's index."""
-        control.indexes(self.node.home, self.node.url)
-        headers = plan_headers([self.company.url]) | {"Accept": "text/html", **more}
-        headers["Authorization"] = f"Bearer {Owner(self.node.home).token()}"
-        headers |= {INDEX_AUTHORIZATION: credentials} if credentials else {}
-        return self.get(f"/upstream/{url.partition('://')[2]}", headers)
-
-    def link(self, name: str) -> str:
-        """Return the first file on the node's own page."""
-        found = re.search(r'/files/[^"#]+', self.get(f"/simple/{name}/", {})[1].decode())
-        assert found
-        return found[0]
 
 
 @pytest.fixture

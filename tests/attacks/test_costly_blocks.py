@@ -9,12 +9,12 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING
 
 import pytest
-from tests.features.snapshots.test_snapshot import export
+from tests.features.snapshots.exporting import export
+from tests.features.team.listed_hosts import ask, file_at, listed_index
 from tests.features.team.office import GOOD, Member, Office, in_office
-from tests.features.team.test_public_hosts import ask, file_at, listed_index
 from tests.ipfs import costly
 from tests.ipfs.costly import CountingStore
-from tests.ipfs.recipes.test_recipe_bombs import Bomb
+from tests.ipfs.recipes.bombs import Bomb
 from tests.lib.fixture_index import Archive, FixtureIndex, wheel
 from tests.lib.nodes import dpip
 from tests.lib.timeouts import patient

@@ -11,8 +11,8 @@ from starlette.requests import Request
 from starlette.responses import Response
 from tests.simple.asking import request_for
 from tests.simple.fakes import FakePages
-from tests.simple.test_archive_metadata import write_wheel
-from tests.simple.test_upload import WHEEL, encode, parse
+from tests.simple.small_wheel import write_wheel
+from tests.simple.upload_forms import WHEEL, encode, parse
 
 from dpip.base.handlers import fair_shares
 from dpip.base.handlers.fair_shares import LARGE_RESPONSE, NodeBusy, ResponseBudget

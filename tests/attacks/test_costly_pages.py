@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 import pytest
 from starlette.requests import Request
-from tests.attacks.test_web_pages import ask
+from tests.attacks.web_pages import ask
 from tests.lib.fixture_index import Archive, FixtureIndex, sdist, zip_bytes
 from tests.lib.nodes import node
 from tests.lib.uploading import token

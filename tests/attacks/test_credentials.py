@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import base64
 
-from tests.attacks.test_every_route import PATHS
+from tests.attacks.routes import PATHS
 from tests.features.team.office import GOOD, Office, in_office
 
 from dpip.base.http.credentials import basic

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from tests.attacks.test_claims_of_indexes import STRANGER, LinkingIndex, World
+from tests.attacks.linking_index import STRANGER, LinkingIndex, World
 from tests.lib.fixture_index import FixtureIndex, IndexHandler, wheel
 from tests.lib.nodes import node
 

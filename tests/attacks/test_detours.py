@@ -11,8 +11,7 @@ from contextlib import AbstractContextManager
 from pathlib import Path
 
 import pytest
-from tests.attacks.test_browser import BROWSER
-from tests.attacks.test_web_pages import ask
+from tests.attacks.web_pages import BROWSER, ask
 from tests.lib import programs
 from tests.lib.fixture_index import FixtureIndex, IndexHandler, wheel
 from tests.lib.nodes import AnyNode, dpip, node, node_process

@@ -15,6 +15,7 @@ from urllib.parse import urlsplit
 import psutil
 import pytest
 from starlette.routing import compile_path
+from tests.attacks.routes import PATHS, paths_to
 from tests.features.guard.records import ask, command
 from tests.lib.fixture_index import Archive, FixtureIndex, wheel
 from tests.lib.nodes import node, node_process
@@ -23,7 +24,7 @@ from tests.lib.programs import ROOT
 from tests.lib.timeouts import patient
 from tests.lib.uploading import token, upload
 from tests.lib.waiting import until
-from tests.node.http.test_server import self_signed
+from tests.node.http.serving import self_signed
 from tests.simple import asking
 
 from dpip.compose import build
@@ -34,31 +35,6 @@ from dpip.settings import PUBLIC_SERVICES, Settings
 from dpip.store.archives.content_store import opened
 
 BLOCKED, PRIVATE = wheel("demo", "1.0"), wheel("acme", "7.7")
-PATHS = [
-    *("/simple", "/simple/", "/simple/NAME/"),
-    *("/private/", "/private/NAME/"),
-    *("/files/SHA256/FILE", "/files/SHA256/FILE.metadata"),
-    "/files/SHA256/other-1-py3-none-any.whl",
-    "/packages/SHA256/FILE",
-    *("/pypi/NAME/json", "/pypi/NAME/1.0/json"),
-    *("/upstream/HOST/simple/NAME/", "/upstream/HOST/packages/FILE"),
-    "/upstream/HOST/pypi/NAME/json",
-    *("/integrity/FILE", "/integrity/SHA256/FILE"),
-    "/legacy/FILE",
-    *("/ipfs/ROOT", "/ipfs/ROOT?format=raw", "/ipfs/ROOT?format=car", "/ipfs/f01551220SHA256"),
-    "/ipns/ROOT",
-    "/routing/v1/providers/ROOT",
-    "/koi-net/bundles/fetch",
-    *("/peer/v1/file/SHA256", "/peer/v1/stored/SHA256", "/peer/v1/name/SHA256"),
-    "/team/",  # only POST; tests/features/team/ asks it
-    "/yank",  # tests/features/identity/ asks this and the next ones
-    *(f"/_/oidc/{name}" for name in ("audience", "mint-token", "burn-token", "providers", "join")),
-    "/admin/explain?subject=NAME",
-    *("/proof?NAME", "/healthz", "/readyz", "/metrics", "/open"),
-    *("/", "/search/?q=ac", "/project/NAME/", "/network", "/mirror", "/sign-in", "/uv.toml"),
-    *("/uv.sh", "/members"),
-    "/static/../files/SHA256/FILE",
-]
 
 
 OPENED: dict[str, Any] = {
@@ -138,20 +114,6 @@ def test_packages_can_only_be_read(tmp_path: Path) -> None:
                     assert (answer.status, answer.headers["allow"]) == (405, "GET, HEAD"), path
 
     asyncio.run(main())
-
-
-def paths_to(file: Archive, root: str, index: FixtureIndex) -> list[str]:
-    words = {
-        "ROOT": root,
-        "NAME": file.filename.partition("-")[0],
-        "SHA256": file.sha256,
-        "FILE": file.filename,
-        "HOST": index.origin.removeprefix("http://"),
-    }
-    found = PATHS
-    for word, value in words.items():
-        found = [path.replace(word, value) for path in found]
-    return found
 
 
 @pytest.mark.process

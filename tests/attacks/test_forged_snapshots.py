@@ -13,11 +13,11 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
+from tests.features.guard.cached_index import CachedIndex
+from tests.features.guard.cached_index import index as public
 from tests.features.guard.records import ask
-from tests.features.guard.test_guarantees import CachedIndex
-from tests.features.guard.test_guarantees import index as public  # noqa: F401 - a fixture
-from tests.features.snapshots.test_commands import locked_project
-from tests.features.snapshots.test_snapshot import export, state
+from tests.features.snapshots.creating import locked_project
+from tests.features.snapshots.exporting import export, state
 from tests.features.team.office import JSON
 from tests.lib.fixture_index import Archive, FixtureIndex, wheel
 from tests.lib.nodes import AnyNode, dpip, node
@@ -32,6 +32,7 @@ from dpip.features.published.following.snapshot_rules import YANK_REASON, of_oth
 from dpip.settings import find_home
 from dpip.simple.model import File
 
+__all__ = ["public"]  # fixtures
 pytestmark = [pytest.mark.process, pytest.mark.timeout(300)]
 
 
@@ -176,7 +177,7 @@ def test_a_page_that_an_earlier_version_has_merged_is_replaced(
 @pytest.mark.full_except("run uv")
 @pytest.mark.parametrize("way", ["dpip", "run pip", "run uv", "plain pip", "plain uv"])
 def test_tools_take_from_a_snapshot_only_what_the_index_lacks(
-    public: CachedIndex,  # noqa: F811
+    public: CachedIndex,
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
     way: str,

@@ -11,7 +11,6 @@ from hashlib import blake2b
 from pathlib import Path
 
 import pytest
-from tests.features.resolve.conftest import resolve  # noqa: F401 - a fixture
 from tests.features.resolve.resolving import Resolve, built_sdist
 from tests.lib.fixture_index import FixtureIndex, wheel
 from tests.lib.nodes import dpip, node
@@ -35,7 +34,6 @@ from dpip.home import Home
 from dpip.resolver.metadata.direct_url import check_out
 from dpip.resolver.project_files import credentials_of
 
-# ruff: noqa: F811 - the fixture above
 pytestmark = pytest.mark.process
 LAMP = wheel("lamp", "1.0")
 

@@ -6,7 +6,7 @@ import http.client
 from pathlib import Path
 
 import pytest
-from tests.attacks.test_every_route import PATHS
+from tests.attacks.routes import PATHS
 from tests.features.guard.records import command
 from tests.lib.fixture_index import FixtureIndex, IndexHandler, wheel
 from tests.lib.nodes import node

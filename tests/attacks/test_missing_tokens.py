@@ -11,8 +11,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from tests.features.guard.cached_index import CachedIndex, index
 from tests.features.guard.records import command
-from tests.features.guard.test_guarantees import CachedIndex, index  # noqa: F401 - a fixture
 from tests.lib.fixture_index import FixtureIndex, wheel
 from tests.lib.nodes import AnyNode, dpip, node
 from tests.lib.programs import require
@@ -22,6 +22,7 @@ from tests.lib.warm_start import DPIP
 from dpip.base.invitation import Invitation
 from dpip.client.setup.setup import poetry_file
 
+__all__ = ["index"]  # fixtures
 pytestmark = [pytest.mark.process, pytest.mark.timeout(600)]
 PROJECT = "[project]\nname = 'shop'\nversion = '0'\nrequires-python = '>=3.11'\n"
 POETRY = "[tool.poetry]\npackage-mode = false\n[[tool.poetry.source]]\nname = 'team'\n"
@@ -38,7 +39,7 @@ OURS = {"acme-1.0", "lamp-1.0"}
 
 
 @pytest.fixture
-def server(index: CachedIndex, tmp_path: Path) -> Iterator[AnyNode]:  # noqa: F811
+def server(index: CachedIndex, tmp_path: Path) -> Iterator[AnyNode]:
     index.add("lamp", wheel("lamp", "1.0"))
     with node(tmp_path / "server", DPIP_PRIVATE_READERS="192.0.2.0/24") as running:
         secret = token(running)

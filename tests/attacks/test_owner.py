@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from tests.attacks.test_web_pages import ask
+from tests.attacks.web_pages import ask
 from tests.lib.fixture_index import FixtureIndex, wheel
 from tests.lib.nodes import AnyNode, dpip, node
 from tests.lib.waiting import until

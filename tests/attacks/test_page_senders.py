@@ -8,35 +8,13 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
-import msgspec
+from tests.attacks.forged_page import FORGED, forge_page
 from tests.features.team.office import GOOD, JSON, Member, Office, dpip, in_office
-from tests.lib.fixture_index import FixtureIndex, wheel
 
 from dpip.home import Home
 from dpip.ipc.owner import Owner
 from dpip.ipc.relay_protocol import RELAY, RelayContext
-from dpip.simple.page import PageRequest
 from dpip.store.databases import Databases
-
-FORGED = wheel("demo", "9.0")
-
-
-async def forge_page(office: Office) -> None:
-    """Give the team server a page with FORGED, whose file is on a host of the attacker's."""
-    attacker = office.enter_context(FixtureIndex())
-    attacker.add("demo", FORGED)
-    catalog = office.server.stored.catalog
-    real = (await office.server.pages.get(PageRequest("demo"))).content.response
-    record = catalog.page_record("demo")
-    assert real is not None
-    assert record is not None
-    page = json.loads(real.body)
-    url = f"{attacker.origin}/packages/{FORGED.filename}"
-    page["files"].append(
-        {"filename": FORGED.filename, "url": url, "hashes": {"sha256": FORGED.sha256}}
-    )
-    forged = msgspec.structs.replace(real, body=json.dumps(page).encode())
-    catalog.put_page(record, forged.decode("demo"), None, forged).result()
 
 
 async def deceived_member(office: Office) -> Member:

@@ -6,11 +6,11 @@ import io
 import urllib.error
 import urllib.request
 import zipfile
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
 import pytest
+from tests.attacks.claims import Claim
 from tests.lib.fixture_index import Archive, FixtureIndex, wheel
 from tests.lib.nodes import AnyNode, dpip, node, node_process
 from tests.lib.timeouts import expiring
@@ -30,17 +30,6 @@ NOBODY_HERE: dict[str, Any] = {
     "DPIP_PUBLIC_SERVICES": "ipfs-gateway",
 }
 """With this a client on this machine is a stranger."""
-
-
-@dataclass(frozen=True)
-class Claim(Archive):
-    """A file that an index lists under the SHA-256 of another, which the index does not have."""
-
-    claimed: str = ""
-
-    @property
-    def sha256(self) -> str:
-        return self.claimed
 
 
 def ask(running: AnyNode, path: str, body: bytes | None = None) -> tuple[int, bytes]:

@@ -8,7 +8,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
 import pytest
-from tests.cli.projects import Checkout, checkout_fixture  # noqa: F401
+from tests.cli.projects import Checkout
 from tests.features.install.sides import Sides
 from tests.lib.nodes import dpip
 

@@ -11,7 +11,7 @@ from unittest.mock import patch
 
 import pytest
 from msgspec import structs
-from tests.attacks.test_page_senders import FORGED, forge_page
+from tests.attacks.forged_page import FORGED, forge_page
 from tests.features.team.office import BAD, GOOD, JSON, Member, Office, in_office
 from tests.lib.fixture_index import FixtureIndex
 

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import msgspec
 import pytest
-from tests.cli.projects import Checkout, checkout_fixture, commit, project  # noqa: F401
+from tests.cli.projects import Checkout, commit, project
 from tests.features.install.sides import Sides
 from tests.lib.fixture_index import FixtureIndex, _tar_bytes, wheel
 

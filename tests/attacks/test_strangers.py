@@ -19,7 +19,7 @@ from tests.lib.nodes import AnyNode, LocalNode, dpip, node
 from tests.lib.ports import free_port
 from tests.lib.uploading import token
 from tests.lib.waiting import until
-from tests.node.http.test_server import self_signed
+from tests.node.http.serving import self_signed
 
 from dpip.features.peers.discovery.koi import PeerGraph
 from koinode import RID, NodeInterface

@@ -9,7 +9,7 @@ from typing import Any
 from unittest.mock import Mock
 
 import pytest
-from tests.attacks.test_every_route import paths_to
+from tests.attacks.routes import paths_to
 from tests.features.team.office import GOOD, Office, in_office
 from tests.lib.fixture_index import FixtureIndex, IndexHandler, wheel
 from tests.lib.timeouts import patient

@@ -3,68 +3,25 @@
 from __future__ import annotations
 
 import base64
-import http.client
 import time
-from collections.abc import Iterator
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
 import pytest
-from tests.features.published.test_ipfs_content import RECORD
+from tests.attacks.web_pages import (
+    PRIVATE,
+    ask,
+    node_with_private_package,
+)
+from tests.features.published.asking import RECORD
 from tests.ipfs.trees import add_to_home
 from tests.lib.fixture_index import FixtureIndex, wheel
-from tests.lib.nodes import AnyNode, dpip, node
-from tests.lib.waiting import until
+from tests.lib.nodes import AnyNode, node
 
 from dpip.ipfs import ipns
 from dpip.ipfs.ipns.keys import PrivateKey
 
 pytestmark = pytest.mark.process
-
-JSON = "application/vnd.pypi.simple.v1+json"
-PRIVATE = wheel("acme-tool", "1.0")
-
-
-@dataclass(frozen=True)
-class Answer:
-    status: int
-    headers: dict[str, str]
-    body: bytes
-
-
-def ask(
-    url: str, path: str, *, method: str = "GET", body: bytes | None = None, **headers: str
-) -> Answer:
-    """Send exactly these headers, as a browser or a proxy might."""
-    host, port = url.removeprefix("http://").split(":")
-    connection = http.client.HTTPConnection(host, int(port), timeout=20)
-    try:
-        given = {name.replace("_", "-"): value for name, value in headers.items()}
-        connection.request(method, path, body, {"Accept": JSON, **given})
-        response = connection.getresponse()
-        found = {name.lower(): value for name, value in response.getheaders()}
-        return Answer(response.status, found, response.read())
-    finally:
-        connection.close()
-
-
-def node_with_private_package(
-    tmp_path_factory: pytest.TempPathFactory,
-) -> Iterator[AnyNode]:
-    """Run a node with a public project, and a private one from an index of the company."""
-    folder = tmp_path_factory.mktemp("web")
-    with (
-        FixtureIndex() as index,
-        FixtureIndex() as company,
-        node(folder / "home", "--index-url", index.url, DPIP_PUBLIC_SERVICES=ALL_SERVICES) as found,
-    ):
-        index.add("demo", wheel("demo", "1.0"))
-        company.add("acme-tool", PRIVATE)
-        home = {"DPIP_HOME": str(found.home)}
-        assert dpip("rules", "route", "set", "acme-*", company.url, **home).returncode == 0
-        until(lambda: ask(found.url, "/simple/acme-tool/").status == 200)
-        yield found
 
 
 running = pytest.fixture(scope="module")(node_with_private_package)
@@ -88,7 +45,6 @@ def test_no_other_site_can_post_to_a_node(running: AnyNode, headers: dict[str, s
     assert (b"uploads require a token" in found.body) == (not headers), "only that one is read"
 
 
-ALL_SERVICES = "koi-net,ipfs-gateway,ipns-publishing"
 PATHS = ["/simple/acme-tool/", f"/files/{PRIVATE.sha256}/{PRIVATE.filename}"]
 
 

@@ -14,6 +14,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from tests.base.output_folders import names, root_only
 from tests.lib.programs import ROOT
 
 from dpip.base import output
@@ -24,10 +25,6 @@ pytestmark = pytest.mark.process
 NOBODY = 65534
 BODY = b"flask==3.1\n"
 WRITE = "import sys; from dpip.base import output; output.write(sys.argv[1], b'flask==3.1\\n')"
-
-root_only = pytest.mark.skipif(
-    os.name != "posix" or os.geteuid() != 0, reason="only root makes devices, mounts and owners"
-)
 
 
 @contextlib.contextmanager
@@ -49,10 +46,6 @@ def folder() -> Iterator[Path]:
         if os.geteuid() == 0:
             os.chown(name, NOBODY, NOBODY)
         yield Path(name)
-
-
-def names(folder: Path) -> list[str]:
-    return sorted(path.name for path in folder.iterdir())
 
 
 @pytest.mark.parametrize("mode", [0o600, 0o640, 0o664, 0o755])

@@ -169,7 +169,7 @@ def test_circular_extras_terminate(
 def test_a_failing_build_names_the_chain(
     index: FixtureIndex, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    from tests.resolver.metadata.test_sources import dynamic_sdist
+    from tests.resolver.metadata.dynamic_metadata import dynamic_sdist
 
     index.add("src", dynamic_sdist(b"raise RuntimeError('no luck today')"))
     index.add("top", wheel("top", "1.0", requires=["src"]))

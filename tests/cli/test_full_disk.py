@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 from tests.lib.fixture_index import FixtureIndex, wheel
-from tests.resolver.metadata.test_builds import source
+from tests.resolver.metadata.source_archives import source
 
 from dpip.__main__ import main
 

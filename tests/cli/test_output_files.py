@@ -11,7 +11,7 @@ import threading
 from pathlib import Path
 
 import pytest
-from tests.base.test_output import names, root_only
+from tests.base.output_folders import names, root_only
 from tests.lib.fixture_index import FixtureIndex, Switches, wheel
 from tests.lib.nodes import dpip, dpip_process
 

@@ -10,7 +10,7 @@ import json
 from tests.contract.make_home import HERE
 from tests.resolver.indexes import scenario_world
 from tests.resolver.random_scenarios import Scenario, scenario
-from tests.resolver.search.test_random_scenarios import request_of
+from tests.resolver.search.scenario_requests import request_of
 
 from dpip.resolver.search.result import Impossible
 

@@ -10,7 +10,6 @@ import json
 import re
 import shutil
 import sqlite3
-import tarfile
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
@@ -19,12 +18,12 @@ from pathlib import Path
 
 import pytest
 from tests.contract.make_home import HERE, MALWARE, OLDEST_BACKUP, OTHER_INDEX, WHOLE, fetch, upload
-from tests.faults.test_damaged_files import answer
+from tests.contract.old_homes import old_home
+from tests.faults.asking import answer
 from tests.features.peers.processes import page, rid
 from tests.lib.fixture_index import wheel
 from tests.lib.nodes import dpip, node
 
-from dpip.base.unpack import unpack_tar
 from dpip.features.guard.policy.store import RuleLog
 from dpip.features.peers.blocked_nodes import BlockedNodes
 from dpip.features.private.packages import PrivatePackages
@@ -37,12 +36,6 @@ from dpip.store.state.state import State
 from koinode import KoiNetNode
 
 FORMATS = range(OLDEST_STATE_FORMAT, FORMAT.version + 1)
-
-
-def old_home(number: int, home: Path) -> Path:
-    with tarfile.open(HERE / f"format-{number}" / "home.tar.gz") as archive:
-        unpack_tar(archive, home)
-    return home
 
 
 def old_backup(number: int, home: Path) -> None:

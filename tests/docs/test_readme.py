@@ -20,7 +20,7 @@ from tests.lib import programs
 from tests.lib.fixture_index import FixtureIndex, wheel
 from tests.lib.nodes import dpip, node
 from tests.lib.programs import ROOT
-from tests.node.relay.test_clients import Place, place  # noqa: F401 - a fixture
+from tests.node.relay.locking_tools import Place
 
 pytestmark = pytest.mark.process
 

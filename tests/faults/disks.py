@@ -131,3 +131,9 @@ class LoopDisk:
 
 def _output(*command: str) -> str:
     return subprocess.run(command, check=True, capture_output=True, text=True).stdout.strip()
+
+
+def lose_cache(home: Path) -> None:
+    assert (home / "cache.db").exists()
+    for path in home.glob("cache.db*"):
+        path.unlink()

@@ -3,20 +3,17 @@
 from __future__ import annotations
 
 import contextlib
-import json
 import sqlite3
 import sys
 import time
-import urllib.error
-import urllib.request
 from collections.abc import Callable, Iterator
 from contextlib import closing
 from http.client import HTTPConnection
 from pathlib import Path
-from typing import Any
 from urllib.parse import urlsplit
 
 import pytest
+from tests.faults.asking import ask
 from tests.lib.fixture_index import FixtureIndex, wheel
 from tests.lib.nodes import NodeProcess, dpip, node, node_process
 from tests.lib.ports import free_port
@@ -37,19 +34,6 @@ def index() -> Iterator[FixtureIndex]:
         running.add(PRIVATE, wheel(PRIVATE, "99.0"))
         running.add("demo", wheel("demo", "1.0"))
         yield running
-
-
-def ask(url: str) -> tuple[int, Any]:
-    """Return the status and the body, as JSON where it is that."""
-    try:
-        with urllib.request.urlopen(url, timeout=20) as response:
-            status, body = response.status, response.read()
-    except urllib.error.HTTPError as error:
-        with error:
-            status, body = error.code, error.read()
-    with contextlib.suppress(ValueError):
-        return status, json.loads(body)
-    return status, body
 
 
 def route_to_private(home: Path) -> None:

@@ -9,6 +9,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
+from tests.faults.asking import answer
 from tests.lib.fixture_index import Archive, FixtureIndex, wheel
 from tests.lib.nodes import AnyNode, dpip, node
 
@@ -33,16 +34,6 @@ def lose(path: Path) -> None:
 
 def stored(home: Path, archive: Archive) -> Path:
     return next(home.glob(f"*/whole/{archive.sha256[:2]}/{archive.sha256}/{archive.filename}"))
-
-
-def answer(running: AnyNode, archive: Archive) -> tuple[int, bytes]:
-    url = f"{running.url}/files/{archive.sha256}/{archive.filename}"
-    try:
-        with urllib.request.urlopen(url, timeout=20) as response:
-            return response.status, response.read()
-    except urllib.error.HTTPError as error:
-        with error:
-            return error.code, error.read()
 
 
 def upload(running: AnyNode, archive: Archive) -> None:

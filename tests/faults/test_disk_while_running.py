@@ -9,12 +9,11 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
+from tests.faults.asking import ask, parts, pip_succeeds
 from tests.faults.disks import MAKE_EXT4
-from tests.faults.test_background_work import ask
-from tests.faults.test_upstream_faults import pip_succeeds
 from tests.faults.upstream import FaultyIndex
 from tests.lib.fixture_index import FixtureIndex, wheel
-from tests.lib.nodes import AnyNode, dpip, node, node_process
+from tests.lib.nodes import dpip, node, node_process
 from tests.lib.waiting import until
 
 pytestmark = pytest.mark.process
@@ -119,8 +118,3 @@ def test_files_are_stored_again_when_space_is_freed(disk: Path) -> None:
             assert ask(f"{running.simple}new/")[0] == 200
             assert ask(f"{running.url}/files/{file.sha256}/{file.filename}")[0] == 200
             assert list((disk / "home" / "archives" / "whole").glob(f"*/{file.sha256}/*"))
-
-
-def parts(running: AnyNode) -> list[str]:
-    """Return the parts that readiness names."""
-    return [problem["part"] for problem in ask(f"{running.url}/readyz")[1].get("problems", ())]

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 from tests.contract.make_home import fetch, upload
-from tests.features.published.test_private_hashes import store
+from tests.features.published.stored_files import store
 from tests.lib.fixture_index import FixtureIndex, wheel
 from tests.lib.nodes import dpip, node
 

@@ -8,7 +8,7 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 import pytest
-from tests.faults.test_background_work import ask
+from tests.faults.asking import ask
 from tests.lib.fixture_index import FixtureIndex, wheel
 from tests.lib.nodes import node_process
 

@@ -8,18 +8,19 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
+from tests.faults.disks import lose_cache
 from tests.features.guard.records import ask, command, path_of
 from tests.features.peers.processes import filenames, page
-from tests.features.prefetch.test_prefetch import prefetch, requirements
-from tests.features.prefetch.test_urls import LINKED, MODEL, Forge, installed
+from tests.features.prefetch.archives_by_url import LINKED, MODEL, Forge, installed
+from tests.features.prefetch.prefetching import prefetch, requirements
 from tests.lib.fixture_index import FixtureIndex, wheel
 from tests.lib.nodes import dpip, node
-from tests.node.index.test_deleted_files import (
+from tests.node.index.deleted_release import (
     GONE,
     OLD,
     download,
-    home,  # noqa: F401 - a fixture
-    index,  # noqa: F401 - a fixture
+    home,
+    index,
     uv_install,
     uv_sync,
     yanked,
@@ -29,14 +30,8 @@ from dpip.base.system.databases import mark_damaged
 from dpip.store.archives.content_store import Limit
 from dpip.store.databases import Databases
 
-# ruff: noqa: F811 - the fixtures above
+__all__ = ["home", "index"]  # fixtures
 pytestmark = pytest.mark.process
-
-
-def lose_cache(home: Path) -> None:
-    assert (home / "cache.db").exists()
-    for path in home.glob("cache.db*"):
-        path.unlink()
 
 
 @pytest.mark.full_except("before")

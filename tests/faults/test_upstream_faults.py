@@ -17,13 +17,14 @@ from functools import partial
 from pathlib import Path
 
 import pytest
+from tests.faults.asking import pip_succeeds
 from tests.faults.upstream import FaultyIndex
 from tests.lib import programs
 from tests.lib.fixture_index import wheel
 from tests.lib.nodes import node
 from tests.lib.timeouts import patient, skip_time
 from tests.lib.waiting import until_async
-from tests.node.http.test_server import running as serving
+from tests.node.http.serving import running as serving
 
 from dpip.compose import build
 from dpip.node.http.limits import Limits
@@ -147,15 +148,6 @@ def test_retry_after_of_the_index_is_respected(tmp_path: Path, index: FaultyInde
         index.retry_after = 20
         index.fail("429", under="/simple/other/")
         assert answer(f"{running.simple}other/")[::2] == (429 and 503, "20")
-
-
-def pip_succeeds(index_url: str, name: str, folder: Path) -> bool:
-    """Download a project with pip, as it is set up out of the box."""
-    argv = ("download", "--no-cache-dir", "--no-deps", "-d", str(folder), "-i", index_url, name)
-    done = subprocess.run(
-        [sys.executable, "-m", "pip", *argv], capture_output=True, check=False, timeout=100
-    )
-    return done.returncode == 0
 
 
 def both_ways(tmp_path: Path, faults: Sequence[str]) -> tuple[set[str], set[str]]:

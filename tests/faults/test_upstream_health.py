@@ -9,8 +9,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
 import pytest
-from tests.faults.test_background_work import ask
-from tests.faults.test_disk_while_running import parts
+from tests.faults.asking import ask, parts
 from tests.lib.fixture_index import FixtureIndex, Switches, wheel
 from tests.lib.nodes import dpip, node
 from tests.lib.ports import free_port

@@ -11,7 +11,7 @@ import pytest
 from tests.ipfs import costly
 from tests.ipfs.costly import EMPTY, CountingStore, add_leaf, add_node, repeated
 from tests.ipfs.gateway.asking import world
-from tests.ipfs.recipes.test_recipe_bombs import Bomb
+from tests.ipfs.recipes.bombs import Bomb
 
 from dpip.ipfs import CID, MemoryBlockstore, ObservedBlockstore, car, recipes, stopping_when, unixfs
 from dpip.ipfs.errors import InvalidBlock, LimitExceeded, Unavailable

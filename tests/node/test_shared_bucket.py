@@ -7,7 +7,7 @@ import urllib.error
 from pathlib import Path
 
 import pytest
-from tests.features.published.following.test_following import ask, get, run
+from tests.features.published.following.commands import ask, get, run
 from tests.ipfs.s3 import s3_server
 from tests.ipfs.stores import leaf_cids
 from tests.lib.fixture_index import Archive, FixtureIndex, wheel

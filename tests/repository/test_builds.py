@@ -12,7 +12,7 @@ from packaging.utils import canonicalize_name
 from tests.lib.fixture_index import FixtureIndex, wheel
 from tests.lib.installation import build_wheel, pip
 from tests.lib.programs import ROOT
-from tests.repository.test_dependencies import dependencies
+from tests.repository.declared import dependencies
 
 pytestmark = pytest.mark.process
 

@@ -19,8 +19,8 @@ from packaging.specifiers import SpecifierSet
 from packaging.utils import canonicalize_name
 from packaging.version import Version
 from tests.lib.programs import ROOT
+from tests.repository.declared import PROJECT, dependencies
 
-PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))
 KOINODE = tomllib.loads((ROOT / "koinode" / "pyproject.toml").read_text("utf-8"))["project"]
 LOCKS = ROOT / "locks"
 OWN_MODULES = {"dpip", "koinode"}
@@ -37,10 +37,6 @@ def pins(lock: Path, marker: Marker | None = None) -> dict[str, set[Version]]:
         if not (marker and own) or Marker(own.removeprefix(" ; ")) == marker:
             found.setdefault(name, set()).add(Version(version))
     return found
-
-
-def dependencies() -> list[str]:
-    return list(PROJECT["project"]["dependencies"])
 
 
 def in_groups() -> list[str]:

@@ -14,7 +14,7 @@ from packaging.requirements import Requirement
 from packaging.specifiers import SpecifierSet
 from packaging.utils import canonicalize_name
 from tests.lib.fixture_index import wheel
-from tests.resolver.markers.test_parser import ENVIRONMENT
+from tests.resolver.markers.sample_environment import ENVIRONMENT
 
 from dpip.resolver.errors import BadMetadata
 from dpip.resolver.formats import read_locks, requirement

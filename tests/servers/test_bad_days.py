@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from hypothesis import strategies as st
 from hypothesis.stateful import initialize, precondition, rule
-from tests.faults.test_bad_days import (
+from tests.faults.bad_days import (
     PRIVATE_NAMES,
     BadDays,
     Promises,

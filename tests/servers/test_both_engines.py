@@ -6,8 +6,8 @@ from collections.abc import Iterator
 from contextlib import closing
 
 import pytest
-from tests.features.private.test_packages import *  # noqa: F403 - they run here with this `private`
-from tests.features.private.test_packages import NOW, upload
+from tests.features.private.packages_in_any_database import *  # noqa: F403 - they run here
+from tests.features.private.uploads import NOW, upload
 from tests.servers.teams import Team
 from tests.store.state.later_release import change_each_table, later_release, use_new_columns
 
@@ -23,7 +23,7 @@ from koinode.signing import PrivateKey
 pytestmark = pytest.mark.process
 
 
-@pytest.fixture  # type: ignore[no-redef]
+@pytest.fixture
 def private(blank: Team) -> Iterator[PrivatePackages]:
     blank.run(".", "node", "migrate")
     with closing(State(blank.folder)) as state:

@@ -10,7 +10,7 @@ import pytest
 from tests import raw
 from tests.interop.child import PLAIN, Child, eventually, free_port
 from tests.nodes import serving
-from tests.test_original import DEPRECATED, FULL_NODE, run
+from tests.original_programs import DEPRECATED, FULL_NODE, run
 
 from koinode import RID, Bundle, Event, EventType, KoiNetNode
 

@@ -2,7 +2,6 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
-import random
 import threading
 from typing import Any
 
@@ -10,12 +9,11 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 from tests.cache.fakes import BASE, FakeIndex
-from tests.cache.files.downloading import wait_idle
+from tests.cache.files.downloading import DATA, NAME, SHA256, collect, listed, receive, wait_idle
 from tests.cache.homes import Mirror
 
 from dpip.base.errors import DiskFull
 from dpip.cache.files import partial_download
-from dpip.cache.files.files import Files
 from dpip.cache.files.partial_download import Editions
 from dpip.home import from_os
 from dpip.ipfs.unixfs.importer import FileHasher
@@ -24,30 +22,7 @@ from dpip.simple.repository import (
     FileNotFound,
     UpstreamInvalid,
     UpstreamUnavailable,
-    WholeFile,
 )
-
-NAME = "thing-1.0.tar.gz"
-DATA = random.Random(1).randbytes(3_000_000)
-SHA256 = hashlib.sha256(DATA).hexdigest()
-
-
-async def receive(files: Files, key: str = SHA256, name: str = NAME) -> bytes:
-    opened = await files.open(key, name)
-    if isinstance(opened, WholeFile):
-        return opened.archive.read()
-    return b"".join([chunk async for chunk in opened.chunks])
-
-
-async def collect(opened: ArrivingFile, into: list[bytes]) -> None:
-    async for chunk in opened.chunks:
-        into.append(chunk)  # noqa: PERF401 - what came before an error counts too
-
-
-async def listed(mirror: Mirror, data: bytes = DATA, **changes: Any) -> Files:
-    mirror.index.add("thing", NAME, data, **changes)
-    await mirror.pages().page("thing")
-    return mirror.files()
 
 
 def test_concurrent_readers_share_one_transfer(mirror: Mirror) -> None:

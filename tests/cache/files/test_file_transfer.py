@@ -10,8 +10,7 @@ from dataclasses import dataclass, field, replace
 
 import pytest
 from tests.cache.fakes import BASE
-from tests.cache.files.downloading import wait_idle
-from tests.cache.files.test_downloads import DATA, NAME, SHA256, collect, listed, receive
+from tests.cache.files.downloading import DATA, NAME, SHA256, collect, listed, receive, wait_idle
 from tests.cache.homes import Mirror
 from tests.lib.waiting import until_async
 

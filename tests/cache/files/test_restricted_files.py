@@ -13,7 +13,7 @@ from typing import Any
 from unittest.mock import DEFAULT, AsyncMock, Mock, patch
 
 import pytest
-from tests.features.private.test_packages import NOW, upload
+from tests.features.private.uploads import NOW, upload
 from tests.ipfs.disk.conftest import Adder
 from tests.lib.fixture_index import wheel
 

@@ -12,7 +12,7 @@ import sys
 from pathlib import Path
 
 import pytest
-from tests.cli.commands.test_setup import in_new_shell, index, pip, run, user
+from tests.cli.commands.new_user import in_new_shell, index, pip, run, user
 from tests.lib.fixture_index import wheel
 from tests.lib.nodes import dpip, dpip_without_root, node
 from tests.lib.ports import free_port

@@ -15,10 +15,19 @@ import sys
 import sysconfig
 import tomllib
 import venv
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from pathlib import Path
 
 import pytest
+from tests.cli.commands.new_user import (
+    PIP,
+    PROJECT,
+    in_new_shell,
+    index,
+    pip,
+    run,
+    user,
+)
 from tests.lib.fixture_index import FixtureIndex, wheel
 from tests.lib.nodes import dpip, node
 from tests.lib.ports import free_port
@@ -32,64 +41,13 @@ from dpip.client.command.command_files import ToolCommand
 from dpip.client.command.project_indexes import extra_indexes
 from dpip.ipc.admin import LAUNCH
 
+__all__ = ["index", "user"]  # fixtures
 pytestmark = pytest.mark.process
-PROJECT = """\
-[project]
-name = "example"
-version = "0"
-requires-python = ">=3.11"
-dependencies = ["demo"]
-"""
-PIP = "[global]\ntimeout = 9\nindex-url = {url}\n"
-
-
-@pytest.fixture
-def index(tmp_path: Path) -> Iterator[PublicIndex]:
-    with PublicIndex(folder=tmp_path) as fixture:
-        fixture.add("demo", wheel("demo", "1.0"))
-        yield fixture
-
-
-@pytest.fixture
-def user(tmp_path: Path, index: PublicIndex, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
-    """The home directory of a user who works in an empty project; his node is stopped at the end.
-
-    The system has no service manager.
-    """
-    bin_ = tmp_path / "bin"
-    bin_.mkdir()
-    (bin_ / "systemctl").write_text("#!/bin/sh\nexit 1\n")
-    (bin_ / "systemctl").chmod(0o755)
-    paths = [str(bin_), str(require("uv").parent), os.environ["PATH"]]
-    for name, value in {
-        **index.variables, "HOME": str(tmp_path / "user"), "PATH": os.pathsep.join(paths),
-        "PIP_NO_CACHE_DIR": "1", "PIP_RETRIES": "0", "UV_NO_CACHE": "1", "UV_HTTP_RETRIES": "0",
-    }.items():  # fmt: skip
-        monkeypatch.setenv(name, value)
-    for name in ("PIP_CONFIG_FILE", "XDG_CONFIG_HOME", "VIRTUAL_ENV", "SHELL", "ZDOTDIR"):
-        monkeypatch.delenv(name, raising=False)
-    (tmp_path / "user" / "project").mkdir(parents=True)
-    monkeypatch.chdir(tmp_path / "user" / "project")
-    yield tmp_path / "user"
-    dpip("node", "stop")
 
 
 def files(folder: Path) -> dict[str, str]:
     """Return all files and folders below a folder."""
     return {str(path): path.read_text() if path.is_file() else "" for path in folder.rglob("*")}
-
-
-def run(*argv: str) -> subprocess.CompletedProcess[str]:
-    return subprocess.run(argv, capture_output=True, text=True, check=False, timeout=300)
-
-
-def in_new_shell(*argv: str) -> subprocess.CompletedProcess[str]:
-    """Run a command with the variables that a login gives it."""
-    return run("sh", "-c", '. ~/.profile; exec "$@"', "sh", *argv)
-
-
-def pip(*argv: str) -> subprocess.CompletedProcess[str]:
-    return run(sys.executable, "-m", "pip", *argv)
 
 
 @pytest.mark.full

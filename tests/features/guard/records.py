@@ -13,10 +13,12 @@ from pathlib import Path
 from typing import Any
 
 from tests.lib.fixture_index import Archive
-from tests.lib.nodes import LocalNode
+from tests.lib.nodes import AnyNode, LocalNode
 from tests.lib.waiting import until
 
 from dpip.__main__ import main
+from dpip.ipc.owner import Owner
+from dpip.ipc.relay_protocol import RelayContext
 
 
 def record(identifier: str, name: str, *versions: str, **events: str) -> dict[str, Any]:
@@ -65,3 +67,11 @@ def command(home: Path, *argv: str) -> Any:
     with redirect_stdout(StringIO()) as output:
         assert main([*argv, "--home", str(home)]) == 0
     return json.loads(output.getvalue()) if "--json" in argv else output.getvalue()
+
+
+def proxied(running: AnyNode, url: str, *extra: str, **headers: str) -> tuple[int, bytes]:
+    """Request a URL as the proxy of `dpip run` does."""
+    headers["authorization"] = f"Bearer {Owner(running.home).token()}"
+    headers["accept"] = "application/vnd.pypi.simple.v1+json"
+    headers["dpip_relay"] = json.dumps(RelayContext("http", indexes=extra, explicit=extra))
+    return ask(f"{running.url}/upstream/{url.removeprefix('http://')}", **headers)

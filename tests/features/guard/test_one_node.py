@@ -3,15 +3,20 @@
 from __future__ import annotations
 
 import json
-import os
 import shutil
 import subprocess
 import sys
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 from tests.features.guard.records import aged, ask, command, path_of, record, wait_for_feeds
+from tests.features.guard.two_releases import (
+    NEW,
+    OLD,
+    home,
+    index,
+    said,
+)
 from tests.features.peers.processes import filenames, page
 from tests.lib import installers
 from tests.lib.fixture_index import Archive, FixtureIndex, wheel
@@ -19,41 +24,14 @@ from tests.lib.nodes import dpip, node
 from tests.lib.programs import require
 from tests.lib.uploading import token, upload
 from tests.lib.waiting import until
-from tests.resolver.metadata.test_builds import source
+from tests.resolver.metadata.source_archives import source
 
 from dpip.__main__ import main
 from dpip.client import control
 from dpip.features.guard.copies.tool_runs import WARNINGS
 
+__all__ = ["home", "index"]  # fixtures
 pytestmark = pytest.mark.process
-OLD, NEW = aged(wheel("demo", "1.0"), 20), aged(wheel("demo", "2.0"), 1)
-
-
-@pytest.fixture
-def index() -> Iterator[FixtureIndex]:
-    with FixtureIndex() as fixture:
-        fixture.switches.serial = None
-        fixture.add("demo", OLD, NEW)
-        yield fixture
-
-
-@pytest.fixture
-def home(tmp_path: Path, index: FixtureIndex, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
-    monkeypatch.chdir(tmp_path)
-    monkeypatch.delenv("VIRTUAL_ENV", raising=False)
-    own = {"DPIP_PORT": "0", "DPIP_PAGE_MAX_AGE": "0", "PIP_NO_CACHE_DIR": "1", "UV_NO_CACHE": "1"}
-    urls = dict.fromkeys(("DPIP_INDEX_URL", "PIP_INDEX_URL", "UV_DEFAULT_INDEX"), index.url)
-    for name, value in (own | urls | {"UV_PYTHON": sys.executable}).items():
-        monkeypatch.setenv(name, value)
-    yield Path(os.environ["DPIP_HOME"])
-    dpip("node", "stop")
-
-
-def said(*argv: str, fails: bool) -> str:
-    done = dpip(*argv)
-    assert bool(done.returncode) == fails, done.stderr
-    [line] = [line for line in done.stderr.splitlines() if line.startswith("dpip: ")]
-    return line
 
 
 @pytest.mark.full_except("uv")

@@ -14,10 +14,10 @@ from typing import Any
 from unittest.mock import patch
 
 import pytest
+from tests.features.install.installs import Installs
 from tests.features.install.oracle import TARGETS
+from tests.features.install.projects import FILES, with_modes
 from tests.features.install.sides import Sides, Twins, mounted
-from tests.features.install.test_commands import Installs
-from tests.features.install.test_like_pip import FILES, with_modes
 from tests.lib import programs
 from tests.lib.fixture_index import FixtureIndex, IndexHandler, noise, wheel
 from tests.lib.nodes import dpip, node

@@ -10,8 +10,8 @@ from pathlib import Path
 from unittest.mock import patch
 
 import pytest
+from tests.features.install.projects import FILES, project_files, source_archive, with_modes
 from tests.features.install.sides import PIPS, Sides, past_the_node
-from tests.features.install.test_like_pip import FILES, project_files, source_archive, with_modes
 from tests.lib import programs
 from tests.lib.fixture_index import Archive, FixtureIndex, wheel
 

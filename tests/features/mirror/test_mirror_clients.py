@@ -17,6 +17,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
+from tests.features.mirror.flask_mirror import PYTHONS, mirrored
 from tests.ipfs.kubo import daemon as scratch
 from tests.ipfs.kubo.kubo_client import KuboClient
 from tests.lib import programs
@@ -28,23 +29,7 @@ from tests.lib.ports import free_port
 from dpip.ipfs.cid import CID
 
 pytestmark = [pytest.mark.process, pytest.mark.timeout(900)]
-RULES = ["--allow", "flask", "--with-dependencies", "--latest", "2", "--platform", "linux"]
-PYTHONS = [f"{sys.version_info.major}.{sys.version_info.minor + more}" for more in (0, 1)]
 NOWHERE = "http://127.0.0.1:9/simple/"
-
-
-def mirrored(home: Path, *argv: str) -> None:
-    """Make a mirror of flask with its dependencies, sync it, and verify it."""
-    pythons = [arg for python in PYTHONS for arg in ("--python", python)]
-    made = dpip("mirror", "init", "--home", str(home), *RULES, *pythons, *argv)
-    assert made.returncode == 0, made.stderr
-    done = dpip("mirror", "sync", "--home", str(home), "--json")
-    assert done.returncode == 0, done.stdout + done.stderr
-    covered = json.loads(done.stdout)
-    assert covered["complete"]
-    assert covered["missing"] == 0
-    verified = dpip("store", "verify", "--home", str(home))
-    assert verified.returncode == 0, verified.stdout + verified.stderr
 
 
 def published(home: Path) -> tuple[str, str]:

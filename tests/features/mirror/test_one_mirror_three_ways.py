@@ -6,9 +6,9 @@ import json
 from pathlib import Path
 
 import pytest
-from tests.features.mirror.test_mirror_clients import mirrored
-from tests.features.published.test_installing_by_name import NOWHERE, pip, publish
-from tests.features.published.test_kubo import fetching_kubo
+from tests.features.mirror.flask_mirror import mirrored
+from tests.features.published.by_name import NOWHERE, pip, publish
+from tests.features.published.with_kubo import fetching_kubo
 from tests.lib.fixture_index import FixtureIndex, wheel
 from tests.lib.nodes import dpip, node
 from tests.lib.ports import free_port

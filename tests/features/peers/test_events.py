@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 from interop.peers import require
-from tests.faults.test_lost_cache import lose_cache
+from tests.faults.disks import lose_cache
 from tests.features.peers.processes import filenames, rid, stored_rids
 from tests.features.private.old_index import import_archives
 from tests.lib.fixture_index import FixtureIndex, wheel

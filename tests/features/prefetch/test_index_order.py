@@ -7,14 +7,13 @@ import sys
 from pathlib import Path
 
 import pytest
-from tests.features.prefetch.test_index_rules import Indexes, indexes
-from tests.features.prefetch.test_prefetch import PYTHON
+from tests.features.prefetch.prefetching import PYTHON
+from tests.features.prefetch.several_indexes import Indexes
 from tests.features.resolve.resolving import pins_in
 from tests.lib.fixture_index import wheel
 from tests.lib.nodes import dpip
 from tests.lib.programs import require
 
-__all__ = ["indexes"]
 pytestmark = pytest.mark.process
 
 # MAIN has desk 2.0, and EXTRA has only 1.0. But only EXTRA has lamp, so that shows if it is asked.

@@ -4,45 +4,21 @@ from __future__ import annotations
 
 import hashlib
 import json
-from collections.abc import Iterator
 from pathlib import Path
-from typing import NamedTuple
 
 import pytest
 from tests.features.pack.packing import tagged
-from tests.features.prefetch.test_prefetch import PYTHON, prefetch, was_downloaded
+from tests.features.prefetch.prefetching import PYTHON, prefetch, was_downloaded
+from tests.features.prefetch.several_indexes import (
+    Indexes,
+)
 from tests.lib.fixture_index import FixtureIndex, IndexHandler, wheel
-from tests.lib.nodes import dpip, node
+from tests.lib.nodes import dpip
 
 from dpip.client.changes import change
 from dpip.features.private.changes import add_upload
 
 pytestmark = pytest.mark.process
-
-
-class Indexes(NamedTuple):
-    main: FixtureIndex
-    extra: FixtureIndex
-    home: Path
-
-    def write(self, files: dict[str, str]) -> None:
-        for name, text in files.items():
-            Path(name).write_text(
-                text.replace("MAIN", self.main.url).replace("EXTRA", self.extra.url)
-            )
-
-
-@pytest.fixture
-def indexes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Indexes]:
-    (tmp_path / "project").mkdir()
-    monkeypatch.chdir(tmp_path / "project")
-    home = tmp_path / "home"
-    monkeypatch.setenv("DPIP_HOME", str(home))
-    with FixtureIndex() as main, FixtureIndex() as extra, node(home, "--index-url", main.url):
-        main.add("desk", wheel("desk", "1.0"), wheel("desk", "2.0"))
-        extra.add("desk", wheel("desk", "1.0"))
-        extra.add("lamp", wheel("lamp", "1.0"), wheel("lamp", "2.0", requires=["desk>1"]))
-        yield Indexes(main, extra, home)
 
 
 def project(requirement: str, settings: str) -> dict[str, str]:

@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 from tests.features.pack.packing import tagged
-from tests.features.prefetch.test_prefetch import PYTHON, add_source, prefetch
-from tests.features.snapshots.test_commands import create
+from tests.features.prefetch.prefetching import PYTHON, add_source, prefetch
+from tests.features.snapshots.creating import create
 from tests.lib.fixture_index import Archive, FixtureIndex, sdist, wheel
 from tests.lib.nodes import dpip, node
 

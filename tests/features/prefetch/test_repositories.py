@@ -16,7 +16,7 @@ from typing import Any
 import pytest
 from tests.air_gap.forge import Forge
 from tests.air_gap.world import ON_PYPI, sources_of
-from tests.features.snapshots.test_snapshot import export
+from tests.features.snapshots.exporting import export
 from tests.lib.fixture_index import Archive
 from tests.lib.network import COMPANY, FORGE, LOOPBACK, Certificates, Network
 from tests.lib.network_index import Gate, Index, Wheel

@@ -16,6 +16,7 @@ from typing import Any
 import pytest
 from starlette.requests import Request
 from starlette.responses import HTMLResponse, JSONResponse, Response
+from tests.features.private.importing import NEW, OLD, SOURCE, old_index, run_import
 from tests.features.team.office import GOOD, Member, Office, in_office
 from tests.features.team.office import dpip as in_home
 from tests.lib.fixture_index import Archive, FixtureIndex, sdist, wheel
@@ -24,45 +25,13 @@ from tests.lib.nodes import dpip
 from tests.parity.servers import Server, Servers
 
 from dpip.base.errors import UsageError
-from dpip.compose import CompleteNode
 from dpip.features.private import importing as private_import
 from dpip.features.private.import_source import ImportSource
 from dpip.features.private.importing import (
-    PackageImporter,
-    ProjectResult,
     choose_projects,
 )
-from dpip.features.private.packages import ImportedFile, PrivatePackages
+from dpip.features.private.packages import PrivatePackages
 from dpip.simple.page import PageRequest
-
-OLD = replace(wheel("acme-tool", "1.0", yanked="broken"), upload_time="2019-05-06T07:08:09Z")
-NEW = replace(wheel("acme-tool", "2.0"), requires_python=">=3.9")
-SOURCE = sdist("acme-tool", "2.0")
-
-
-def old_index(office: Office) -> FixtureIndex:
-    index = office.enter_context(FixtureIndex())
-    index.switches.credentials = "alice", "hunter2"
-    index.add("acme-tool", OLD, NEW, SOURCE)
-    return index
-
-
-async def run_import(node: CompleteNode, place: str, *patterns: str) -> dict[str, ProjectResult]:
-    loop = asyncio.get_running_loop()
-    settings = node.settings._replace(max_file_size=2**20)
-    async with aclosing(ImportSource(place, settings)) as source:
-
-        def accept(name: str, files: list[ImportedFile]) -> list[str]:
-            accepting = node.features.private.uploads.accept_project(
-                name, files, source.name, "root"
-            )
-            return asyncio.run_coroutine_threadsafe(accepting, loop).result()
-
-        names = await choose_projects(source, patterns)
-        extended = set(filter(node.index.routes().extends, names))
-        importer = PackageImporter(source, node.stored, accept, lambda *_: None)
-        results = await importer.run(names, extended)
-    return {result.name: result for result in results}
 
 
 async def files_of(member: Member, name: str) -> dict[str, Any]:

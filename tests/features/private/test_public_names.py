@@ -5,14 +5,14 @@ from __future__ import annotations
 import asyncio
 import json
 from pathlib import Path
-from typing import Any
 from unittest.mock import patch
 
 import pytest
 from tests.features.guard.records import command
+from tests.features.private.in_office import PATCH, TOOL, change, upload
 from tests.features.team.office import BAD, GOOD, JSON, Member, Office, dpip, in_office
 from tests.lib import nodes
-from tests.lib.fixture_index import Archive, FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex, wheel
 from tests.node.operations import operation
 
 from dpip.base.errors import UsageError
@@ -21,26 +21,10 @@ from dpip.features.guard.rules import Action, Subject
 from dpip.features.private import changes
 from dpip.features.private.packages import PrivatePackages
 from dpip.features.private.public_names import NOT_CHECKED
-from dpip.simple.archive_metadata import describe
 from dpip.simple.routing import uploads_of
-from dpip.simple.upload import Upload, UploadForbidden
+from dpip.simple.upload import UploadForbidden
 
-PATCH, TOOL = wheel("demo", "1.0+acme1"), wheel("acme-tool", "1.0")
 UV_LOCK = 'uv/0.13.15 {"subcommand":["lock"]}'
-
-
-async def upload(office: Office, archive: Archive) -> str:
-    path = office.folder / archive.filename
-    path.write_bytes(archive.content)
-    made = describe(path, archive.filename, archive.filename.partition("-")[0].replace("_", "-"))
-    sent = Upload(made, path, len(archive.content), archive.sha256, "builder")
-    return await office.server.features.private.uploads.accept(sent)
-
-
-async def change(office: Office, name: str, **arguments: Any) -> None:
-    await operation(office.server.features.private.admin_handlers, name)(
-        project="demo", user="root", **arguments
-    )
 
 
 async def files(office: Office, url: str, **headers: str) -> set[str] | int:

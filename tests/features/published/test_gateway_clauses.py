@@ -12,11 +12,11 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 from tests.attacks.uploading import upload
-from tests.features.published.test_ipfs_content import RECORD, ask
+from tests.features.published.asking import RECORD, ask
 from tests.ipfs.gateway import fixtures as made
+from tests.ipfs.gateway.asking import over_http
 from tests.ipfs.gateway.checking import check
 from tests.ipfs.gateway.clauses import OURS
-from tests.ipfs.gateway.test_clauses import over_http
 from tests.lib.fixture_index import wheel
 from tests.lib.nodes import dpip, node
 

@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import json
-import subprocess
-import sys
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
 from filelock import FileLock
+from tests.features.published.by_name import NOWHERE, pip, publish
 from tests.lib.fixture_index import FixtureIndex, wheel
 from tests.lib.nodes import AnyNode, dpip, node
 from tests.lib.waiting import until
@@ -19,22 +18,7 @@ from dpip.ipfs.ipns.keys import PrivateKey
 
 pytestmark = pytest.mark.process
 
-NOWHERE = "http://127.0.0.1:9/simple/"
 NAME = PrivateKey.from_seed(bytes(32)).name.encode("k")
-
-
-def pip(index_url: str, into: Path, *argv: str) -> subprocess.CompletedProcess[str]:
-    command = [sys.executable, "-m", "pip", "install", "--no-cache-dir", "--target", str(into)]
-    return subprocess.run(
-        [*command, "--index-url", index_url, *argv],
-        capture_output=True, text=True, check=False, timeout=90,
-    )  # fmt: skip
-
-
-def publish(home: Path) -> str:
-    done = dpip("index", "publish", "--json", DPIP_HOME=str(home))
-    assert done.returncode == 0, done.stderr
-    return str(json.loads(done.stdout)["name"])
 
 
 @pytest.fixture

@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
-from tests.features.published.following.test_following import ask, get, run
+from tests.features.published.following.commands import ask, get, run
 from tests.ipfs.gateway.asking import Reply
 from tests.ipfs.kubo import daemon as scratch
 from tests.lib import programs

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import http.client
 import json
 import subprocess
 import sys
@@ -12,6 +11,7 @@ import zipfile
 from typing import TYPE_CHECKING, Any
 
 import pytest
+from tests.features.published.asking import RECORD, ask
 from tests.ipfs.conformance.archive_store import put
 from tests.ipfs.trees import add_to_home, has_all
 from tests.lib.nodes import dpip, node
@@ -29,20 +29,6 @@ if TYPE_CHECKING:
     from dpip.ipfs.cid import CID
 
 pytestmark = pytest.mark.process
-
-RECORD = "application/vnd.ipfs.ipns-record"
-
-
-def ask(
-    url: str, path: str, method: str = "GET", body: bytes | None = None, **headers: str
-) -> tuple[int, bytes]:
-    connection = http.client.HTTPConnection(urllib.parse.urlsplit(url).netloc, timeout=20)
-    named = {name.replace("_", "-"): value for name, value in headers.items()}
-    connection.request(method, path, body, named)
-    response = connection.getresponse()
-    answer = response.status, response.read()
-    connection.close()
-    return answer
 
 
 @pytest.mark.parametrize(

@@ -5,8 +5,6 @@ from __future__ import annotations
 import datetime as dt
 import ipaddress
 import json
-import subprocess
-import sys
 import time
 import urllib.error
 import urllib.request
@@ -19,7 +17,8 @@ import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
-from tests.features.published.following.test_following import ask, run
+from tests.features.published.following.commands import ask, run
+from tests.features.published.with_kubo import fetching_kubo, install, mounted
 from tests.ipfs.kubo import daemon as scratch
 from tests.ipfs.kubo.kubo_client import KuboClient
 from tests.ipfs.swarms import pair
@@ -32,24 +31,12 @@ from tests.lib.waiting import until
 from dpip.features.published.kubo import FULL_INTERVAL, KuboConnection
 from dpip.home import Home
 from dpip.ipfs.cid import CID
-from dpip.ipfs.kubo.rpc import Kubo
 from dpip.settings import Settings
 from dpip.store.archives.content_store import opened
 from dpip.store.archives.owner_files import OwnerFiles
 from dpip.store.databases import Databases
 
 pytestmark = pytest.mark.process
-
-
-def mounted(rpc: Kubo, name: str) -> CID | None:
-    return rpc.files_cid(f"/dpip/{name}")
-
-
-def install(index_url: str, into: Path) -> None:
-    command = [sys.executable, "-m", "pip", "install", "--no-cache-dir", "--target", str(into)]
-    subprocess.run(
-        [*command, "--index-url", index_url, "demo"], check=True, capture_output=True, timeout=90
-    )
 
 
 @contextmanager
@@ -98,25 +85,6 @@ def certificate(folder: Path) -> tuple[str, str]:
     )
     (folder / "key.pem").write_bytes(private)
     return str(folder / "cert.pem"), str(folder / "key.pem")
-
-
-@contextmanager
-def fetching_kubo(folder: Path, router: str) -> Iterator[scratch.Kubo]:
-    """A daemon whose only peer is the node, by delegated routing."""
-    daemon = scratch.create(
-        programs.require("kubo"),
-        folder,
-        Routing={"Type": "delegated", "DelegatedRouters": [router]},
-        Ipns={"DelegatedPublishers": [router]},
-        HTTPRetrieval={"Enabled": True, "TLSInsecureSkipVerify": True},
-        Gateway={"NoFetch": False},
-        Internal={"Bitswap": {"ProviderSearchDelay": "1ms"}},
-    )
-    daemon.start()
-    try:
-        yield daemon
-    finally:
-        daemon.stop()
 
 
 @pytest.mark.full_except("http")

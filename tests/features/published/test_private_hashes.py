@@ -7,7 +7,8 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from tests.features.snapshots.test_snapshot import export
+from tests.features.published.stored_files import store
+from tests.features.snapshots.exporting import export
 from tests.lib.fixture_index import Archive, FixtureIndex, wheel
 from tests.lib.nodes import dpip, node
 
@@ -21,7 +22,7 @@ from dpip.ipfs.unixfs.traverse import walk
 from dpip.simple.model import File, Project
 from dpip.store.archives.content_store import opened
 from dpip.store.archives.owner_files import OwnerFiles, ReaderFiles
-from dpip.store.catalog.records import ArchiveRecord, PageRecord
+from dpip.store.catalog.records import PageRecord
 from dpip.store.databases import Databases
 
 COMPANY = "https://company.example/simple/"
@@ -32,16 +33,6 @@ def put_page(home: Path, name: str, archive: Archive, source: str = "upstream") 
     with Databases(home) as databases:
         record = PageRecord(name, 1.0, source=source)
         databases.catalog.put_page(record, Project(name, (file,))).result()
-
-
-def store(home: Path, archive: Archive) -> None:
-    with opened(home) as archives, Databases(home) as databases:
-        (part := archives.files.scratch / "part").write_bytes(archive.content)
-        archives.files.put(part, archive.sha256, archive.filename)
-        archives.add(archive.sha256, split=False)
-        size = len(archive.content)
-        record = ArchiveRecord(archive.sha256, archive.filename, size, None, "upstream", 1.0)
-        databases.catalog.put_archive(record).result()
 
 
 def route(home: Path, archive: Archive) -> None:

@@ -11,7 +11,7 @@ from unittest.mock import patch
 from urllib.parse import urlsplit
 
 import pytest
-from tests.features.published.following.test_following import ask, get, run
+from tests.features.published.following.commands import ask, get, run
 from tests.ipfs.trees import has_all
 from tests.lib.fixture_index import wheel
 from tests.lib.nodes import dpip, node

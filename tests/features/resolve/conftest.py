@@ -4,8 +4,11 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from tests.cli.projects import checkout_fixture
 from tests.features.resolve.resolving import Resolve
 from tests.lib.fixture_index import FixtureIndex
+
+__all__ = ["checkout_fixture"]
 
 
 @pytest.fixture

@@ -3,7 +3,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from tests.cli.projects import Checkout, checkout_fixture  # noqa: F401
+from tests.cli.projects import Checkout
 
 from dpip.resolver.search import diagnosis
 

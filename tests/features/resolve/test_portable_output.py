@@ -11,8 +11,8 @@ import venv
 from pathlib import Path
 
 import pytest
-from tests.cli.projects import Checkout, checkout_fixture, commit, git, project  # noqa: F401
-from tests.features.resolve.test_direct_locks import FILES, tarball
+from tests.cli.projects import Checkout, commit, git, project
+from tests.features.resolve.local_project import FILES, tarball
 from tests.lib import programs
 from tests.lib.fixture_index import Archive, wheel
 

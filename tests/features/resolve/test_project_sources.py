@@ -9,8 +9,8 @@ import tomllib
 import zipfile
 
 import pytest
-from tests.cli.projects import Checkout, checkout_fixture, commit, project  # noqa: F401
-from tests.features.resolve.test_direct_locks import FILES
+from tests.cli.projects import Checkout, commit, project
+from tests.features.resolve.local_project import FILES
 from tests.lib.fixture_index import wheel
 from tests.lib.programs import ROOT
 

@@ -10,13 +10,13 @@ import sys
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
-from typing import Any
 
 import pytest
 from tests.docs.tutorial import UNSHARE
-from tests.features.prefetch.test_prefetch import add_source, prefetch
-from tests.features.prefetch.test_urls import UNKNOWN_BACKEND, Forge, install, installed
-from tests.features.snapshots.test_snapshot import export
+from tests.features.prefetch.archives_by_url import UNKNOWN_BACKEND, Forge, install, installed
+from tests.features.prefetch.prefetching import add_source, prefetch
+from tests.features.snapshots.creating import create, locked_project
+from tests.features.snapshots.exporting import export
 from tests.ipfs.kubo import daemon as kubo
 from tests.lib import installers, programs
 from tests.lib.fixture_index import FixtureIndex, wheel
@@ -54,21 +54,6 @@ def index() -> Iterator[FixtureIndex]:
     with FixtureIndex() as index:
         add_releases(index)
         yield index
-
-
-def create(home: Path, *argv: str | Path, **environ: str) -> dict[str, Any]:
-    done = dpip("snapshot", "create", "--json", *map(str, argv), DPIP_HOME=str(home), **environ)
-    assert done.returncode == 0, done.stdout + done.stderr
-    found: dict[str, Any] = json.loads(done.stdout)
-    return found
-
-
-def locked_project(folder: Path, text: str, variables: dict[str, str]) -> Path:
-    folder.mkdir()
-    (folder / "pyproject.toml").write_text(text)
-    argv = [str(programs.require("uv")), "lock", "-q", "--no-cache", "--python", sys.executable]
-    subprocess.run(argv, cwd=folder, env=os.environ | variables, check=True)
-    return folder
 
 
 def sync_without_a_network(

@@ -9,14 +9,14 @@ import json
 import os
 import sys
 import tracemalloc
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from contextlib import aclosing
 from pathlib import Path
 from typing import Any
 from unittest.mock import Mock
 
 import pytest
-from tests.ipfs.stores import multihashes
+from tests.features.snapshots.exporting import export, state
 from tests.ipfs.trees import add_tree, write_tree
 from tests.lib.fixture_index import Archive, noise, sdist, wheel
 from tests.lib.timeouts import patient
@@ -24,7 +24,6 @@ from tests.lib.timeouts import patient
 from dpip import settings
 from dpip.__main__ import main
 from dpip.base.errors import DiskFull
-from dpip.features.private.packages import PrivatePackages
 from dpip.features.published import ipfs_content
 from dpip.features.published.following.fallback_files import fallback_files
 from dpip.features.published.following.subscribed import PublishedIndex
@@ -32,24 +31,14 @@ from dpip.features.published.indexes import Subscription
 from dpip.features.published.own_index import publish
 from dpip.features.published.tree import FILE_LIST
 from dpip.features.snapshots import importing
-from dpip.features.snapshots.snapshot import (
-    Snapshot,
-    SnapshotFile,
-    blocks_of,
-    make_snapshot,
-    write_car,
-)
-from dpip.home import Home
 from dpip.ipfs import car, unixfs
 from dpip.ipfs.blockstore import Block, MemoryBlockstore
 from dpip.ipfs.cid import CID, DAG_PB
 from dpip.ipfs.disk.garbage import collect
 from dpip.ipfs.disk.leaves import ArchiveBlockstore
-from dpip.ipfs.disk.pins import Pins
 from dpip.ipfs.unixfs import dag, files
 from dpip.ipfs.unixfs.traverse import walk
 from dpip.simple.model import File, Project
-from dpip.simple.names import project_from_filename
 from dpip.simple.routing import Routes
 from dpip.store.archives.content_store import NotInStore, opened
 from dpip.store.archives.owner_files import OwnerFiles
@@ -62,23 +51,6 @@ LAMP, NEW_LAMP = (wheel("lamp", version, files=DATA) for version in ("1.0", "2.0
 OIL, SECRET = sdist("oil", "1.0"), wheel("secret", "1.0", size=50_000)
 
 
-def export(
-    path: Path, public: Sequence[Archive], private: Sequence[Archive] = (), since: CID | None = None
-) -> Snapshot:
-    """Write a snapshot, in a home beside the file."""
-    with opened(path.parent / "maker") as archives, path.open("wb") as file:
-
-        def stored(archive: Archive) -> SnapshotFile:
-            (part := archives.files.scratch / "part").write_bytes(archive.content)
-            archives.files.put(part, archive.sha256, archive.filename)
-            project = project_from_filename(archive.filename) or ""
-            return SnapshotFile(project, archive.filename, archive.sha256, len(archive.content))
-
-        made = make_snapshot(archives, [*map(stored, public)], [*map(stored, private)], max)
-        write_car(made, file, blocks_of(made.blocks, since) if since else (), max)
-    return made
-
-
 @pytest.fixture
 def use(capsys: pytest.CaptureFixture[str]) -> Use:
     def run(path: Path, *argv: str, code: int = 0) -> str:
@@ -87,20 +59,6 @@ def use(capsys: pytest.CaptureFixture[str]) -> Use:
         return printed.err if code else printed.out
 
     return run
-
-
-def state() -> object:
-    """Return everything that an import changes."""
-    config = settings.load()
-    with opened(config.home) as archives, Databases(config.home) as databases:
-        return (
-            config.followed_indexes,
-            sorted(Home(config.home).archives.rglob("*")),
-            sorted(multihashes(archives.store)),
-            list(Pins(archives.store)),
-            list(databases.catalog.archives()),
-            PrivatePackages(databases.state).projects(),
-        )
 
 
 def read(root: CID, path: str) -> bytes:
@@ -463,7 +421,7 @@ def test_a_private_file_cannot_be_moved_to_another_project(
     """Its own project would be left without files, and so come from upstream."""
     export(tmp_path / "a.car", [], [SECRET])
     use(tmp_path / "a.car", "--include-private")
-    monkeypatch.setattr(f"{__name__}.project_from_filename", lambda _: "other")
+    monkeypatch.setattr(f"{export.__module__}.project_from_filename", lambda _: "other")
     export(tmp_path / "b.car", [], [SECRET])
     assert "already exists" in use(tmp_path / "b.car", "--include-private", code=1)
     main(["snapshot", "show", str(tmp_path / "b.car")])

@@ -12,6 +12,7 @@ from unittest.mock import patch
 import pytest
 from starlette.responses import RedirectResponse
 from tests.features.guard.records import aged, command, record
+from tests.features.team.company_index import TOOL, company_index
 from tests.features.team.office import BAD, GOOD, Office, dpip, in_office
 from tests.lib.fixture_index import FixtureIndex, wheel
 from tests.lib.waiting import until_async
@@ -29,21 +30,9 @@ from dpip.settings import Settings
 from dpip.simple.routing import TEAM, Routes, add_team_routes
 from dpip.simple.upload import UploadForbidden
 
-TOOL, IMPOSTOR = wheel("acme-tool", "1.0"), wheel("acme-tool", "99.0")
-
 
 def age(members: Members, member: str, seconds: float) -> None:
     members._seen[member] = Contact(members._seen[member].at - seconds)
-
-
-def company_index(office: Office) -> FixtureIndex:
-    """Route `acme-*` to an index with a password; a stranger has such a name on the public one."""
-    company = office.enter_context(FixtureIndex())
-    company.switches.credentials = ("reader", "hunter2")
-    company.add("acme-tool", TOOL)
-    office.index.add("acme-tool", IMPOSTOR)
-    office.route("acme-*", company.url)
-    return company
 
 
 @in_office()

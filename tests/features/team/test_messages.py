@@ -10,9 +10,9 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 import pytest
-from tests.cli.commands.test_setup import PIP, PROJECT, in_new_shell, index, run, user
+from tests.cli.commands.new_user import PIP, PROJECT, in_new_shell, index, run, user
 from tests.features.guard.records import command
-from tests.features.team.test_story import TEAM, code_in
+from tests.features.team.guides import TEAM, code_in
 from tests.lib.fixture_index import FixtureIndex, wheel
 from tests.lib.nodes import LocalNode, dpip, node
 from tests.lib.programs import require

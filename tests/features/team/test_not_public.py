@@ -6,9 +6,9 @@ from pathlib import Path
 from unittest.mock import patch
 
 import pytest
-from tests.features.private.test_import import NEW, old_index, run_import
+from tests.features.private.importing import NEW, old_index, run_import
+from tests.features.team.company_index import IMPOSTOR, TOOL, company_index
 from tests.features.team.office import GOOD, Member, Office, in_office
-from tests.features.team.test_members import IMPOSTOR, TOOL, company_index
 from tests.lib.fixture_index import Archive, FixtureIndex
 
 from dpip.__main__ import main

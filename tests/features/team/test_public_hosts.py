@@ -16,12 +16,12 @@ from urllib.parse import urljoin
 
 import aiohttp
 import pytest
-from tests.features.team.office import JSON, Office, dpip, in_office
+from tests.features.team.listed_hosts import CPU, CUDA, ask, file_at, listed_index, pin
+from tests.features.team.office import Office, dpip, in_office
 from tests.lib import programs
 from tests.lib.fixture_index import Archive, FixtureIndex, wheel
 from tests.lib.waiting import until_async
 from tests.node.relay.as_proxy import relay
-from yarl import URL
 
 from dpip.base.http.credentials import basic
 from dpip.base.http.public_hosts import PublicHosts
@@ -30,46 +30,15 @@ from dpip.cache.files.downloads import MAX_ATTEMPTS
 from dpip.client.setup.setup import uv_values
 from dpip.features.guard.rules import Action
 from dpip.ipc.relay_protocol import INDEX_AUTHORIZATION
-from dpip.ipfs.disk import Pins
 from dpip.node.relay import public_indexes
 from dpip.store.catalog.tombstones import YANK_REASON
 
-CPU, CUDA = wheel("lamp", "1.0", size=1000), wheel("lamp", "1.0", size=1001)
 SECRET = wheel("acme", "1.0")
-
-
-def listed_index(office: Office, archive: Archive = CPU) -> FixtureIndex:
-    """Start an index, and add it to the list of the team server."""
-    index = office.enter_context(FixtureIndex())
-    index.add("lamp", archive)
-    defaults = office.server.core.defaults
-    defaults.public_hosts = PublicHosts([*defaults.public_hosts.entries, index.origin])
-    return index
-
-
-def file_at(index: FixtureIndex, archive: Archive = CPU) -> str:
-    return f"{index.origin}/packages/{archive.filename}"
 
 
 def downloads(index: FixtureIndex) -> int:
     whole = (seen for seen in index.requests if "range" not in seen.headers)
     return sum(seen.path.endswith(".whl") for seen in whole)
-
-
-async def ask(office: Office, url: str, **headers: str) -> bytes | int:
-    """Ask the server in the place of a host, as somebody without a token."""
-    target = f"{office.url}/upstream/{url.partition('://')[2]}"
-    with contextlib.suppress(aiohttp.ClientPayloadError):
-        async with office.session.get(
-            URL(target, encoded=True), headers=JSON | headers
-        ) as response:
-            return await response.read() if response.status == 200 else response.status
-    return 0
-
-
-def pin(office: Office, archive: Archive) -> None:
-    stored = office.server.stored
-    Pins(stored.blocks).add(stored.contents.add(archive.sha256).root, "mine")
 
 
 async def store_secret(office: Office) -> None:

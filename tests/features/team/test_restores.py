@@ -13,13 +13,13 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 import pytest
 from tests.features.guard.records import command
-from tests.features.private.test_public_names import upload
+from tests.features.private.in_office import upload
 from tests.features.team.office import Member, Office, dpip, in_office
 from tests.lib import nodes, uploading
 from tests.lib.fixture_index import FixtureIndex, wheel
 from tests.lib.timeouts import patient
 from tests.node.operations import operation
-from tests.store.state.test_shared_state import secondary_of
+from tests.store.state.secondaries import secondary_of
 
 from dpip.base.invitation import Invitation
 from dpip.features.guard.policy.store import team_rules

@@ -6,10 +6,10 @@ import asyncio
 import json
 from typing import Any
 
-from tests.features.private.test_public_names import TOOL, upload
-from tests.features.snapshots.test_snapshot import export
+from tests.features.private.in_office import TOOL, upload
+from tests.features.snapshots.exporting import export
+from tests.features.team.listed_hosts import ask
 from tests.features.team.office import Office, dpip, in_office
-from tests.features.team.test_public_hosts import ask
 from tests.lib.fixture_index import wheel
 from tests.node.relay.as_proxy import relay
 

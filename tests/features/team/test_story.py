@@ -16,15 +16,15 @@ from pathlib import Path
 
 import pytest
 from tests.features.peers.transfer.lab import inside, is_supported
+from tests.features.team.guides import TEAM, code_in
 from tests.lib.fixture_index import wheel
 from tests.lib.lan import TEAM_HOST, Machine, Network
 from tests.lib.network_index import COMPANY_WHEELS, Wheel
-from tests.lib.programs import INSTALLED_DPIP, ROOT, absent, require
+from tests.lib.programs import INSTALLED_DPIP, absent, require
 from tests.lib.waiting import until
 from tests.parity.servers import INDEX_PATHS, Servers, upload_to_devpi
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(1200)]
-TEAM = f"https://{TEAM_HOST}/python"
 REASON = "demo==1.1 is blocked by the team server: steals tokens"
 CHAIR, PATCHED_CHAIR = wheel("chair", "1.0"), Wheel("chair", "1.0+acme1", "company")
 LOCKS = ("uv.lock", "poetry.lock", "pylock.toml")
@@ -59,12 +59,6 @@ SETTINGS = {
 }  # fmt: skip
 NEW_ENVIRONMENT = "uv venv -q --clear;"
 POETRY = "dpip run -- poetry --no-cache"
-
-
-def code_in(guide: str, section: str, language: str) -> str:
-    """Return the first block in a language below a heading of a guide."""
-    text = (ROOT / "docs" / "how-to" / guide).read_text("utf-8").partition(f"## {section}\n")[2]
-    return text.split(f"```{language}\n")[1].partition("```")[0]
 
 
 class Story:

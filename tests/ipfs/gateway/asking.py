@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
+import http.client
 import io
+import urllib.parse
 from dataclasses import dataclass, field
 from functools import partial
 from typing import TYPE_CHECKING, Any
@@ -136,3 +138,17 @@ def world() -> World:
     }  # fmt: skip
     made.app = partial(serve, ContentSource(made.store, made.records, lambda: made.now))
     return made
+
+
+def over_http(url: str, method: str, path: str, headers: dict[str, str]) -> Reply:
+    """Send a request to a server."""
+    connection = http.client.HTTPConnection(urllib.parse.urlsplit(url).netloc, timeout=30)
+    connection.request(method, path, headers=headers)
+    response = connection.getresponse()
+    found: dict[str, str] = {}
+    for name, value in response.getheaders():
+        text = value.encode("latin-1").decode()
+        found[name.lower()] = ", ".join(filter(None, (found.get(name.lower()), text)))
+    reply = Reply(response.status, found, response.read(), complete=True)
+    connection.close()
+    return reply

@@ -3,14 +3,12 @@
 from __future__ import annotations
 
 import functools
-import http.client
 import time
-import urllib.parse
 from typing import TYPE_CHECKING
 
 import pytest
 from tests.ipfs.gateway import fixtures as made
-from tests.ipfs.gateway.asking import Reply, World
+from tests.ipfs.gateway.asking import Reply, World, over_http
 from tests.ipfs.gateway.checking import check
 from tests.ipfs.gateway.clauses import EVERY, OURS
 
@@ -58,20 +56,6 @@ def theirs(fixtures: made.Fixtures, kubo: Kubo) -> Kubo:
     for name, raw in fixtures.records.items():
         kubo.rpc("name/put", name, body=raw, allow_offline=True, force=True)
     return kubo
-
-
-def over_http(url: str, method: str, path: str, headers: dict[str, str]) -> Reply:
-    """Send a request to a server."""
-    connection = http.client.HTTPConnection(urllib.parse.urlsplit(url).netloc, timeout=30)
-    connection.request(method, path, headers=headers)
-    response = connection.getresponse()
-    found: dict[str, str] = {}
-    for name, value in response.getheaders():
-        text = value.encode("latin-1").decode()
-        found[name.lower()] = ", ".join(filter(None, (found.get(name.lower()), text)))
-    reply = Reply(response.status, found, response.read(), complete=True)
-    connection.close()
-    return reply
 
 
 @pytest.mark.parametrize("clause", EVERY, ids=str)

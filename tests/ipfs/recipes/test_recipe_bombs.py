@@ -8,55 +8,17 @@ from collections.abc import Callable
 
 import pytest
 from tests.ipfs.archive.made import stop_tracing
+from tests.ipfs.recipes.bombs import Bomb
 
 from dpip.ipfs.archive import spool
-from dpip.ipfs.blockstore import Block, MemoryBlockstore
-from dpip.ipfs.cid import CID, DAG_PB
-from dpip.ipfs.codecs import dagpb
+from dpip.ipfs.cid import CID
 from dpip.ipfs.errors import IpfsError
-from dpip.ipfs.recipes import content, plan, recipe
+from dpip.ipfs.recipes import plan, recipe
 from dpip.ipfs.recipes.exporter import rebuild
 from dpip.ipfs.unixfs import nodes
 
-SIZE = 100_000
 MOST = 400 * 2**20
 HEAD = 2**21 - 512
-
-
-class Bomb:
-    """Creates a recipe for an archive of 100 kB."""
-
-    def __init__(self) -> None:
-        self.store = MemoryBlockstore()
-
-    def file(self, data: bytes) -> dagpb.Link:
-        file = content.store(memoryview(data), lambda block: self.store.put([block]))
-        return dagpb.Link(file.cid, "", file.tsize)
-
-    def node(self, data: bytes, *links: dagpb.Link) -> dagpb.Link:
-        block = dagpb.encode(dagpb.PBNode(links, data))
-        cid = CID.of(block, DAG_PB)
-        self.store.put([Block(cid, block)])
-        return dagpb.Link(cid, "", len(block))
-
-    def folder(self, **links: dagpb.Link) -> dagpb.Link:
-        return self.node(
-            nodes.DIRECTORY,
-            *(dagpb.Link(link.cid, name, link.tsize) for name, link in links.items()),
-        )
-
-    def recipe(
-        self, rows: bytes, members: dagpb.Link | None = None, kind: str = recipe.TAR_GZ
-    ) -> CID:
-        end = (b"PK\x05\x06" + bytes(18)).hex()
-        about = recipe.RecipeInfo(kind, SIZE, "0" * 64, ("zlib:6",), end=end, encoder=1)
-        parts = {
-            recipe.ABOUT: self.file(recipe.encode(about)),
-            recipe.MEMBERS: members or self.folder(),
-            recipe.PLAN: self.file(rows),
-            recipe.TIMES: self.file(b""),
-        }
-        return self.folder(**parts).cid
 
 
 def tar_head(name: str, kind: bytes = tarfile.DIRTYPE) -> bytes:

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from tests.features.guard.records import aged, ask, command, path_of
 from tests.features.peers.processes import page
-from tests.features.published.following.test_following import follow, run, sync
+from tests.features.published.following.commands import follow, run, sync
 from tests.lib.fixture_index import Archive, FixtureIndex, wheel
 from tests.lib.nodes import LocalNode, dpip, node
 from tests.lib.uploading import token, upload

@@ -24,8 +24,8 @@ from typing import Any
 
 import httptools
 from tests.lib.isolation import isolate
-from tests.node.http.test_requests import ANSWERED, LAST, REFUSED, bodies, echo, statuses
-from tests.node.http.test_server import connected, running
+from tests.node.http.sample_requests import ANSWERED, LAST, REFUSED, bodies, echo, statuses
+from tests.node.http.serving import connected, running
 from tests.node.http.wire import converse
 
 VALID = [request for request, _ in ANSWERED.values()]

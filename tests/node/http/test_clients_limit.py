@@ -12,7 +12,7 @@ from typing import Any, cast
 
 import pytest
 from tests.lib.systems import needs_limits
-from tests.node.http.test_server import body_of, connected, get, hello, loop_factory, running, talk
+from tests.node.http.serving import body_of, connected, get, hello, loop_factory, running, talk
 
 from dpip.base.system.sockets import client_network
 from dpip.node.http.connection import GRACE_PERIOD, ClientConnections

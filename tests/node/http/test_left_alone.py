@@ -18,7 +18,7 @@ from tests.lib.fixture_index import noise, wheel
 from tests.lib.nodes import dpip, node, node_process
 from tests.lib.ports import free_port
 from tests.lib.waiting import until
-from tests.node.http.test_server import self_signed
+from tests.node.http.serving import self_signed, with_tls
 from tests.store.homes import add_uploads
 
 pytestmark = pytest.mark.process
@@ -27,10 +27,6 @@ pytestmark = pytest.mark.process
 def listens(port: int | None, host: str = "127.0.0.1") -> bool:
     with socket.socket() as client:
         return client.connect_ex((host, port)) == 0
-
-
-def with_tls(folder: Path, port: int) -> dict[str, str]:
-    return {"DPIP_TLS_FILES": ",".join(self_signed(folder)), "DPIP_TLS_PORT": str(port)}
 
 
 def test_an_expired_certificate_is_a_problem_until_it_is_renewed(tmp_path: Path) -> None:

@@ -5,11 +5,7 @@ from __future__ import annotations
 import contextlib
 import hashlib
 import json
-import os
-import shutil
-import sys
 import time
-import venv
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
@@ -23,10 +19,20 @@ from tests.lib.fixture_index import Archive, FixtureIndex, wheel
 from tests.lib.network import COMPANY, Certificates, Network, Response
 from tests.lib.network_index import JSON, Index
 from tests.lib.nodes import LocalNode, dpip, node
-from tests.lib.programs import require
 from tests.lib.timeouts import expiring
 from tests.lib.waiting import until
-from tests.node.relay.test_relay import FILE, INDEX, LAMP, PAGE, Command, World
+from tests.node.index.deleted_release import (
+    FORGED,
+    GONE,
+    OLD,
+    download,
+    home,
+    index,
+    uv_install,
+    uv_sync,
+    yanked,
+)
+from tests.node.relay.proxied_node import FILE, INDEX, LAMP, PAGE, Command, World
 
 from dpip.base.timeouts import VARIABLE
 from dpip.cache.pages.writes import PageWrites
@@ -38,49 +44,17 @@ from dpip.store.catalog.file_records import FileRecord
 from dpip.store.catalog.tombstones import CLAIMED, WHY_DELETED, YANK_REASON
 from dpip.store.state.prefetched import keep_prefetched
 
+__all__ = ["home", "index"]  # fixtures
 pytestmark = pytest.mark.process
-OLD, GONE = wheel("demo", "1.0"), wheel("demo", "2.0", requires_python=">=3.8")
 PROMPT_GUARD = {"file_decision": 1e-6, "quiet_guard": 0}
-FORGED = wheel("demo", "2.0", files={"forged.py": b""})
 HASHED = f"demo==2.0 --hash=sha256:{GONE.sha256}\n"
 LAMP_HASH = hashlib.sha256(LAMP.content).hexdigest()
-
-
-@pytest.fixture
-def index(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[FixtureIndex]:
-    """The upstream of all nodes, and the index of all tools."""
-    with FixtureIndex() as fixture:
-        fixture.switches.serial = None
-        fixture.add("demo", OLD, GONE)
-        monkeypatch.chdir(tmp_path)
-        monkeypatch.delenv("VIRTUAL_ENV", raising=False)
-        own = {"DPIP_PAGE_MAX_AGE": "0", "PIP_NO_CACHE_DIR": "1", "UV_NO_CACHE": "1"}
-        urls = dict.fromkeys(("DPIP_INDEX_URL", "PIP_INDEX_URL", "UV_DEFAULT_INDEX"), fixture.url)
-        for name, value in (own | urls | {"UV_PYTHON": sys.executable}).items():
-            monkeypatch.setenv(name, value)
-        yield fixture
 
 
 @pytest.fixture(autouse=True)
 def _fresh_decisions(monkeypatch: pytest.MonkeyPatch) -> None:
     """The guard reuses its decision about a file for a moment, and these tests are faster."""
     monkeypatch.setenv(VARIABLE, expiring(**PROMPT_GUARD)[VARIABLE])
-
-
-@pytest.fixture
-def home() -> Path:
-    return Path(os.environ["DPIP_HOME"])
-
-
-def download(running: LocalNode) -> None:
-    assert filenames(running.url, "demo") == [OLD.filename, GONE.filename]
-    assert ask(running.url + path_of(GONE)) == (200, GONE.content)
-    running.wait_until_idle()
-
-
-def yanked(running: LocalNode) -> list[str]:
-    files = (page(running.url, "demo") or {"files": []})["files"]
-    return [file["filename"] for file in files if file.get("yanked") == YANK_REASON]
 
 
 def said(*argv: str, fails: bool = False) -> str:
@@ -90,10 +64,6 @@ def said(*argv: str, fails: bool = False) -> str:
     lines = [line for line in done.stderr.splitlines() if line.startswith("dpip: ")]
     assert len(lines) == 1, done.stderr
     return lines[0]
-
-
-def uv_install(*argv: str) -> tuple[str, ...]:
-    return "run", "--", str(require("uv")), "pip", "install", "--target", "target", *argv
 
 
 @contextlib.contextmanager
@@ -168,15 +138,6 @@ def test_a_pylock_file_and_the_pins_of_an_output_file_stay_usable(
         assert WHY_DELETED in dpip(*resolve, "--no-cache-dir").stderr
         assert GONE.sha256 in Path("pylock.toml").read_text()
         assert WHY_DELETED in said("download", "-r", "pylock.toml")
-
-
-def uv_sync(index: FixtureIndex, folder: Path) -> tuple[str, ...]:
-    """Make a project whose lock file has the URL of GONE; return the command that installs it."""
-    installers.lock("uv", index.url, folder / "made", "demo==2.0")
-    for name in ("pyproject.toml", "uv.lock"):
-        shutil.copy(folder / "made" / name, name)
-    venv.create(".venv", symlinks=os.name != "nt")
-    return "run", "--", str(require("uv")), "sync", "--locked", "--reinstall"
 
 
 @pytest.mark.full_except("store")

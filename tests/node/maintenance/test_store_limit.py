@@ -13,7 +13,7 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from tests.cli.commands.store.test_gc import FETCHED, UPLOADED, store
+from tests.cli.commands.store.stored_files import FETCHED, UPLOADED, store
 from tests.features.peers.transfer.lab import CountingIndex
 from tests.features.prefetch.reading.first_step import read
 from tests.lib.fixture_index import wheel

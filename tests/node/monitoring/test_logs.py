@@ -7,7 +7,7 @@ import time
 from pathlib import Path
 
 import pytest
-from tests.faults.test_background_work import ask
+from tests.faults.asking import ask
 from tests.faults.upstream import FaultyIndex
 from tests.lib.fixture_index import wheel
 from tests.lib.nodes import node, node_process

@@ -3,12 +3,9 @@
 from __future__ import annotations
 
 import os
-import subprocess
 import sys
-import venv
-from collections.abc import Iterator
 from contextlib import closing
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -16,103 +13,20 @@ from pip._internal.models.index import PyPI
 from tests.lib import programs
 from tests.lib.fixture_index import FixtureIndex, sdist, wheel
 from tests.lib.nodes import dpip, node
-from tests.lib.public_index import PublicIndex
 from tests.lib.uploading import token, upload
 from tests.lib.warm_start import DPIP
+from tests.node.relay.locking_tools import (
+    PYPROJECT,
+    TOOLS,
+    Place,
+)
 
 from dpip.client.setup.setup import uv_values
 from dpip.store.catalog.catalog import Catalog
 
 pytestmark = pytest.mark.process
 
-PYPROJECT = """
-[project]
-name = "example"
-version = "0"
-requires-python = "==3.*"
-dependencies = ["demo"]
-[tool.poetry]
-package-mode = false
-[tool.pdm]
-distribution = false
-"""
 PIP = (sys.executable, "-m", "pip")
-
-
-@dataclass(frozen=True)
-class Tool:
-    """How a tool locks, installs from the lock, and again without its cache."""
-
-    lock: tuple[str, ...]
-    installs: tuple[tuple[str, ...], ...]
-    file: str
-
-
-TOOLS = {
-    "uv": Tool(("lock",), (("sync", "--locked"), ("sync", "--frozen")), "uv.lock"),
-    "poetry": Tool(("lock", "-n"), (("install", "-n"),), "poetry.lock"),
-    "pdm": Tool(("lock",), (("sync",),), "pdm.lock"),
-    "pipenv": Tool(("lock",), (("sync",),), "Pipfile.lock"),
-    "pip": Tool(("lock", "demo"), (("download", "-d", "out", "-r", "pylock.toml"),), "pylock.toml"),
-}
-
-
-@dataclass
-class Place:
-    """A project under git, and the public index."""
-
-    folder: Path
-    index: PublicIndex
-
-    def run(self, *argv: str, cache: str = "cache", **more: str) -> str:
-        """Run a command in the project, with a cache of its own; return what it prints."""
-        own = str(self.folder.parent / cache)
-        caches = [f"{name}_CACHE_DIR" for name in ("UV", "POETRY", "PDM", "PIP", "PIPENV")]
-        environ = {
-            **{name: value for name, value in os.environ.items() if name != "VIRTUAL_ENV"},
-            **self.index.variables,
-            **dict.fromkeys(caches, own),
-            "HOME": str(self.folder.parent),
-            "DPIP_PORT": "0",
-            "POETRY_VIRTUALENVS_IN_PROJECT": "1",
-            "PIPENV_VENV_IN_PROJECT": "1",
-            "PIPENV_IGNORE_VIRTUALENVS": "1",
-            "PDM_CHECK_UPDATE": "0",
-            # pdm installs into the environment of this Python.
-            "PDM_PYTHON": str(self.folder / ".venv" / "bin" / "python"),
-            "UV_PYTHON": sys.executable,
-            **more,
-        }
-        if any(Path(arg).name == "pdm" for arg in argv):
-            venv.create(self.folder / ".venv", symlinks=True)
-        done = subprocess.run(
-            argv, cwd=self.folder, env=environ, capture_output=True, text=True, check=False
-        )
-        assert done.returncode == 0, f"{argv}: {done.stdout}{done.stderr}"
-        return done.stdout + done.stderr
-
-    def changes(self) -> str:
-        """Return what git says has changed since the last call."""
-        told = self.run("git", "status", "--porcelain")
-        self.run("git", "add", "--all")
-        self.run("git", "-c", "user.name=me", "-c", "user.email=me@a.invalid",
-                 "commit", "--quiet", "--allow-empty", "--message", "change")  # fmt: skip
-        return told
-
-
-@pytest.fixture
-def place(tmp_path: Path) -> Iterator[Place]:
-    folder = tmp_path / "project"
-    folder.mkdir()
-    with PublicIndex(folder=tmp_path) as index:
-        index.add("demo", wheel("demo", "1.0"), wheel("demo", "1.1", requires=["needed>=2"]))
-        index.add("needed", wheel("needed", "1.0"), wheel("needed", "2.0"), sdist("needed", "2.0"))
-        found = Place(folder, index)
-        (folder / "pyproject.toml").write_text(PYPROJECT)
-        (folder / ".gitignore").write_text(".venv\nout\n.pdm-python\n")
-        found.run("git", "init", "--quiet")
-        yield found
-    dpip("node", "stop")
 
 
 @pytest.mark.full_except("uv")

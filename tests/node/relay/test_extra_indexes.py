@@ -15,7 +15,7 @@ from tests.lib.fixture_index import FixtureIndex, Switches, wheel
 from tests.lib.nodes import dpip, node
 from tests.lib.uploading import token, upload
 from tests.lib.warm_start import DPIP
-from tests.node.relay.test_clients import PYPROJECT, TOOLS, Place, place  # noqa: F401 - a fixture
+from tests.node.relay.locking_tools import PYPROJECT, TOOLS, Place
 
 from dpip.base.http.connection_settings import ConnectionSettings
 from dpip.base.http.transport import Request, Transport

@@ -16,7 +16,7 @@ from tests.lib.lan import Network
 from tests.lib.nodes import node
 from tests.lib.programs import absent, require
 from tests.lib.waiting import until
-from tests.store.state.test_shared_state import secondary_of
+from tests.store.state.secondaries import secondary_of
 
 from dpip import settings
 from dpip.base.http.pip_config import public_index

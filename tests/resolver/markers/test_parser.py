@@ -2,22 +2,9 @@ from __future__ import annotations
 
 import pytest
 from packaging.markers import Marker
+from tests.resolver.markers.sample_environment import ENVIRONMENT
 
 from dpip.resolver.markers.parser import InvalidMarker, evaluate, parse
-
-ENVIRONMENT = {
-    "implementation_name": "cpython",
-    "implementation_version": "3.12.4",
-    "os_name": "posix",
-    "platform_machine": "x86_64",
-    "platform_release": "6.1.0",
-    "platform_system": "Linux",
-    "platform_version": "#1 SMP",
-    "platform_python_implementation": "CPython",
-    "python_full_version": "3.12.4",
-    "python_version": "3.12",
-    "sys_platform": "linux",
-}
 
 
 @pytest.mark.parametrize(

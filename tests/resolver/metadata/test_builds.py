@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import io
-import json
 import os
 import signal
 import subprocess
@@ -16,8 +15,9 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from tests.lib.fixture_index import Archive, FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex, wheel
 from tests.lib.waiting import until
+from tests.resolver.metadata.source_archives import BACKEND, source
 
 from dpip.__main__ import main
 from dpip.installer import wheel_install
@@ -30,35 +30,6 @@ from dpip.simple import archive_metadata
 pytestmark = [pytest.mark.process, pytest.mark.timeout(60)]
 PATIENCE = 60.0
 """Seconds for what takes a moment on a machine that is not busy."""
-
-BACKEND = """
-import os
-
-def prepare_metadata_for_build_wheel(directory, config_settings=None):
-    name, _, version = os.path.basename(os.getcwd()).rpartition("-")
-    made = f"{name}-{version}.dist-info"
-    os.makedirs(os.path.join(directory, made))
-    with open(os.path.join(directory, made, "METADATA"), "w") as out:
-        out.write(f"Metadata-Version: 2.1\\nName: {name}\\nVersion: {version}\\n")
-    return made
-"""
-
-
-def source(name: str, requires: list[str], backend: str = BACKEND) -> Archive:
-    """Return a source archive that has to be built for its metadata."""
-    table = f"[build-system]\nrequires = {json.dumps(requires)}\nbuild-backend = 'backend'\n"
-    files = {
-        "PKG-INFO": f"Metadata-Version: 2.1\nName: {name}\nVersion: 1.0\n",
-        "pyproject.toml": table + "backend-path = ['.']\n",
-        "backend.py": backend,
-    }
-    out = io.BytesIO()
-    with tarfile.open(fileobj=out, mode="w:gz") as archive:
-        for path, text in files.items():
-            member = tarfile.TarInfo(f"{name}-1.0/{path}")
-            member.size = len(text.encode())
-            archive.addfile(member, io.BytesIO(text.encode()))
-    return Archive(f"{name}-1.0.tar.gz", out.getvalue())
 
 
 @pytest.fixture

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 from tests.lib.fixture_index import Archive, FixtureIndex, Switches, wheel
 from tests.lib.public_index import PublicIndex
-from tests.resolver.metadata.test_sources import BACKEND, dynamic_sdist, solve, versions
+from tests.resolver.metadata.dynamic_metadata import BACKEND, dynamic_sdist, solve, versions
 
 from dpip.base.http.connection_settings import ConnectionSettings
 from dpip.base.http.errors import HttpFailure, Unreachable

@@ -8,43 +8,23 @@ from pathlib import Path
 
 import msgspec
 import pytest
-from tests.lib.fixture_index import Archive, FixtureIndex, _tar_bytes, sdist, wheel
+from tests.lib.fixture_index import FixtureIndex, _tar_bytes, sdist, wheel
+from tests.resolver.metadata.dynamic_metadata import (
+    dynamic_sdist,
+    solve,
+    versions,
+)
 
 from dpip.resolver.config import IndexConfig
 from dpip.resolver.download_pins import download
 from dpip.resolver.errors import HashMismatch, MetadataDiffers
 from dpip.resolver.fetch.cache import ResolveCache
-from dpip.resolver.markers.environment import current_target
 from dpip.resolver.metadata import core_metadata
-from dpip.resolver.metadata.records import parse_requirement
 from dpip.resolver.metadata.sdist import released_metadata
 from dpip.resolver.resolve import Resolver
 from dpip.resolver.search.facts import Dependencies, DirectReference, UnavailableFact
-from dpip.resolver.search.request import ResolveRequest, UserRequirement
-from dpip.resolver.search.result import Solution
 
 pytestmark = pytest.mark.process
-
-BACKEND = b"""
-import os
-def get_requires_for_build_wheel(config_settings=None):
-    return ["helper"]
-def prepare_metadata_for_build_wheel(directory, config_settings=None):
-    import helper
-    os.mkdir(os.path.join(directory, "x.dist-info"))
-    with open(os.path.join(directory, "x.dist-info", "METADATA"), "w") as out:
-        out.write("Metadata-Version: 2.1\\nName: src\\nVersion: 1.0\\nRequires-Dist: lib>1\\n")
-    return "x.dist-info"
-"""
-PYPROJECT = b'[build-system]\nrequires = []\nbuild-backend = "backend"\nbackend-path = ["."]\n'
-
-
-def dynamic_sdist(backend: bytes = BACKEND) -> Archive:
-    base = "src-1.0"
-    info = b"Metadata-Version: 2.1\nName: src\nVersion: 1.0\n"
-    members = {"PKG-INFO": info, "pyproject.toml": PYPROJECT, "backend.py": backend}
-    content = _tar_bytes({f"{base}/{name}": data for name, data in members.items()})
-    return Archive(f"{base}.tar.gz", content)
 
 
 @pytest.fixture
@@ -66,17 +46,6 @@ def resolver(index: FixtureIndex, tmp_path: Path) -> Iterator[Resolver]:
 def new_resolver(index: FixtureIndex, tmp_path: Path) -> Resolver:
     store = ResolveCache(tmp_path / "facts.sqlite")
     return Resolver(IndexConfig((index.url,)), store, tmp_path, time.time())
-
-
-def solve(resolver: Resolver, *lines: str) -> Solution:
-    given = tuple(UserRequirement(parse_requirement(line, "test")) for line in lines)
-    outcome = resolver.solve(ResolveRequest(given, current_target()))
-    assert isinstance(outcome, Solution), outcome
-    return outcome
-
-
-def versions(solution: Solution) -> dict[str, str]:
-    return {pin.name: pin.version for pin in solution.pins}
 
 
 def asked(index: FixtureIndex, ending: str) -> int:

@@ -13,33 +13,15 @@ from packaging.markers import Marker
 from tests.resolver import indexes
 from tests.resolver.indexes import InMemoryFacts, scenario_world, solve_with_hints
 from tests.resolver.random_scenarios import Scenario, scenario
+from tests.resolver.search.scenario_requests import request_of
 from tests.resolver.validity import Judge, environment, environments, tags_of
 
 from dpip.resolver.markers import algebra
-from dpip.resolver.markers import environment as targets
 from dpip.resolver.search.facts import FactRequest
-from dpip.resolver.search.request import ALL, FormatControl, ReleaseControl, ResolveRequest
 from dpip.resolver.search.result import Impossible, Pin, Solution
 
 EXAMPLES = int(os.environ.get("DPIP_EXAMPLES") or 60)
 SLICES = 4
-
-
-def request_of(asked: Scenario, *, constraints: tuple[str, ...] = ()) -> ResolveRequest:
-    options = asked["resolver_options"]
-    python, platform = options.get("python", "3.12"), options.get("python_platform", "linux")
-    return ResolveRequest(
-        indexes.given(*asked["root"]["requires"]),
-        targets.target(python, platform),
-        constraints=indexes.given(*asked["constraints"], *constraints),
-        resolution=options.get("resolution", "highest"),
-        releases=ReleaseControl(frozenset([ALL] if options.get("prereleases") else [])),
-        formats=FormatControl(
-            frozenset(options.get("no_binary", ())), frozenset(options.get("no_build", ()))
-        ),
-        universal=options.get("universal", False),
-        requires_python=f">={python}" if options.get("universal") else "",
-    )
 
 
 def numbers(part: int) -> range:

@@ -8,7 +8,7 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 from tests.resolver.indexes import LINUX, World, given, solve_with_hints
-from tests.resolver.search import test_brute_force as brute
+from tests.resolver.search import small_indexes as brute
 
 from dpip.resolver.formats.requirement import parse
 from dpip.resolver.markers.environment import target

@@ -9,7 +9,7 @@ import pytest
 from tests.lib.fixture_index import noise
 from tests.lib.nodes import dpip
 from tests.lib.systems import not_on_windows
-from tests.store.archives.test_prepared_wheel import write_entry
+from tests.store.archives.cache_entries import write_entry
 
 from dpip.home import Home, prepare
 from dpip.store.archives.content_store import opened

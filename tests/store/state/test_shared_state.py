@@ -16,7 +16,8 @@ from pathlib import Path
 from unittest.mock import patch
 
 import pytest
-from tests.contract.test_upgrades import old_home
+from tests.contract.old_homes import old_home
+from tests.store.state.secondaries import routes, secondary_of
 
 from dpip.base import output
 from dpip.base.errors import HomeNotWritable, OnAnotherMachine
@@ -46,19 +47,6 @@ pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="only Linux has 
 def primary(tmp_path: Path) -> Path:
     Databases(tmp_path / "home").close()
     return tmp_path / "home"
-
-
-def secondary_of(primary: Path, name: str) -> Path:
-    local = Home(primary.with_name(name))
-    local.root.mkdir()
-    local.shared_link.symlink_to(primary)
-    local.changes.mkdir(exist_ok=True)
-    return local.root
-
-
-def routes(home: Path) -> dict[str, str]:
-    with Databases(home) as databases:
-        return databases.state.routing_table()
 
 
 def test_a_change_holds_on_other_secondaries_before_the_primary_has_seen_it(primary: Path) -> None:

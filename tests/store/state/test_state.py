@@ -9,7 +9,7 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
-from tests.features.private.test_packages import NOW, upload
+from tests.features.private.uploads import NOW, upload
 
 from dpip.features.private.packages import PrivatePackages
 from dpip.store.backup import backup

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 from tests.store.state.later_release import change_each_table, later_release, use_new_columns
-from tests.store.state.test_shared_state import routes, secondary_of
+from tests.store.state.secondaries import routes, secondary_of
 
 from dpip.client import changes
 from dpip.home import Home

@@ -9,7 +9,7 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
-from tests.lib.fixture_index import Archive, wheel
+from tests.cli.commands.store.stored_files import FETCHED, UPLOADED, store
 
 from dpip.__main__ import main
 from dpip.features.private.packages import PrivatePackages
@@ -18,21 +18,9 @@ from dpip.simple.archive_metadata import Distribution
 from dpip.simple.upload import Upload
 from dpip.store.archives.content_store import maintain, opened
 from dpip.store.catalog.catalog import Catalog
-from dpip.store.catalog.records import ArchiveRecord
 from dpip.store.databases import Databases
 
 NOW = "2026-01-01T00:00:00Z"
-FETCHED, UPLOADED = wheel("fetched", "1.0", size=5000), wheel("uploaded", "1.0", size=5000)
-
-
-def store(home: Path, archive: Archive, origin: str) -> None:
-    part = home / archive.filename
-    part.write_bytes(archive.content)
-    LocalArchives(home / "archives").put(part, archive.sha256, archive.filename)
-    with closing(Catalog(home / "cache.db")) as catalog:
-        size = len(archive.content)
-        row = ArchiveRecord(archive.sha256, archive.filename, size, None, origin, 0.0)
-        catalog.put_archive(row).result()
 
 
 @pytest.mark.parametrize("taken_in", [False, True])

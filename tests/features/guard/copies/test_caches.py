@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 from tests.features.guard.records import ask, command
-from tests.features.guard.test_one_node import NEW, OLD, home, index  # noqa: F401 - fixtures
+from tests.features.guard.two_releases import NEW, OLD, home, index
 from tests.features.private.old_index import import_archives
 from tests.features.resolve.resolving import built_sdist
 from tests.lib.fixture_index import FixtureIndex, wheel
@@ -32,7 +32,8 @@ from dpip.features.guard.copies.installs import (
 )
 from dpip.features.guard.copies.uv_cache import UvCache, UvCacheNotCleaned
 
-# ruff: noqa: F811 - the fixtures above
+__all__ = ["home", "index"]  # fixtures
+
 SCRIPT = "# /// script\n# dependencies = ['{}']\n# ///\nprint('ran')\n"
 
 

@@ -9,21 +9,20 @@ from pathlib import Path
 from unittest import mock
 
 import pytest
-from tests.faults.test_lost_cache import lose_cache
-from tests.features.guard.records import ask, command, path_of
-from tests.features.guard.serving.test_bypasses import proxied
+from tests.faults.disks import lose_cache
+from tests.features.guard.records import ask, command, path_of, proxied
 from tests.features.peers.processes import filenames, page
-from tests.features.prefetch.test_prefetch import requirements
+from tests.features.prefetch.prefetching import requirements
 from tests.features.team.office import BAD, Office, in_office
 from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import LocalNode, dpip, node
-from tests.node.index.test_deleted_files import (
+from tests.node.index.deleted_release import (
     FORGED,
     GONE,
     OLD,
     download,
-    home,  # noqa: F401 - a fixture
-    index,  # noqa: F401 - a fixture
+    home,
+    index,
     uv_install,
     uv_sync,
 )
@@ -34,7 +33,7 @@ from dpip.store.databases import Databases
 from dpip.store.quarantine import Quarantine
 from dpip.store.state import quarantine_table
 
-# ruff: noqa: F811 - the fixtures above
+__all__ = ["home", "index"]  # fixtures
 pytestmark = pytest.mark.process
 STATUS = ("quarantined", "steals keys")
 

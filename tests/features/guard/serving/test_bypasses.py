@@ -11,11 +11,19 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from tests.features.guard.records import aged, ask, command, path_of, record, wait_for_feeds
-from tests.features.guard.test_one_node import NEW, OLD, home, index, said  # noqa: F401 - fixtures
+from tests.features.guard.records import (
+    aged,
+    ask,
+    command,
+    path_of,
+    proxied,
+    record,
+    wait_for_feeds,
+)
+from tests.features.guard.two_releases import NEW, OLD, home, index, said
 from tests.features.peers.processes import filenames, page
 from tests.lib.fixture_index import FixtureIndex, wheel
-from tests.lib.nodes import AnyNode, dpip, node, node_process
+from tests.lib.nodes import dpip, node, node_process
 from tests.lib.programs import require
 from tests.lib.timeouts import STREAMING
 from tests.lib.waiting import until
@@ -25,12 +33,10 @@ from dpip.client import control
 from dpip.features.guard.copies.tool_runs import SET_LOCKED_HASHES
 from dpip.features.guard.policy.store import RuleLog
 from dpip.features.guard.rules import Action, RuleEntry, Subject
-from dpip.ipc.owner import Owner
-from dpip.ipc.relay_protocol import RelayContext
 from dpip.node.monitoring.refusals import PackageRequest
 from dpip.store.databases import Databases
 
-# ruff: noqa: F811 - the fixtures above
+__all__ = ["home", "index"]  # fixtures
 pytestmark = pytest.mark.process
 FIRST, SECOND = aged(wheel("acme", "1.0+cpu"), 20), aged(wheel("acme", "2.0+cpu"), 1)
 
@@ -40,14 +46,6 @@ def extra() -> Iterator[FixtureIndex]:
     with FixtureIndex() as fixture:
         fixture.add("acme", FIRST, SECOND)
         yield fixture
-
-
-def proxied(running: AnyNode, url: str, *extra: str, **headers: str) -> tuple[int, bytes]:
-    """Request a URL as the proxy of `dpip run` does."""
-    headers["authorization"] = f"Bearer {Owner(running.home).token()}"
-    headers["accept"] = "application/vnd.pypi.simple.v1+json"
-    headers["dpip_relay"] = json.dumps(RelayContext("http", indexes=extra, explicit=extra))
-    return ask(f"{running.url}/upstream/{url.removeprefix('http://')}", **headers)
 
 
 def test_installers_with_an_extra_index(

@@ -2,25 +2,21 @@
 
 from __future__ import annotations
 
-import contextlib
-import io
 import json
-import os
 import urllib.error
 import urllib.request
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
-from unittest import mock
 
 import pytest
+from tests.features.published.following.commands import ask, follow, get, run, sync
 from tests.ipfs.name_server import name_server
 from tests.lib.fixture_index import Archive, FixtureIndex, wheel
 from tests.lib.nodes import dpip, node, node_process
 from tests.lib.waiting import until
 
 from dpip import command_table, settings
-from dpip.__main__ import main
 from dpip.base.errors import DpipError, UsageError
 from dpip.client import control
 from dpip.client.proxy.report import ProxyReport
@@ -37,38 +33,9 @@ FORGED = wheel("demo", "1.0", files={"demo/extra.py": b""})
 DOMAIN = "packages.example.org"
 
 
-def run(home: Path, *argv: str, code: int = 0) -> str:
-    with (
-        mock.patch.dict(os.environ, DPIP_HOME=str(home)),
-        contextlib.redirect_stdout(io.StringIO()) as output,
-    ):
-        assert main(list(argv)) == code
-    return output.getvalue()
-
-
-def ask(home: Path, *argv: str, code: int = 0) -> Any:
-    return json.loads(run(home, *argv, "--json", code=code))
-
-
-def sync(home: Path) -> Any:
-    """Sync a mirror. The command would start a node as a process, which takes much longer."""
-    with node(home):
-        return ask(home, "mirror", "sync")
-
-
-def get(url: str) -> bytes:
-    with urllib.request.urlopen(url, timeout=60) as response:
-        return bytes(response.read())
-
-
 def offered(url: str) -> list[Archive]:
     page = get(url).decode()
     return [file for file in (OLD, LISTED, FORGED, NEW) if file.sha256 in page]
-
-
-def follow(home: Path, *argv: str) -> None:
-    run(home, "index", "use", *argv)
-    assert ask(home, "index", "refresh", "--wait")[0]["root"]
 
 
 @pytest.fixture

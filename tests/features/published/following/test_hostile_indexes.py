@@ -8,7 +8,7 @@ import json
 from typing import Any
 
 import aiohttp
-from tests.features.snapshots.test_snapshot import export
+from tests.features.snapshots.exporting import export
 from tests.features.team.office import JSON, Member, Office, in_office
 from tests.lib.fixture_index import Archive, sdist, wheel
 from tests.lib.ports import free_port

@@ -9,8 +9,8 @@ import urllib.error
 from typing import TYPE_CHECKING, Any
 
 import pytest
-from tests.features.published.following.test_following import ask, get, run, sync
-from tests.features.published.test_kubo import install, mounted
+from tests.features.published.following.commands import ask, get, run, sync
+from tests.features.published.with_kubo import install, mounted
 from tests.ipfs import swarms
 from tests.ipfs.kubo.kubo_client import KuboClient
 from tests.ipfs.trees import has_all

@@ -9,12 +9,11 @@ import pytest
 from tests.lib.network import COMPANY, STORE, Request, Response
 from tests.lib.network_index import Index
 from tests.lib.nodes import dpip
-from tests.node.relay.test_relay import FILE, FORGED, LAMP, PAGE, Answer, World, world
+from tests.node.relay.proxied_node import FILE, FORGED, LAMP, PAGE, Answer, World
 
 from dpip.base.http.credentials import basic
 from dpip.client.run.failure import failure_reason
 
-__all__ = ["world"]
 pytestmark = pytest.mark.process
 TAG = "/archive/refs/tags/v1.0.zip"
 FORGED_HASH = hashlib.sha256(FORGED.content).hexdigest()

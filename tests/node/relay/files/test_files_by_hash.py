@@ -19,11 +19,10 @@ from tests.lib.nodes import dpip, node
 from tests.lib.programs import require
 from tests.lib.timeouts import expiring
 from tests.lib.waiting import until
-from tests.node.relay.test_relay import FILE, FORGED, LAMP, PAGE, World, world
+from tests.node.relay.proxied_node import FILE, FORGED, LAMP, PAGE, World
 
 from dpip.home import Home
 
-__all__ = ["world"]
 pytestmark = pytest.mark.process
 URL, OTHER_URL = f"https://{COMPANY}{FILE}", f"https://{STORE}{FILE}"
 LAMPS, FORGEDS = (hashlib.sha256(wheel.content).hexdigest() for wheel in (LAMP, FORGED))

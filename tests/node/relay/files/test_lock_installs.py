@@ -17,7 +17,7 @@ from tests.lib.network_index import JSON, Index
 from tests.lib.nodes import AnyNode, LocalNode, NodeProcess, dpip, node, node_process
 from tests.lib.timeouts import expiring
 from tests.lib.waiting import until
-from tests.node.relay.test_relay import FILE, FORGED, INDEX, LAMP, PAGE, World
+from tests.node.relay.proxied_node import FILE, FORGED, INDEX, LAMP, PAGE, World
 
 from dpip.home import Home
 from dpip.simple.client import QUICK

@@ -12,9 +12,9 @@ from unittest import mock
 
 import pytest
 from starlette.requests import Request
-from tests.features.private.test_public_names import PATCH, change, upload
+from tests.features.private.in_office import PATCH, change, upload
+from tests.features.team.listed_hosts import CPU, ask, file_at, listed_index, pin
 from tests.features.team.office import BAD, GOOD, Office, in_office
-from tests.features.team.test_public_hosts import CPU, ask, file_at, listed_index, pin
 from tests.lib.fixture_index import wheel
 from tests.node.relay.as_proxy import relay
 

@@ -11,7 +11,7 @@ from unittest.mock import Mock
 import msgspec
 import pytest
 from tests.features.guard.guarded_home import EXTRA, OLD, GuardedHome, entry
-from tests.features.private.test_packages import upload
+from tests.features.private.uploads import upload
 
 from dpip.base.errors import DpipError
 from dpip.features.private.packages import PrivatePackages

@@ -1,0 +1,3 @@
+from tests.features.prefetch.several_indexes import indexes
+
+__all__ = ["indexes"]

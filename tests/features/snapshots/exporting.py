@@ -1,0 +1,56 @@
+"""Snapshots that are written without a node, and what importing one changes."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from pathlib import Path
+
+from tests.ipfs.stores import multihashes
+from tests.lib.fixture_index import Archive
+
+from dpip import settings
+from dpip.features.private.packages import PrivatePackages
+from dpip.features.snapshots.snapshot import (
+    Snapshot,
+    SnapshotFile,
+    blocks_of,
+    make_snapshot,
+    write_car,
+)
+from dpip.home import Home
+from dpip.ipfs.cid import CID
+from dpip.ipfs.disk.pins import Pins
+from dpip.simple.names import project_from_filename
+from dpip.store.archives.content_store import opened
+from dpip.store.databases import Databases
+
+
+def export(
+    path: Path, public: Sequence[Archive], private: Sequence[Archive] = (), since: CID | None = None
+) -> Snapshot:
+    """Write a snapshot, in a home beside the file."""
+    with opened(path.parent / "maker") as archives, path.open("wb") as file:
+
+        def stored(archive: Archive) -> SnapshotFile:
+            (part := archives.files.scratch / "part").write_bytes(archive.content)
+            archives.files.put(part, archive.sha256, archive.filename)
+            project = project_from_filename(archive.filename) or ""
+            return SnapshotFile(project, archive.filename, archive.sha256, len(archive.content))
+
+        made = make_snapshot(archives, [*map(stored, public)], [*map(stored, private)], max)
+        write_car(made, file, blocks_of(made.blocks, since) if since else (), max)
+    return made
+
+
+def state() -> object:
+    """Return everything that an import changes."""
+    config = settings.load()
+    with opened(config.home) as archives, Databases(config.home) as databases:
+        return (
+            config.followed_indexes,
+            sorted(Home(config.home).archives.rglob("*")),
+            sorted(multihashes(archives.store)),
+            list(Pins(archives.store)),
+            list(databases.catalog.archives()),
+            PrivatePackages(databases.state).projects(),
+        )
