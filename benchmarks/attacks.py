@@ -36,9 +36,10 @@ from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
 
 from tests.ipfs import costly
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import dpip, node_process
 from tests.lib.uploading import token, upload
+from tests.lib.wheels import wheel
 
 from dpip.features.peers.client import HELLO
 from dpip.settings import PUBLIC_SERVICES

@@ -27,7 +27,7 @@ from pathlib import Path
 
 from tests.features.peers.transfer.lab import CLUSTER, SWITCH, CountingIndex, Lab, Machine
 from tests.lib import programs
-from tests.lib.fixture_index import Archive, wheel
+from tests.lib.wheels import Archive, wheel
 
 MODES = {
     "alone": {},

@@ -21,9 +21,10 @@ from typing import TYPE_CHECKING
 from benchmarks.report import Row, alternate, print_rows
 from tests.features.guard.records import aged, ask, command, path_of, record
 from tests.features.peers.processes import rid
-from tests.lib.fixture_index import Archive, FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import NodeProcess, node_process
 from tests.lib.waiting import until
+from tests.lib.wheels import Archive, wheel
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

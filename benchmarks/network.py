@@ -25,9 +25,10 @@ from benchmarks.releases import SPANS, Release, fetch
 from benchmarks.report import Row, print_rows
 from tests.features.peers.processes import fetch as get
 from tests.features.peers.processes import filenames, network, rid
-from tests.lib.fixture_index import Archive, FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import node_process
 from tests.lib.waiting import until
+from tests.lib.wheels import Archive, wheel
 
 from dpip.store.archives.content_store import opened
 from koinode import RID, Bundle, EventType, RIDType

@@ -16,9 +16,10 @@ from pathlib import Path
 
 import psutil
 from benchmarks.serve import wrk
-from tests.lib.fixture_index import Archive, FixtureIndex, noise, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.isolation import isolate
 from tests.lib.nodes import NodeProcess, node_process
+from tests.lib.wheels import Archive, noise, wheel
 from tests.servers.cluster import NAMES, Cluster
 from tests.servers.teams import download, get
 

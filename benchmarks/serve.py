@@ -29,7 +29,7 @@ from urllib.parse import urljoin, urlsplit
 from benchmarks import servers
 from benchmarks.report import Row, print_rows
 from tests.lib import programs
-from tests.lib.fixture_index import Archive, noise, wheel
+from tests.lib.wheels import Archive, noise, wheel
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

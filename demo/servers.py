@@ -15,9 +15,10 @@ from pathlib import Path
 
 import pytest
 from tests.lib import programs
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.isolation import isolate
 from tests.lib.uploading import upload
+from tests.lib.wheels import wheel
 from tests.servers.cluster import NAMES, Cluster
 from tests.servers.postgres import postgres_program
 

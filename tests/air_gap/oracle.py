@@ -50,11 +50,11 @@ from tests.air_gap.random_cases import (
 )
 from tests.air_gap.world import Machine, World
 from tests.lib import programs
-from tests.lib.fixture_index import Archive
 from tests.lib.isolation import isolate
 from tests.lib.network import COMPANY, PUBLIC, PUBLIC_FILES
 from tests.lib.ports import free_port
 from tests.lib.timeouts import expiring
+from tests.lib.wheels import Archive
 
 Versions = dict[str, str]
 """The packages in an environment, by name."""

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from urllib.parse import quote, unquote_plus
 
 from tests.lib.network import TORCH, TORCH_FILES, Request, Response
-from tests.lib.network_index import Wheel
+from tests.lib.wheels import Wheel
 
 INDEX = f"https://{TORCH}/whl/cpu"
 _DENIED = b"<Error><Code>AccessDenied</Code><Message>Access Denied</Message></Error>"

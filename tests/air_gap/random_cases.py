@@ -21,9 +21,10 @@ from tests.features.install.oracle import (
     random_wheel,
 )
 from tests.lib import programs
-from tests.lib.fixture_index import Archive, FixtureIndex, _tar_bytes, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.network import COMPANY, FORGE, PUBLIC_FILES, Request, Response
 from tests.lib.network_index import JSON
+from tests.lib.wheels import Archive, _tar_bytes, wheel
 
 PYTHONS = ("3.11", "3.13")
 LOCKING = ("uv", "poetry")

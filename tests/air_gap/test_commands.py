@@ -10,7 +10,7 @@ from tests.air_gap import pytorch
 from tests.air_gap.world import STOOL_URL, VASE, Machine, World, sources_of, stool_commit
 from tests.lib import programs
 from tests.lib.network import COMPANY, FORGE, PUBLIC_FILES, Request, Response
-from tests.lib.network_index import Wheel
+from tests.lib.wheels import Wheel
 from tests.parity.tools import program_of
 
 pytestmark = [pytest.mark.process, pytest.mark.timeout(600)]

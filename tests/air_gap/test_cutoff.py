@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from tests.air_gap.projects import SOURCES, project
 from tests.air_gap.world import World
-from tests.lib.network_index import Wheel
+from tests.lib.wheels import Wheel
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(600)]
 

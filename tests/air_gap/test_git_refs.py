@@ -7,7 +7,7 @@ from tests.air_gap import pytorch
 from tests.air_gap.projects import THROUGH_DPIP, Dependency, project
 from tests.air_gap.world import STOOL_URL, Machine, World, sources_of, stool_commit
 from tests.lib.network import COMPANY, FORGE
-from tests.lib.network_index import Wheel
+from tests.lib.wheels import Wheel
 
 pytestmark = [pytest.mark.process, pytest.mark.timeout(600)]
 

@@ -15,8 +15,8 @@ from tests.air_gap.random_cases import (
     with_wheels_for_macos,
 )
 from tests.air_gap.world import World
-from tests.lib.fixture_index import Archive
 from tests.lib.network import COMPANY, PUBLIC, PUBLIC_FILES, Request, Response
+from tests.lib.wheels import Archive
 
 from dpip.store.databases import Databases
 from dpip.store.state.prefetched import prefetched_names

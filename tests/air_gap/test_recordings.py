@@ -9,8 +9,8 @@ from tests.air_gap.projects import SOURCES, project
 from tests.air_gap.random_cases import PublicIndex, add_setuptools, old_wheel, source_archive
 from tests.air_gap.world import PASSWORD, STOOL_URL, Machine, World, sources_of
 from tests.lib.network import COMPANY, FORGE, PUBLIC, PUBLIC_FILES, Response
-from tests.lib.network_index import Wheel
 from tests.lib.programs import ROOT
+from tests.lib.wheels import Wheel
 
 pytestmark = [pytest.mark.process, pytest.mark.full, pytest.mark.timeout(600)]
 CAR = "dpip snapshot create -o ../../a.car"

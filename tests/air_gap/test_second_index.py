@@ -10,7 +10,7 @@ from tests.air_gap import pytorch
 from tests.air_gap.projects import INSTALL, LOCK, SOURCES, THROUGH_DPIP, Dependency, project
 from tests.air_gap.world import World
 from tests.lib.network import PUBLIC
-from tests.lib.network_index import Wheel
+from tests.lib.wheels import Wheel
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(600)]
 

@@ -13,8 +13,8 @@ from tests.air_gap import pytorch
 from tests.air_gap.projects import LOCK, SOURCES, project
 from tests.air_gap.world import Machine, World, follow_advice
 from tests.lib import programs
-from tests.lib.network_index import Member, Wheel
 from tests.lib.ports import free_port
+from tests.lib.wheels import Member, Wheel
 from tests.parity.tools import program_of
 
 pytestmark = [pytest.mark.process, pytest.mark.timeout(600)]

@@ -13,7 +13,7 @@ from tests.air_gap import pytorch
 from tests.air_gap.projects import LOCK, SOURCES, Dependency, project
 from tests.air_gap.world import DESK, VASE, Machine, SourceArchive, World, sources_of
 from tests.lib.network import FORGE, Response
-from tests.lib.network_index import Wheel
+from tests.lib.wheels import Wheel
 from tests.parity.tools import program_of
 
 pytestmark = [pytest.mark.process, pytest.mark.timeout(600)]

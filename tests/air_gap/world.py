@@ -36,9 +36,10 @@ from tests.lib.network import (
     Certificates,
     Network,
 )
-from tests.lib.network_index import Gate, Index, Sdist, Wheel, public_index
+from tests.lib.network_index import Gate, Index, public_index
 from tests.lib.ports import free_port
 from tests.lib.warm_start import DPIP
+from tests.lib.wheels import Sdist, Wheel
 from tests.parity.tools import program_of
 
 

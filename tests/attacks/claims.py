@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from tests.lib.fixture_index import Archive
+from tests.lib.wheels import Archive
 
 
 @dataclass(frozen=True)

@@ -6,7 +6,8 @@ import json
 
 import msgspec
 from tests.features.team.office import Office
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
+from tests.lib.wheels import wheel
 
 from dpip.simple.page import PageRequest
 

@@ -18,8 +18,8 @@ import time
 from pathlib import Path
 
 from tests.ipfs import fuzz
-from tests.lib.fixture_index import sdist, wheel
 from tests.lib.isolation import isolate
+from tests.lib.wheels import sdist, wheel
 from tests.simple.fuzz import reader as archive_reader
 from tests.simple.upload_forms import encode, parse
 

@@ -8,8 +8,9 @@ from contextlib import closing
 from dataclasses import dataclass
 from urllib.parse import urlsplit
 
-from tests.lib.fixture_index import Archive, FixtureIndex
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import LocalNode
+from tests.lib.wheels import Archive
 
 from dpip.client import control
 from dpip.ipc.owner import Owner

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from tests.lib.fixture_index import Archive, FixtureIndex
+from tests.lib.fixture_index import FixtureIndex
+from tests.lib.wheels import Archive
 
 PATHS = [
     *("/simple", "/simple/", "/simple/NAME/"),

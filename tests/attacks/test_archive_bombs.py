@@ -20,8 +20,9 @@ from pathlib import Path
 
 import pytest
 from tests.attacks.uploading import upload
-from tests.lib.fixture_index import Archive, FixtureIndex, sdist
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import NodeProcess, dpip, node_process
+from tests.lib.wheels import Archive, sdist
 
 pytestmark = pytest.mark.process
 

@@ -10,9 +10,10 @@ from urllib.parse import urlsplit
 
 import pytest
 from tests.attacks.linking_index import STRANGER, LinkingIndex, World
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import dpip, node
 from tests.lib.waiting import until
+from tests.lib.wheels import wheel
 
 from dpip.base.http.credentials import basic
 from dpip.base.http.pip_config import public_index

@@ -8,8 +8,9 @@ from pathlib import Path
 
 import pytest
 from tests.features.resolve.resolving import built_sdist
-from tests.lib.fixture_index import FixtureIndex, sdist, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import dpip, node
+from tests.lib.wheels import sdist, wheel
 
 from dpip.base.system.names import UnsafePath, subdirectory_in
 from dpip.resolver import IndexConfig, Pin, ResolveCache, Resolver

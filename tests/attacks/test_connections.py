@@ -11,8 +11,9 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 import pytest
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import NodeProcess, node_process
+from tests.lib.wheels import wheel
 
 if sys.platform != "win32":
     import resource

@@ -15,10 +15,11 @@ from tests.features.team.office import GOOD, Member, Office, in_office
 from tests.ipfs import costly
 from tests.ipfs.costly import CountingStore
 from tests.ipfs.recipes.bombs import Bomb
-from tests.lib.fixture_index import Archive, FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import dpip
 from tests.lib.timeouts import patient
 from tests.lib.waiting import until_async
+from tests.lib.wheels import Archive, wheel
 
 from dpip.features.peers.transfer.deltas import Recipes
 from dpip.features.published import tree

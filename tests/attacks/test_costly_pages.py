@@ -12,10 +12,11 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 import pytest
 from starlette.requests import Request
-from tests.attacks.web_pages import ask
-from tests.lib.fixture_index import Archive, FixtureIndex, sdist, zip_bytes
+from tests.lib.asking import ask
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import node
 from tests.lib.uploading import token
+from tests.lib.wheels import Archive, sdist, zip_bytes
 from tests.node.seeded import download
 from tests.simple.asking import ask as ask_application
 from tests.simple.asking import request_for

@@ -8,8 +8,9 @@ from pathlib import Path
 
 import pytest
 from tests.attacks.linking_index import STRANGER, LinkingIndex, World
-from tests.lib.fixture_index import FixtureIndex, IndexHandler, wheel
+from tests.lib.fixture_index import FixtureIndex, IndexHandler
 from tests.lib.nodes import node
+from tests.lib.wheels import wheel
 
 from dpip.base.http.credentials import basic
 from dpip.client import control

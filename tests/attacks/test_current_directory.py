@@ -10,7 +10,8 @@ from pathlib import Path
 
 import pytest
 from tests.lib import nodes
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
+from tests.lib.wheels import wheel
 
 from dpip.base.http.credentials import Credentials, basic
 

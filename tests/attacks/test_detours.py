@@ -11,11 +11,13 @@ from contextlib import AbstractContextManager
 from pathlib import Path
 
 import pytest
-from tests.attacks.web_pages import BROWSER, ask
+from tests.attacks.web_pages import BROWSER
 from tests.lib import programs
-from tests.lib.fixture_index import FixtureIndex, IndexHandler, wheel
+from tests.lib.asking import ask
+from tests.lib.fixture_index import FixtureIndex, IndexHandler
 from tests.lib.nodes import AnyNode, dpip, node, node_process
 from tests.lib.waiting import until
+from tests.lib.wheels import wheel
 
 from dpip.base.system.files import user_id
 

@@ -17,13 +17,14 @@ import pytest
 from starlette.routing import compile_path
 from tests.attacks.routes import PATHS, paths_to
 from tests.features.guard.records import ask, command
-from tests.lib.fixture_index import Archive, FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import node, node_process
 from tests.lib.ports import free_port
 from tests.lib.programs import ROOT
 from tests.lib.timeouts import patient
 from tests.lib.uploading import token, upload
 from tests.lib.waiting import until
+from tests.lib.wheels import Archive, wheel
 from tests.node.http.serving import self_signed
 from tests.simple import asking
 

@@ -20,11 +20,12 @@ from tests.attacks.hostile_values.lies import FORGED, LIES, TRUE, Liar
 from tests.client.proxy.routings import node_access
 from tests.features.peers.processes import fetch
 from tests.features.team.office import Member, Office, in_office
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import Done, dpip, node
 from tests.lib.programs import require
 from tests.lib.public_index import PublicIndex
 from tests.lib.timeouts import patient
+from tests.lib.wheels import wheel
 
 from dpip.base.http.connection_settings import ConnectionSettings
 from dpip.base.http.pip_config import public_index_url

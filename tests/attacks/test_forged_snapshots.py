@@ -19,12 +19,13 @@ from tests.features.guard.records import ask
 from tests.features.snapshots.creating import locked_project
 from tests.features.snapshots.exporting import export, state
 from tests.features.team.office import JSON
-from tests.lib.fixture_index import Archive, FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import AnyNode, dpip, node
 from tests.lib.programs import require
 from tests.lib.timeouts import expiring
 from tests.lib.uploading import token, upload
 from tests.lib.warm_start import DPIP
+from tests.lib.wheels import Archive, wheel
 
 from dpip.client.setup.shell_files import script_path
 from dpip.features.published.following.followed import FollowedIndex

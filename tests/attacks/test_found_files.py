@@ -12,9 +12,10 @@ from pathlib import Path
 
 import pytest
 from tests.features.resolve.resolving import Resolve, built_sdist
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import dpip, node
 from tests.lib.programs import require
+from tests.lib.wheels import wheel
 
 from dpip.base.system.users import is_root
 from dpip.client.command.command_files import ToolCommand

@@ -8,10 +8,11 @@ from pathlib import Path
 import pytest
 from tests.attacks.routes import PATHS
 from tests.features.guard.records import command
-from tests.lib.fixture_index import FixtureIndex, IndexHandler, wheel
+from tests.lib.fixture_index import FixtureIndex, IndexHandler
 from tests.lib.nodes import node
 from tests.lib.timeouts import expiring
 from tests.lib.uploading import token, upload
+from tests.lib.wheels import wheel
 
 PRIVATE = "acme"
 UNKNOWN = "nope"

@@ -11,8 +11,9 @@ from pathlib import Path
 
 import pytest
 from tests.features.install.sides import Sides, past_the_node
-from tests.lib.fixture_index import Archive, FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.programs import require
+from tests.lib.wheels import Archive, wheel
 
 from dpip.features.install import commands
 from dpip.features.install.options import FallbackToPip

@@ -12,8 +12,9 @@ from pathlib import Path
 
 import pytest
 from tests.features.install.sides import Sides
-from tests.lib.fixture_index import FixtureIndex, sdist, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import dpip, node
+from tests.lib.wheels import sdist, wheel
 
 from dpip.base.hashes import InvalidHash, hashes_in_fragment
 from dpip.base.system.names import UnsafePath

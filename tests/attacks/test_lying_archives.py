@@ -14,8 +14,9 @@ from pathlib import Path
 import pytest
 from tests.attacks.uploading import upload
 from tests.ipfs.archive.crafted import HONEST, LYING, Files
-from tests.lib.fixture_index import Archive, FixtureIndex, noise
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import AnyNode, dpip, node
+from tests.lib.wheels import Archive, noise
 
 from dpip.__main__ import main
 

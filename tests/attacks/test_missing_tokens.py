@@ -13,11 +13,12 @@ from pathlib import Path
 import pytest
 from tests.features.guard.cached_index import CachedIndex, index
 from tests.features.guard.records import command
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import AnyNode, dpip, node
 from tests.lib.programs import require
 from tests.lib.uploading import token, upload
 from tests.lib.warm_start import DPIP
+from tests.lib.wheels import wheel
 
 from dpip.base.invitation import Invitation
 from dpip.client.setup.setup import poetry_file

@@ -14,9 +14,9 @@ from urllib.parse import urlsplit
 
 import pytest
 from tests.features.guard.records import ask
-from tests.lib.fixture_index import wheel
 from tests.lib.nodes import AnyNode, node
 from tests.lib.uploading import token, upload
+from tests.lib.wheels import wheel
 
 from dpip.base.errors import DpipError, NotRunning
 from dpip.base.http.connection_settings import ConnectionSettings

@@ -9,10 +9,11 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from tests.attacks.web_pages import ask
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.asking import ask
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import AnyNode, dpip, node
 from tests.lib.waiting import until
+from tests.lib.wheels import wheel
 
 from dpip.ipc.owner import LINK_TIME, Owner
 

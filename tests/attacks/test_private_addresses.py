@@ -12,8 +12,9 @@ from pathlib import Path
 from urllib.parse import urljoin
 
 import pytest
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import node
+from tests.lib.wheels import wheel
 
 from dpip.base.http.async_transport import is_public
 from dpip.simple.client import IndexClient

@@ -11,11 +11,12 @@ from typing import Any
 
 import pytest
 from tests.attacks.claims import Claim
-from tests.lib.fixture_index import Archive, FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import AnyNode, dpip, node, node_process
 from tests.lib.timeouts import expiring
 from tests.lib.uploading import token, upload
 from tests.lib.waiting import until
+from tests.lib.wheels import Archive, wheel
 
 from dpip.ipfs.archive import LocalArchives
 from dpip.ipfs.cid import CID, RAW

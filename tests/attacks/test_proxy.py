@@ -17,10 +17,11 @@ from urllib.parse import urlsplit
 
 import pytest
 from tests.client.proxy.routings import node_access
-from tests.lib.fixture_index import FixtureIndex, IndexHandler, wheel
+from tests.lib.fixture_index import FixtureIndex, IndexHandler
 from tests.lib.network import Certificates
 from tests.lib.systems import needs_limits
 from tests.lib.timeouts import expiring
+from tests.lib.wheels import wheel
 
 from dpip.base.http.connection_settings import ConnectionSettings
 from dpip.base.http.credentials import basic

@@ -11,7 +11,8 @@ import msgspec
 import pytest
 from tests.cli.projects import Checkout, commit, project
 from tests.features.install.sides import Sides
-from tests.lib.fixture_index import FixtureIndex, _tar_bytes, wheel
+from tests.lib.fixture_index import FixtureIndex
+from tests.lib.wheels import _tar_bytes, wheel
 
 from dpip.base.cache_directory import FILE_NAME
 from dpip.base.http.errors import BadAnswer

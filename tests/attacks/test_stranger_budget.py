@@ -12,10 +12,10 @@ from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
 
 import pytest
-from tests.lib.fixture_index import wheel
 from tests.lib.nodes import LocalNode, node
 from tests.lib.uploading import token, upload
 from tests.lib.waiting import until
+from tests.lib.wheels import wheel
 from tests.node.http.wire import converse
 
 from dpip.node.http import stranger_budget

@@ -11,8 +11,9 @@ from unittest.mock import Mock
 import pytest
 from tests.attacks.routes import paths_to
 from tests.features.team.office import GOOD, Office, in_office
-from tests.lib.fixture_index import FixtureIndex, IndexHandler, wheel
+from tests.lib.fixture_index import FixtureIndex, IndexHandler
 from tests.lib.timeouts import patient
+from tests.lib.wheels import wheel
 
 from dpip.base.http.urls import may_hold_token, without_urls
 from dpip.compose import CompleteNode

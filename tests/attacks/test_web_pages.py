@@ -8,15 +8,13 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from tests.attacks.web_pages import (
-    PRIVATE,
-    ask,
-    node_with_private_package,
-)
+from tests.attacks.web_pages import PRIVATE, node_with_private_package
 from tests.features.published.asking import RECORD
 from tests.ipfs.trees import add_to_home
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.asking import ask
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import AnyNode, node
+from tests.lib.wheels import wheel
 
 from dpip.ipfs import ipns
 from dpip.ipfs.ipns.keys import PrivateKey

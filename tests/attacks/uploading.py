@@ -5,8 +5,8 @@ from __future__ import annotations
 import urllib.error
 import urllib.request
 
-from tests.lib.fixture_index import Archive
 from tests.lib.nodes import AnyNode
+from tests.lib.wheels import Archive
 
 
 def post(url: str, body: bytes, **headers: str) -> int:

@@ -2,42 +2,18 @@
 
 from __future__ import annotations
 
-import http.client
 from collections.abc import Iterator
-from dataclasses import dataclass
 
 import pytest
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.asking import ask
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import AnyNode, dpip, node
 from tests.lib.waiting import until
+from tests.lib.wheels import wheel
 
 from dpip.base.system.files import user_id
 
-JSON = "application/vnd.pypi.simple.v1+json"
 PRIVATE = wheel("acme-tool", "1.0")
-
-
-@dataclass(frozen=True)
-class Answer:
-    status: int
-    headers: dict[str, str]
-    body: bytes
-
-
-def ask(
-    url: str, path: str, *, method: str = "GET", body: bytes | None = None, **headers: str
-) -> Answer:
-    """Send exactly these headers, as a browser or a proxy might."""
-    host, port = url.removeprefix("http://").split(":")
-    connection = http.client.HTTPConnection(host, int(port), timeout=20)
-    try:
-        given = {name.replace("_", "-"): value for name, value in headers.items()}
-        connection.request(method, path, body, {"Accept": JSON, **given})
-        response = connection.getresponse()
-        found = {name.lower(): value for name, value in response.getheaders()}
-        return Answer(response.status, found, response.read())
-    finally:
-        connection.close()
 
 
 def node_with_private_package(

@@ -9,7 +9,8 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from tests.lib.fixture_index import FixtureIndex, sdist, wheel
+from tests.lib.fixture_index import FixtureIndex
+from tests.lib.wheels import sdist, wheel
 
 from dpip.__main__ import main
 from dpip.resolver.fetch import page_parser

@@ -12,8 +12,9 @@ from typing import TYPE_CHECKING
 
 import pytest
 from tests.features.guard.records import command
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import dpip, node
+from tests.lib.wheels import wheel
 
 from dpip.base.system.processes import HAS_PROC
 from dpip.cli.verbosity import verbosity_in

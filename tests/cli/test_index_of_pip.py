@@ -13,9 +13,10 @@ from pathlib import Path
 
 import pytest
 from tests.features.peers.processes import filenames
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import dpip, node
 from tests.lib.public_index import PublicIndex
+from tests.lib.wheels import wheel
 
 from dpip import settings
 from dpip.home import Home

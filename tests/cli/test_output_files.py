@@ -12,8 +12,9 @@ from pathlib import Path
 
 import pytest
 from tests.base.output_folders import names, root_only
-from tests.lib.fixture_index import FixtureIndex, Switches, wheel
+from tests.lib.fixture_index import FixtureIndex, Switches
 from tests.lib.nodes import dpip, dpip_process
+from tests.lib.wheels import wheel
 
 from dpip.__main__ import main
 

@@ -9,8 +9,9 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from tests.lib.fixture_index import Archive, FixtureIndex, sdist, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.public_index import PublicIndex
+from tests.lib.wheels import Archive, sdist, wheel
 
 from dpip.__main__ import main
 from dpip.cli import arguments

@@ -16,11 +16,12 @@ from pathlib import Path
 
 import pytest
 from tests.lib import programs
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import Done, node
 from tests.lib.nodes import dpip as in_process
 from tests.lib.public_index import PublicIndex
 from tests.lib.uploading import token, upload
+from tests.lib.wheels import wheel
 
 import dpip
 from dpip.base.errors import OutputNotWritable

@@ -13,8 +13,9 @@ from pathlib import Path
 
 import pytest
 from tests.contract.make_home import fetch
-from tests.lib.fixture_index import FixtureIndex, Switches, wheel
+from tests.lib.fixture_index import FixtureIndex, Switches
 from tests.lib.nodes import node
+from tests.lib.wheels import wheel
 
 from dpip.__main__ import main
 from dpip.base.units import format_duration

@@ -20,9 +20,10 @@ from typing import Any, NamedTuple
 import pytest
 from tests.features.peers.processes import filenames
 from tests.ipfs.trees import write_tree
-from tests.lib.fixture_index import Archive, FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import dpip, node
 from tests.lib.uploading import token, upload
+from tests.lib.wheels import Archive, wheel
 
 from dpip import settings
 from dpip.__main__ import main

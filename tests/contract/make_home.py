@@ -18,10 +18,11 @@ from contextlib import closing
 from pathlib import Path
 from urllib.parse import urljoin
 
-from tests.lib.fixture_index import Archive, FixtureIndex, noise, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.isolation import isolate
 from tests.lib.nodes import dpip, node
 from tests.lib.waiting import until
+from tests.lib.wheels import Archive, noise, wheel
 
 HERE = Path(__file__).parent
 OLDEST_BACKUP = HERE / "format-7" / "backup.tar.gz"

@@ -21,8 +21,8 @@ from tests.contract.make_home import HERE, MALWARE, OLDEST_BACKUP, OTHER_INDEX, 
 from tests.contract.old_homes import old_home
 from tests.faults.asking import answer
 from tests.features.peers.processes import page, rid
-from tests.lib.fixture_index import wheel
 from tests.lib.nodes import dpip, node
+from tests.lib.wheels import wheel
 
 from dpip.features.guard.policy.store import RuleLog
 from dpip.features.peers.blocked_nodes import BlockedNodes

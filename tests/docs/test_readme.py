@@ -17,9 +17,10 @@ from urllib.parse import urlsplit
 import pytest
 from tests.docs.tutorial import GUIDES, tutorial_of
 from tests.lib import programs
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import dpip, node
 from tests.lib.programs import ROOT
+from tests.lib.wheels import wheel
 from tests.node.relay.locking_tools import Place
 
 pytestmark = pytest.mark.process

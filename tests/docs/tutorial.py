@@ -23,8 +23,8 @@ from pathlib import Path
 
 from tests.docs.slurm import login_node
 from tests.lib import programs
-from tests.lib.fixture_index import wheel
 from tests.lib.lan import Machine, Network
+from tests.lib.wheels import wheel
 
 TUTORIALS = programs.ROOT / "docs" / "tutorials"
 GUIDES = programs.ROOT / "docs" / "how-to"

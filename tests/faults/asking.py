@@ -11,8 +11,8 @@ import urllib.request
 from pathlib import Path
 from typing import Any
 
-from tests.lib.fixture_index import Archive
 from tests.lib.nodes import AnyNode
+from tests.lib.wheels import Archive
 
 
 def ask(url: str) -> tuple[int, Any]:

@@ -27,10 +27,11 @@ from hypothesis.stateful import (
     rule,
     run_state_machine_as_test,
 )
-from tests.lib.fixture_index import Archive, FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import Done, LocalNode, dpip, node
 from tests.lib.ports import free_port
 from tests.lib.uploading import upload
+from tests.lib.wheels import Archive, wheel
 
 from dpip.cli.output import Progress
 

@@ -41,10 +41,10 @@ from urllib.parse import urljoin
 from tests.faults.disks import LoopDisk
 from tests.faults.pip_client import BACKOFF, RETRIES, Failed, PipClient
 from tests.faults.upstream import KINDS, FaultyIndex
-from tests.lib.fixture_index import Archive, noise, wheel
 from tests.lib.isolation import isolate
 from tests.lib.nodes import NodeProcess, dpip_process
 from tests.lib.uploading import upload
+from tests.lib.wheels import Archive, noise, wheel
 
 if sys.platform != "win32":
     import resource

@@ -14,10 +14,11 @@ from urllib.parse import urlsplit
 
 import pytest
 from tests.faults.asking import ask
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import NodeProcess, dpip, node, node_process
 from tests.lib.ports import free_port
 from tests.lib.waiting import until
+from tests.lib.wheels import wheel
 
 if sys.platform != "win32":
     import resource

@@ -9,9 +9,10 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 
 import pytest
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import dpip, node, node_process
 from tests.lib.timeouts import expiring
+from tests.lib.wheels import wheel
 
 from dpip.home import Home
 from dpip.ipfs.disk.index import store_errors

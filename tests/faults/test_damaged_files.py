@@ -10,8 +10,9 @@ from pathlib import Path
 
 import pytest
 from tests.faults.asking import answer
-from tests.lib.fixture_index import Archive, FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import AnyNode, dpip, node
+from tests.lib.wheels import Archive, wheel
 
 from dpip.store.archives.content_store import maintain, opened
 

@@ -18,8 +18,9 @@ import pytest
 from tests.contract.make_home import PRIVATE, RECIPE, WHOLE, fetch, fill
 from tests.features.peers.processes import page
 from tests.features.peers.processes import rid as rid_of
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import dpip, node, node_process
+from tests.lib.wheels import wheel
 
 from dpip.base.errors import DpipError
 from dpip.store.backup import backup

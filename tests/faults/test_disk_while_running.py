@@ -12,9 +12,10 @@ import pytest
 from tests.faults.asking import ask, parts, pip_succeeds
 from tests.faults.disks import MAKE_EXT4
 from tests.faults.upstream import FaultyIndex
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import dpip, node, node_process
 from tests.lib.waiting import until
+from tests.lib.wheels import wheel
 
 pytestmark = pytest.mark.process
 

@@ -11,8 +11,9 @@ from pathlib import Path
 import pytest
 from tests.contract.make_home import fetch, upload
 from tests.features.published.stored_files import store
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import dpip, node
+from tests.lib.wheels import wheel
 
 from dpip.cache.files.restricted_files import PrivateFiles
 from dpip.cache.sharing import UpstreamSharing

@@ -9,8 +9,9 @@ from urllib.parse import urlsplit
 
 import pytest
 from tests.faults.asking import ask
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import node_process
+from tests.lib.wheels import wheel
 
 if sys.platform != "win32":
     import resource

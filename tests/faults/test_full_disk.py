@@ -9,8 +9,9 @@ import pytest
 from tests.contract.make_home import fetch
 from tests.faults.disks import in_own_mounts, small_disk
 from tests.features.guard.records import ask, command, path_of
-from tests.lib.fixture_index import Archive, FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import dpip, node
+from tests.lib.wheels import Archive, wheel
 
 from dpip.base.errors import DiskFull
 from dpip.store import disk_reserve

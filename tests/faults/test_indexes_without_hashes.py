@@ -17,8 +17,9 @@ from urllib.parse import urljoin
 
 import pytest
 from tests.features.resolve.resolving import built_sdist
-from tests.lib.fixture_index import Archive, FixtureIndex, sdist, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import AnyNode, dpip, node
+from tests.lib.wheels import Archive, sdist, wheel
 
 pytestmark = pytest.mark.process
 

@@ -13,8 +13,9 @@ from tests.features.guard.records import ask, command, path_of
 from tests.features.peers.processes import filenames, page
 from tests.features.prefetch.archives_by_url import LINKED, MODEL, Forge, installed
 from tests.features.prefetch.prefetching import prefetch, requirements
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import dpip, node
+from tests.lib.wheels import wheel
 from tests.node.index.deleted_release import (
     GONE,
     OLD,

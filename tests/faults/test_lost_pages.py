@@ -9,8 +9,9 @@ from urllib.parse import urljoin
 import pytest
 from tests.faults.pip_client import Failed, PipClient
 from tests.faults.upstream import FaultyIndex
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import node_process
+from tests.lib.wheels import wheel
 
 pytestmark = pytest.mark.process
 

@@ -13,9 +13,9 @@ from pathlib import Path
 
 import pytest
 from tests.faults.upstream import FaultyIndex
-from tests.lib.fixture_index import wheel
 from tests.lib.nodes import AnyNode, node, node_process
 from tests.lib.timeouts import STREAMING
+from tests.lib.wheels import wheel
 
 pytestmark = pytest.mark.process
 

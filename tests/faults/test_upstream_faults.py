@@ -20,10 +20,10 @@ import pytest
 from tests.faults.asking import pip_succeeds
 from tests.faults.upstream import FaultyIndex
 from tests.lib import programs
-from tests.lib.fixture_index import wheel
 from tests.lib.nodes import node
 from tests.lib.timeouts import patient, skip_time
 from tests.lib.waiting import until_async
+from tests.lib.wheels import wheel
 from tests.node.http.serving import running as serving
 
 from dpip.compose import build

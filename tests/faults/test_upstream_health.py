@@ -10,11 +10,12 @@ from pathlib import Path
 
 import pytest
 from tests.faults.asking import ask, parts
-from tests.lib.fixture_index import FixtureIndex, Switches, wheel
+from tests.lib.fixture_index import FixtureIndex, Switches
 from tests.lib.nodes import dpip, node
 from tests.lib.ports import free_port
 from tests.lib.timeouts import expiring
 from tests.lib.waiting import until
+from tests.lib.wheels import wheel
 
 from dpip.cache.configured import LONGEST_BACKOFF
 

@@ -8,7 +8,8 @@ from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
-from tests.lib.fixture_index import FixtureIndex, IndexHandler, wheel, zip_bytes
+from tests.lib.fixture_index import FixtureIndex, IndexHandler
+from tests.lib.wheels import wheel, zip_bytes
 
 from dpip.installer import download
 from dpip.installer.download import CannotStart, WheelSources

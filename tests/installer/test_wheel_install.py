@@ -10,8 +10,8 @@ from types import SimpleNamespace
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from tests.lib.fixture_index import wheel
 from tests.lib.systems import needs_symlinks
+from tests.lib.wheels import wheel
 
 from dpip.installer import wheel_install
 from dpip.installer.wheel_install import FLAT, BadWheel, destinations, entry_points

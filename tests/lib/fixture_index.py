@@ -12,128 +12,21 @@ archives are the same on all machines.
 from __future__ import annotations
 
 import base64
-import gzip
 import hashlib
-import io
 import json
 import re
-import tarfile
 import threading
 import time
-import zipfile
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from dataclasses import dataclass, field
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any, Self
 from urllib.parse import quote, unquote, urlsplit
 
-EPOCH = (1980, 1, 1, 0, 0, 0)
-
-
-@dataclass(frozen=True)
-class Archive:
-    """One distribution file; `metadata` is its METADATA (wheels only)."""
-
-    filename: str
-    content: bytes
-    metadata: bytes | None = None
-    requires_python: str | None = None
-    yanked: str | None = None
-    upload_time: str = "2026-01-02T03:04:05.678901Z"
-
-    @property
-    def version(self) -> str:
-        return self.filename.removesuffix(".tar.gz").split("-")[1]
-
-    @property
-    def sha256(self) -> str:
-        return hashlib.sha256(self.content).hexdigest()
-
-
-def wheel(
-    name: str,
-    version: str,
-    *,
-    requires: Sequence[str] = (),
-    requires_python: str | None = None,
-    files: dict[str, bytes] | None = None,
-    size: int = 0,
-    yanked: str | None = None,
-    extras: Sequence[str] = (),
-) -> Archive:
-    """Create a wheel. `size` adds a member with incompressible data."""
-    escaped = re.sub(r"[-_.]+", "_", name)
-    info = f"{escaped}-{version}.dist-info"
-    metadata = _metadata(name, version, requires, requires_python)
-    metadata += "".join(f"Provides-Extra: {extra}\n" for extra in extras).encode()
-    members = {f"{escaped}/__init__.py": f"__version__ = {version!r}\n".encode(), **(files or {})}
-    if size:
-        members[f"{escaped}/data.bin"] = noise(size)
-    members[f"{info}/METADATA"] = metadata
-    members[f"{info}/WHEEL"] = (
-        b"Wheel-Version: 1.0\nGenerator: fixture\nRoot-Is-Purelib: true\nTag: py3-none-any\n"
-    )
-    # As in any CSV file, a name with a comma is quoted.
-    quoted = {f'"{path}"' if "," in path else path: data for path, data in members.items()}
-    record = "".join(f"{path},{_record_hash(data)},{len(data)}\n" for path, data in quoted.items())
-    members[f"{info}/RECORD"] = f"{record}{info}/RECORD,,\n".encode()
-    content = zip_bytes(members)
-    filename = f"{escaped}-{version}-py3-none-any.whl"
-    return Archive(filename, content, metadata, requires_python, yanked)
-
-
-def sdist(name: str, version: str, *, requires: Sequence[str] = ()) -> Archive:
-    """Create a source distribution whose PKG-INFO has dependencies."""
-    escaped = re.sub(r"[-_.]+", "_", name)
-    base = f"{escaped}-{version}"
-    project = (
-        f'[project]\nname = "{name}"\nversion = "{version}"\ndependencies = {list(requires)}\n'
-    )
-    members = {
-        f"{base}/PKG-INFO": _metadata(name, version, requires, None),
-        f"{base}/pyproject.toml": project.encode(),
-        f"{base}/{escaped}/__init__.py": b"",
-    }
-    return Archive(f"{base}.tar.gz", _tar_bytes(members))
-
-
-def noise(size: int, seed: bytes = b"dpip") -> bytes:
-    """Return `size` incompressible bytes, always the same."""
-    return hashlib.shake_128(seed).digest(size)
-
-
-def zip_bytes(members: dict[str, bytes]) -> bytes:
-    """Return a zip file with these members and constant times."""
-    buffer = io.BytesIO()
-    with zipfile.ZipFile(buffer, "w", zipfile.ZIP_DEFLATED) as archive:
-        for path, data in members.items():
-            archive.writestr(zipfile.ZipInfo(path, EPOCH), data, zipfile.ZIP_DEFLATED)
-    return buffer.getvalue()
-
-
-def _tar_bytes(members: dict[str, bytes]) -> bytes:
-    buffer = io.BytesIO()
-    with tarfile.open(fileobj=buffer, mode="w") as archive:
-        for path, data in members.items():
-            entry = tarfile.TarInfo(path)
-            entry.size = len(data)
-            archive.addfile(entry, io.BytesIO(data))
-    return gzip.compress(buffer.getvalue(), mtime=0)
-
-
-def _metadata(
-    name: str, version: str, requires: Sequence[str], requires_python: str | None
-) -> bytes:
-    lines = ["Metadata-Version: 2.2", f"Name: {name}", f"Version: {version}"]
-    if requires_python:
-        lines.append(f"Requires-Python: {requires_python}")
-    lines += [f"Requires-Dist: {requirement}" for requirement in requires]
-    return ("\n".join(lines) + "\n").encode()
-
-
-def _record_hash(data: bytes) -> str:
-    digest = base64.urlsafe_b64encode(hashlib.sha256(data).digest()).rstrip(b"=")
-    return f"sha256={digest.decode()}"
+from tests.lib.wheels import (
+    Archive,
+    noise,
+)
 
 
 @dataclass

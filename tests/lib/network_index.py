@@ -2,123 +2,21 @@
 
 from __future__ import annotations
 
-import base64
 import gzip
 import hashlib
 import html
-import io
 import json
-import stat
-import tarfile
 import time
-import zipfile
 from dataclasses import dataclass, field
-from functools import cached_property
-from typing import Any, NamedTuple
+from typing import Any
 from urllib.parse import unquote
 
 from tests.lib.network import PUBLIC_FILES, STORE, Host, Request, Response
+from tests.lib.wheels import Sdist, Wheel
 
 JSON = "application/vnd.pypi.simple.v1+json"
 SIGNED = "type=application%2Fzip&until=12%3A00"
 """The query of a signed URL. The signature covers its spelling."""
-_BACKEND = """
-import pathlib
-def build_wheel(folder, *_, **__):
-    pathlib.Path(folder, {name!r}).write_bytes({content!r})
-    return {name!r}
-"""
-
-
-class Member(NamedTuple):
-    """A file in a wheel."""
-
-    path: str
-    content: bytes
-    mode: int = 0o644
-    is_in_record: bool = True
-
-
-@dataclass(frozen=True)
-class Wheel:
-    """A release whose one module says who made it. A lamp needs a bulb."""
-
-    name: str
-    version: str
-    maker: str
-    uploaded: str = "2021-06-01T12:00:00Z"
-    more_members: tuple[Member, ...] = ()
-    more_metadata: tuple[str, ...] = ()
-    """Lines, such as `Provides-Extra: shade`."""
-    tag: str = "py3-none-any"
-
-    @property
-    def filename(self) -> str:
-        return f"{self.name}-{self.version}-{self.tag}.whl"
-
-    @property
-    def requires(self) -> list[str]:
-        return ["bulb"] if self.name == "lamp" else []
-
-    @property
-    def metadata(self) -> bytes:
-        lines = ["Metadata-Version: 2.1", f"Name: {self.name}", f"Version: {self.version}"]
-        lines += (f"Requires-Dist: {x}" for x in self.requires)
-        return "\n".join([*lines, *self.more_metadata, ""]).encode()
-
-    @property
-    def sources(self) -> dict[str, str]:
-        """The files of a project that builds this wheel, and needs nothing for that."""
-        system = "[build-system]\nrequires = []\nbuild-backend = 'backend'\nbackend-path = ['.']\n"
-        backend = _BACKEND.format(name=self.filename, content=self.content)
-        return {"pyproject.toml": system, "backend.py": backend}
-
-    @cached_property
-    def content(self) -> bytes:
-        info = f"{self.name}-{self.version}.dist-info"
-        members = {
-            f"{self.name}.py": f"# {self.name} {self.version} by {self.maker}\n".encode(),
-            f"{info}/METADATA": self.metadata,
-            f"{info}/WHEEL": b"Wheel-Version: 1.0\nRoot-Is-Purelib: true\nTag: %b\n"
-            % self.tag.encode(),
-        }
-        record = f"{info}/RECORD,,\n"
-        recorded = {x.path: x.content for x in self.more_members if x.is_in_record}
-        for path, data in (members | recorded).items():
-            record += f"{path},{hash_and_size(data)}\n"
-        buffer = io.BytesIO()
-        with zipfile.ZipFile(buffer, "w") as archive:
-            for path, data in {**members, f"{info}/RECORD": record.encode()}.items():
-                archive.writestr(zipfile.ZipInfo(path), data)
-            for member in self.more_members:
-                entry = zipfile.ZipInfo(member.path)
-                entry.external_attr = (stat.S_IFREG | member.mode) << 16
-                archive.writestr(entry, member.content)
-        return buffer.getvalue()
-
-
-class Sdist(Wheel):
-    """The source archive from which that wheel is built."""
-
-    @property
-    def filename(self) -> str:
-        return f"{self.name}-{self.version}.tar.gz"
-
-    @cached_property
-    def content(self) -> bytes:
-        buffer = io.BytesIO()
-        with tarfile.open(fileobj=buffer, mode="w") as archive:
-            for path, text in Wheel(self.name, self.version, self.maker).sources.items():
-                entry = tarfile.TarInfo(f"{self.name}-{self.version}/{path}")
-                entry.size = len(text.encode())
-                archive.addfile(entry, io.BytesIO(text.encode()))
-        return gzip.compress(buffer.getvalue(), mtime=0)
-
-
-def hash_and_size(data: bytes) -> str:
-    """Return what a `RECORD` says of a file with this content."""
-    digest = base64.urlsafe_b64encode(hashlib.sha256(data).digest()).decode().rstrip("=")
-    return f"sha256={digest},{len(data)}"
 
 
 COMPANY_WHEELS = (Wheel("lamp", "1.0", "company"), Wheel("bulb", "1.0", "company"))

@@ -18,7 +18,8 @@ from pathlib import Path
 from typing import Any, Self
 
 from pip._internal.models.index import PyPI
-from tests.lib.fixture_index import Archive, FixtureIndex, IndexHandler
+from tests.lib.fixture_index import FixtureIndex, IndexHandler
+from tests.lib.wheels import Archive
 
 from dpip.ipc.certificates import certificate_for, trusted
 

@@ -9,9 +9,10 @@ from pathlib import Path
 
 import pytest
 from tests.features.peers.processes import fetch
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import LocalNode, node
 from tests.lib.waiting import until
+from tests.lib.wheels import wheel
 
 from dpip.node.foundation import TRAFFIC_MARK
 

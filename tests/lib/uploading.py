@@ -6,8 +6,8 @@ import base64
 import urllib.error
 import urllib.request
 
-from tests.lib.fixture_index import Archive
 from tests.lib.nodes import AnyNode, dpip
+from tests.lib.wheels import Archive
 
 BOUNDARY = "a-boundary-between-fields"
 

@@ -15,10 +15,11 @@ from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 
 from tests.features.peers.processes import fetch
-from tests.lib.fixture_index import Archive, FixtureIndex, noise, zip_bytes
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import AnyNode, NodeProcess, dpip, node_process
 from tests.lib.uploading import token, upload
 from tests.lib.waiting import until
+from tests.lib.wheels import Archive, noise, zip_bytes
 
 from dpip.cache.files.traffic import HOUR, MissReason, Traffic
 from dpip.features.mirror import mirror

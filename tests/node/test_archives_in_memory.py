@@ -9,7 +9,8 @@ from pathlib import Path
 
 import pytest
 from tests.ipfs.in_memory import MemoryArchives
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
+from tests.lib.wheels import wheel
 
 from dpip import settings
 from dpip.compose import build

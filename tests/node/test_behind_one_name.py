@@ -14,10 +14,11 @@ from typing import Any
 import pytest
 from tests.features.peers.processes import fetch, rid
 from tests.lib import programs
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import AnyNode, NodeProcess, dpip, node, node_process
 from tests.lib.ports import free_port
 from tests.lib.waiting import until
+from tests.lib.wheels import wheel
 
 pytestmark = pytest.mark.process
 

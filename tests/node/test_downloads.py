@@ -11,10 +11,11 @@ from urllib.parse import urlsplit
 
 import pytest
 from tests.features.peers.transfer.lab import CountingIndex
-from tests.lib.fixture_index import Archive, FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import AnyNode, node, node_process
 from tests.lib.timeouts import STREAMING
 from tests.lib.waiting import until
+from tests.lib.wheels import Archive, wheel
 
 pytestmark = pytest.mark.process
 

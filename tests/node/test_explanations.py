@@ -7,8 +7,9 @@ from pathlib import Path
 
 import pytest
 import urllib3
-from tests.lib.fixture_index import Archive, FixtureIndex, noise, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import dpip, node
+from tests.lib.wheels import Archive, noise, wheel
 from tests.store.homes import add_uploads
 
 pytestmark = pytest.mark.process

@@ -12,8 +12,9 @@ import urllib.request
 from pathlib import Path
 
 import pytest
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import dpip, dpip_without_root, node, node_process
+from tests.lib.wheels import wheel
 
 pytestmark = pytest.mark.process
 

@@ -9,10 +9,11 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from tests.lib.fixture_index import Archive, FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import LocalNode, dpip, node
 from tests.lib.programs import require
 from tests.lib.timeouts import STREAMING
+from tests.lib.wheels import Archive, wheel
 
 from dpip.client import control
 from dpip.ipc.owner import Owner

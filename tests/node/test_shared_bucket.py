@@ -10,8 +10,9 @@ import pytest
 from tests.features.published.following.commands import ask, get, run
 from tests.ipfs.s3 import s3_server
 from tests.ipfs.stores import leaf_cids
-from tests.lib.fixture_index import Archive, FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import node
+from tests.lib.wheels import Archive, wheel
 
 from dpip.store.archives.content_store import opened
 from dpip.store.bucket import connect

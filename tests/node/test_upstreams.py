@@ -11,9 +11,10 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 import pytest
-from tests.lib.fixture_index import Archive, FixtureIndex, Switches, wheel
+from tests.lib.fixture_index import FixtureIndex, Switches
 from tests.lib.nodes import node
 from tests.lib.waiting import until
+from tests.lib.wheels import Archive, wheel
 
 pytestmark = pytest.mark.process
 

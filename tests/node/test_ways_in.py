@@ -18,8 +18,9 @@ from typing import NamedTuple
 from urllib.parse import urljoin, urlsplit
 
 import pytest
-from tests.lib.fixture_index import FixtureIndex, Switches, wheel
+from tests.lib.fixture_index import FixtureIndex, Switches
 from tests.lib.nodes import LocalNode, dpip, node
+from tests.lib.wheels import wheel
 
 from dpip.base.http.credentials import basic
 from dpip.home import Home

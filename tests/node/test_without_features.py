@@ -9,9 +9,10 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import dpip, dpip_process
 from tests.lib.programs import require
+from tests.lib.wheels import wheel
 
 pytestmark = pytest.mark.process
 

@@ -16,7 +16,8 @@ from typing import Any
 from urllib.parse import quote
 
 from tests.lib.network import PUBLIC, PUBLIC_FILES, STORE, Host, Request, Response
-from tests.lib.network_index import JSON, Gate, Member, Sdist, Wheel
+from tests.lib.network_index import JSON, Gate
+from tests.lib.wheels import Member, Sdist, Wheel
 from tests.parity.cases import Case
 from tests.parity.scenarios import LAMP, LAMP_FILE, NEW_LAMP, NOTHING, PUBLIC_URL, Steps, scenario
 from tests.parity.sides import SECRET, Side

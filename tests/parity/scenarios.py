@@ -12,7 +12,7 @@ from collections.abc import Callable
 from urllib.parse import quote
 
 from tests.lib.network import PUBLIC, Request, Response
-from tests.lib.network_index import Wheel
+from tests.lib.wheels import Wheel
 from tests.parity.cases import Case, is_refused
 from tests.parity.compare import Difference
 from tests.parity.sides import SECRET, Side

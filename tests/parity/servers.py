@@ -15,10 +15,11 @@ from pathlib import Path
 
 from tests.lib import programs
 from tests.lib.network import COMPANY, LOOPBACK, Request, Response
-from tests.lib.network_index import COMPANY_WHEELS, Wheel
+from tests.lib.network_index import COMPANY_WHEELS
 from tests.lib.ports import free_port
 from tests.lib.programs import INSTALLED_DPIP
 from tests.lib.waiting import until
+from tests.lib.wheels import Wheel
 
 PATIENCE = 300
 """Seconds for anything to happen on a busy machine."""

@@ -15,8 +15,9 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 from tests.lib.network import COMPANY, LOOPBACK, PUBLIC, PUBLIC_FILES, STORE, Network
-from tests.lib.network_index import COMPANY_WHEELS, Gate, Index, hash_and_size, public_index
+from tests.lib.network_index import COMPANY_WHEELS, Gate, Index, public_index
 from tests.lib.programs import INSTALLED_DPIP
+from tests.lib.wheels import hash_and_size
 from tests.parity import tools
 from tests.parity.cases import PIPS, Case
 from tests.parity.compare import Difference, Outcome

@@ -16,8 +16,9 @@ from pathlib import Path
 import pytest
 from ruamel.yaml import YAML
 from tests.lib import programs
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.waiting import until
+from tests.lib.wheels import wheel
 from tests.release.containers import HOST, Engine, Images, run, running_engine
 
 pytestmark = [pytest.mark.outside, pytest.mark.timeout(1800)]

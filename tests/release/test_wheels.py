@@ -13,8 +13,9 @@ import pytest
 from tests.contract.interface import OPENER
 from tests.docs.tutorial import GUIDES, STEP, TUTORIALS, follow
 from tests.lib import interpreters, programs
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.programs import ROOT
+from tests.lib.wheels import wheel
 
 from dpip import __version__
 from dpip.base.http.pip_config import pip_indexes

@@ -9,9 +9,10 @@ from pathlib import Path
 import pytest
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.installation import build_wheel, pip
 from tests.lib.programs import ROOT
+from tests.lib.wheels import wheel
 from tests.repository.declared import dependencies
 
 pytestmark = pytest.mark.process

@@ -6,7 +6,8 @@ import time
 from pathlib import Path
 
 import pytest
-from tests.lib.fixture_index import FixtureIndex, Switches, wheel
+from tests.lib.fixture_index import FixtureIndex, Switches
+from tests.lib.wheels import wheel
 
 from dpip.base.http.errors import Unreachable
 from dpip.base.http.transport import Request, Response, Transport

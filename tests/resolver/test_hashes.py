@@ -10,7 +10,7 @@ from unittest.mock import Mock
 
 import msgspec
 import pytest
-from tests.lib.fixture_index import wheel
+from tests.lib.wheels import wheel
 
 from dpip.base.errors import DpipError
 from dpip.base.http.errors import HttpFailure

@@ -11,8 +11,9 @@ import tomllib
 from pathlib import Path
 
 import pytest
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.programs import ROOT
+from tests.lib.wheels import wheel
 
 from dpip import resolver
 

@@ -13,7 +13,7 @@ from packaging.markers import Marker
 from packaging.requirements import Requirement
 from packaging.specifiers import SpecifierSet
 from packaging.utils import canonicalize_name
-from tests.lib.fixture_index import wheel
+from tests.lib.wheels import wheel
 from tests.resolver.markers.sample_environment import ENVIRONMENT
 
 from dpip.resolver.errors import BadMetadata

@@ -13,9 +13,10 @@ from pathlib import Path
 from typing import Any
 
 from tests.ipfs.s3 import S3Server
-from tests.lib.fixture_index import Archive, FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import AnyNode, Done, LocalNode, dpip, node
 from tests.lib.uploading import upload
+from tests.lib.wheels import Archive, wheel
 from tests.servers.postgres import Postgres
 
 ACME = wheel("acme", "1.0")

@@ -20,7 +20,7 @@ from tests.faults.bad_days import (
     pick,
 )
 from tests.ipfs.s3 import S3Server
-from tests.lib.fixture_index import Archive
+from tests.lib.wheels import Archive
 from tests.servers.postgres import Postgres, dump, entries_of, restore, restore_entries
 
 from dpip.store.bucket import connect

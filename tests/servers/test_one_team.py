@@ -13,10 +13,10 @@ from unittest.mock import patch
 from urllib.parse import urlsplit
 
 import pytest
-from tests.lib.fixture_index import wheel
 from tests.lib.nodes import AnyNode
 from tests.lib.uploading import upload
 from tests.lib.waiting import until
+from tests.lib.wheels import wheel
 from tests.servers.teams import ACME, ALONE, BAD_LAMP, LAMP, Team, download, get, versions
 
 from dpip.features.guard.feeds.advisories import copy_of, last_fetch

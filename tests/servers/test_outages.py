@@ -10,11 +10,11 @@ from unittest.mock import patch
 import psutil
 import pytest
 from tests.ipfs.s3 import S3Server
-from tests.lib.fixture_index import wheel
 from tests.lib.nodes import dpip_process
 from tests.lib.timeouts import expiring
 from tests.lib.uploading import upload
 from tests.lib.waiting import until
+from tests.lib.wheels import wheel
 from tests.servers.postgres import PASSWORD, Postgres, sql
 from tests.servers.teams import ACME, ALONE, BAD_LAMP, LAMP, Team, download, get, versions
 

@@ -12,10 +12,11 @@ from unittest.mock import patch
 
 import pytest
 from tests.lib import programs
-from tests.lib.fixture_index import Archive, FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import AnyNode, LocalNode, dpip, node
 from tests.lib.timeouts import expiring
 from tests.lib.waiting import until
+from tests.lib.wheels import Archive, wheel
 from tests.servers.postgres import dump, restore
 from tests.servers.teams import ALONE, BAD_LAMP, LAMP, Team, download, get, versions
 

@@ -16,12 +16,12 @@ from unittest.mock import patch
 import psutil
 import pytest
 from tests.ipfs.s3 import S3Server
-from tests.lib.fixture_index import wheel
 from tests.lib.nodes import LocalNode
 from tests.lib.ports import free_port
 from tests.lib.timeouts import expiring
 from tests.lib.uploading import upload
 from tests.lib.waiting import until
+from tests.lib.wheels import wheel
 from tests.servers.postgres import (
     Postgres,
     client,

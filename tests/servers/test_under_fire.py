@@ -20,10 +20,11 @@ from pathlib import Path
 
 import pytest
 from tests.lib import programs
-from tests.lib.fixture_index import Archive, FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import node_process
 from tests.lib.timeouts import expiring
 from tests.lib.waiting import until
+from tests.lib.wheels import Archive, wheel
 from tests.servers.cluster import NAMES, Cluster
 from tests.servers.teams import LAMP, download, get, versions
 

@@ -10,12 +10,13 @@ from typing import Any
 
 import pytest
 from tests.lib import programs
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import NodeProcess, dpip_process, node, node_process
 from tests.lib.ports import free_port
 from tests.lib.timeouts import expiring
 from tests.lib.uploading import upload
 from tests.lib.waiting import until
+from tests.lib.wheels import wheel
 from tests.servers.postgres import sql
 from tests.servers.teams import ACME, BAD_LAMP, LAMP, Team, download, get, versions
 

@@ -15,11 +15,12 @@ from unittest.mock import patch
 
 import psycopg
 import pytest
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import LocalNode, dpip_process
 from tests.lib.timeouts import expiring
 from tests.lib.uploading import upload
 from tests.lib.waiting import until
+from tests.lib.wheels import wheel
 from tests.servers.postgres import Postgres, sql
 from tests.servers.teams import ACME, BAD_LAMP, Team, download, versions
 

@@ -7,7 +7,7 @@ import gzip
 from pathlib import Path
 
 from tests.ipfs import fuzz
-from tests.lib.fixture_index import Archive
+from tests.lib.wheels import Archive
 
 from dpip.simple.archive_metadata import DistributionInvalid, read_distribution
 

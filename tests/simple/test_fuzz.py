@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 from tests.ipfs import fuzz
-from tests.lib.fixture_index import Archive, sdist, wheel, zip_bytes
+from tests.lib.wheels import Archive, sdist, wheel, zip_bytes
 from tests.simple.fuzz import reader
 
 

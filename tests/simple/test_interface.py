@@ -7,7 +7,8 @@ import subprocess
 import sys
 
 import pytest
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
+from tests.lib.wheels import wheel
 
 import dpip.simple
 from dpip.simple import codecs

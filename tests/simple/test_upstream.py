@@ -11,8 +11,9 @@ from typing import TypeVar
 
 import pytest
 from msgspec import structs
-from tests.lib.fixture_index import FixtureIndex, sdist, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.ports import free_port
+from tests.lib.wheels import sdist, wheel
 
 from dpip.base.http.async_transport import AsyncPool
 from dpip.base.http.connection_settings import from_environment

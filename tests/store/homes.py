@@ -7,7 +7,7 @@ import tempfile
 from contextlib import closing
 from pathlib import Path
 
-from tests.lib.fixture_index import Archive, wheel
+from tests.lib.wheels import Archive, wheel
 
 from dpip.features.private.changes import add_upload
 from dpip.store.archives.content_store import open_archives

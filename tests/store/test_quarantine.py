@@ -11,7 +11,7 @@ from unittest.mock import Mock
 import pytest
 from msgspec.structs import replace
 from tests.features.guard.guarded_home import EXTRA, OLD, UPSTREAM, YOUNG, GuardedHome, project_with
-from tests.lib.fixture_index import wheel
+from tests.lib.wheels import wheel
 
 from dpip.base.errors import DiskFull
 from dpip.cache.pages.quarantines import update_quarantine

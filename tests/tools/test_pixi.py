@@ -16,11 +16,12 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
-from tests.lib.fixture_index import FixtureIndex, IndexHandler, wheel
+from tests.lib.fixture_index import FixtureIndex, IndexHandler
 from tests.lib.nodes import dpip, node
 from tests.lib.programs import require
 from tests.lib.public_index import PublicIndex
 from tests.lib.uploading import token, upload
+from tests.lib.wheels import wheel
 
 from dpip.tools import command_line
 from dpip.tools.pixi import PIXI

@@ -9,8 +9,9 @@ import sys
 from pathlib import Path
 
 import pytest
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.programs import require
+from tests.lib.wheels import wheel
 
 from dpip.tools import command_line, user_agent
 from dpip.tools.uv_commands import OPTIONS_WITH_VALUES, SUBCOMMANDS, parse

@@ -21,9 +21,10 @@ from urllib.error import HTTPError
 from tests.attacks.hostile_values.judge import COMMANDS
 from tests.attacks.hostile_values.world import INTRUDER, OIL, World
 from tests.features.peers.processes import fetch
-from tests.lib.fixture_index import Archive, FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import dpip
 from tests.lib.timeouts import expiring
+from tests.lib.wheels import Archive, wheel
 
 # Large enough to be read by ranges.
 TRUE = wheel("lamp", "1.0", size=100_000, files={"lamp/__main__.py": b""})

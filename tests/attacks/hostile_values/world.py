@@ -27,18 +27,12 @@ import msgspec
 from tests.air_gap.forge import Forge
 from tests.features.peers.processes import fetch, filenames, rid
 from tests.features.resolve.resolving import BACKEND
-from tests.lib.fixture_index import (
-    Archive,
-    FixtureIndex,
-    IndexHandler,
-    _tar_bytes,
-    wheel,
-    zip_bytes,
-)
+from tests.lib.fixture_index import FixtureIndex, IndexHandler
 from tests.lib.network import Request
 from tests.lib.nodes import Done, LocalNode, dpip, node
 from tests.lib.timeouts import expiring
 from tests.lib.waiting import until
+from tests.lib.wheels import Archive, _tar_bytes, wheel, zip_bytes
 
 from dpip.base.cache_directory import default_directory
 from dpip.base.errors import DpipError

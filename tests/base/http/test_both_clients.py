@@ -13,7 +13,8 @@ from typing import Any
 
 import pytest
 from tests.base.http.certificates import authority, over_tls
-from tests.lib.fixture_index import FixtureIndex, IndexHandler, wheel
+from tests.lib.fixture_index import FixtureIndex, IndexHandler
+from tests.lib.wheels import wheel
 
 from dpip.base.errors import DpipError
 from dpip.base.http.connection_settings import ConnectionSettings

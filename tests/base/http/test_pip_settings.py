@@ -9,8 +9,9 @@ from typing import Any
 
 import pytest
 from tests.base.http.certificates import Authority, authority, over_tls
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import dpip, node
+from tests.lib.wheels import wheel
 
 pytestmark = pytest.mark.process
 

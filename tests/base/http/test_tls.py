@@ -7,7 +7,8 @@ from pathlib import Path
 
 import pytest
 from tests.base.http.certificates import Authority, authority, over_tls
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
+from tests.lib.wheels import wheel
 
 from dpip.__main__ import main
 from dpip.base.http.connection_settings import from_environment

@@ -18,10 +18,10 @@ import pytest
 from tests.base.system.laptop import PATIENCE, Laptop
 from tests.docs.tutorial import STEP, TUTORIALS
 from tests.lib import programs
-from tests.lib.fixture_index import wheel
 from tests.lib.public_index import PublicIndex
 from tests.lib.timeouts import STREAMING
 from tests.lib.waiting import until
+from tests.lib.wheels import wheel
 
 from dpip.base.system import files, services
 from dpip.home import Home

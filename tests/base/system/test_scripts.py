@@ -8,8 +8,9 @@ import venv
 from pathlib import Path
 
 import pytest
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import dpip
+from tests.lib.wheels import wheel
 
 pytestmark = [pytest.mark.process, pytest.mark.laptop]
 FILES = {

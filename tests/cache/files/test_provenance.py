@@ -7,8 +7,9 @@ from pathlib import Path
 
 import pytest
 from tests.features.peers.processes import fetch
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import node
+from tests.lib.wheels import wheel
 
 pytestmark = pytest.mark.process
 

@@ -15,7 +15,7 @@ from unittest.mock import DEFAULT, AsyncMock, Mock, patch
 import pytest
 from tests.features.private.uploads import NOW, upload
 from tests.ipfs.disk.conftest import Adder
-from tests.lib.fixture_index import wheel
+from tests.lib.wheels import wheel
 
 from dpip.cache.files import restricted_files
 from dpip.cache.files.restricted_files import PrivateFiles, PublicBlocks, PublicCopies, ReaderBlocks

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from tests.lib.fixture_index import sdist
+from tests.lib.wheels import sdist
 
 from dpip.cache.files.archive_metadata import NotAnSdist, read_pkg_info
 from dpip.ipfs.archive.store import local_archive

@@ -11,7 +11,7 @@ from typing import Any
 from unittest.mock import AsyncMock, Mock
 
 import pytest
-from tests.lib.fixture_index import wheel
+from tests.lib.wheels import wheel
 
 from dpip.cache.files.files import Files
 from dpip.cache.files.partial_download import PartWriter, download_id

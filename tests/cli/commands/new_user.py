@@ -9,10 +9,10 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from tests.lib.fixture_index import wheel
 from tests.lib.nodes import dpip
 from tests.lib.programs import require
 from tests.lib.public_index import PublicIndex
+from tests.lib.wheels import wheel
 
 PROJECT = """\
 [project]

@@ -13,13 +13,13 @@ from pathlib import Path
 
 import pytest
 from tests.cli.commands.new_user import in_new_shell, index, pip, run, user
-from tests.lib.fixture_index import wheel
 from tests.lib.nodes import dpip, dpip_without_root, node
 from tests.lib.ports import free_port
 from tests.lib.timeouts import expiring
 from tests.lib.uploading import token, upload
 from tests.lib.waiting import until
 from tests.lib.warm_start import DPIP
+from tests.lib.wheels import wheel
 
 from dpip.base.system import services
 from dpip.base.system.locks import try_lock

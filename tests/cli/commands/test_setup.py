@@ -28,13 +28,14 @@ from tests.cli.commands.new_user import (
     run,
     user,
 )
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import dpip, node
 from tests.lib.ports import free_port
 from tests.lib.programs import require
 from tests.lib.public_index import PublicIndex
 from tests.lib.uploading import token, upload
 from tests.lib.warm_start import DPIP
+from tests.lib.wheels import wheel
 
 from dpip.client import control
 from dpip.client.command.command_files import ToolCommand

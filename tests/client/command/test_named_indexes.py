@@ -11,9 +11,10 @@ from pathlib import Path
 
 import pytest
 from tests.lib import programs
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import node
 from tests.lib.warm_start import DPIP
+from tests.lib.wheels import wheel
 
 pytestmark = pytest.mark.process
 

@@ -14,8 +14,9 @@ import pip
 import pytest
 from packaging.utils import canonicalize_name
 from packaging.version import Version
-from tests.lib.fixture_index import FixtureIndex, sdist, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import dpip, node
+from tests.lib.wheels import sdist, wheel
 
 from dpip.client.environments import installed_archives
 from dpip.simple.filenames import release_of

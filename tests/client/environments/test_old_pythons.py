@@ -8,10 +8,11 @@ import sys
 from pathlib import Path
 
 import pytest
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.interpreters import VERSIONS
 from tests.lib.nodes import dpip_process, node
 from tests.lib.programs import require
+from tests.lib.wheels import wheel
 
 from dpip.base.http.pip_config import PipMissing, pip_of
 from dpip.client.environments.target_environment import NoEnvironment, pip_command

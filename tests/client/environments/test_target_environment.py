@@ -9,8 +9,9 @@ import venv
 from pathlib import Path
 
 import pytest
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import dpip
+from tests.lib.wheels import wheel
 
 from dpip.base.http.pip_config import PipMissing
 from dpip.client.environments.target_environment import (

@@ -13,11 +13,12 @@ from pathlib import Path
 
 import pytest
 from pip._internal.models.index import PyPI
-from tests.lib.fixture_index import FixtureIndex, IndexHandler, wheel
+from tests.lib.fixture_index import FixtureIndex, IndexHandler
 from tests.lib.nodes import dpip_process
 from tests.lib.ports import free_port
 from tests.lib.programs import require
 from tests.lib.public_index import PublicIndex
+from tests.lib.wheels import wheel
 
 pytestmark = [pytest.mark.process, pytest.mark.full]
 LAMP = wheel("lamp", "1.0")

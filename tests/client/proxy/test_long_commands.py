@@ -15,10 +15,10 @@ from urllib.parse import urlsplit
 import pytest
 from tests.client.proxy.routings import routing_for
 from tests.lib.clock import WallClock
-from tests.lib.fixture_index import wheel
 from tests.lib.nodes import dpip_process, node
 from tests.lib.programs import require
 from tests.lib.public_index import PublicIndex
+from tests.lib.wheels import wheel
 
 from dpip.base.http.credentials import basic
 from dpip.client.proxy.process import in_threads

@@ -14,11 +14,12 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
-from tests.lib.fixture_index import Archive, FixtureIndex, IndexHandler, Switches, wheel
+from tests.lib.fixture_index import FixtureIndex, IndexHandler, Switches
 from tests.lib.network import COMPANY, STORE, Certificates, Network
-from tests.lib.network_index import Gate, Index, Wheel
+from tests.lib.network_index import Gate, Index
 from tests.lib.nodes import AnyNode, dpip, node
 from tests.lib.uploading import token, upload
+from tests.lib.wheels import Archive, Wheel, wheel
 
 pytestmark = pytest.mark.process
 GOOD, BLOCKED = Wheel("lamp", "1.0", "company"), Wheel("lamp", "2.0", "company")

@@ -18,9 +18,10 @@ from urllib.parse import urlsplit
 
 import pytest
 from tests.features.guard.records import aged
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import dpip, node, node_process
 from tests.lib.waiting import until
+from tests.lib.wheels import wheel
 
 from dpip import __version__, settings
 from dpip.base.errors import NotRunning

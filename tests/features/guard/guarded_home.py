@@ -8,8 +8,8 @@ from pathlib import Path
 from typing import Any
 
 from tests.features.guard.records import aged
-from tests.lib.fixture_index import Archive, wheel
 from tests.lib.timeouts import patient
+from tests.lib.wheels import Archive, wheel
 
 from dpip.features.guard.policy.catalogs import GuardsByIndex
 from dpip.features.guard.policy.policy import Guard, GuardPolicy

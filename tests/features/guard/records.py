@@ -12,9 +12,9 @@ from io import StringIO
 from pathlib import Path
 from typing import Any
 
-from tests.lib.fixture_index import Archive
 from tests.lib.nodes import AnyNode, LocalNode
 from tests.lib.waiting import until
+from tests.lib.wheels import Archive
 
 from dpip.__main__ import main
 from dpip.ipc.owner import Owner

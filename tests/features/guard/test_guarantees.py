@@ -25,10 +25,11 @@ from tests.features.guard.cached_index import (
     index,
 )
 from tests.features.guard.records import aged
-from tests.lib.fixture_index import Archive, FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import dpip
 from tests.lib.programs import require
 from tests.lib.warm_start import DPIP
+from tests.lib.wheels import Archive, wheel
 
 from dpip.client.setup.shell_files import script_path
 from dpip.features.guard.guarantees import (

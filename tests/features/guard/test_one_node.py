@@ -19,11 +19,12 @@ from tests.features.guard.two_releases import (
 )
 from tests.features.peers.processes import filenames, page
 from tests.lib import installers
-from tests.lib.fixture_index import Archive, FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import dpip, node
 from tests.lib.programs import require
 from tests.lib.uploading import token, upload
 from tests.lib.waiting import until
+from tests.lib.wheels import Archive, wheel
 from tests.resolver.metadata.source_archives import source
 
 from dpip.__main__ import main

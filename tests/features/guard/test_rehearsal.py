@@ -15,10 +15,11 @@ import pytest
 from tests.features.guard.records import ask, command, path_of
 from tests.features.peers.processes import filenames, rid
 from tests.ipfs.stores import leaf_cids
-from tests.lib.fixture_index import Archive, FixtureIndex, noise, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import AnyNode, NodeProcess, node, node_process
 from tests.lib.programs import require
 from tests.lib.waiting import until
+from tests.lib.wheels import Archive, noise, wheel
 
 from dpip.ipfs.unixfs.traverse import walk
 from dpip.store.archives import content_store

@@ -9,8 +9,9 @@ from pathlib import Path
 
 import pytest
 from tests.features.guard.records import aged
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import dpip
+from tests.lib.wheels import wheel
 
 OLD, NEW = aged(wheel("demo", "1.0"), 20), aged(wheel("demo", "2.0"), 1)
 

@@ -14,11 +14,12 @@ from typing import Any
 from unittest.mock import patch
 
 from tests.features.identity.issuer import CLIENT_ID, RUNNER_SECRET, Issuer
-from tests.lib.fixture_index import Archive, FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import AnyNode, Done, LocalNode, dpip, node
 from tests.lib.ports import free_port
 from tests.lib.programs import INSTALLED_DPIP, require
 from tests.lib.uploading import upload
+from tests.lib.wheels import Archive, wheel
 from tests.servers.teams import get
 
 from dpip import settings

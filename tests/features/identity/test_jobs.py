@@ -9,10 +9,10 @@ import shlex
 import pytest
 from ruamel.yaml import YAML
 from tests.features.identity.company import HOST, LAMP, TOOL, Company, post
-from tests.lib.fixture_index import wheel
 from tests.lib.ports import free_port
 from tests.lib.programs import ROOT, require
 from tests.lib.uploading import upload
+from tests.lib.wheels import wheel
 from tests.servers.teams import download, get, versions
 
 pytestmark = pytest.mark.process

@@ -27,9 +27,10 @@ from itertools import product
 from pathlib import Path
 
 from tests.features.install.sides import PIPS, Sides, Twins
-from tests.lib.fixture_index import Archive, FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.isolation import isolate
 from tests.lib.nodes import node_process
+from tests.lib.wheels import Archive, wheel
 
 NAMES = ("ant", "bee", "cat", "dog", "elk", "fox")
 VERSIONS = ("1.0", "1.5", "2.0rc1", "2.0", "3.0", "4.0b1")

@@ -8,7 +8,7 @@ import stat
 import tarfile
 import zipfile
 
-from tests.lib.fixture_index import Archive
+from tests.lib.wheels import Archive
 
 FILES = {
     "lamp/broken.py": b"print 'old'\n",

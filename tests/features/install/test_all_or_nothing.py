@@ -21,8 +21,9 @@ from unittest.mock import patch
 
 import pytest
 from tests.features.install.sides import Sides, mounted
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import dpip
+from tests.lib.wheels import wheel
 
 from dpip.client.environments.target_environment import STAGING_FOLDER
 from dpip.features.install import staging

@@ -17,9 +17,10 @@ from tests.attacks.uploading import upload
 from tests.features.install.installs import Installs
 from tests.features.install.oracle import TARGETS
 from tests.features.install.sides import mounted, whole_python
-from tests.lib.fixture_index import FixtureIndex, Switches, noise, wheel
+from tests.lib.fixture_index import FixtureIndex, Switches
 from tests.lib.nodes import dpip, node
 from tests.lib.timeouts import expiring
+from tests.lib.wheels import noise, wheel
 
 from dpip.base.timeouts import VARIABLE
 from dpip.features.install import known_pips

@@ -16,7 +16,8 @@ import msgspec
 import pytest
 from packaging.markers import default_environment
 from tests.features.install.sides import past_the_node
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
+from tests.lib.wheels import wheel
 
 from dpip.base.errors import DpipError
 from dpip.base.hashes import InvalidHash

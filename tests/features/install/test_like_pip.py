@@ -18,7 +18,8 @@ from tests.features.install.projects import (
     with_modes,
 )
 from tests.features.install.sides import PIPS, Sides
-from tests.lib.fixture_index import FixtureIndex, wheel, zip_bytes
+from tests.lib.fixture_index import FixtureIndex
+from tests.lib.wheels import wheel, zip_bytes
 
 pytestmark = pytest.mark.process
 

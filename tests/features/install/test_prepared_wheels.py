@@ -19,9 +19,10 @@ from tests.features.install.oracle import TARGETS
 from tests.features.install.projects import FILES, with_modes
 from tests.features.install.sides import Sides, Twins, mounted
 from tests.lib import programs
-from tests.lib.fixture_index import FixtureIndex, IndexHandler, noise, wheel
+from tests.lib.fixture_index import FixtureIndex, IndexHandler
 from tests.lib.nodes import dpip, node
 from tests.lib.waiting import PATIENCE, until
+from tests.lib.wheels import noise, wheel
 
 from dpip import settings
 from dpip.base.errors import UsageError

@@ -13,7 +13,8 @@ import pytest
 from tests.features.install.projects import FILES, project_files, source_archive, with_modes
 from tests.features.install.sides import PIPS, Sides, past_the_node
 from tests.lib import programs
-from tests.lib.fixture_index import Archive, FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
+from tests.lib.wheels import Archive, wheel
 
 from dpip.cli.output import Progress
 from dpip.features.install import commands

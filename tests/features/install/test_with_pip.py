@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 from tests.features.install.sides import past_the_node
-from tests.lib.fixture_index import wheel, zip_bytes
+from tests.lib.wheels import wheel, zip_bytes
 
 from dpip.base.system.children import Children
 from dpip.client.run.node_session import NodeSession

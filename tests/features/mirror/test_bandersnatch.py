@@ -10,8 +10,9 @@ from pathlib import Path
 
 import pytest
 from tests.lib import programs
-from tests.lib.fixture_index import FixtureIndex, sdist, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import dpip, node
+from tests.lib.wheels import sdist, wheel
 
 pytestmark = pytest.mark.process
 

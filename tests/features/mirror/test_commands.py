@@ -12,9 +12,10 @@ from urllib.parse import urljoin
 
 import pytest
 from tests.features.peers.transfer.lab import CountingIndex
-from tests.lib.fixture_index import FixtureIndex, sdist, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import dpip, node, node_process
 from tests.lib.waiting import until
+from tests.lib.wheels import sdist, wheel
 
 from dpip.ipc.process import read_record
 

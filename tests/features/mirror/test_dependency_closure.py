@@ -2,7 +2,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
+from tests.lib.wheels import wheel
 
 from dpip.features.mirror.dependency_closure import find_closure
 from dpip.features.mirror.rules.config import parse_config

@@ -9,9 +9,10 @@ from pathlib import Path
 import pytest
 from tests.features.mirror.syncing import sync, sync_in_running_node
 from tests.features.peers.processes import fetch
-from tests.lib.fixture_index import Archive, FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import AnyNode, node
 from tests.lib.waiting import until
+from tests.lib.wheels import Archive, wheel
 
 from dpip.features.mirror import mirror
 from dpip.store.databases import Databases

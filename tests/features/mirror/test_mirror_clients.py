@@ -21,10 +21,11 @@ from tests.features.mirror.flask_mirror import PYTHONS, mirrored
 from tests.ipfs.kubo import daemon as scratch
 from tests.ipfs.kubo.kubo_client import KuboClient
 from tests.lib import programs
-from tests.lib.fixture_index import FixtureIndex, sdist, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.installers import INSTALLERS, LOCKERS, install, lock
 from tests.lib.nodes import dpip, node
 from tests.lib.ports import free_port
+from tests.lib.wheels import sdist, wheel
 
 from dpip.ipfs.cid import CID
 

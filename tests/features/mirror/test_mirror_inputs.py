@@ -5,7 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from tests.lib.fixture_index import FixtureIndex, sdist, wheel
+from tests.lib.fixture_index import FixtureIndex
+from tests.lib.wheels import sdist, wheel
 
 from dpip.__main__ import main
 from dpip.base.errors import UsageError

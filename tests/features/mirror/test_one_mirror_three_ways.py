@@ -9,9 +9,10 @@ import pytest
 from tests.features.mirror.flask_mirror import mirrored
 from tests.features.published.by_name import NOWHERE, pip, publish
 from tests.features.published.with_kubo import fetching_kubo
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import dpip, node
 from tests.lib.ports import free_port
+from tests.lib.wheels import wheel
 
 pytestmark = pytest.mark.process
 

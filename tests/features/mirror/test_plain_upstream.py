@@ -6,7 +6,8 @@ from pathlib import Path
 
 import pytest
 from tests.features.mirror.syncing import sync
-from tests.lib.fixture_index import FixtureIndex, Switches, sdist, wheel
+from tests.lib.fixture_index import FixtureIndex, Switches
+from tests.lib.wheels import sdist, wheel
 
 from dpip.features.mirror import mirror
 from dpip.ipfs.archive.store import LocalArchives

@@ -12,10 +12,11 @@ from typing import Any
 import pytest
 from tests.contract.make_home import fetch
 from tests.features.guard.records import command
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import dpip, node, node_process
 from tests.lib.timeouts import patient
 from tests.lib.waiting import until
+from tests.lib.wheels import wheel
 from tests.simple.asking import monitored, request_for
 
 from dpip.__main__ import main

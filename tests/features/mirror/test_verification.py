@@ -8,8 +8,9 @@ from typing import Any
 
 import pytest
 from tests.ipfs.stores import delete
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import dpip, node
+from tests.lib.wheels import wheel
 
 from dpip.store.archives.content_store import opened
 

@@ -18,10 +18,11 @@ from typing import Any
 import pytest
 from tests.features.pack.packing import SCRIPTS, pack, source_project, tagged
 from tests.lib import interpreters
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import node
 from tests.lib.uploading import token, upload
 from tests.lib.waiting import until
+from tests.lib.wheels import wheel
 
 from dpip.__main__ import main
 from dpip.features.guard.copies.environments import installed

@@ -12,8 +12,9 @@ from typing import Any
 
 import pytest
 from tests.features.pack.packing import SCRIPTS, pack, tagged
-from tests.lib.fixture_index import Archive, FixtureIndex, sdist, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.systems import not_on_windows
+from tests.lib.wheels import Archive, sdist, wheel
 
 from dpip.features.pack.archive import launcher_sources
 from dpip.installer.compatibility import (

@@ -9,7 +9,8 @@ from pathlib import Path
 
 import pytest
 from tests.features.pack.packing import pack, source_project
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
+from tests.lib.wheels import wheel
 
 pytestmark = pytest.mark.process
 

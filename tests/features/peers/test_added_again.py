@@ -6,9 +6,10 @@ from typing import TYPE_CHECKING
 
 import pytest
 from tests.features.peers.processes import filenames, rid, stored_rids
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import LocalNode, dpip, node
 from tests.lib.waiting import until
+from tests.lib.wheels import wheel
 
 from dpip.client import control
 from dpip.features.peers.blocked_nodes import BlockedNodes

@@ -13,9 +13,10 @@ from typing import Any
 
 import pytest
 from tests.features.peers.processes import filenames, rid, stored_rids
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import AnyNode, dpip, node
 from tests.lib.waiting import until
+from tests.lib.wheels import wheel
 
 from dpip.__main__ import main
 

@@ -14,10 +14,11 @@ from interop.peers import require
 from tests.faults.disks import lose_cache
 from tests.features.peers.processes import filenames, rid, stored_rids
 from tests.features.private.old_index import import_archives
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import AnyNode, dpip, node
 from tests.lib.programs import ROOT
 from tests.lib.waiting import until
+from tests.lib.wheels import wheel
 
 from dpip.features.peers.events.rids import PrivateRelease, PypiSignedRule
 from dpip.features.peers.status import KoiState

@@ -9,9 +9,10 @@ from typing import TYPE_CHECKING, Any
 import pytest
 from interop.child import EDGE, NODE, SIGNED, Child
 from tests.features.peers.processes import fetch, filenames, rid, stored_rids
-from tests.lib.fixture_index import Archive, FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import AnyNode, node
 from tests.lib.waiting import until
+from tests.lib.wheels import Archive, wheel
 
 from dpip.features.mirror.mirror import write as make_mirror
 

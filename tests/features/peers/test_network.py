@@ -9,9 +9,10 @@ from random import Random
 
 import pytest
 from tests.features.peers.processes import Network, fetch, filenames, network, page
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.timeouts import expiring
 from tests.lib.waiting import until
+from tests.lib.wheels import wheel
 
 pytestmark = pytest.mark.process
 

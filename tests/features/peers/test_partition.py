@@ -17,9 +17,10 @@ from pathlib import Path
 import pytest
 from tests.features.peers.processes import fetch, filenames, rid
 from tests.features.peers.relays import Relay, Relays, relays
-from tests.lib.fixture_index import Archive, FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import NodeProcess, node_process
 from tests.lib.waiting import until
+from tests.lib.wheels import Archive, wheel
 
 from dpip.features.peers.status import KoiState
 

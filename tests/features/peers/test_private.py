@@ -10,9 +10,10 @@ from typing import Any
 import pytest
 from tests.features.peers.processes import fetch, filenames, rid
 from tests.features.private.old_index import import_archives
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import node
 from tests.lib.waiting import until
+from tests.lib.wheels import wheel
 
 pytestmark = pytest.mark.process
 

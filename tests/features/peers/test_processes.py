@@ -7,9 +7,10 @@ from unittest.mock import patch
 
 import pytest
 from tests.features.peers.processes import fetch, filenames, page, rid
-from tests.lib.fixture_index import Archive, FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import dpip, node, node_process
 from tests.lib.waiting import until
+from tests.lib.wheels import Archive, wheel
 
 from dpip.base.units import format_size
 from dpip.features.peers.events.handlers import EventHandlers

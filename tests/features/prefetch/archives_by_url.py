@@ -7,8 +7,9 @@ from pathlib import Path
 from typing import Self
 
 from tests.lib import programs
-from tests.lib.fixture_index import Archive, FixtureIndex, IndexHandler, _tar_bytes, wheel
+from tests.lib.fixture_index import FixtureIndex, IndexHandler
 from tests.lib.nodes import dpip
+from tests.lib.wheels import Archive, _tar_bytes, wheel
 
 MODEL = wheel("model", "1.0", requires=["needed"], size=300_000)
 LINKED = wheel("linked", "1.0")

@@ -7,8 +7,9 @@ import sys
 from pathlib import Path
 from typing import Any
 
-from tests.lib.fixture_index import Archive, FixtureIndex, _metadata, _tar_bytes, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import dpip
+from tests.lib.wheels import Archive, _metadata, _tar_bytes, wheel
 
 BACKEND = """
 import pathlib, shutil

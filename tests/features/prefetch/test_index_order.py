@@ -10,9 +10,9 @@ import pytest
 from tests.features.prefetch.prefetching import PYTHON
 from tests.features.prefetch.several_indexes import Indexes
 from tests.features.resolve.resolving import pins_in
-from tests.lib.fixture_index import wheel
 from tests.lib.nodes import dpip
 from tests.lib.programs import require
+from tests.lib.wheels import wheel
 
 pytestmark = pytest.mark.process
 

@@ -12,8 +12,9 @@ from tests.features.prefetch.prefetching import PYTHON, prefetch, was_downloaded
 from tests.features.prefetch.several_indexes import (
     Indexes,
 )
-from tests.lib.fixture_index import FixtureIndex, IndexHandler, wheel
+from tests.lib.fixture_index import FixtureIndex, IndexHandler
 from tests.lib.nodes import dpip
+from tests.lib.wheels import wheel
 
 from dpip.client.changes import change
 from dpip.features.private.changes import add_upload

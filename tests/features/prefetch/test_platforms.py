@@ -12,8 +12,9 @@ import pytest
 from tests.features.pack.packing import tagged
 from tests.features.prefetch.prefetching import PYTHON, add_source, prefetch
 from tests.features.snapshots.creating import create
-from tests.lib.fixture_index import Archive, FixtureIndex, sdist, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import dpip, node
+from tests.lib.wheels import Archive, sdist, wheel
 
 from dpip.features.prefetch.platforms import coverage
 

@@ -23,9 +23,10 @@ from tests.features.prefetch.prefetching import (
     was_downloaded,
 )
 from tests.lib import installers, programs
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import AnyNode, dpip, node
 from tests.lib.waiting import until
+from tests.lib.wheels import wheel
 
 from dpip.store.archives.content_store import maintain, opened
 

@@ -17,10 +17,10 @@ import pytest
 from tests.air_gap.forge import Forge
 from tests.air_gap.world import ON_PYPI, sources_of
 from tests.features.snapshots.exporting import export
-from tests.lib.fixture_index import Archive
 from tests.lib.network import COMPANY, FORGE, LOOPBACK, Certificates, Network
-from tests.lib.network_index import Gate, Index, Wheel
+from tests.lib.network_index import Gate, Index
 from tests.lib.nodes import dpip, node
+from tests.lib.wheels import Archive, Wheel
 
 from dpip.base.git import RepositoryUnusable, git
 from dpip.base.git_sources import GitSource, filename_for

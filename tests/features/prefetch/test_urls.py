@@ -21,8 +21,9 @@ from tests.features.prefetch.archives_by_url import (
 )
 from tests.features.prefetch.prefetching import add_source, prefetch, requirements
 from tests.lib import installers, programs
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import dpip, node
+from tests.lib.wheels import wheel
 
 from dpip.client.command.command_files import ToolCommand
 from dpip.client.command.named_files import named_files

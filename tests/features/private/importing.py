@@ -7,7 +7,8 @@ from contextlib import aclosing
 from dataclasses import replace
 
 from tests.features.team.office import Office
-from tests.lib.fixture_index import FixtureIndex, sdist, wheel
+from tests.lib.fixture_index import FixtureIndex
+from tests.lib.wheels import sdist, wheel
 
 from dpip.compose import CompleteNode
 from dpip.features.private.import_source import ImportSource

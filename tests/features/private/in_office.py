@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from tests.features.team.office import Office
-from tests.lib.fixture_index import Archive, wheel
+from tests.lib.wheels import Archive, wheel
 from tests.node.operations import operation
 
 from dpip.simple.archive_metadata import describe

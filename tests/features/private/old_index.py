@@ -5,7 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 
 from tests.features.guard.records import command
-from tests.lib.fixture_index import Archive, FixtureIndex
+from tests.lib.fixture_index import FixtureIndex
+from tests.lib.wheels import Archive
 
 from dpip.simple.names import project_from_filename
 

@@ -10,7 +10,7 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 from tests.features.guard.guarded_home import ACME, EXTRA, OLD, YOUNG, GuardedHome, project_with
-from tests.lib.fixture_index import Archive, wheel
+from tests.lib.wheels import Archive, wheel
 
 from dpip.base.errors import DpipError
 from dpip.cache.files.restricted_files import PrivateFiles

@@ -8,9 +8,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import dpip, node
 from tests.lib.uploading import upload
+from tests.lib.wheels import wheel
 from tests.store.homes import add_uploads
 
 from dpip.features.private.selection import UploadedFile, named_by, narrowed

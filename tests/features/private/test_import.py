@@ -19,9 +19,10 @@ from starlette.responses import HTMLResponse, JSONResponse, Response
 from tests.features.private.importing import NEW, OLD, SOURCE, old_index, run_import
 from tests.features.team.office import GOOD, Member, Office, in_office
 from tests.features.team.office import dpip as in_home
-from tests.lib.fixture_index import Archive, FixtureIndex, sdist, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.network_index import COMPANY_WHEELS
 from tests.lib.nodes import dpip
+from tests.lib.wheels import Archive, sdist, wheel
 from tests.parity.servers import Server, Servers
 
 from dpip.base.errors import UsageError

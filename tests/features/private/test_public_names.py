@@ -12,7 +12,8 @@ from tests.features.guard.records import command
 from tests.features.private.in_office import PATCH, TOOL, change, upload
 from tests.features.team.office import BAD, GOOD, JSON, Member, Office, dpip, in_office
 from tests.lib import nodes
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
+from tests.lib.wheels import wheel
 from tests.node.operations import operation
 
 from dpip.base.errors import UsageError

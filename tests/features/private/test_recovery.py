@@ -10,9 +10,10 @@ from urllib.request import urlopen
 import pytest
 from tests.contract.make_home import fetch
 from tests.features.peers.processes import page
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import dpip, node
 from tests.lib.uploading import token, upload
+from tests.lib.wheels import wheel
 from tests.store.homes import ACME, LAMP, add_uploads, erase_page_with
 
 from dpip.features.private.packages import PrivatePackages

@@ -15,8 +15,9 @@ from urllib.parse import urljoin
 
 import pytest
 from tests.lib import programs
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import AnyNode, dpip, node, node_process
+from tests.lib.wheels import wheel
 
 pytestmark = pytest.mark.process
 

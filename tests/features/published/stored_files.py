@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from tests.lib.fixture_index import Archive
+from tests.lib.wheels import Archive
 
 from dpip.store.archives.content_store import opened
 from dpip.store.catalog.records import ArchiveRecord

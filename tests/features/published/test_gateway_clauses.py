@@ -17,8 +17,8 @@ from tests.ipfs.gateway import fixtures as made
 from tests.ipfs.gateway.asking import over_http
 from tests.ipfs.gateway.checking import check
 from tests.ipfs.gateway.clauses import OURS
-from tests.lib.fixture_index import wheel
 from tests.lib.nodes import dpip, node
+from tests.lib.wheels import wheel
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -11,8 +11,9 @@ from typing import Any
 
 import pytest
 from tests.features.team.office import Member, Office, in_office
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import dpip, node
+from tests.lib.wheels import wheel
 
 from dpip.features.published import tree
 from dpip.features.published.indexes import Subscription

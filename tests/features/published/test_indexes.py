@@ -11,8 +11,8 @@ from typing import Any
 
 import pytest
 from filelock import FileLock
-from tests.lib.fixture_index import Archive, wheel
 from tests.lib.timeouts import patient
+from tests.lib.wheels import Archive, wheel
 
 from dpip.base.errors import AlreadyRunning, UsageError
 from dpip.features.published import ipfs_content, own_index, publish

@@ -10,9 +10,10 @@ from typing import Any
 import pytest
 from filelock import FileLock
 from tests.features.published.by_name import NOWHERE, pip, publish
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import AnyNode, dpip, node
 from tests.lib.waiting import until
+from tests.lib.wheels import wheel
 
 from dpip.ipfs.ipns.keys import PrivateKey
 

@@ -18,8 +18,9 @@ from tests.features.published.following.commands import ask, get, run
 from tests.ipfs.gateway.asking import Reply
 from tests.ipfs.kubo import daemon as scratch
 from tests.lib import programs
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import node
+from tests.lib.wheels import wheel
 
 pytestmark = pytest.mark.process
 

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 from tests.ipfs.stores import delete, leaf_cids
-from tests.lib.fixture_index import wheel
+from tests.lib.wheels import wheel
 
 from dpip.features.published.keep import Replicator, fetch_dag
 from dpip.features.published.tree import PublishedFile, put_file, write_project

@@ -23,10 +23,11 @@ from tests.ipfs.kubo import daemon as scratch
 from tests.ipfs.kubo.kubo_client import KuboClient
 from tests.ipfs.swarms import pair
 from tests.lib import programs
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import AnyNode, dpip, node
 from tests.lib.ports import free_port
 from tests.lib.waiting import until
+from tests.lib.wheels import wheel
 
 from dpip.features.published.kubo import FULL_INTERVAL, KuboConnection
 from dpip.home import Home

@@ -9,8 +9,9 @@ from pathlib import Path
 import pytest
 from tests.features.published.stored_files import store
 from tests.features.snapshots.exporting import export
-from tests.lib.fixture_index import Archive, FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import dpip, node
+from tests.lib.wheels import Archive, wheel
 
 from dpip import settings
 from dpip.__main__ import main

@@ -13,11 +13,11 @@ from urllib.parse import urlsplit
 import pytest
 from tests.features.published.following.commands import ask, get, run
 from tests.ipfs.trees import has_all
-from tests.lib.fixture_index import wheel
 from tests.lib.nodes import dpip, node
 from tests.lib.ports import free_port
 from tests.lib.timeouts import expiring
 from tests.lib.waiting import until
+from tests.lib.wheels import wheel
 
 from dpip.features.published.tree import put_file
 from dpip.ipfs import ipns

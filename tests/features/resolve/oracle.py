@@ -40,9 +40,10 @@ from tests.features.install.oracle import (
 )
 from tests.features.resolve.resolving import built_sdist, pins_in
 from tests.lib import programs
-from tests.lib.fixture_index import Archive, FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.isolation import isolate
 from tests.lib.warm_start import DPIP
+from tests.lib.wheels import Archive, wheel
 
 IN_FILES = {"extra-index-url", "find-links", "no-index", "only-binary", "no-binary", "pre"}
 """The settings that may be lines of the input instead."""

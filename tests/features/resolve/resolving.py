@@ -10,7 +10,8 @@ from pathlib import Path
 from typing import NamedTuple
 
 import pytest
-from tests.lib.fixture_index import Archive, FixtureIndex, _tar_bytes
+from tests.lib.fixture_index import FixtureIndex
+from tests.lib.wheels import Archive, _tar_bytes
 
 from dpip.__main__ import main
 

@@ -10,7 +10,8 @@ import time
 from pathlib import Path
 
 import pytest
-from tests.lib.fixture_index import FixtureIndex, Switches, wheel
+from tests.lib.fixture_index import FixtureIndex, Switches
+from tests.lib.wheels import wheel
 
 from dpip.__main__ import main
 from dpip.base.http import pip_config

@@ -9,7 +9,8 @@ import tarfile
 from pathlib import Path
 
 import pytest
-from tests.lib.fixture_index import Archive, FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
+from tests.lib.wheels import Archive, wheel
 
 from dpip.__main__ import main
 

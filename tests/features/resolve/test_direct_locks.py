@@ -12,7 +12,8 @@ from pathlib import Path
 import pytest
 from tests.features.resolve.local_project import FILES, tarball
 from tests.lib import programs
-from tests.lib.fixture_index import Archive, FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
+from tests.lib.wheels import Archive, wheel
 
 from dpip.__main__ import main
 

@@ -12,8 +12,9 @@ from pathlib import Path
 import pytest
 from tests.features.resolve.resolving import Resolve
 from tests.lib import programs
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import node
+from tests.lib.wheels import wheel
 
 from dpip import settings
 from dpip.base.http.pip_config import public_index_url

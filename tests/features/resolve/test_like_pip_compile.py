@@ -11,7 +11,7 @@ import pytest
 from tests.features.resolve.oracle import SOLVED, try_seed
 from tests.features.resolve.resolving import BACKEND, Resolve
 from tests.lib import programs
-from tests.lib.fixture_index import wheel
+from tests.lib.wheels import wheel
 
 from dpip.__main__ import main
 from dpip.cli.arguments import Parser

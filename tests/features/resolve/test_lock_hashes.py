@@ -14,8 +14,9 @@ from pathlib import Path
 import pytest
 from tests.cli.projects import commit, git, project
 from tests.lib import programs
-from tests.lib.fixture_index import Archive, FixtureIndex, sdist, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import node
+from tests.lib.wheels import Archive, sdist, wheel
 
 from dpip.__main__ import main
 

@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING
 
 import pytest
 from tests.features.resolve.resolving import built_sdist, pins_in
-from tests.lib.fixture_index import wheel
 from tests.lib.nodes import node
 from tests.lib.timeouts import expiring
+from tests.lib.wheels import wheel
 
 import dpip
 

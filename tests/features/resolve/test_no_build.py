@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 from tests.features.resolve.resolving import Resolve, built_sdist
-from tests.lib.fixture_index import sdist, wheel
+from tests.lib.wheels import sdist, wheel
 
 pytestmark = pytest.mark.process
 

@@ -9,8 +9,9 @@ from pathlib import Path
 
 import pytest
 from tests.features.resolve.resolving import Resolve, pins_in
-from tests.lib.fixture_index import FixtureIndex, sdist, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import node
+from tests.lib.wheels import sdist, wheel
 
 pytestmark = pytest.mark.process
 

@@ -11,8 +11,9 @@ from pathlib import Path
 import pytest
 from pip._internal.commands import create_command
 from tests.features.resolve.resolving import Resolve, built_sdist
-from tests.lib.fixture_index import FixtureIndex, sdist, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.programs import ROOT
+from tests.lib.wheels import sdist, wheel
 
 from dpip.base.pip_options import EFFECTS, PipSetting
 from dpip.base.system.places import PIP_FILE

@@ -14,7 +14,7 @@ import pytest
 from tests.cli.projects import Checkout, commit, git, project
 from tests.features.resolve.local_project import FILES, tarball
 from tests.lib import programs
-from tests.lib.fixture_index import Archive, wheel
+from tests.lib.wheels import Archive, wheel
 
 from dpip.resolver.locations import without_password
 

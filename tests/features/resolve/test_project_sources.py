@@ -11,8 +11,8 @@ import zipfile
 import pytest
 from tests.cli.projects import Checkout, commit, project
 from tests.features.resolve.local_project import FILES
-from tests.lib.fixture_index import wheel
 from tests.lib.programs import ROOT
+from tests.lib.wheels import wheel
 
 from dpip.resolver.formats import requirements_txt
 from dpip.resolver.project import settings, sources

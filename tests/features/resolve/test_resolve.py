@@ -7,8 +7,9 @@ from pathlib import Path
 
 import pytest
 from tests.features.pack.packing import tagged
-from tests.lib.fixture_index import FixtureIndex, sdist, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import node
+from tests.lib.wheels import sdist, wheel
 
 from dpip.__main__ import main
 from dpip.base.cache_directory import FILE_NAME

@@ -6,7 +6,8 @@ import json
 from pathlib import Path
 
 import pytest
-from tests.lib.fixture_index import FixtureIndex, sdist, wheel
+from tests.lib.fixture_index import FixtureIndex
+from tests.lib.wheels import sdist, wheel
 
 from dpip.__main__ import main
 

@@ -15,8 +15,9 @@ from pathlib import Path
 
 import pytest
 from tests.lib import programs
-from tests.lib.fixture_index import Archive, FixtureIndex, sdist, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import dpip, node
+from tests.lib.wheels import Archive, sdist, wheel
 
 from dpip.__main__ import main
 

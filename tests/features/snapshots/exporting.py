@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from tests.ipfs.stores import multihashes
-from tests.lib.fixture_index import Archive
+from tests.lib.wheels import Archive
 
 from dpip import settings
 from dpip.features.private.packages import PrivatePackages

@@ -19,10 +19,11 @@ from tests.features.snapshots.creating import create, locked_project
 from tests.features.snapshots.exporting import export
 from tests.ipfs.kubo import daemon as kubo
 from tests.lib import installers, programs
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import dpip, node
 from tests.lib.public_index import PublicIndex
 from tests.lib.timeouts import expiring
+from tests.lib.wheels import wheel
 from tests.servers.teams import download, get, versions
 
 pytestmark = [pytest.mark.process, pytest.mark.timeout(300)]

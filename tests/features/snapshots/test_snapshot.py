@@ -18,8 +18,8 @@ from unittest.mock import Mock
 import pytest
 from tests.features.snapshots.exporting import export, state
 from tests.ipfs.trees import add_tree, write_tree
-from tests.lib.fixture_index import Archive, noise, sdist, wheel
 from tests.lib.timeouts import patient
+from tests.lib.wheels import Archive, noise, sdist, wheel
 
 from dpip import settings
 from dpip.__main__ import main

@@ -14,9 +14,10 @@ from urllib.parse import urljoin
 import pytest
 from tests.air_gap.random_cases import source_archive
 from tests.features.prefetch.reading.first_step import read
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import dpip, node
 from tests.lib.timeouts import expiring
+from tests.lib.wheels import wheel
 
 from dpip.features.prefetch.platforms import platform_of
 from dpip.features.prefetch.recordings import (

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from tests.features.team.office import Office
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
+from tests.lib.wheels import wheel
 
 TOOL, IMPOSTOR = wheel("acme-tool", "1.0"), wheel("acme-tool", "99.0")
 

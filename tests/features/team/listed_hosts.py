@@ -6,7 +6,8 @@ import contextlib
 
 import aiohttp
 from tests.features.team.office import JSON, Office
-from tests.lib.fixture_index import Archive, FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
+from tests.lib.wheels import Archive, wheel
 from yarl import URL
 
 from dpip.base.http.public_hosts import PublicHosts

@@ -15,8 +15,9 @@ from typing import Any
 from unittest.mock import patch
 
 import aiohttp
-from tests.lib.fixture_index import Archive, FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.timeouts import patient
+from tests.lib.wheels import Archive, wheel
 
 from dpip.__main__ import main
 from dpip.base.invitation import Invitation

@@ -14,8 +14,9 @@ from starlette.responses import RedirectResponse
 from tests.features.guard.records import aged, command, record
 from tests.features.team.company_index import TOOL, company_index
 from tests.features.team.office import BAD, GOOD, Office, dpip, in_office
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.waiting import until_async
+from tests.lib.wheels import wheel
 from tests.node.operations import operation
 
 from dpip.base.errors import DiskFull

@@ -13,12 +13,13 @@ import pytest
 from tests.cli.commands.new_user import PIP, PROJECT, in_new_shell, index, run, user
 from tests.features.guard.records import command
 from tests.features.team.guides import TEAM, code_in
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import LocalNode, dpip, node
 from tests.lib.programs import require
 from tests.lib.public_index import PublicIndex
 from tests.lib.uploading import token, upload
 from tests.lib.warm_start import DPIP
+from tests.lib.wheels import wheel
 
 from dpip.cli.commands.setup import SetupRecord
 from dpip.settings import find_home

@@ -9,7 +9,8 @@ import pytest
 from tests.features.private.importing import NEW, old_index, run_import
 from tests.features.team.company_index import IMPOSTOR, TOOL, company_index
 from tests.features.team.office import GOOD, Member, Office, in_office
-from tests.lib.fixture_index import Archive, FixtureIndex
+from tests.lib.fixture_index import FixtureIndex
+from tests.lib.wheels import Archive
 
 from dpip.__main__ import main
 from dpip.base.errors import DiskFull

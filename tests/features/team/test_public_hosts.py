@@ -19,8 +19,9 @@ import pytest
 from tests.features.team.listed_hosts import CPU, CUDA, ask, file_at, listed_index, pin
 from tests.features.team.office import Office, dpip, in_office
 from tests.lib import programs
-from tests.lib.fixture_index import Archive, FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.waiting import until_async
+from tests.lib.wheels import Archive, wheel
 from tests.node.relay.as_proxy import relay
 
 from dpip.base.http.credentials import basic

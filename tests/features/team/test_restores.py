@@ -16,8 +16,9 @@ from tests.features.guard.records import command
 from tests.features.private.in_office import upload
 from tests.features.team.office import Member, Office, dpip, in_office
 from tests.lib import nodes, uploading
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.timeouts import patient
+from tests.lib.wheels import wheel
 from tests.node.operations import operation
 from tests.store.state.secondaries import secondary_of
 

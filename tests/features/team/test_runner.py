@@ -9,9 +9,10 @@ from pathlib import Path
 
 import pytest
 from tests.features.guard.records import command
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import dpip, node
 from tests.lib.uploading import token, upload
+from tests.lib.wheels import wheel
 
 from dpip.features.team.stored_rules import Teams
 from dpip.settings import find_home

@@ -10,7 +10,7 @@ from tests.features.private.in_office import TOOL, upload
 from tests.features.snapshots.exporting import export
 from tests.features.team.listed_hosts import ask
 from tests.features.team.office import Office, dpip, in_office
-from tests.lib.fixture_index import wheel
+from tests.lib.wheels import wheel
 from tests.node.relay.as_proxy import relay
 
 from dpip import settings

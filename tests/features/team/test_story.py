@@ -17,11 +17,11 @@ from pathlib import Path
 import pytest
 from tests.features.peers.transfer.lab import inside, is_supported
 from tests.features.team.guides import TEAM, code_in
-from tests.lib.fixture_index import wheel
 from tests.lib.lan import TEAM_HOST, Machine, Network
-from tests.lib.network_index import COMPANY_WHEELS, Wheel
+from tests.lib.network_index import COMPANY_WHEELS
 from tests.lib.programs import INSTALLED_DPIP, absent, require
 from tests.lib.waiting import until
+from tests.lib.wheels import Wheel, wheel
 from tests.parity.servers import INDEX_PATHS, Servers, upload_to_devpi
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(1200)]

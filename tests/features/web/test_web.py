@@ -16,8 +16,8 @@ from unittest import mock
 import pytest
 from packaging.metadata import parse_email
 from tests.attacks.claims import Claim
-from tests.attacks.web_pages import ask
 from tests.features.team.office import Office, in_office
+from tests.lib.asking import ask
 from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import LocalNode, dpip, node
 from tests.lib.timeouts import expiring

@@ -17,8 +17,9 @@ import pytest
 from tests.features.peers.processes import fetch
 from tests.ipfs.stores import leaf_cids
 from tests.lib import programs
-from tests.lib.fixture_index import Archive, FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import AnyNode, dpip, node
+from tests.lib.wheels import Archive, wheel
 from tests.simple.asking import request_for
 
 from dpip.base.errors import UsageError

@@ -15,11 +15,12 @@ from urllib.parse import urlsplit
 import pytest
 from tests.contract.make_home import upload
 from tests.features.peers.processes import filenames, page
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import AnyNode, node
 from tests.lib.ports import free_port
 from tests.lib.timeouts import expiring
 from tests.lib.waiting import until
+from tests.lib.wheels import wheel
 
 from dpip.__main__ import main
 from dpip.base.errors import DpipError, NotRunning

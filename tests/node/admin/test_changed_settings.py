@@ -9,8 +9,9 @@ from pathlib import Path
 
 import pytest
 from tests.features.peers.processes import filenames
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import node_process
+from tests.lib.wheels import wheel
 
 from dpip import settings
 from dpip.__main__ import main

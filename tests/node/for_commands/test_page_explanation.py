@@ -11,9 +11,10 @@ import pytest
 from tests.features.guard.records import aged, ask, command, path_of
 from tests.features.peers.processes import page
 from tests.features.published.following.commands import follow, run, sync
-from tests.lib.fixture_index import Archive, FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import LocalNode, dpip, node
 from tests.lib.uploading import token, upload
+from tests.lib.wheels import Archive, wheel
 
 pytestmark = pytest.mark.process
 ONE, TWO, THREE = (aged(wheel("lamp", version), 20) for version in ("1.0", "2.0", "3.0"))

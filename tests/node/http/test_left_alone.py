@@ -14,10 +14,10 @@ from urllib.parse import urlsplit
 
 import pytest
 from tests.features.guard.records import ask
-from tests.lib.fixture_index import noise, wheel
 from tests.lib.nodes import dpip, node, node_process
 from tests.lib.ports import free_port
 from tests.lib.waiting import until
+from tests.lib.wheels import noise, wheel
 from tests.node.http.serving import self_signed, with_tls
 from tests.store.homes import add_uploads
 

@@ -13,9 +13,10 @@ import pytest
 from tests.features.guard.records import ask, path_of
 from tests.features.peers.processes import filenames, page
 from tests.lib import installers
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import LocalNode
 from tests.lib.programs import require
+from tests.lib.wheels import wheel
 
 from dpip.store.catalog.tombstones import YANK_REASON
 

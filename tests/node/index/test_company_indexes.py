@@ -15,9 +15,10 @@ from urllib.parse import urljoin, urlsplit
 
 import pytest
 from tests.lib.network import LOOPBACK, Certificates, Network
-from tests.lib.network_index import Gate, Index, Wheel
+from tests.lib.network_index import Gate, Index
 from tests.lib.nodes import dpip, dpip_process, node, node_process
 from tests.lib.waiting import until
+from tests.lib.wheels import Wheel
 
 from dpip.base.http.credentials import RENEWAL_INTERVAL, RenewedCredentials, basic
 

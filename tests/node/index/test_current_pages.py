@@ -15,11 +15,12 @@ from typing import Any
 
 import pytest
 from tests.lib import programs
-from tests.lib.fixture_index import Archive, FixtureIndex, sdist, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.installers import INSTALLERS, install
 from tests.lib.nodes import LocalNode, dpip, node
 from tests.lib.timeouts import expiring
 from tests.lib.waiting import until
+from tests.lib.wheels import Archive, sdist, wheel
 
 from dpip.base.timeouts import Timeouts
 from dpip.client import control

@@ -15,12 +15,13 @@ import pytest
 from tests.features.guard.records import ask, command, path_of, record, wait_for_feeds
 from tests.features.peers.processes import filenames, page
 from tests.lib import installers
-from tests.lib.fixture_index import Archive, FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.network import COMPANY, Certificates, Network, Response
 from tests.lib.network_index import JSON, Index
 from tests.lib.nodes import LocalNode, dpip, node
 from tests.lib.timeouts import expiring
 from tests.lib.waiting import until
+from tests.lib.wheels import Archive, wheel
 from tests.node.index.deleted_release import (
     FORGED,
     GONE,

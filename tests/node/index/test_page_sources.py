@@ -10,8 +10,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import LocalNode, dpip, node
+from tests.lib.wheels import wheel
 
 OURS, STRANGERS = wheel("acme-tool", "1.0"), wheel("acme-tool", "9.9")
 

@@ -16,10 +16,10 @@ import pytest
 from tests.cli.commands.store.stored_files import FETCHED, UPLOADED, store
 from tests.features.peers.transfer.lab import CountingIndex
 from tests.features.prefetch.reading.first_step import read
-from tests.lib.fixture_index import wheel
 from tests.lib.nodes import node
 from tests.lib.timeouts import expiring, patient
 from tests.lib.waiting import until
+from tests.lib.wheels import wheel
 
 from dpip.__main__ import main
 from dpip.cli.commands.status import _store_field

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 from tests.faults.asking import ask
 from tests.faults.upstream import FaultyIndex
-from tests.lib.fixture_index import wheel
 from tests.lib.nodes import node, node_process
+from tests.lib.wheels import wheel
 
 from dpip.node.monitoring.logs import logging_to, write_repeats
 

@@ -14,13 +14,14 @@ from typing import Any
 from urllib.parse import urlencode
 
 import pytest
-from tests.attacks.web_pages import ask
 from tests.features.peers.processes import fetch
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.asking import ask
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import node_process
 from tests.lib.ports import free_port
 from tests.lib.programs import ROOT, require
 from tests.lib.waiting import until
+from tests.lib.wheels import wheel
 from tests.node.http.serving import with_tls
 from tests.node.seeded import download
 

@@ -11,9 +11,9 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
-from tests.lib.fixture_index import sdist, wheel
 from tests.lib.nodes import dpip
 from tests.lib.public_index import PublicIndex
+from tests.lib.wheels import sdist, wheel
 
 PYPROJECT = """
 [project]

@@ -15,8 +15,9 @@ from urllib.parse import urlsplit
 import pytest
 from tests.client.proxy.routings import node_access
 from tests.lib.network import COMPANY, STORE, Certificates, Network
-from tests.lib.network_index import Index, Wheel
+from tests.lib.network_index import Index
 from tests.lib.nodes import AnyNode, node
+from tests.lib.wheels import Wheel
 
 from dpip.base.errors import NotRunning
 from dpip.base.http.connection_settings import ConnectionSettings

@@ -11,10 +11,11 @@ from pathlib import Path
 import pytest
 from pip._internal.models.index import PyPI
 from tests.lib import programs
-from tests.lib.fixture_index import FixtureIndex, sdist, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import dpip, node
 from tests.lib.uploading import token, upload
 from tests.lib.warm_start import DPIP
+from tests.lib.wheels import sdist, wheel
 from tests.node.relay.locking_tools import (
     PYPROJECT,
     TOOLS,

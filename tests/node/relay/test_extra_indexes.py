@@ -11,10 +11,11 @@ from pathlib import Path
 
 import pytest
 from tests.lib import programs
-from tests.lib.fixture_index import FixtureIndex, Switches, wheel
+from tests.lib.fixture_index import FixtureIndex, Switches
 from tests.lib.nodes import dpip, node
 from tests.lib.uploading import token, upload
 from tests.lib.warm_start import DPIP
+from tests.lib.wheels import wheel
 from tests.node.relay.locking_tools import PYPROJECT, TOOLS, Place
 
 from dpip.base.http.connection_settings import ConnectionSettings

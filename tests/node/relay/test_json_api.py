@@ -11,9 +11,10 @@ from pathlib import Path
 
 import pytest
 from tests.lib.network import PUBLIC, PUBLIC_FILES, Certificates, Network, Request, Response
-from tests.lib.network_index import Index, Wheel, public_index
+from tests.lib.network_index import Index, public_index
 from tests.lib.nodes import AnyNode, dpip, node
 from tests.lib.programs import require
+from tests.lib.wheels import Wheel
 
 from dpip.base.http.connection_settings import ConnectionSettings
 from dpip.ipc.owner import Owner

@@ -10,8 +10,9 @@ import ssl
 
 import pytest
 from tests.lib.network import COMPANY, STORE, Request, Response
-from tests.lib.network_index import Gate, Index, Wheel
+from tests.lib.network_index import Gate, Index
 from tests.lib.nodes import dpip, node
+from tests.lib.wheels import Wheel
 from tests.node.relay.proxied_node import (
     FILE,
     FORGED,

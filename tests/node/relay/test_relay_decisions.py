@@ -12,7 +12,7 @@ from unittest.mock import AsyncMock, MagicMock, Mock
 
 import pytest
 from tests.features.guard.guarded_home import EXTRA, OLD, YOUNG, GuardedHome
-from tests.lib.fixture_index import wheel
+from tests.lib.wheels import wheel
 from tests.node.access.asking import request
 from tests.store.homes import add_to_cache
 

@@ -12,8 +12,9 @@ from pathlib import Path
 import pytest
 from tests.features.guard.records import ask, path_of
 from tests.lib import programs
-from tests.lib.fixture_index import Archive, FixtureIndex, IndexHandler, Switches, wheel
+from tests.lib.fixture_index import FixtureIndex, IndexHandler, Switches
 from tests.lib.nodes import AnyNode, dpip, node
+from tests.lib.wheels import Archive, wheel
 
 from dpip.base.http.transport import Request, Transport
 

@@ -11,11 +11,11 @@ from urllib.parse import urlsplit
 
 import pytest
 from tests.features.peers.transfer.lab import is_supported
-from tests.lib.fixture_index import wheel
 from tests.lib.lan import Network
 from tests.lib.nodes import node
 from tests.lib.programs import absent, require
 from tests.lib.waiting import until
+from tests.lib.wheels import wheel
 from tests.store.state.secondaries import secondary_of
 
 from dpip import settings

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.lib.fixture_index import Archive, _tar_bytes
+from tests.lib.wheels import Archive, _tar_bytes
 
 from dpip.resolver.markers.environment import current_target
 from dpip.resolver.metadata.records import parse_requirement

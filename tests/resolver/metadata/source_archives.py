@@ -6,7 +6,7 @@ import io
 import json
 import tarfile
 
-from tests.lib.fixture_index import Archive
+from tests.lib.wheels import Archive
 
 BACKEND = """
 import os

@@ -15,8 +15,9 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.waiting import until
+from tests.lib.wheels import wheel
 from tests.resolver.metadata.source_archives import BACKEND, source
 
 from dpip.__main__ import main

@@ -10,8 +10,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from tests.lib.fixture_index import Archive, FixtureIndex, Switches, wheel
+from tests.lib.fixture_index import FixtureIndex, Switches
 from tests.lib.public_index import PublicIndex
+from tests.lib.wheels import Archive, wheel
 from tests.resolver.metadata.dynamic_metadata import BACKEND, dynamic_sdist, solve, versions
 
 from dpip.base.http.connection_settings import ConnectionSettings

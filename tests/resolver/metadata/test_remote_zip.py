@@ -8,7 +8,7 @@ from functools import partial
 from pathlib import Path
 
 import pytest
-from tests.lib.fixture_index import noise
+from tests.lib.wheels import noise
 from tests.resolver.range_server import MANNERS, serving
 
 from dpip.base.http.errors import BadAnswer, HttpFailure

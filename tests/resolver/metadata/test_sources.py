@@ -8,7 +8,8 @@ from pathlib import Path
 
 import msgspec
 import pytest
-from tests.lib.fixture_index import FixtureIndex, _tar_bytes, sdist, wheel
+from tests.lib.fixture_index import FixtureIndex
+from tests.lib.wheels import _tar_bytes, sdist, wheel
 from tests.resolver.metadata.dynamic_metadata import (
     dynamic_sdist,
     solve,
@@ -146,7 +147,7 @@ def test_metadata_of_another_project_is_rejected(
     resolver: Resolver, index: FixtureIndex, text: bytes
 ) -> None:
     good = wheel("bad", "1.0")
-    from tests.lib.fixture_index import zip_bytes
+    from tests.lib.wheels import zip_bytes
 
     content = zip_bytes({"bad-1.0.dist-info/METADATA": text})
     index.add("bad", replace(good, content=content, metadata=text))

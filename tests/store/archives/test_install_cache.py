@@ -6,9 +6,9 @@ import tarfile
 from pathlib import Path
 
 import pytest
-from tests.lib.fixture_index import noise
 from tests.lib.nodes import dpip
 from tests.lib.systems import not_on_windows
+from tests.lib.wheels import noise
 from tests.store.archives.cache_entries import write_entry
 
 from dpip.home import Home, prepare

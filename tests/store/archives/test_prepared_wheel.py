@@ -8,8 +8,8 @@ import tempfile
 from pathlib import Path
 
 import pytest
-from tests.lib.fixture_index import noise
 from tests.lib.systems import not_on_windows
+from tests.lib.wheels import noise
 from tests.store.archives.cache_entries import write_entry
 
 from dpip.installer.wheel_install import FLAT, PIECE, InstallPlan, PlannedFile

@@ -14,9 +14,9 @@ from unittest.mock import patch
 import pytest
 from tests.contract.make_home import fetch
 from tests.ipfs.s3 import s3_server
-from tests.lib.fixture_index import wheel
 from tests.lib.nodes import dpip, node
 from tests.lib.uploading import token, upload
+from tests.lib.wheels import wheel
 from tests.store.homes import ACME, add_to_cache, add_uploads, erase_page_with, file_of, flip_a_bit
 
 from dpip.ipfs import disk

@@ -10,9 +10,9 @@ from unittest.mock import Mock
 import msgspec
 import pytest
 from tests.features.guard.guarded_home import ACME, OLD, YOUNG, GuardedHome, project_with
-from tests.lib.fixture_index import wheel
 from tests.lib.nodes import dpip
 from tests.lib.systems import needs_symlinks
+from tests.lib.wheels import wheel
 from tests.store.homes import add_to_cache, add_uploads
 
 from dpip.home import Home

@@ -15,8 +15,8 @@ from pathlib import Path
 
 import pytest
 from tests.faults.disks import in_own_mounts, small_disk
-from tests.lib.fixture_index import wheel
 from tests.lib.nodes import dpip
+from tests.lib.wheels import wheel
 from tests.store.homes import (
     ACME,
     LAMP,

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from tests.lib.fixture_index import wheel
+from tests.lib.wheels import wheel
 
 from dpip.__main__ import main
 from dpip.features.mirror.sync.queue import SyncQueue

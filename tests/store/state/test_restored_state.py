@@ -9,7 +9,7 @@ from unittest.mock import Mock
 
 import pytest
 from tests.features.guard.guarded_home import EXTRA, GuardedHome
-from tests.lib.fixture_index import wheel
+from tests.lib.wheels import wheel
 from tests.store.homes import ACME, add_uploads
 
 from dpip.features.private.recovery import recover, reserve_unlisted_names

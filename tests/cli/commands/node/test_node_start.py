@@ -10,9 +10,10 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import dpip
 from tests.lib.public_index import PublicIndex
+from tests.lib.wheels import wheel
 
 from dpip import settings
 from dpip.home import Home

@@ -5,7 +5,7 @@ from __future__ import annotations
 from contextlib import closing
 from pathlib import Path
 
-from tests.lib.fixture_index import Archive, wheel
+from tests.lib.wheels import Archive, wheel
 
 from dpip.ipfs.archive.store import LocalArchives
 from dpip.store.catalog.catalog import Catalog

@@ -14,11 +14,12 @@ from tests.features.guard.records import ask, command
 from tests.features.guard.two_releases import NEW, OLD, home, index
 from tests.features.private.old_index import import_archives
 from tests.features.resolve.resolving import built_sdist
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import dpip, node
 from tests.lib.programs import require
 from tests.lib.uploading import token, upload
 from tests.lib.waiting import until
+from tests.lib.wheels import wheel
 
 from dpip.client.command.command_files import ToolCommand
 from dpip.client.command.uv_caches import caches_of_command, project_cache, remember_caches

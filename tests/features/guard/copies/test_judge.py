@@ -21,7 +21,7 @@ from tests.features.guard.guarded_home import (
     project_with,
     url_of,
 )
-from tests.lib.fixture_index import sdist, wheel
+from tests.lib.wheels import sdist, wheel
 
 from dpip.base.errors import DpipError
 from dpip.client.command.command_files import ToolCommand

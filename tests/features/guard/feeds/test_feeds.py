@@ -13,10 +13,11 @@ from typing import Any
 import pytest
 from tests.features.guard.records import ask, command, path_of, record, wait_for_feeds
 from tests.features.peers.processes import filenames
-from tests.lib.fixture_index import Archive, FixtureIndex, wheel, zip_bytes
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import AnyNode, dpip, node
 from tests.lib.timeouts import expiring
 from tests.lib.waiting import until
+from tests.lib.wheels import Archive, wheel, zip_bytes
 
 from dpip.base.http.pip_config import public_index_url
 from dpip.base.http.transport import Transport

@@ -14,8 +14,9 @@ from unittest.mock import patch
 import pytest
 from tests.features.guard.records import record
 from tests.lib.clock import WallClock
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import dpip, dpip_process, node, node_process
+from tests.lib.wheels import wheel
 from tests.servers.teams import versions
 
 from dpip.client import control

@@ -23,7 +23,7 @@ from tests.features.guard.guarded_home import (
     url_of,
 )
 from tests.features.guard.records import record
-from tests.lib.fixture_index import wheel
+from tests.lib.wheels import wheel
 
 from dpip.features.guard.feeds import feeds
 from dpip.features.guard.feeds.advisories import copy_of, last_fetch

@@ -22,11 +22,12 @@ from tests.features.guard.records import (
 )
 from tests.features.guard.two_releases import NEW, OLD, home, index, said
 from tests.features.peers.processes import filenames, page
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import dpip, node, node_process
 from tests.lib.programs import require
 from tests.lib.timeouts import STREAMING
 from tests.lib.waiting import until
+from tests.lib.wheels import wheel
 
 from dpip.__main__ import main
 from dpip.client import control

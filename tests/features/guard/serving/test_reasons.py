@@ -12,11 +12,12 @@ from pathlib import Path
 import pytest
 from tests.features.guard.records import aged, ask, command
 from tests.features.private.old_index import import_archives
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import LocalNode, node
 from tests.lib.programs import require
 from tests.lib.public_index import PublicIndex
 from tests.lib.warm_start import DPIP
+from tests.lib.wheels import wheel
 
 from dpip.client.setup.setup import uv_values
 from dpip.settings import find_home

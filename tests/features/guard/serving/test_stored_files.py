@@ -9,9 +9,10 @@ from pathlib import Path
 import pytest
 from tests.features.guard.records import ask, command, path_of, record
 from tests.features.peers.processes import filenames
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import AnyNode, node
 from tests.lib.waiting import until
+from tests.lib.wheels import wheel
 
 pytestmark = pytest.mark.process
 BAD = wheel("demo", "1.0")

@@ -13,9 +13,10 @@ from typing import Any
 import pytest
 from tests.features.guard.records import command
 from tests.lib.network import COMPANY, PUBLIC, STORE, Certificates, Network, Response
-from tests.lib.network_index import Index, Member, Wheel
+from tests.lib.network_index import Index
 from tests.lib.nodes import dpip, node
 from tests.lib.programs import require
+from tests.lib.wheels import Member, Wheel
 
 pytestmark = pytest.mark.process
 OURS, THEIRS = Wheel("lamp", "1.0", "company"), Wheel("lamp", "99.0", "stranger")

@@ -9,9 +9,9 @@ import jwt
 import pytest
 from tests.features.identity.company import HOST, TOOL, Company, may_read, post
 from tests.features.identity.issuer import CLIENT_ID, JOB, Issuer
-from tests.lib.fixture_index import wheel
 from tests.lib.timeouts import expiring
 from tests.lib.uploading import upload
+from tests.lib.wheels import wheel
 from tests.servers.teams import get
 
 pytestmark = pytest.mark.process

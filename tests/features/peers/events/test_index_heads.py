@@ -9,9 +9,10 @@ import pytest
 from tests.features.peers.own_index import PrivateNames
 from tests.features.peers.processes import fetch, filenames, page
 from tests.ipfs.in_memory import MemoryRecords
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import dpip, node_process
 from tests.lib.waiting import until
+from tests.lib.wheels import wheel
 
 from dpip.features.peers.events.handlers import EventHandlers
 from dpip.features.peers.events.index_heads import IndexHeads, head_contents, read_head

@@ -24,8 +24,9 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from tests.lib.fixture_index import Archive, FixtureIndex, IndexHandler
+from tests.lib.fixture_index import FixtureIndex, IndexHandler
 from tests.lib.waiting import until
+from tests.lib.wheels import Archive
 
 SWITCH = "10.47.0.254"
 CLUSTER = "nodes.test"

@@ -13,9 +13,9 @@ import aiohttp
 from starlette.requests import Request
 from starlette.responses import Response
 from tests.features.peers.transfer.lab import CountingIndex
-from tests.lib.fixture_index import Archive, wheel
 from tests.lib.timeouts import patient
 from tests.lib.waiting import until_async
+from tests.lib.wheels import Archive, wheel
 
 from dpip.compose import CompleteNode, build
 from dpip.features.peers.client import HELLO, ContentKey

@@ -15,10 +15,10 @@ from tests.features.peers.transfer.lab import (
     inside,
     is_supported,
 )
-from tests.lib.fixture_index import wheel
 from tests.lib.nodes import dpip
 from tests.lib.programs import absent
 from tests.lib.waiting import until
+from tests.lib.wheels import wheel
 
 from dpip.base.http.urls import location_of
 

@@ -7,7 +7,7 @@ import asyncio
 import pytest
 from tests.features.peers.transfer.lab import CountingIndex
 from tests.features.peers.transfer.local import FakePeer, LocalNetwork, Run
-from tests.lib.fixture_index import Archive, wheel
+from tests.lib.wheels import Archive, wheel
 from tests.node.relay.as_proxy import relay
 
 from dpip.base.http.credentials import basic

@@ -20,9 +20,9 @@ from tests.features.peers.transfer.local import (
     LocalNetwork,
     Run,
 )
-from tests.lib.fixture_index import wheel
 from tests.lib.timeouts import patient
 from tests.lib.waiting import until_async
+from tests.lib.wheels import wheel
 
 from dpip.__main__ import main
 from dpip.compose import build

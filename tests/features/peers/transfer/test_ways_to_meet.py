@@ -17,8 +17,8 @@ from tests.features.peers.transfer.local import (
     LocalNetwork,
     Run,
 )
-from tests.lib.fixture_index import Archive, wheel
 from tests.lib.waiting import until_async
+from tests.lib.wheels import Archive, wheel
 
 from dpip.features.peers.client import HELLO, ContentKey
 from dpip.features.peers.protocol import ContentKind

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 from tests.features.prefetch.reading.first_step import doubts, problems, read
-from tests.lib.fixture_index import wheel
 from tests.lib.systems import needs_special_files, needs_symlinks
+from tests.lib.wheels import wheel
 
 from dpip.base.errors import UsageError
 from dpip.base.http.pip_config import public_index

@@ -7,7 +7,8 @@ from pathlib import Path
 
 import pytest
 from tests.features.prefetch.reading.first_step import doubts, problems, read
-from tests.lib.fixture_index import Archive, FixtureIndex
+from tests.lib.fixture_index import FixtureIndex
+from tests.lib.wheels import Archive
 
 from dpip.features.prefetch.reading import files
 

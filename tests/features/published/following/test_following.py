@@ -12,9 +12,10 @@ from typing import Any
 import pytest
 from tests.features.published.following.commands import ask, follow, get, run, sync
 from tests.ipfs.name_server import name_server
-from tests.lib.fixture_index import Archive, FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import dpip, node, node_process
 from tests.lib.waiting import until
+from tests.lib.wheels import Archive, wheel
 
 from dpip import command_table, settings
 from dpip.base.errors import DpipError, UsageError

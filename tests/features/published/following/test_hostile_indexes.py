@@ -10,8 +10,8 @@ from typing import Any
 import aiohttp
 from tests.features.snapshots.exporting import export
 from tests.features.team.office import JSON, Member, Office, in_office
-from tests.lib.fixture_index import Archive, sdist, wheel
 from tests.lib.ports import free_port
+from tests.lib.wheels import Archive, sdist, wheel
 
 from dpip.__main__ import main
 from dpip.base.http.connection_settings import ConnectionSettings

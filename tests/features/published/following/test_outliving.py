@@ -15,9 +15,10 @@ from tests.ipfs import swarms
 from tests.ipfs.kubo.kubo_client import KuboClient
 from tests.ipfs.trees import has_all
 from tests.lib import programs
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import dpip, node, node_process
 from tests.lib.waiting import until
+from tests.lib.wheels import wheel
 
 from dpip.home import Home
 from dpip.ipc.process import read_record

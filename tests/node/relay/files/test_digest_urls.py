@@ -13,11 +13,12 @@ from pathlib import Path
 import pytest
 from pip._internal.models.index import PyPI
 from tests.ipfs.s3 import s3_server
-from tests.lib.fixture_index import Archive, FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import LocalNode, dpip, node
 from tests.lib.public_index import PublicIndex
 from tests.lib.uploading import token, upload
 from tests.lib.waiting import until
+from tests.lib.wheels import Archive, wheel
 
 from dpip.base.http.connection_settings import ConnectionSettings
 from dpip.home import Home

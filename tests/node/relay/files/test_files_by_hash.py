@@ -12,13 +12,14 @@ from unittest import mock
 
 import pytest
 from tests.lib import installers
-from tests.lib.fixture_index import FixtureIndex, wheel
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.network import COMPANY, STORE, Certificates, Network
 from tests.lib.network_index import Index
 from tests.lib.nodes import dpip, node
 from tests.lib.programs import require
 from tests.lib.timeouts import expiring
 from tests.lib.waiting import until
+from tests.lib.wheels import wheel
 from tests.node.relay.proxied_node import FILE, FORGED, LAMP, PAGE, World
 
 from dpip.home import Home

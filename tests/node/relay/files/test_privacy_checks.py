@@ -15,7 +15,7 @@ from starlette.requests import Request
 from tests.features.private.in_office import PATCH, change, upload
 from tests.features.team.listed_hosts import CPU, ask, file_at, listed_index, pin
 from tests.features.team.office import BAD, GOOD, Office, in_office
-from tests.lib.fixture_index import wheel
+from tests.lib.wheels import wheel
 from tests.node.relay.as_proxy import relay
 
 from dpip.base.http.connection_settings import ConnectionSettings

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from tests.lib.fixture_index import _tar_bytes, noise, zip_bytes
+from tests.lib.wheels import _tar_bytes, noise, zip_bytes
 
 from dpip import settings
 from dpip.__main__ import main
