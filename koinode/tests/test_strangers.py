@@ -80,10 +80,35 @@ def test_a_node_corrects_a_profile_that_a_stranger_has_made_up_for_it(ring: Ring
     contents = newcomer.bundle.contents | {"base_url": "http://node2/elsewhere"}
     send(ring[STRANGER], ring[ME], [from_the_future(ring, newcomer.rid, contents)])
     ring[ME].processor.flush_kobj_queue()
-    assert ring[ME].network.outbox.is_stranger(newcomer.rid), "until it has signed something"
+    assert ring[ME].network.outbox.is_stranger(newcomer.rid), "until it has sent its profile itself"
     ring.settle()
     assert ring[ME].graph.get_node_profile(newcomer.rid) == newcomer.profile
     assert not ring[ME].network.outbox.is_stranger(newcomer.rid)
+
+
+def test_the_introducer_loses_its_say_once_a_node_has_sent_its_own_profile(ring: Ring) -> None:
+    newcomer = ring.add().identity
+    send(ring[STRANGER], ring[ME], [Event.from_bundle(EventType.NEW, newcomer.bundle)])
+    ring[ME].processor.flush_kobj_queue()
+    assert not ring[ME].graph.is_first_hand(newcomer.rid)
+    ring.settle()
+    send(ring[STRANGER], ring[ME], [Event.from_rid(EventType.FORGET, newcomer.rid)])
+    ring[ME].processor.flush_kobj_queue()
+    assert ring[ME].graph.is_first_hand(newcomer.rid)
+    ring.kill(ME)
+    ring.restart(ME)
+    assert ring[ME].graph.is_first_hand(newcomer.rid)
+
+
+@pytest.mark.parametrize(("room", "queued"), [(2**20, 101), (100, 1)])
+def test_what_a_friend_forwards_of_strangers_does_not_hold_up_its_own_events(
+    ring: Ring, monkeypatch: pytest.MonkeyPatch, room: int, queued: int
+) -> None:
+    monkeypatch.setattr("koinode.processor.inbox.MAX_UNTRUSTED_BYTES", room)
+    rids = [*(KoiNetNode("made-up", str(number)) for number in range(100)), BLOCK]
+    send(ring[FRIEND], ring[ME], [from_the_future(ring, rid, {}) for rid in rids])
+    processor = ring[ME].processor
+    assert (processor.queue_size, processor.queue_size_without_strangers) == (queued, 1)
 
 
 def test_nothing_is_fetched_for_a_stranger(ring: Ring) -> None:

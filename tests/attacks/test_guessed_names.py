@@ -105,3 +105,18 @@ def test_the_relay_answers_alike_for_private_and_unknown_names(tmp_path: Path, m
             asked = " ".join(seen.path.lower() for seen in host.requests)
             assert PRIVATE not in asked
             assert (UNKNOWN in asked) == (manner != "offline")
+
+
+@pytest.mark.process
+def test_a_private_hash_leaves_the_same_trace_as_an_unknown_one(tmp_path: Path) -> None:
+    private = wheel(PRIVATE, "1.0")
+    with (
+        FixtureIndex() as upstream,
+        node(tmp_path, "--index-url", upstream.url, DPIP_PRIVATE_READERS="192.0.2.0/24") as running,
+    ):
+        assert upload(running, token(running), private)[0] == 200
+        address, answers = running.url.removeprefix("http://"), set()
+        for name, sha256 in (("first", private.sha256), ("other", "0" * 64)):
+            refusal = answer(address, "GET", f"/files/{sha256}/{FILE}", name)
+            answers.add((refusal.replace(sha256, ""), upstream.count(f"/simple/{name}/")))
+    assert len(answers) == 1, answers

@@ -19,6 +19,7 @@ from tests.simple.fixture_index import wheel
 from tests.waiting import until
 
 from dpip.node.http import stranger_budget
+from dpip.node.http.server import serve
 from dpip.node.http.stranger_budget import FREE_BODY, FREE_HEAD, StrangerBudget
 
 if TYPE_CHECKING:
@@ -121,7 +122,7 @@ def test_large_heads_wait_for_their_turn(monkeypatch: pytest.MonkeyPatch) -> Non
 @dataclass(eq=False)
 class Sender:
     address: bytes
-    is_sending_body: bool = True
+    has_unread_body: bool = True
     is_refused: bool = False
 
     def refuse_body(self) -> None:
@@ -130,7 +131,7 @@ class Sender:
 
 def test_the_address_that_has_sent_most_loses_its_largest_unfinished_body() -> None:
     budget = StrangerBudget()
-    complete, large, small = Sender(b"a", is_sending_body=False), Sender(b"a"), Sender(b"a")
+    complete, large, small = Sender(b"a", has_unread_body=False), Sender(b"a"), Sender(b"a")
     other, newest = Sender(b"b"), Sender(b"c")
     sizes = {complete: 1.5, large: 1, small: 0.5, other: 2, newest: 0.5}
     for sender, size in sizes.items():
@@ -149,3 +150,63 @@ def test_a_body_leaves_the_budget_with_its_request() -> None:
     head = b"POST / HTTP/1.1\r\nHost: xy\r\nContent-Length: %d\r\n\r\n" % (BODY + 1)
     packets = [head, bytes(BODY + 1)] * 5
     assert asyncio.run(converse(reading, packets)).count(b"HTTP/1.1 204") == 5
+
+
+@pytest.mark.process
+@pytest.mark.parametrize("first_chunk", [0, 900_000])
+def test_a_body_of_tiny_chunks_loses_its_connection(
+    server: LocalNode, monkeypatch: pytest.MonkeyPatch, first_chunk: int
+) -> None:
+    for limit in ("BODIES", "BODIES_PER_ADDRESS"):
+        monkeypatch.setattr(stranger_budget, limit, 2**30)
+
+    def post(chunks: list[bytes]) -> bytes:
+        head = b"POST /team/ HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\n"
+        body = b"".join(b"%x\r\n%b\r\n" % (len(chunk), chunk) for chunk in chunks if chunk)
+        with socket.create_connection(("127.0.0.1", main_port(server))) as client:
+            with contextlib.suppress(ConnectionError):
+                client.sendall(head + body + b"0\r\n\r\n")
+                return client.recv(12)
+            return b""
+
+    assert post([bytes(first_chunk), *[b" "] * 16_000]) == b""
+    assert post([bytes(first_chunk), *[b" " * 500] * 32]) == b"HTTP/1.1 400"
+
+
+@pytest.mark.parametrize("reads_body", [False, True])
+def test_a_body_whose_response_is_never_read_keeps_no_other_out(reads_body: bool) -> None:
+    async def scenario() -> None:
+        budget, stop = StrangerBudget(), asyncio.Event()
+        url: asyncio.Future[str] = asyncio.get_running_loop().create_future()
+        responding: asyncio.Queue[None] = asyncio.Queue()
+
+        async def application(scope: Any, receive: Any, send: Any) -> None:
+            is_slow = scope["path"] == "/slow"
+            while (reads_body or not is_slow) and (await receive())["more_body"]:
+                pass
+            await send({"type": "http.response.start", "status": 200, "headers": []})
+            if is_slow:
+                responding.put_nowait(None)
+                await stop.wait()
+            await send({"type": "http.response.body", "body": b""})
+
+        async def post(path: bytes, size: int) -> asyncio.StreamReader:
+            reader, writer = await asyncio.open_connection("127.0.0.1", urlsplit(await url).port)
+            stack.callback(writer.close)
+            head = b"POST %b HTTP/1.1\r\nHost: a\r\nContent-Length: %d\r\n\r\n" % (path, size)
+            writer.write(head + bytes(size))
+            return reader
+
+        server = serve(
+            application, host="127.0.0.1", port=0, ready=url.set_result, stop=stop, budget=budget
+        )
+        serving = asyncio.create_task(server)
+        with contextlib.ExitStack() as stack:
+            stack.callback(stop.set)
+            for _ in range(3):
+                await post(b"/slow", BODY)
+                await responding.get()
+            assert await (await post(b"/", BODY // 2)).read(12) == b"HTTP/1.1 200"
+        await serving
+
+    asyncio.run(scenario())

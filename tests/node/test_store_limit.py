@@ -223,14 +223,15 @@ MB = 10**6
 
 
 def cache_metadata(catalog: Catalog, project: str, count: int = 1) -> list[FileRecord]:
-    """Store a page with some wheels, and a megabyte of metadata for each."""
-    names = [f"{project}-{number}.0-py3-none-any.whl" for number in range(2, 2 + count)]
+    """Store a page with wheels of versions down to 1.0, and a megabyte of metadata for each."""
+    names = [f"{project}-{number}.0-py2-none-any.whl" for number in range(count, 0, -1)]
     hashes = {name: {"sha256": hashlib.sha256(name.encode()).hexdigest()} for name in names}
     files = tuple(File(name, f"https://files.example/{name}", hashes[name]) for name in names)
     catalog.put_page(PageRecord(project, 1.0), Project(project, files)).result()
-    for file in catalog.files(project):
+    records = sorted(catalog.files(project), key=lambda file: names.index(file.filename))
+    for file in records:
         catalog.put_sent_metadata(file, os.urandom(MB)).result()
-    return catalog.files(project)
+    return records
 
 
 def leave_part(home: Path, name: str, *, age: float) -> Path:
@@ -255,11 +256,12 @@ def test_metadata_and_partial_files_count_and_are_freed(
     with Databases(tmp_path) as databases, opened(tmp_path) as archives:
         catalog = databases.catalog
         archives.pins.add(archives.add(FETCHED.sha256, split=False).root, "mine")
-        kept = cache_metadata(catalog, "fetched") + cache_metadata(catalog, "colorama")
+        # Only its own release is kept with a stored file, and not the whole project.
+        *flood, of_stored = cache_metadata(catalog, "fetched", 9)
+        kept = [of_stored, *cache_metadata(catalog, "colorama")]
         (tmp_path / "requirements.txt").write_text("demo\n")
         plan = Plan(for_metadata=(CandidateFile(kept[1].filename, "", "wheel"),))
         keep(tmp_path, read([tmp_path / "requirements.txt"]), [plan], is_final=True)
-        flood = cache_metadata(catalog, "flood", 8)
         maintenance = StoreMaintenance(Settings(home=tmp_path), catalog)
         assert maintenance.use()["size"] // MB == 13
 
@@ -272,7 +274,7 @@ def test_metadata_and_partial_files_count_and_are_freed(
             kept.append(flood.pop())  # The newest fits into a tenth of the limit.
         assert not any(map(catalog.metadata, flood))
         assert all(map(catalog.metadata, kept))
-        assert catalog.files("flood"), "pages stay"
+        assert len(catalog.files("fetched")) == 9, "pages stay"
         assert catalog.is_stored(FETCHED.sha256)
         assert maintenance.use()["size"] // MB == len(kept) + len(staying)
     assert not interrupted.exists()

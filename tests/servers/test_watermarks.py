@@ -130,7 +130,9 @@ def test_a_repeated_command_does_not_succeed_during_an_outage(
         assert team.attempt("admin", *command.split()).returncode != 0
 
 
-@pytest.mark.full_except("without a node-team remove ci", "through the node-private token remove ci")
+@pytest.mark.full_except(
+    "without a node-team remove ci", "through the node-private token remove ci"
+)
 @pytest.mark.parametrize("command", ["private token remove ci", "team remove ci"])
 @pytest.mark.parametrize("home", ["admin", "busy"], ids=["without a node", "through the node"])
 def test_a_repeated_revocation_does_not_look_done_during_an_outage(

@@ -15,6 +15,7 @@ from .network.interface import NetworkInterface
 from .network.upkeep import Upkeep
 from .processor.default_handlers import default_handlers, subscribe, types_of_interest
 from .processor.interface import MAX_BYTES, ProcessorInterface
+from .processor.policy import is_forwarded
 from .protocol.event import EventType
 from .rid import KoiNetNode
 
@@ -183,6 +184,7 @@ class NodeInterface:
         self.inbox = self.processor.inbox
         if is_stranger is not None:
             self.inbox.is_stranger = is_stranger
+            self.inbox.is_forwarded = partial(is_forwarded, me=self.identity.rid)
             is_unproven = partial(self._is_stranger_or_unproven, is_stranger)
             self.network.outbox.is_stranger = self.network.caller.is_stranger = is_unproven
         interest = rid_types_of_interest
@@ -207,7 +209,7 @@ class NodeInterface:
         # A message proves who has sent it. But a profile may be made up, with the public key of a
         # friend, another name, and a stranger's URL.
         return is_stranger(node) or (
-            node is not None and node.names_key and not self.graph.has_agreed(node)
+            node is not None and node.names_key and not self.graph.is_first_hand(node)
         )
 
     def hand_over(self, predecessor: KoiNetNode, successor: KoiNetNode) -> None:

@@ -8,12 +8,12 @@ from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
-from msgspec import structs
 from tests.features.peers.own_index import PrivateNames
 from tests.timeouts import patient
 
 from dpip.compose import build
 from dpip.features.peers.blocked_nodes import BlockedNodes
+from dpip.features.peers.events.database import PeerDatabase
 from dpip.features.peers.events.handlers import EventHandlers
 from dpip.features.peers.events.importer import EventImporter
 from dpip.features.peers.events.index_heads import IndexHeads
@@ -24,7 +24,7 @@ from dpip.ipfs import ipns
 from dpip.settings import Settings
 from dpip.store.catalog.records import PageRecord
 from dpip.store.state.state import State
-from koinode import RID, Bundle, EventType, KnowledgeObject, KnowledgeSource, KoiNetNode
+from koinode import RID, Bundle, Cache, EventType, KnowledgeObject, KnowledgeSource, KoiNetNode
 from koinode.cache import Record
 from koinode.processor.policy import Facts
 from koinode.testing import Ring
@@ -199,17 +199,16 @@ def test_stored_events_change_no_page_that_has_got_another_source(
         (EventType.FORGET, True, True, False),
     ],
 )
-@pytest.mark.parametrize("node", [FRIEND, KoiNetNode("provider", "d" * 64)], ids=lambda n: n.name)
-def test_a_stranger_may_only_introduce_a_trusted_node_or_a_provider(
-    node: KoiNetNode, event_type: EventType, is_known: bool, has_true_hash: bool, is_admitted: bool
+def test_a_stranger_may_only_introduce_a_trusted_node(
+    event_type: EventType, is_known: bool, has_true_hash: bool, is_admitted: bool
 ) -> None:
+    node = FRIEND
     profile = Bundle.generate(node, {"base_url": "http://friend.example"}, now=NOW)
     contents = profile.contents if has_true_hash else {"base_url": "http://stranger.example"}
     kobj = KnowledgeObject(
         node, profile.manifest, contents, event_type, KnowledgeSource.External, sender=STRANGER
     )
     known = facts(STRANGER if is_known else None)
-    known = structs.replace(known, keyed={node}, is_provider=node != FRIEND)
     assert TrustPolicy(TRUST).admits(kobj, known) == is_admitted
     assert TrustPolicy(TRUST).admits(dataclasses.replace(kobj, sender=node), known)
 
@@ -232,3 +231,27 @@ def test_no_subscriber_depends_on_a_stranger_for_a_block(tmp_path: Path, is_trus
         block = KnowledgeObject(PypiSignedRule(FRIEND.id, "lamp"), sender=sender)
         handlers.limit_recipients(me.processor, block)
         assert block.network_targets == (set() if is_trusted else {subscriber})
+
+
+def test_a_strangers_event_does_not_end_a_known_absence(tmp_path: Path) -> None:
+    """That of a private name does not end either, so the difference would reveal those names."""
+
+    async def scenario() -> None:
+        async with contextlib.aclosing(
+            build(Settings(home=tmp_path, offline=True, timeouts=patient()))
+        ) as node:
+            catalog = node.stored.catalog
+            catalog.put_page(PageRecord("demo", 1.0, absent=True), None).result()
+            with contextlib.closing(PeerDatabase(tmp_path / "peers.db")) as database:
+                importer = EventImporter(
+                    catalog=catalog,
+                    database=database,
+                    cache=(cache := Cache(tmp_path / "events")),
+                    pages=node.core.pages.upstream,
+                    trust=TRUST,
+                    loop=asyncio.get_running_loop(),
+                )
+                assert not importer._differs("demo", "bafkqaaa")
+                cache.store.close()
+
+    asyncio.run(scenario())

@@ -158,8 +158,10 @@ class CatchUp:
         wanted = []
         for manifest in manifests:
             mine = self._cached(manifest.rid)
+            # A forwarded copy of the provider's own profile may be made up, whatever its time.
+            needs_proof = manifest.rid == node and not self._caller.graph.is_first_hand(node)
             if manifest.rid != self._caller.identity.rid and (
-                mine is None or self._is_newer(node, manifest, mine)
+                mine is None or needs_proof or self._is_newer(manifest, mine)
             ):
                 wanted.append(manifest.rid)
         return wanted
@@ -168,9 +170,8 @@ class CatchUp:
         record = self._records.record(rid)
         return None if record is None else record.manifest
 
-    def _is_newer(self, node: KoiNetNode, theirs: Manifest, mine: Manifest) -> bool:
-        # A node knows its own profile best, whatever time a forwarded copy has.
-        if type(theirs.rid) in self._undated or theirs.rid == node:
+    def _is_newer(self, theirs: Manifest, mine: Manifest) -> bool:
+        if type(theirs.rid) in self._undated:
             return theirs.sha256_hash != mine.sha256_hash
         return mine.timestamp < theirs.timestamp
 

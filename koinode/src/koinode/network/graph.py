@@ -44,6 +44,7 @@ class NetworkGraph:
         self._pairs: Edges = {}
         self._touching: dict[KoiNetNode, dict[KoiNetEdge, None]] = {}
         self._vouched: set[KoiNetEdge] = set()
+        self._first_hand: set[KoiNetNode] = set()
         self.dg = DirectedGraph(self._nodes, self._pairs)
         self._keyed = _Keyed(self._nodes)
 
@@ -54,6 +55,7 @@ class NetworkGraph:
         self._pairs.clear()
         self._touching.clear()
         self._vouched.clear()
+        self._first_hand.clear()
         for rid in self.cache.list_rids([KoiNetNode, KoiNetEdge]):
             bundle = self.cache.read(rid)
             if bundle is not None:
@@ -80,6 +82,10 @@ class NetworkGraph:
                 self._nodes.pop(rid, None)
             else:
                 self._nodes[rid] = profile
+            if profile is not None and sender == rid:
+                self._first_hand.add(rid)
+            else:
+                self._first_hand.discard(rid)
         elif isinstance(rid, KoiNetEdge):
             vouched = self._edges[rid] if rid in self._vouched else None
             self._unlink(rid)
@@ -176,15 +182,9 @@ class NetworkGraph:
         rid = self.edge_between(source, target)
         return self._edges.get(rid) if rid is not None and rid in self._vouched else None
 
-    def has_agreed(self, node: KoiNetNode) -> bool:
-        """Return whether a node has subscribed to this one, or has approved its subscription.
-
-        Only that node can have sent such an edge. So this shows that it really uses this RID.
-        """
-        me = self.identity.rid
-        incoming = self.vouched_edge(node, me)
-        has_approved = incoming is not None and incoming.status == EdgeStatus.APPROVED
-        return has_approved or self.vouched_edge(me, node) is not None
+    def is_first_hand(self, node: KoiNetNode) -> bool:
+        """Return whether a node has signed its profile itself, so that its URL is its own."""
+        return node in self._first_hand
 
     def edge_between(self, source: KoiNetNode, target: KoiNetNode) -> KoiNetEdge | None:
         """Return the RID of the edge from one node to another."""

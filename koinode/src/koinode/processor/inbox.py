@@ -7,11 +7,13 @@ effect.
 
 There are two lanes: one for strangers, and one for all other nodes and this node itself. Each has
 its own quota and its own order, and they take turns. So whatever strangers send, it takes no room
-from the others, and at most half of the processing time.
+from the others, and at most half of the processing time. Any node forwards the profiles and edges
+of the strangers that it meets, so those go into the lane of strangers too.
 """
 
 from __future__ import annotations
 
+import contextlib
 import math
 import time
 from collections import Counter, deque
@@ -90,6 +92,7 @@ class _Lane:
         self._rows_after = "id<? ORDER BY id DESC" if is_for_strangers else "id>? ORDER BY id"
         self.loaded: deque[Item] = deque()
         self.taken: set[int] = set()
+        self.of_sender: Counter[KoiNetNode] = Counter()
         self._last_id = 0
         self.count()
 
@@ -137,9 +140,10 @@ class Inbox:
         self._turns = [self._main, self._strangers]
         """The lane that is asked first for the next object, and then the other one."""
         self._rollbacks = store.rollbacks
-        self._of_sender: Counter[KoiNetNode] = Counter()
         self.is_stranger: Callable[[KoiNetNode | None], bool] = lambda _: False
         """Returns True for senders that share one quota, because anyone can create new keys."""
+        self.is_forwarded: Callable[[KnowledgeObject], bool] = lambda _: False
+        """Returns True for objects that may be a stranger's, although another node sends them."""
         self._seen: int = store.row("SELECT count(*) FROM seen")[0]
 
     @property
@@ -179,18 +183,28 @@ class Inbox:
                 kobjs = kobjs[max(0, known - batch.first + 1) :]
                 if known >= batch.last:
                     return False
-            lane = self._lane_for(kobjs, caused_by)
-            blobs = self._encode_within_quota(kobjs, lane) if kobjs else []
+            lane, forwarded = self._lane_for(kobjs, caused_by), []
+            if lane is self._main:
+                forwarded = [kobj for kobj in kobjs if self.is_forwarded(kobj)]
+                kobjs = [kobj for kobj in kobjs if not self.is_forwarded(kobj)]
+            rows = [(lane, self._encode_within_quota(kobjs, lane))]
+            # Without room they are dropped, or their sender could not deliver its own events.
+            with contextlib.suppress(QueueFull):
+                rows.append(
+                    (self._strangers, self._encode_within_quota(forwarded, self._strangers))
+                )
             with self._store.change(later=later) as connection:
                 if token:
                     self._store_token(connection, token)
                 if batch is not None:
                     row = (batch.queue, batch.last)
                     connection.execute("INSERT OR REPLACE INTO mark VALUES (?, ?)", row)
-                lane.insert(connection, blobs)
-            lane.size += len(blobs)
-            lane.bytes += sum(map(len, blobs))
-            self._of_sender.update(kobj.sender for kobj in kobjs if kobj.sender is not None)
+                for lane, blobs in rows:
+                    lane.insert(connection, blobs)
+            for (lane, blobs), added in zip(rows, (kobjs, forwarded), strict=False):
+                lane.size += len(blobs)
+                lane.bytes += sum(map(len, blobs))
+                lane.of_sender.update(kobj.sender for kobj in added if kobj.sender is not None)
         return True
 
     def _lane_for(self, kobjs: Sequence[KnowledgeObject], caused_by: Item | None) -> _Lane:
@@ -205,8 +219,10 @@ class Inbox:
 
     def _encode_within_quota(self, kobjs: Sequence[KnowledgeObject], lane: _Lane) -> list[bytes]:
         """Return the row of each object of one message; raise QueueFull."""
+        if not kobjs:
+            return []
         sender = kobjs[0].sender
-        of_sender = self._of_sender[sender] + len(kobjs) if sender else 0
+        of_sender = lane.of_sender[sender] + len(kobjs) if sender else 0
         if lane.size + len(kobjs) > MAX_QUEUED or of_sender > MAX_PER_SENDER:
             raise QueueFull(f"{lane.size} objects are queued; retry later")
         max_bytes = MAX_UNTRUSTED_BYTES if lane.is_for_strangers else MAX_QUEUED_BYTES
@@ -288,9 +304,9 @@ class Inbox:
             lane.size -= 1
             lane.bytes -= item.size
             if item.sender is not None:
-                self._of_sender[item.sender] -= 1
-                if self._of_sender[item.sender] <= 0:  # includes objects from before the last start
-                    del self._of_sender[item.sender]
+                lane.of_sender[item.sender] -= 1
+                if lane.of_sender[item.sender] <= 0:  # includes objects from before the last start
+                    del lane.of_sender[item.sender]
 
 
 def _is_own(kobj: KnowledgeObject) -> bool:

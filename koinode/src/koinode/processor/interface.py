@@ -143,16 +143,12 @@ class _Effects:
             forgotten=forgotten,
             edge=edge,
             keyed=self._keyed,
-            is_provider=isinstance(kobj.rid, KoiNetNode)
-            and graph.delivers(kobj.rid, me, KoiNetNode),
         )
         if not self.policy.admits(kobj, facts):
             self._on_refusal(kobj, facts)
             return False
-        if record is not None and _corrects_forwarded_profile(kobj, record):
-            # The handlers would ignore the profile as outdated. Without the copy, it is new.
-            self._records.delete(kobj.rid, later=True)
-            self.known = kobj.rid, None
+        if record is not None and _follows_forwarded_profile(kobj, record):
+            self._replace_forwarded_profile(kobj, record)
         elif record is None and kobj.event_type == EventType.FORGET:
             self._note_early_forget(kobj)
         elif (
@@ -167,6 +163,23 @@ class _Effects:
             self.refusals.refuse(kobj, "the database is full; raise max_bytes")
             return False
         return True
+
+    def _replace_forwarded_profile(self, kobj: KnowledgeObject, record: Record) -> None:
+        """Make a node the source of its profile, which it has just sent itself.
+
+        A profile has no signature of its own, so a third node can make one up, with any URL and
+        any time.
+        """
+        assert kobj.manifest is not None
+        is_same = record.verified and record.manifest.sha256_hash == kobj.manifest.sha256_hash
+        bundle = self._cache.read(kobj.rid) if is_same else None
+        # Without the forwarded copy, the handlers take the profile for new, whatever its time.
+        self._records.delete(kobj.rid, later=True)
+        self.known = None, None
+        if bundle is not None:
+            # Nothing has changed, so the handlers need not announce the node again.
+            self._records.put(bundle, source=str(kobj.sender), verified=True, later=True)
+            self._network.graph.apply(kobj.rid, bundle.contents, sender=kobj.sender)
 
     def _handed_over(self, record: Record | None, sender: KoiNetNode | None) -> Record | None:
         """Return the record with the sender as its source, if that is the source's successor."""
@@ -293,17 +306,12 @@ class _Effects:
             self._network.delivery.wake(targets)
 
 
-def _corrects_forwarded_profile(kobj: KnowledgeObject, record: Record) -> bool:
-    """Return whether a node sends its own profile, and a forwarded one claims to be newer.
-
-    A profile has no signature of its own, so a third node can make one up, with any URL and time.
-    """
-    if kobj.sender != kobj.rid or record.source_node == kobj.sender:
+def _follows_forwarded_profile(kobj: KnowledgeObject, record: Record) -> bool:
+    """Return whether a node sends its own profile, of which only a forwarded copy is stored."""
+    is_complete = kobj.manifest is not None and kobj.contents is not None
+    if not is_complete or kobj.event_type == EventType.FORGET:
         return False
-    if kobj.manifest is None or kobj.contents is None or kobj.event_type == EventType.FORGET:
-        return False
-    differs = kobj.manifest.sha256_hash != record.manifest.sha256_hash
-    return differs and kobj.manifest.timestamp <= record.manifest.timestamp
+    return kobj.sender == kobj.rid and record.source_node != kobj.sender
 
 
 class ProcessorInterface:

@@ -3,8 +3,8 @@
 The reference implementation accepts an UPDATE or FORGET of any object from any node, so one
 malicious node can empty a network. Here, only the node that introduced a RID, or the holder of a
 trusted key, may change it. Also, a node may always change its own profile, and either end of an
-edge the edge. Unsigned messages count as one anonymous sender, which cannot change objects
-introduced by a node with a key.
+edge the edge. A node that sends its own profile becomes its introducer. Unsigned messages count as
+one anonymous sender, which cannot change objects introduced by a node with a key.
 
 An edge that names this node counts only from its other end, because this node acts on it and signs
 it. And an edge cannot take the RID that belongs to two other nodes.
@@ -45,8 +45,7 @@ class Facts(msgspec.Struct, frozen=True, gc=False):
     """The local state on which a policy bases its decision.
 
     `forgotten` is the time up to which manifests of the RID are rejected, `edge` the current
-    profile if the object is an edge, `keyed` the nodes that sign. `is_provider` means that the
-    object is the profile of a node that sends its changes to this one itself.
+    profile if the object is an edge, `keyed` the nodes that sign.
     """
 
     now: datetime
@@ -55,7 +54,6 @@ class Facts(msgspec.Struct, frozen=True, gc=False):
     forgotten: datetime | None
     edge: EdgeProfile | None
     keyed: Container[KoiNetNode]
-    is_provider: bool = False
 
 
 class Refusal(Enum):
@@ -121,6 +119,20 @@ class SourcePolicy:
             ends = {facts.edge.source, facts.edge.target}
             return kobj.sender in ends or (kobj.sender is None and bool(_unkeyed(ends, facts)))
         return record.source in {IMPORTED, ANONYMOUS if kobj.sender is None else str(kobj.sender)}
+
+
+def is_forwarded(kobj: KnowledgeObject, me: KoiNetNode) -> bool:
+    """Return whether a node sends a third one's profile, or an edge that is not with node `me`."""
+    if kobj.sender is None:
+        return False
+    if isinstance(kobj.rid, KoiNetNode):
+        return kobj.rid != kobj.sender
+    if not isinstance(kobj.rid, KoiNetEdge):
+        return False
+    if kobj.contents is None:
+        usual_rids = KoiNetEdge.generate(me, kobj.sender), KoiNetEdge.generate(kobj.sender, me)
+        return kobj.rid not in usual_rids
+    return str(me) not in (kobj.contents.get("source"), kobj.contents.get("target"))
 
 
 def _edge_in(kobj: KnowledgeObject) -> EdgeProfile | None:

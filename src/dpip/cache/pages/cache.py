@@ -217,7 +217,7 @@ class PageCache:
             case FreshnessDecision.FRESH:
                 return self._stored_page(lookup.stored)
             case FreshnessDecision.ABSENT:
-                raise ProjectNotFound(f"there is no project {name!r}")
+                raise ProjectNotFound(f"the index has no project {name!r}", project=name)
             case FreshnessDecision.ASK:
                 return await self._ask(lookup)
             case FreshnessDecision.BACK_OFF:
@@ -569,7 +569,7 @@ class PageCache:
         if response is not None and _was_overwritten(content, client, response):
             content = _ReceivedContent(name, response, self.catalog)
         if content is None:
-            raise ProjectNotFound(f"there is no project {name!r}")
+            raise ProjectNotFound(f"the index has no project {name!r}", project=name)
         page = Page(name, content, self.catalog.index_url)
         if not client.is_tool or fetched.project is None:
             return page

@@ -138,7 +138,11 @@ class PackageAccess:
             return Response(None, 504)
         if not is_cross_site and await self._copies.is_public(file.key):
             return await serve(request, file)
-        raise FileNotFound(f"no page lists a file {file.archive_name!r} with that hash")
+        # As for an unknown hash, the page of the file's name is looked up. A stranger could tell
+        # later that it was not, from the time of a request for that page.
+        decoy = replace(file, key=decoy_for(file.key), only_stored=bool(is_cross_site))
+        with renaming_errors(decoy.key, file.key):
+            return await serve(request, decoy)
 
     async def _may_read(self, request: Request, file: RequestedFile) -> bool:
         if not self.readers.is_allowed(request) or header(request, PUBLIC_ONLY.encode()):

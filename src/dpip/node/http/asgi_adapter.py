@@ -264,6 +264,7 @@ class _Exchange:
         if self._must_close(response):
             response.force_close()
         self._has_response_body = self._request.method != "HEAD" and status not in {204, 304}
+        self._connection.begin_response()
         await response.prepare(self._request)
         self.response = response
 

@@ -32,6 +32,9 @@ GRACE_PERIOD = 1.0
 """Seconds for which a client that does not read its response is not evicted."""
 PARSE_SIZE = 2**13
 """Bytes that the parser gets at once. The size of a request's head is checked in between."""
+BYTES_PER_CHUNK_BYTE = 32
+"""The least content of a chunked body for each byte of its chunks' sizes and line breaks. Each
+chunk takes microseconds to parse, so a megabyte of tiny ones stalls the server for a second."""
 
 
 class Ends(NamedTuple):
@@ -84,6 +87,10 @@ class Connection(web.RequestHandler):
         self._head_size = 0
         """Bytes of heads and trailers that aiohttp holds, and that no application has got yet."""
         self._last_body: StreamReader = EMPTY_PAYLOAD
+        self._last_body_on_wire = 0
+        """The bytes of that body that the parser has got, with the sizes of its chunks."""
+        self._unparsed = b""
+        """What has arrived while the parser waits for the application to read a body."""
         self._clients = clients
         self._now = asyncio.get_running_loop().time
         self._is_stopping = False
@@ -135,12 +142,19 @@ class Connection(web.RequestHandler):
 
     def _parse_within_limit(self, data: bytes) -> None:
         """Parse up to `Limits.head`. aiohttp limits each header and their number, not the sum."""
-        start = 0
+        data, self._unparsed, start = self._unparsed + data, b"", 0
         while (room := self.limits.head - self._head_size) > 0:
+            if self._reading_paused and not self._last_body.is_eof():
+                # aiohttp would keep it too, but then parse it without any check in between.
+                self._unparsed = data[start:]
+                return
             # Empty data is parsed too: that is how aiohttp resumes a parser that it has paused.
             piece = data[start : start + min(room, PARSE_SIZE)]
             self._parse_and_count(piece)
             start += len(piece)
+            if self._has_tiny_chunks():
+                self.refuse_body()
+                return
             if self._head_size >= self.limits.head:
                 self._refuse_head()
             if start == len(data):
@@ -152,6 +166,8 @@ class Connection(web.RequestHandler):
         self._parse(piece)
         if self._messages:
             self._last_body = self._messages[-1][1]
+        is_same_body = was_in_body and self._last_body is body
+        self._last_body_on_wire = self._last_body_on_wire + len(piece) if is_same_body else 0
         body_bytes = body.total_bytes - size_before
         # While aiohttp waits for the application to read a body, it only keeps what it is given.
         if was_in_body and not body.is_eof() and (body_bytes or self._reading_paused):
@@ -160,6 +176,12 @@ class Connection(web.RequestHandler):
                 self._head_size = 0
         else:
             self._head_size += max(0, len(piece) - body_bytes)
+
+    def _has_tiny_chunks(self) -> bool:
+        content = self._last_body.total_bytes
+        # The parser may have paused within its last piece, which is then not counted as content.
+        overhead = self._last_body_on_wire - content - PARSE_SIZE
+        return not self._last_body.is_eof() and overhead > content / BYTES_PER_CHUNK_BYTE
 
     def _count_bodies(self) -> None:
         if self._counted_body is not None:
@@ -226,10 +248,18 @@ class Connection(web.RequestHandler):
         self._counted_body = body
         self._count_bodies()
 
-    def end_request(self) -> None:
-        """Record that the application has returned."""
+    def begin_response(self) -> None:
+        """Stop counting a body that has been read. Its client may never read the response."""
+        if not self.has_unread_body:
+            self._release_body()
+
+    def _release_body(self) -> None:
         self._counted_body = None
         self.budget.release_body(self)
+
+    def end_request(self) -> None:
+        """Record that the application has returned."""
+        self._release_body()
         self.request_ended.set()
         self.wait_for_client(self.limits.idle_time)
         if self._is_stopping:
@@ -252,9 +282,10 @@ class Connection(web.RequestHandler):
     # Called by the budget.
 
     @property
-    def is_sending_body(self) -> bool:
-        """Whether a body has begun, and is not complete yet."""
-        return not self._last_body.is_eof()
+    def has_unread_body(self) -> bool:
+        """Whether a counted body is still arriving, or the application has not read all of it."""
+        bodies = (self._counted_body, *(body for _, body in self._messages))
+        return any(body is not None and not body.at_eof() for body in bodies)
 
     def refuse_body(self) -> None:
         """Close at once, and give the application no more of the body."""

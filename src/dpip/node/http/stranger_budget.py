@@ -5,8 +5,8 @@ has two parts, each with a limit for one address and one for all together:
 
 - Heads, which are the request line and the headers. Handlers parse them on the event loop, and that
   work grows with their size. So large heads enter at a limited rate, and wait for their turn.
-- Bodies. They take memory from their first byte until their request ends. If there is no room, the
-  largest one that is still arriving loses its connection. Refusing the newest one instead would let
+- Bodies. They take memory from their first byte until they are answered. If there is no room, the
+  largest one that has not been read loses its connection. Refusing the newest one instead would let
   a few bodies that never end keep all others out.
 
 The heads and bodies that package tools send are small, and cost nothing. So a whole office can
@@ -55,8 +55,8 @@ class BodySender(Protocol):
     """The network of its client; see `client_network`."""
 
     @property
-    def is_sending_body(self) -> bool:
-        """Whether a body has begun, and is not complete yet."""
+    def has_unread_body(self) -> bool:
+        """Whether a counted body is still arriving, or the application has not read all of it."""
         ...
 
     def refuse_body(self) -> None:
@@ -124,8 +124,8 @@ class StrangerBudget:
             senders = list(self._bodies)
         else:
             return None
-        # Closing frees nothing of a complete body, because its handler has it already.
+        # Closing frees nothing of a body that its handler has read already.
         return max(
-            (each for each in senders if each.is_sending_body or each is grown),
+            (each for each in senders if each.has_unread_body or each is grown),
             key=lambda each: (by_address[each.address], self._bodies[each]),
         )

@@ -11,6 +11,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.base.errors import DiskFull
+from dpip.simple.names import version_in
 from dpip.store.archives.partial_files import delete_partial_files, size_of_partial_files
 from dpip.store.catalog import cached_metadata
 from dpip.store.catalog.excerpts import by_project
@@ -20,7 +21,7 @@ if TYPE_CHECKING:
     from dpip.store.databases import Databases
 
 METADATA_SHARE = 0.1
-"""Of the size limit: what a full store keeps of the metadata of projects that it has no file of."""
+"""Of the size limit: what a full store keeps of the metadata of releases that it has no file of."""
 
 
 class Sizes(NamedTuple):
@@ -71,7 +72,7 @@ def trim(
 def _metadata_beyond(databases: Databases, size: float) -> list[cached_metadata.MetadataRow]:
     """Return the oldest metadata that may be removed, so that `size` bytes of that kind stay.
 
-    That of projects with a stored or prefetched file always stays, and so does that of the index
+    That of releases with a stored or prefetched file always stays, and so does that of the index
     that the node mirrors.
     """
     catalog = databases.catalog
@@ -82,10 +83,12 @@ def _metadata_beyond(databases: Databases, size: float) -> list[cached_metadata.
     names = {name.removesuffix(METADATA_SUFFIX) for name in prefetched_names(databases.state)}
     names.update(archive.filename for archive in archives)
     kept = {archive.sha256 for archive in archives}
-    # By project, because a tool that locks also reads the wheels for other platforms.
-    for project in by_project(names):
+    # By release, because a tool that locks also reads the wheels for other platforms.
+    for project, filenames in by_project(names).items():
+        versions = {version_in(filename, project) for filename in filenames} - {None}
         for file in catalog.files_of_all_indexes(project):
-            kept.update((file.key, file.sha256 or file.key))
+            if file.filename in filenames or version_in(file.filename, project) in versions:
+                kept.update((file.key, file.sha256 or file.key))
     return cached_metadata.rows_beyond(
         catalog, size, kept, only_extra=databases.home.mirror_config.is_file()
     )

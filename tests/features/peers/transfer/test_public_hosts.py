@@ -3,17 +3,21 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 
 import pytest
 from tests.features.peers.transfer.lab import CountingIndex
 from tests.features.peers.transfer.local import FakePeer, LocalNetwork, Run
 from tests.node.as_proxy import relay
 from tests.simple.fixture_index import Archive, wheel
+from tests.waiting import until_async
 
+from dpip.base.errors import DpipError
 from dpip.base.http.credentials import basic
 from dpip.features.peers.client import ContentKey
 from dpip.features.peers.protocol import ContentKind
-from dpip.store.catalog.file_records import PUBLIC_URLS
+from dpip.features.peers.transfer import follow
+from dpip.store.catalog.file_records import OWN_INDEX, PUBLIC_URLS
 from dpip.store.catalog.url_contents import record_at
 
 CPU, CUDA = wheel("lamp", "1.0", size=10**6), wheel("lamp", "1.0", size=10**6 + 1)
@@ -119,18 +123,42 @@ def test_peers_are_not_asked_for_a_hash_that_a_stranger_gives(run: Run, is_stran
     run(scenario)
 
 
-@pytest.mark.parametrize("is_lan", [True, False])
-def test_a_strangers_url_is_requested_only_from_chosen_peers(run: Run, is_lan: bool) -> None:
+@pytest.mark.parametrize("is_named", [True, False])
+def test_a_strangers_url_is_requested_only_from_chosen_peers(run: Run, is_named: bool) -> None:
     """Otherwise it could make up a URL, and as a peer fill the disk with its "file"."""
 
     async def scenario(local: LocalNetwork) -> None:
         index, file = second_index(local)
         peer = await local.fake(FakePeer(content=CPU.content))
         node = local.nodes[await local.node(public_hosts=(index.origin,))]
-        # Set after joining, so that the test sends no multicast.
-        node.features.peers.network.addresses.is_lan = is_lan
+        if not is_named:
+            await until_async(node.features.peers.network.table.usable)
+            node.features.peers.network.addresses.named = {"127.0.0.2"}
         record = record_at(file, "lamp", CPU.filename, CPU.sha256, PUBLIC_URLS)
         await node.core.downloader.fetch(record, is_for_stranger=True).wait_finished()
-        assert bool(peer.seen) != is_lan
+        assert bool(peer.seen) == is_named
+
+    run(scenario)
+
+
+@pytest.mark.parametrize("is_for_stranger", [True, False])
+def test_a_stranger_cannot_send_itself_a_file_of_any_size_while_upstream_is_down(
+    run: Run, monkeypatch: pytest.MonkeyPatch, is_for_stranger: bool
+) -> None:
+    monkeypatch.setattr(follow, "UNCHECKED_SIZE", 10**5)
+
+    async def scenario(local: LocalNetwork) -> None:
+        await local.fake(FakePeer(content=CPU.content, piece=10**5))
+        node = local.nodes[await local.node()]
+        await until_async(node.features.peers.network.table.usable)
+        node.features.peers.network.addresses.named = {"127.0.0.2"}
+        local.index.switches.status = 503
+        # A file of upstream whose page gives no size.
+        record = record_at(
+            f"{local.index.origin}/{CPU.filename}", "lamp", CPU.filename, CPU.sha256, OWN_INDEX
+        )
+        download = node.core.downloader.fetch(record, is_for_stranger=is_for_stranger)
+        with pytest.raises(DpipError) if is_for_stranger else contextlib.nullcontext():
+            await download.wait_finished()
 
     run(scenario)

@@ -307,7 +307,9 @@ def test_only_a_chosen_node_of_koi_net_can_narrow_a_page(
             {"cluster_secret": "s" * 32} if chosen_by == "no secret" else {"cluster": ""}
         )
         url = await local.node(page_max_age=0, **way)
-        monkeypatch.setattr(NetworkGraph, "has_agreed", lambda *_: chosen_by != "a forged profile")
+        monkeypatch.setattr(
+            NetworkGraph, "is_first_hand", lambda *_: chosen_by != "a forged profile"
+        )
         if chosen_by in {"dpip peers add", "a forged profile"}:
             local.nodes[url].features.peers.koi_node.added.add(rid)
         await local.get(f"{url}/simple/demo/")

@@ -68,7 +68,7 @@ class PeerGraph:
                     addresses.check_url(url)
                     # Anybody can send a profile with a trusted key, and choose its name and URL.
                     has_trusted_key = rid.names_key and rid.id in self._trusted
-                    is_trusted = has_trusted_key and node.graph.has_agreed(rid)
+                    is_trusted = has_trusted_key and node.graph.is_first_hand(rid)
                     locations.append(PeerLocation(url.removesuffix(PREFIX), str(rid), is_trusted))
         return locations
 
@@ -91,7 +91,7 @@ class PeerGraph:
             return False
         # Until a node has spoken for itself, its profile may be a stranger's, with another URL.
         named = RID.from_string(location.rid)
-        return isinstance(named, KoiNetNode) and node.graph.has_agreed(named)
+        return isinstance(named, KoiNetNode) and node.graph.is_first_hand(named)
 
     async def search(self) -> None:
         """Wait for the first contact, once. After that the KOI node learns of others by itself."""

@@ -181,6 +181,8 @@ class EventImporter:
         if self._trust.index.is_private(name) or record is None or record.source != DEFAULT_SOURCE:
             return False
         if record.absent:
-            return claimed is not None
+            # The same event about a private name changes nothing. So a stranger could tell the two
+            # apart by whether its next request goes upstream.
+            return False
         page = self._catalog.page(name)
         return page is not None and page_cid(page.json) != claimed

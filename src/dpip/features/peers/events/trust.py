@@ -24,7 +24,7 @@ from dpip.features.peers.events.rids import (
 from koinode import EventType, KoiNetNode
 from koinode.canonical import matches, wire_form
 from koinode.processor.knowledge_object import KnowledgeObject, KnowledgeSource
-from koinode.processor.policy import Facts, SourcePolicy
+from koinode.processor.policy import Facts, SourcePolicy, is_forwarded
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Container, Iterable
@@ -158,7 +158,9 @@ class TrustPolicy:
         if not isinstance(kobj.rid, PypiProject | PypiFile):
             if not self.others.admits(kobj, facts):
                 return False
-            if self.quota is None or self.trust.trusts(kobj.sender):
+            # A trusted node forwards the profiles and edges of all strangers that it meets.
+            is_trusted = self.trust.trusts(kobj.sender) and not is_forwarded(kobj, facts.me)
+            if self.quota is None or is_trusted:
                 return True
             return self.quota.may_store(kobj, facts)
         if (
@@ -169,16 +171,16 @@ class TrustPolicy:
         return SourcePolicy(frozenset({kobj.sender})).admits(kobj, facts)
 
     def _is_forbidden_change_of_profile(self, kobj: KnowledgeObject, facts: Facts) -> bool:
-        """Return whether a stranger does more with another node's profile than to introduce it.
+        """Return whether a stranger does more with a trusted node's profile than to introduce it.
 
         A coordinator may be a stranger, so introducing is allowed. But koinode would also let the
-        introducer change the node's URL later, or delete it together with its subscriptions. That
-        is refused for trusted nodes, and for those that tell this one of their changes themselves.
+        introducer change the node's URL later, or delete it together with its subscriptions. For
+        a trusted node, that is refused even before it has sent its profile itself.
         """
         rid = kobj.rid
         if not isinstance(rid, KoiNetNode) or kobj.sender == rid or self.trust.trusts(kobj.sender):
             return False
-        if not (self.trust.trusts(rid) or (facts.is_provider and rid in facts.keyed)):
+        if not self.trust.trusts(rid):
             return False
         if facts.record is not None or kobj.manifest is None:
             return True

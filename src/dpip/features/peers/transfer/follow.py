@@ -99,7 +99,8 @@ class Follower(BlobReader):
         size = request.record.size
         self._limit = min(size or request.max_size, request.max_size)
         """The most bytes that the file can have."""
-        self._is_size_known = bool(size)
+        self._has_asked_for_size = self._is_size_known = bool(size)
+        self._is_for_stranger = request.is_for_stranger
         self._asks_only_chosen = request.is_for_stranger and request.record.index_url in BY_URL
         """A stranger can make up a URL. As a peer, it could then send a "file" of any size."""
         self._period = network.timeouts.peer_progress
@@ -384,19 +385,27 @@ class Follower(BlobReader):
 
     async def _find_size(self) -> None:
         """Ask upstream for a size that the page lacks, or a peer could fill `max_file_size`."""
-        if not self._is_size_known and self._sink.position > UNCHECKED_SIZE:
-            self._is_size_known = True
+        if not self._has_asked_for_size and self._sink.position > UNCHECKED_SIZE:
+            self._has_asked_for_size = True
             with contextlib.suppress(*UPSTREAM_ERRORS):
                 if (sample := await self._sink.sample(0, 1)) and sample.size:
-                    self._limit = min(self._limit, sample.size)
+                    self._limit, self._is_size_known = min(self._limit, sample.size), True
+
+    def _limit_for(self, peer: Peer) -> int:
+        """Return the most bytes that the file may have if this peer sends it."""
+        if self._is_size_known or not self._is_for_stranger or self._network.only_chosen([peer]):
+            return self._limit
+        # Upstream cannot tell the size, and the peer may be the stranger who wants the file.
+        # Twice, so that there is time to ask upstream after the first part.
+        return min(self._limit, 2 * UNCHECKED_SIZE)
 
     async def _receive(self, source: PeerHolding, data: bytes) -> None:
         peer = source.peer
         self.received += len(data)
-        if self._sink.position + len(data) > self._limit:
+        if self._sink.position + len(data) > (limit := self._limit_for(peer)):
             self._skip(peer, LIE_PENALTY, "too many bytes")
             self._has_overflowed = True
-            raise PeerFailed(f"more than {self._limit} bytes")
+            raise PeerFailed(f"more than {limit} bytes")
         if self._awaits_verification(source):
             # Accepting them would let a liar blame its own source again and again.
             self._skip(peer, LIE_PENALTY, "unverified bytes")
