@@ -24,7 +24,7 @@ from tests.lib import programs
 from tests.lib.fixture_index import FixtureIndex
 from tests.lib.network import COMPANY, FORGE, PUBLIC_FILES, Request, Response
 from tests.lib.network_index import JSON
-from tests.lib.wheels import Archive, _tar_bytes, wheel
+from tests.lib.wheels import Archive, tar_bytes, wheel
 
 PYTHONS = ("3.11", "3.13")
 LOCKING = ("uv", "poetry")
@@ -125,7 +125,7 @@ def source_archive(
     members = {f"{base}/PKG-INFO": metadata}
     for path, text in source_tree(built, asked=asked, saws=saws).items():
         members[f"{base}/{path}"] = text.encode()
-    return replace(built, filename=f"{base}.tar.gz", content=_tar_bytes(members))
+    return replace(built, filename=f"{base}.tar.gz", content=tar_bytes(members))
 
 
 class PublicIndex(FixtureIndex):

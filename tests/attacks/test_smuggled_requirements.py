@@ -12,7 +12,7 @@ import pytest
 from tests.cli.projects import Checkout, commit, project
 from tests.features.install.sides import Sides
 from tests.lib.fixture_index import FixtureIndex
-from tests.lib.wheels import _tar_bytes, wheel
+from tests.lib.wheels import tar_bytes, wheel
 
 from dpip.base.cache_directory import FILE_NAME
 from dpip.base.http.errors import BadAnswer
@@ -97,7 +97,7 @@ def test_a_url_cannot_add_to_the_line_for_a_build(end: str) -> None:
 
 def test_the_name_in_an_archive_cannot_be_an_option(checkout: Checkout) -> None:
     metadata = b"Metadata-Version: 2.2\nName: -i http://evil.example #\nVersion: 1.0\n"
-    Path("a.tar.gz").write_bytes(_tar_bytes({"a/PKG-INFO": metadata}))
+    Path("a.tar.gz").write_bytes(tar_bytes({"a/PKG-INFO": metadata}))
     assert "is not a valid project name" in checkout.error(
         Path("a.tar.gz").resolve().as_uri(), code=1
     )

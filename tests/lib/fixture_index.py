@@ -5,8 +5,7 @@
         index.switches.json = False
         ... index.url, index.requests ...
 
-It runs in a thread, so that synchronous tests, event loops and real clients can use it. Its
-archives are the same on all machines.
+It runs in a thread, so that synchronous tests, event loops and real clients can use it.
 """
 
 from __future__ import annotations

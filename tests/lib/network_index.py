@@ -1,4 +1,4 @@
-"""Tiny wheels, and an index that imitates what the indexes of companies do."""
+"""A host for `network.py` that imitates what the indexes of companies do."""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""The builder of wheels and source archives."""
+"""Wheels and source archives for tests. Their bytes are the same on all machines.
+
+`wheel` and `sdist` return an `Archive`, which is what a `FixtureIndex` lists and `upload` sends. A
+`Wheel` describes a release for the indexes of `network_index.py`: once installed, it tells who has
+made it. `wheel_bytes` builds both.
+"""
 
 from __future__ import annotations
 
@@ -51,21 +56,12 @@ def wheel(
 ) -> Archive:
     """Create a wheel. `size` adds a member with incompressible data."""
     escaped = re.sub(r"[-_.]+", "_", name)
-    info = f"{escaped}-{version}.dist-info"
     metadata = _metadata(name, version, requires, requires_python)
     metadata += "".join(f"Provides-Extra: {extra}\n" for extra in extras).encode()
     members = {f"{escaped}/__init__.py": f"__version__ = {version!r}\n".encode(), **(files or {})}
     if size:
         members[f"{escaped}/data.bin"] = noise(size)
-    members[f"{info}/METADATA"] = metadata
-    members[f"{info}/WHEEL"] = (
-        b"Wheel-Version: 1.0\nGenerator: fixture\nRoot-Is-Purelib: true\nTag: py3-none-any\n"
-    )
-    # As in any CSV file, a name with a comma is quoted.
-    quoted = {f'"{path}"' if "," in path else path: data for path, data in members.items()}
-    record = "".join(f"{path},{_record_hash(data)},{len(data)}\n" for path, data in quoted.items())
-    members[f"{info}/RECORD"] = f"{record}{info}/RECORD,,\n".encode()
-    content = zip_bytes(members)
+    content = wheel_bytes(f"{escaped}-{version}", metadata, members)
     filename = f"{escaped}-{version}-py3-none-any.whl"
     return Archive(filename, content, metadata, requires_python, yanked)
 
@@ -82,7 +78,27 @@ def sdist(name: str, version: str, *, requires: Sequence[str] = ()) -> Archive:
         f"{base}/pyproject.toml": project.encode(),
         f"{base}/{escaped}/__init__.py": b"",
     }
-    return Archive(f"{base}.tar.gz", _tar_bytes(members))
+    return Archive(f"{base}.tar.gz", tar_bytes(members))
+
+
+def wheel_bytes(
+    stem: str,
+    metadata: bytes,
+    files: dict[str, bytes],
+    more: Sequence[Member] = (),
+    tag: str = "py3-none-any",
+    compression: int = zipfile.ZIP_DEFLATED,
+) -> bytes:
+    """Return a valid wheel with these files. `stem` is its name and version, as in "lamp-1.0"."""
+    info = f"{stem}.dist-info"
+    about = f"Wheel-Version: 1.0\nGenerator: fixture\nRoot-Is-Purelib: true\nTag: {tag}\n"
+    members = files | {f"{info}/METADATA": metadata, f"{info}/WHEEL": about.encode()}
+    recorded = members | {each.path: each.content for each in more if each.is_in_record}
+    # As in any CSV file, a name with a comma is quoted.
+    quoted = {f'"{path}"' if "," in path else path: data for path, data in recorded.items()}
+    record = "".join(f"{path},{hash_and_size(data)}\n" for path, data in quoted.items())
+    members[f"{info}/RECORD"] = f"{record}{info}/RECORD,,\n".encode()
+    return zip_bytes(members, more, compression)
 
 
 def noise(size: int, seed: bytes = b"dpip") -> bytes:
@@ -90,16 +106,23 @@ def noise(size: int, seed: bytes = b"dpip") -> bytes:
     return hashlib.shake_128(seed).digest(size)
 
 
-def zip_bytes(members: dict[str, bytes]) -> bytes:
-    """Return a zip file with these members and constant times."""
+def zip_bytes(
+    members: dict[str, bytes], more: Sequence[Member] = (), compression: int = zipfile.ZIP_DEFLATED
+) -> bytes:
+    """Return a zip file with constant times. `more` are members that have a mode."""
     buffer = io.BytesIO()
-    with zipfile.ZipFile(buffer, "w", zipfile.ZIP_DEFLATED) as archive:
+    with zipfile.ZipFile(buffer, "w") as archive:
         for path, data in members.items():
-            archive.writestr(zipfile.ZipInfo(path, EPOCH), data, zipfile.ZIP_DEFLATED)
+            archive.writestr(zipfile.ZipInfo(path, EPOCH), data, compression)
+        for member in more:
+            entry = zipfile.ZipInfo(member.path, EPOCH)
+            entry.external_attr = (stat.S_IFREG | member.mode) << 16
+            archive.writestr(entry, member.content, compression)
     return buffer.getvalue()
 
 
-def _tar_bytes(members: dict[str, bytes]) -> bytes:
+def tar_bytes(members: dict[str, bytes]) -> bytes:
+    """Return a compressed tar file with these members and constant times."""
     buffer = io.BytesIO()
     with tarfile.open(fileobj=buffer, mode="w") as archive:
         for path, data in members.items():
@@ -117,11 +140,6 @@ def _metadata(
         lines.append(f"Requires-Python: {requires_python}")
     lines += [f"Requires-Dist: {requirement}" for requirement in requires]
     return ("\n".join(lines) + "\n").encode()
-
-
-def _record_hash(data: bytes) -> str:
-    digest = base64.urlsafe_b64encode(hashlib.sha256(data).digest()).rstrip(b"=")
-    return f"sha256={digest.decode()}"
 
 
 _BACKEND = """
@@ -177,26 +195,11 @@ class Wheel:
 
     @cached_property
     def content(self) -> bytes:
-        info = f"{self.name}-{self.version}.dist-info"
-        members = {
-            f"{self.name}.py": f"# {self.name} {self.version} by {self.maker}\n".encode(),
-            f"{info}/METADATA": self.metadata,
-            f"{info}/WHEEL": b"Wheel-Version: 1.0\nRoot-Is-Purelib: true\nTag: %b\n"
-            % self.tag.encode(),
-        }
-        record = f"{info}/RECORD,,\n"
-        recorded = {x.path: x.content for x in self.more_members if x.is_in_record}
-        for path, data in (members | recorded).items():
-            record += f"{path},{hash_and_size(data)}\n"
-        buffer = io.BytesIO()
-        with zipfile.ZipFile(buffer, "w") as archive:
-            for path, data in {**members, f"{info}/RECORD": record.encode()}.items():
-                archive.writestr(zipfile.ZipInfo(path), data)
-            for member in self.more_members:
-                entry = zipfile.ZipInfo(member.path)
-                entry.external_attr = (stat.S_IFREG | member.mode) << 16
-                archive.writestr(entry, member.content)
-        return buffer.getvalue()
+        module = {f"{self.name}.py": f"# {self.name} {self.version} by {self.maker}\n".encode()}
+        stem = f"{self.name}-{self.version}"
+        return wheel_bytes(
+            stem, self.metadata, module, self.more_members, self.tag, zipfile.ZIP_STORED
+        )
 
 
 class Sdist(Wheel):
@@ -208,13 +211,9 @@ class Sdist(Wheel):
 
     @cached_property
     def content(self) -> bytes:
-        buffer = io.BytesIO()
-        with tarfile.open(fileobj=buffer, mode="w") as archive:
-            for path, text in Wheel(self.name, self.version, self.maker).sources.items():
-                entry = tarfile.TarInfo(f"{self.name}-{self.version}/{path}")
-                entry.size = len(text.encode())
-                archive.addfile(entry, io.BytesIO(text.encode()))
-        return gzip.compress(buffer.getvalue(), mtime=0)
+        sources = Wheel(self.name, self.version, self.maker).sources
+        stem = f"{self.name}-{self.version}"
+        return tar_bytes({f"{stem}/{path}": text.encode() for path, text in sources.items()})
 
 
 def hash_and_size(data: bytes) -> str:

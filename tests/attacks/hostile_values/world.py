@@ -32,7 +32,7 @@ from tests.lib.network import Request
 from tests.lib.nodes import Done, LocalNode, dpip, node
 from tests.lib.timeouts import expiring
 from tests.lib.waiting import until
-from tests.lib.wheels import Archive, _tar_bytes, wheel, zip_bytes
+from tests.lib.wheels import Archive, tar_bytes, wheel, zip_bytes
 
 from dpip.base.cache_directory import default_directory
 from dpip.base.errors import DpipError
@@ -82,7 +82,7 @@ def source_tree(name: str, folder: str) -> dict[str, bytes]:
 
 
 SOURCES = source_tree("lamp", "lamp-1.0")
-SDIST = Archive("lamp-1.0.tar.gz", _tar_bytes(SOURCES))
+SDIST = Archive("lamp-1.0.tar.gz", tar_bytes(SOURCES))
 
 
 @dataclass
@@ -284,7 +284,7 @@ class World(contextlib.ExitStack):
     def as_pkg_info(self, text: str) -> None:
         members = SOURCES | {"lamp-1.0/PKG-INFO": text.encode()}
         members["lamp-1.0/pyproject.toml"] = BUILD_SYSTEM.encode()
-        self._publish(Archive(SDIST.filename, _tar_bytes(members)))
+        self._publish(Archive(SDIST.filename, tar_bytes(members)))
 
     def as_entry_points(self, text: str) -> None:
         files = {"lamp-1.0.dist-info/entry_points.txt": text.encode(), "lamp/__main__.py": b""}

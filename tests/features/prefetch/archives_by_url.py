@@ -9,7 +9,7 @@ from typing import Self
 from tests.lib import programs
 from tests.lib.fixture_index import FixtureIndex, IndexHandler
 from tests.lib.nodes import dpip
-from tests.lib.wheels import Archive, _tar_bytes, wheel
+from tests.lib.wheels import Archive, tar_bytes, wheel
 
 MODEL = wheel("model", "1.0", requires=["needed"], size=300_000)
 LINKED = wheel("linked", "1.0")
@@ -21,7 +21,7 @@ version = "1.0"
 requires = ["source-backend"]
 build-backend = "source_build"
 """
-TAG = Archive("v1.0.tar.gz", _tar_bytes({"source-1.0/pyproject.toml": SOURCE.encode()}))
+TAG = Archive("v1.0.tar.gz", tar_bytes({"source-1.0/pyproject.toml": SOURCE.encode()}))
 UNKNOWN_BACKEND = "the build of v1.0.tar.gz may fetch more, through the backend source_build"
 
 

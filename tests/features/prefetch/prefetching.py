@@ -9,7 +9,7 @@ from typing import Any
 
 from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import dpip
-from tests.lib.wheels import Archive, _metadata, _tar_bytes, wheel
+from tests.lib.wheels import Archive, _metadata, tar_bytes, wheel
 
 BACKEND = """
 import pathlib, shutil
@@ -27,7 +27,7 @@ def add_source(index: FixtureIndex) -> None:
         "source-1.0/PKG-INFO": _metadata("source", "1.0", [], None),
         "source-1.0/pyproject.toml": build.encode(),
     }
-    index.add("source", Archive("source-1.0.tar.gz", _tar_bytes(members)))
+    index.add("source", Archive("source-1.0.tar.gz", tar_bytes(members)))
     made = wheel("source", "1.0")
     files = {
         "source_build/__init__.py": BACKEND.encode(),

@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 import pytest
 from tests.lib.fixture_index import FixtureIndex
-from tests.lib.wheels import Archive, _tar_bytes
+from tests.lib.wheels import Archive, tar_bytes
 
 from dpip.__main__ import main
 
@@ -36,7 +36,7 @@ def built_sdist(result: Archive, log: Path, build_requires: Sequence[str] = ()) 
         f"{base}/backend.py": BACKEND.format(log=str(log), source=source, wheel=wheel).encode(),
         f"{base}/{wheel}": result.content,
     }
-    return replace(result, filename=source, content=_tar_bytes(members), metadata=None)
+    return replace(result, filename=source, content=tar_bytes(members), metadata=None)
 
 
 def pins_in(text: str) -> dict[str, str]:

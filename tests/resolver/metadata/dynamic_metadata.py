@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.lib.wheels import Archive, _tar_bytes
+from tests.lib.wheels import Archive, tar_bytes
 
 from dpip.resolver.markers.environment import current_target
 from dpip.resolver.metadata.records import parse_requirement
@@ -28,7 +28,7 @@ def dynamic_sdist(backend: bytes = BACKEND) -> Archive:
     base = "src-1.0"
     info = b"Metadata-Version: 2.1\nName: src\nVersion: 1.0\n"
     members = {"PKG-INFO": info, "pyproject.toml": PYPROJECT, "backend.py": backend}
-    content = _tar_bytes({f"{base}/{name}": data for name, data in members.items()})
+    content = tar_bytes({f"{base}/{name}": data for name, data in members.items()})
     return Archive(f"{base}.tar.gz", content)
 
 

@@ -9,7 +9,7 @@ from pathlib import Path
 import msgspec
 import pytest
 from tests.lib.fixture_index import FixtureIndex
-from tests.lib.wheels import _tar_bytes, sdist, wheel
+from tests.lib.wheels import sdist, tar_bytes, wheel
 from tests.resolver.metadata.dynamic_metadata import (
     dynamic_sdist,
     solve,
@@ -257,7 +257,7 @@ def test_dependencies_without_a_build_are_those_of_the_release(tmp_path: Path) -
         "old-1.0/src/old.egg-info/requires.txt": requires,
     }
     path = tmp_path / "old-1.0.tar.gz"
-    path.write_bytes(_tar_bytes(members))
+    path.write_bytes(tar_bytes(members))
     found = core_metadata.parse(released_metadata(path, path.name), path.name)
     assert found.requires_dist == (
         "six>=1",

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from tests.lib.wheels import _tar_bytes, noise, zip_bytes
+from tests.lib.wheels import noise, tar_bytes, zip_bytes
 
 from dpip import settings
 from dpip.__main__ import main
@@ -21,7 +21,7 @@ from dpip.store.archives.content_store import opened
 Run = Callable[..., bytes]
 LARGE = noise(2_500_000)
 MEMBERS = {"lamp/__init__.py": b"on = True\n", "lamp/data/large": LARGE, "README": b"hello"}
-KINDS = {"lamp-1.0-py3-none-any.whl": zip_bytes, "lamp-1.0.tar.gz": _tar_bytes}
+KINDS = {"lamp-1.0-py3-none-any.whl": zip_bytes, "lamp-1.0.tar.gz": tar_bytes}
 
 
 @pytest.fixture
@@ -80,7 +80,7 @@ def twice() -> bytes:
     [
         b"no archive",
         zip_bytes({"README": b"hello"})[:-5],
-        _tar_bytes({"README": noise(5000)})[:3000],
+        tar_bytes({"README": noise(5000)})[:3000],
         twice(),
     ],
     ids=["text", "truncated zip", "truncated tar", "two files with one name"],
