@@ -48,7 +48,7 @@ from tests.air_gap.random_cases import (
     requirements_of,
     source_tree,
 )
-from tests.air_gap.world import Machine, World
+from tests.air_gap.world import AirGapMachine, World
 from tests.lib import programs
 from tests.lib.isolation import isolate
 from tests.lib.network import COMPANY, PUBLIC, PUBLIC_FILES
@@ -193,7 +193,7 @@ class Story:
             self.outsider = outsider(ADDED)
             self.commit(ADDED)
 
-    def configure(self, machine: Machine) -> None:
+    def configure(self, machine: AirGapMachine) -> None:
         """Give a machine the setting of pip, in a variable or in a file."""
         # Compiling setuptools would take most of the time of a build.
         machine.environ["PIP_COMPILE"] = "0"
@@ -303,7 +303,7 @@ class Story:
 
     # The closed side
 
-    def cross_the_gap(self) -> Machine:
+    def cross_the_gap(self) -> AirGapMachine:
         closed = self.world.closed("closed")
         if self.case.format == "wheelhouse":
             listing = closed.run("ls ../../out")
@@ -316,14 +316,16 @@ class Story:
         assert not carried & self.forbidden, f"it carries {carried & self.forbidden}"
         return closed
 
-    def install_closed(self, closed: Machine, output: str, install: Install) -> Versions | None:
+    def install_closed(
+        self, closed: AirGapMachine, output: str, install: Install
+    ) -> Versions | None:
         if self.case.format == "car":
             return self.install(closed, f"dpip run -- {install.command}")
         line = re.search(rf"(?m)^# {install.title}, Python .*\npython3 -m (pip install .*)", output)
         assert line, f"no line takes the place of `{install.command}`"
         return self.install(closed, line[1])
 
-    def compare_command(self, closed: Machine, output: str) -> None:
+    def compare_command(self, closed: AirGapMachine, output: str) -> None:
         command = f"dpip run -- {COMMAND}"
         if self.case.format == "wheelhouse":
             command = "\n".join([*re.findall("(?m)^# (export .*)", output), COMMAND])
@@ -334,7 +336,7 @@ class Story:
 
     # Both sides
 
-    def empty_environment(self, machine: Machine) -> None:
+    def empty_environment(self, machine: AirGapMachine) -> None:
         name = f"python-{self.case.python}"
         python = programs.require(name, f"{name}/bin/python")
         machine.run(f"""
@@ -342,7 +344,7 @@ class Story:
             uv venv -q --no-project -p {python}
         """)
 
-    def install(self, machine: Machine, command: str) -> Versions | None:
+    def install(self, machine: AirGapMachine, command: str) -> Versions | None:
         """Return what a command installs, or None if it fails. It leaves no new lock file."""
         self.empty_environment(machine)
         before = machine.files()

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 import pytest
 from tests.air_gap import pytorch
 from tests.air_gap.projects import INSTALL, LOCK, SOURCES, THROUGH_DPIP, Dependency, project
-from tests.air_gap.world import DESK, LAMP, SAFE, Machine, World
+from tests.air_gap.world import DESK, LAMP, SAFE, AirGapMachine, World
 
 pytestmark = [pytest.mark.process, pytest.mark.full, pytest.mark.timeout(900)]
 OF_INDEXES = [SOURCES[name] for name in ("PyPI", "second index", "source archive")]
@@ -21,8 +21,8 @@ class Team:
     """A closed `server` at `url`, with a snapshot from a `connected` machine."""
 
     world: World
-    connected: Machine
-    server: Machine
+    connected: AirGapMachine
+    server: AirGapMachine
     url: str
 
     def locked(self, tool: str, *dependencies: Dependency) -> tuple[dict[str, str], set[str]]:
@@ -33,7 +33,7 @@ class Team:
         self.connected.run(f"{LOCK[tool]}; {INSTALL[tool]}")
         return self.connected.files(), self.connected.installed()
 
-    def member(self, name: str) -> Machine:
+    def member(self, name: str) -> AirGapMachine:
         return self.world.member(name, self.server, self.url)
 
 

@@ -7,7 +7,7 @@ import re
 
 import pytest
 from tests.air_gap import pytorch
-from tests.air_gap.world import STOOL_URL, VASE, Machine, World, sources_of, stool_commit
+from tests.air_gap.world import STOOL_URL, VASE, AirGapMachine, World, sources_of, stool_commit
 from tests.lib import programs
 from tests.lib.network import COMPANY, FORGE, PUBLIC_FILES, Request, Response
 from tests.lib.wheels import Wheel
@@ -16,7 +16,7 @@ from tests.parity.tools import program_of
 pytestmark = [pytest.mark.process, pytest.mark.timeout(600)]
 
 
-def with_tox(machine: Machine, *deps: str) -> Machine:
+def with_tox(machine: AirGapMachine, *deps: str) -> AirGapMachine:
     """Give a machine tox and pre-commit, and a project whose tests print what is installed."""
     machine.environ["PATH"] += f":{programs.require('tox').parent}"
     show = "sh -c 'cat {env_site_packages_dir}/[a-z]*.py'"
@@ -141,7 +141,7 @@ def test_additions_and_the_pip_section_of_conda_reach_a_wheelhouse(world: World)
     closed.run(f"{variables}\nuv pip install lamp")
 
 
-def with_a_newer_lamp(world: World) -> Machine:
+def with_a_newer_lamp(world: World) -> AirGapMachine:
     """Return a laptop whose node has lamp 1.0, while PyPI has 2.0 and lets tools cache it."""
 
     def cacheable(request: Request) -> Response:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from tests.air_gap import pytorch
 from tests.air_gap.projects import THROUGH_DPIP, Dependency, project
-from tests.air_gap.world import STOOL_URL, Machine, World, sources_of, stool_commit
+from tests.air_gap.world import STOOL_URL, AirGapMachine, World, sources_of, stool_commit
 from tests.lib.network import COMPANY, FORGE
 from tests.lib.wheels import Wheel
 
@@ -23,7 +23,7 @@ def release(world: World, name: str, maker: str, *requires: str, tag: str = "") 
     return world.forge.commit(f"joiner/{name}", files, tag)
 
 
-def cross(world: World, connected: Machine, options: str = "") -> Machine:
+def cross(world: World, connected: AirGapMachine, options: str = "") -> AirGapMachine:
     connected.run(f"dpip snapshot create -o ../../a.car {options}")
     closed = world.closed("closed")
     closed.write(connected.files())

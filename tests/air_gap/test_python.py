@@ -18,7 +18,7 @@ from urllib.parse import unquote
 
 import pytest
 from tests.air_gap.projects import SOURCES, project
-from tests.air_gap.world import Machine, World, follow_advice
+from tests.air_gap.world import AirGapMachine, World, follow_advice
 from tests.lib import programs
 from tests.lib.network import FORGE, PYTHONS, Response
 from tests.parity.tools import program_of
@@ -63,7 +63,7 @@ def download(tmp_path_factory: pytest.TempPathFactory) -> Download:
     return Download(content, row | {"sha256": hashlib.sha256(content).hexdigest()})
 
 
-def serve(world: World, download: Download, *machines: Machine) -> None:
+def serve(world: World, download: Download, *machines: AirGapMachine) -> None:
     end = unquote(download.row["url"]).partition("/astral-sh")[2]
     world.network.hosts[PYTHONS] = lambda request: (
         Response(200, download.content) if unquote(request.path).endswith(end) else Response(404)

@@ -7,7 +7,7 @@ import re
 import pytest
 from tests.air_gap.projects import SOURCES, project
 from tests.air_gap.random_cases import PublicIndex, add_setuptools, old_wheel, source_archive
-from tests.air_gap.world import PASSWORD, STOOL_URL, Machine, World, sources_of
+from tests.air_gap.world import PASSWORD, STOOL_URL, AirGapMachine, World, sources_of
 from tests.lib.network import COMPANY, FORGE, PUBLIC, PUBLIC_FILES, Response
 from tests.lib.programs import ROOT
 from tests.lib.wheels import Wheel
@@ -26,7 +26,7 @@ def pins_in(world: World, name: str = "requirements.txt") -> list[str]:
     return re.findall(r"(?m)^\S+==\S+", (world.folder / "house" / name).read_text())
 
 
-def with_hidden_needs(world: World) -> tuple[Machine, PublicIndex]:
+def with_hidden_needs(world: World) -> tuple[AirGapMachine, PublicIndex]:
     """Only the build of `lamp` shows that it asks for `glue`, and that it requires `desk`."""
     index, built = PublicIndex(), old_wheel("lamp", "1.0", requires=["desk"])
     index.add("lamp", source_archive(built, hides_dependencies=True, asked=["glue"], saws=("1.0",)))
@@ -125,7 +125,7 @@ def test_a_trial_says_nothing_about_a_later_commit_of_a_branch(world: World) -> 
     assert advice_in(connected.run(f"{CAR} requirements.txt", fails=True))
 
 
-def with_setup_py(world: World, extras: dict[str, list[str]]) -> Machine:
+def with_setup_py(world: World, extras: dict[str, list[str]]) -> AirGapMachine:
     """Return a machine that has tried a setup.py, which reads `desk` from deps.txt."""
     connected, index = with_hidden_needs(world)
     add_setuptools(index)

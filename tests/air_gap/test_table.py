@@ -15,7 +15,7 @@ from dataclasses import dataclass
 
 import pytest
 from tests.air_gap.projects import INSTALL, LOCK, SOURCES, THROUGH_DPIP, Dependency, project
-from tests.air_gap.world import Machine, World
+from tests.air_gap.world import AirGapMachine, World
 
 pytestmark = [pytest.mark.process, pytest.mark.full, pytest.mark.timeout(1200)]
 EVERYTHING = [*SOURCES.values(), Dependency("rug")]
@@ -34,20 +34,20 @@ class Crossing:
 
     tool: str
     world: World
-    connected: Machine
+    connected: AirGapMachine
     files: dict[str, str]
     online: set[str]
     said: str
-    server: Machine
+    server: AirGapMachine
     url: str
-    image: Machine
+    image: AirGapMachine
 
-    def with_snapshot(self, name: str) -> Machine:
+    def with_snapshot(self, name: str) -> AirGapMachine:
         machine = self.world.closed(name)
         machine.run(f"dpip snapshot use --include-private {self.world.folder}/all.car")
         return machine
 
-    def install_on(self, machine: Machine) -> set[str]:
+    def install_on(self, machine: AirGapMachine) -> set[str]:
         machine.write(self.files)
         machine.run(THROUGH_DPIP[self.tool])
         assert machine.files() == self.files

@@ -11,7 +11,7 @@ from functools import cached_property
 import pytest
 from tests.air_gap import pytorch
 from tests.air_gap.projects import LOCK, SOURCES, project
-from tests.air_gap.world import Machine, World, follow_advice
+from tests.air_gap.world import AirGapMachine, World, follow_advice
 from tests.lib import programs
 from tests.lib.ports import free_port
 from tests.lib.wheels import Member, Wheel
@@ -56,7 +56,7 @@ def real_pip() -> Wheel:
     return RealPip("pip", info.stem.removeprefix("pip-"), "PyPA")
 
 
-def files_in(machine: Machine, options: str = "") -> set[str]:
+def files_in(machine: AirGapMachine, options: str = "") -> set[str]:
     made = machine.run(f"dpip snapshot create -q --json {options} 2>/dev/null")
     return {name.partition("-py3")[0] for name in json.loads(made)["files"]}
 

@@ -11,7 +11,7 @@ import zipfile
 import pytest
 from tests.air_gap import pytorch
 from tests.air_gap.projects import LOCK, SOURCES, Dependency, project
-from tests.air_gap.world import DESK, VASE, Machine, SourceArchive, World, sources_of
+from tests.air_gap.world import DESK, VASE, AirGapMachine, SourceArchive, World, sources_of
 from tests.lib.network import FORGE, Response
 from tests.lib.wheels import Wheel
 from tests.parity.tools import program_of
@@ -29,7 +29,7 @@ def pip_lines(output: str) -> list[str]:
     return re.findall(r"(?m)^python3? -m pip install .*", output)
 
 
-def with_uv(world: World, name: str) -> Machine:
+def with_uv(world: World, name: str) -> AirGapMachine:
     machine = world.without_dpip(name, has_oldest_pip=True)
     (machine.project / ".venv/bin/uv").symlink_to(program_of("uv"))
     return machine

@@ -19,13 +19,13 @@ import tarfile
 import tempfile
 import venv
 from collections.abc import Iterator
-from dataclasses import dataclass
 from functools import cache, cached_property
 from pathlib import Path
 
 from tests.air_gap.forge import Forge
 from tests.air_gap.pytorch import PyTorchIndex
 from tests.lib import programs
+from tests.lib.machine import Machine
 from tests.lib.network import (
     COMPANY,
     FORGE,
@@ -110,43 +110,8 @@ def stool_commit() -> str:
         return _add_stool(Forge(Path(folder)))
 
 
-@dataclass
-class Machine:
-    """A user's home folder, with a `project` that has an empty virtual environment."""
-
-    home: Path
-    environ: dict[str, str]
-
-    @property
-    def project(self) -> Path:
-        return self.home / "project"
-
-    def run(self, commands: str, *, fails: bool = False) -> str:
-        """Run commands in a new shell, and return all output. With `fails`, one has to fail."""
-        done = self.attempt(commands)
-        assert bool(done.returncode) == fails, done.stdout
-        return done.stdout
-
-    def attempt(self, commands: str) -> subprocess.CompletedProcess[str]:
-        """Run commands that may fail. The result has all output in `stdout`."""
-        done = subprocess.run(
-            ["bash", "-ec", commands],
-            cwd=self.project,
-            env=self.environ,
-            stdin=subprocess.DEVNULL,
-            stdout=subprocess.PIPE,
-            stderr=subprocess.STDOUT,
-            text=True,
-            timeout=300,
-            check=False,
-            start_new_session=True,
-        )
-        print(f"{self.home.name}$ {commands}\n{done.stdout}")
-        return done
-
-    def write(self, files: dict[str, str]) -> None:
-        for name, text in files.items():
-            (self.project / name).write_text(text)
+class AirGapMachine(Machine):
+    """A machine on one side of the gap. Its project has an empty virtual environment."""
 
     def files(self) -> dict[str, str]:
         """Return the files of the project that would be committed."""
@@ -219,7 +184,7 @@ class World(contextlib.ExitStack):
         pip.write_text(f'#!/bin/sh\nexec {program_of(peer)} -m pip --python .venv "$@"\n')
         pip.chmod(0o755)
 
-    def closed(self, name: str) -> Machine:
+    def closed(self, name: str) -> AirGapMachine:
         """Add a machine without a network."""
         home = self.folder / name
         environment = home / "project/.venv"
@@ -239,11 +204,11 @@ class World(contextlib.ExitStack):
             "PDM_CHECK_UPDATE": "0",
             "POETRY_KEYRING_ENABLED": "false",
         }
-        machine = Machine(home, environ)
+        machine = AirGapMachine(home, home / "project", environ)
         self.callback(machine.run, "dpip node stop || true")
         return machine
 
-    def without_dpip(self, name: str, *, has_oldest_pip: bool = False) -> Machine:
+    def without_dpip(self, name: str, *, has_oldest_pip: bool = False) -> AirGapMachine:
         """Add a closed machine that has only Python 3.9 and its pip, in an active environment."""
         home = self.folder / name
         environment = home / "project/.venv"
@@ -259,9 +224,9 @@ class World(contextlib.ExitStack):
             "VIRTUAL_ENV": str(environment),
             "PIP_CONFIG_FILE": os.devnull,
         }
-        return Machine(home, environ)
+        return AirGapMachine(home, home / "project", environ)
 
-    def connected(self, name: str) -> Machine:
+    def connected(self, name: str) -> AirGapMachine:
         """Add a machine with the internet, and with the password for the company's index."""
         machine = self.closed(name)
         bundles = ("SSL_CERT_FILE", "REQUESTS_CA_BUNDLE", "PIP_CERT", "GIT_SSL_CAINFO")
@@ -276,7 +241,7 @@ class World(contextlib.ExitStack):
         netrc.chmod(0o600)
         return machine
 
-    def closed_server(self) -> tuple[Machine, str]:
+    def closed_server(self) -> tuple[AirGapMachine, str]:
         """Add a machine that is set up to serve the closed network; return it with its URL."""
         server = self.closed("server")
         port = free_port()
@@ -287,14 +252,14 @@ class World(contextlib.ExitStack):
         """)
         return server, f"http://127.0.0.1:{port}"
 
-    def member(self, name: str, server: Machine, url: str) -> Machine:
+    def member(self, name: str, server: AirGapMachine, url: str) -> AirGapMachine:
         """Add a closed machine that has joined the team of a running server."""
         member = self.closed(name)
         [invitation] = re.findall(r"http://\S+@\S+", server.run(f"dpip invite {name} --url {url}"))
         member.run(f"dpip config set port {free_port()}; dpip join {invitation}")
         return member
 
-    def image(self, url: str) -> Machine:
+    def image(self, url: str) -> AirGapMachine:
         """Add a closed machine that uses a server as the guide's Dockerfile does, without dpip."""
         image = self.closed("image")
         image.environ |= dict.fromkeys(("PIP_INDEX_URL", "PDM_PYPI_URL"), f"{url}/simple/")
@@ -307,7 +272,7 @@ class World(contextlib.ExitStack):
         return image
 
 
-def follow_advice(output: str, connected: Machine, closed: Machine) -> None:
+def follow_advice(output: str, connected: AirGapMachine, closed: AirGapMachine) -> None:
     """Make the snapshot that a failed command has advised, and use it on the closed machine."""
     commands = "run (?:`(dpip prefetch .*)` and then )?`(dpip snapshot create .*) FILE`"
     [(first, create)] = re.findall(f"not available offline: .*{commands}", output)

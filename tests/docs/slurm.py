@@ -9,7 +9,7 @@ import threading
 from itertools import count
 from pathlib import Path
 
-from tests.lib.lan import Machine, Network
+from tests.lib.lan import LanMachine, Network
 
 _SBATCH = """#!/bin/bash
 echo "$PWD/${{@: -1}}" > {queue}
@@ -17,7 +17,7 @@ exit "$(cat {results})"
 """
 
 
-def login_node(network: Network, jobs: int = 3) -> Machine:
+def login_node(network: Network, jobs: int = 3) -> LanMachine:
     """Add a login node, and a compute node without internet for each of its jobs."""
     login = network.machine("login")
     nodes = [
@@ -42,12 +42,12 @@ def login_node(network: Network, jobs: int = 3) -> Machine:
     return login
 
 
-def _run(script: Path, node: Machine, number: int) -> int:
+def _run(script: Path, node: LanMachine, number: int) -> int:
     [name] = re.findall(r"#SBATCH .*--output=(\S+)", script.read_text())
-    node.folder = script.parent
+    node.project = script.parent
     script.chmod(0o755)
     with script.with_name(name).open("w") as output:
         return subprocess.run(
-            [*node.enter, script], env=node.environ | {"SLURM_JOB_ID": str(number)}, check=False,
+            [*node.launcher, script], env=node.environ | {"SLURM_JOB_ID": str(number)}, check=False,
             stdin=subprocess.DEVNULL, stdout=output, stderr=subprocess.STDOUT,
         ).returncode  # fmt: skip

@@ -23,7 +23,7 @@ from pathlib import Path
 
 from tests.docs.slurm import login_node
 from tests.lib import programs
-from tests.lib.lan import Machine, Network
+from tests.lib.lan import LanMachine, Network
 from tests.lib.wheels import wheel
 
 TUTORIALS = programs.ROOT / "docs" / "tutorials"
@@ -70,9 +70,9 @@ def follow(
 
 
 class Shell:
-    def __init__(self, machine: Machine) -> None:
+    def __init__(self, machine: LanMachine) -> None:
         self._process = subprocess.Popen(
-            [*machine.enter, "bash", "-euo", "pipefail"], env=machine.environ, text=True,
+            [*machine.launcher, "bash", "-euo", "pipefail"], env=machine.environ, text=True,
             stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
         )  # fmt: skip
 
@@ -90,7 +90,7 @@ class Shell:
 class Reader:
     def __init__(self, network: Network) -> None:
         self._network = network
-        self._machines: dict[str, Machine] = {}
+        self._machines: dict[str, LanMachine] = {}
 
     def follow(self, text: str) -> None:
         shells: dict[str, Shell] = {}
@@ -110,7 +110,7 @@ class Reader:
             if not re.search(pattern, output, re.DOTALL):
                 sys.exit(f"the page shows another output:\n{shown}")
 
-    def _machine(self, title: str) -> Machine:
+    def _machine(self, title: str) -> LanMachine:
         name = next((name for words, name in MACHINES.items() if words in title), "alice")
         if name == "login" and name not in self._machines:
             self._machines[name] = login_node(self._network)

@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import Self
 
 from tests.features.peers.transfer.lab import SWITCH, inside, ip
+from tests.lib.machine import Machine
 from tests.lib.public_index import PublicIndex
 
 TEAM_HOST = "packages.example"
@@ -35,40 +36,17 @@ _NAT = "table ip nat { chain out { type nat hook postrouting priority 100; masqu
 
 
 @dataclass
-class Machine:
-    """`pid` holds the namespaces. Commands run in `folder`, with the variables `environ`."""
+class LanMachine(Machine):
+    """A machine whose commands run in the namespaces that the process `pid` holds."""
 
     pid: int
     address: str
-    home: Path
-    folder: Path
-    environ: dict[str, str]
 
     @property
-    def enter(self) -> list[str]:
-        """The start of a command that runs on this machine."""
+    def launcher(self) -> list[str]:
         processes = f"--pid=/proc/{self.pid}/ns/pid_for_children"
-        return [
-            "nsenter",
-            f"-t{self.pid}",
-            "-n",
-            "-m",
-            "-u",
-            processes,
-            "env",
-            "-C",
-            str(self.folder),
-        ]
-
-    def run(self, commands: str, *, fails: bool = False) -> str:
-        """Run shell commands, and return their output. With `fails`, one of them has to fail."""
-        done = subprocess.run(
-            [*self.enter, "bash", "-ec", commands], env=self.environ, text=True, check=False,
-            stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, timeout=300,
-        )  # fmt: skip
-        print(f"{self.home.name}$ {commands}\n{done.stdout}")
-        assert bool(done.returncode) == fails, done.stdout
-        return done.stdout
+        namespaces = ["nsenter", f"-t{self.pid}", "-n", "-m", "-u", processes]
+        return [*namespaces, "env", "-C", str(self.project)]
 
     def plug(self, *, connected: bool) -> None:
         """Connect or disconnect the network cable."""
@@ -115,8 +93,8 @@ class Network:
         *,
         has_index: bool = True,
         behind_nat: bool = False,
-        home_of: Machine | None = None,
-    ) -> Machine:
+        home_of: LanMachine | None = None,
+    ) -> LanMachine:
         """Add a machine, which others know as NAME.example. Its tools have no caches.
 
         With `home_of`, it shares the home folder of that machine.
@@ -146,7 +124,7 @@ class Network:
         }  # fmt: skip
         pid = self._behind(pid) if behind_nat else pid
         subprocess.run(["nsenter", f"-t{pid}", "-u", "hostname", name], check=True)
-        return Machine(pid, address, home, home, environ)
+        return LanMachine(home, home, environ, pid, address, dpip_command=("dpip",))
 
     def _behind(self, router: int) -> int:
         """Start a machine to which nobody has a route, and which has the address of its router."""

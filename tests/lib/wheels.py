@@ -85,6 +85,7 @@ def wheel_bytes(
     stem: str,
     metadata: bytes,
     files: dict[str, bytes],
+    *,
     more: Sequence[Member] = (),
     tag: str = "py3-none-any",
     compression: int = zipfile.ZIP_DEFLATED,
@@ -198,8 +199,9 @@ class Wheel:
         module = {f"{self.name}.py": f"# {self.name} {self.version} by {self.maker}\n".encode()}
         stem = f"{self.name}-{self.version}"
         return wheel_bytes(
-            stem, self.metadata, module, self.more_members, self.tag, zipfile.ZIP_STORED
-        )
+            stem, self.metadata, module, more=self.more_members, tag=self.tag,
+            compression=zipfile.ZIP_STORED,
+        )  # fmt: skip
 
 
 class Sdist(Wheel):

@@ -15,9 +15,9 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
-from tests.base.system.laptop import PATIENCE, Laptop
 from tests.docs.tutorial import STEP, TUTORIALS
 from tests.lib import programs
+from tests.lib.machine import PATIENCE, Machine
 from tests.lib.public_index import PublicIndex
 from tests.lib.timeouts import STREAMING
 from tests.lib.waiting import until
@@ -58,21 +58,40 @@ def index(tmp_path: Path) -> Iterator[PublicIndex]:
         yield found
 
 
-@pytest.fixture
-def new_laptop(tmp_path: Path, index: PublicIndex) -> Iterator[Callable[[], Laptop]]:
-    made: list[Laptop] = []
+def make_laptop(root: Path, variables: dict[str, str]) -> Machine:
+    """Return a machine with the installed dpip. Its paths have a space and letters beyond ASCII."""
+    user = root / "Łucja Ø"
+    (user / "work").mkdir(parents=True)
+    places = {"DPIP_CACHE_DIR": "cache", "UV_CACHE_DIR": "uv", "XDG_CONFIG_HOME": "config"}
+    # HOME stays as it is, because the service manager knows no other.
+    environ = {
+        **{name: text for name, text in os.environ.items() if name != "VIRTUAL_ENV"},
+        **{name: str(user / place) for name, place in places.items()},
+        **{name: text for name, text in variables.items() if name in os.environ or text},
+        "DPIP_HOME": str(user / "home"),
+        "DPIP_PORT": "0",
+        "PIP_NO_CACHE_DIR": "1",
+        "UV_PYTHON_DOWNLOADS": "never",
+    }
+    installed = (str(programs.INSTALLED_PYTHON), "-m", "dpip")
+    return Machine(user, user / "work", environ, dpip_command=installed)
 
-    def new() -> Laptop:
-        made.append(Laptop(tmp_path / str(len(made)), index.variables))
+
+@pytest.fixture
+def new_laptop(tmp_path: Path, index: PublicIndex) -> Iterator[Callable[[], Machine]]:
+    made: list[Machine] = []
+
+    def new() -> Machine:
+        made.append(make_laptop(tmp_path / str(len(made)), index.variables))
         return made[-1]
 
     yield new
     for each in made:
-        each.switch_off()
+        each.stop_node()
 
 
 @pytest.fixture
-def laptop(new_laptop: Callable[[], Laptop]) -> Laptop:
+def laptop(new_laptop: Callable[[], Machine]) -> Machine:
     return new_laptop()
 
 
@@ -81,17 +100,17 @@ def get(url: str) -> bytes:
         return bytes(response.read())
 
 
-def test_the_laptop_tutorial(laptop: Laptop, index: PublicIndex) -> None:
+def test_the_laptop_tutorial(laptop: Machine, index: PublicIndex) -> None:
     for commands, shown in STEP.findall((TUTORIALS / "laptop.md").read_text("utf-8")):
         output = ""
         for line in commands.splitlines():
             match shlex.split(line):
                 case ["mkdir", name]:
-                    (laptop.folder / name).mkdir()
+                    (laptop.project / name).mkdir()
                 case ["cd", name]:
-                    laptop.folder /= name
+                    laptop.project /= name
                 case ["python3", *argv]:
-                    laptop.run(sys.executable, *argv)
+                    laptop.call(sys.executable, *argv)
                 case ["dpip", *argv]:
                     done = laptop.dpip(*argv)
                     assert not re.search("dpip: (no node|not cached)", done.stderr)
@@ -104,20 +123,20 @@ def test_the_laptop_tutorial(laptop: Laptop, index: PublicIndex) -> None:
         assert re.search(pattern, output, re.DOTALL), output
 
 
-def test_the_node_is_found_in_another_time_zone_and_stops_in_order(laptop: Laptop) -> None:
+def test_the_node_is_found_in_another_time_zone_and_stops_in_order(laptop: Machine) -> None:
     laptop.environ["TZ"] = "UTC0"
     pid = laptop.json("node", "start")["pid"]
     laptop.environ |= {"TZ": "EST5", "LC_TIME": "de_DE.UTF-8"}
-    paths = Home(laptop.home)
-    assert laptop.dpip("config", "get", "home").stdout.strip() == str(laptop.home)
-    assert all(map(files.is_private, (laptop.home, paths.owner_key, paths.state)))
+    paths = Home(laptop.data)
+    assert laptop.dpip("config", "get", "home").stdout.strip() == str(laptop.data)
+    assert all(map(files.is_private, (laptop.data, paths.owner_key, paths.state)))
     assert laptop.json("node", "stop") == {"stopped": pid}
     assert laptop.log().endswith(": stopped\n")
     assert not paths.node_record.exists()
 
 
 def test_files_are_stored_and_deleted_while_clients_read_them(
-    laptop: Laptop, index: PublicIndex
+    laptop: Machine, index: PublicIndex
 ) -> None:
     large = wheel("large", "1.0", size=3 * 2**20)
     index.add("large", large)
@@ -129,8 +148,8 @@ def test_files_are_stored_and_deleted_while_clients_read_them(
     assert get(address) == get(address) == large.content
     assert index.count("/packages/") == 1
     index.switches.slow_piece = 0
-    until(lambda: any(Home(laptop.home).whole_archives.rglob("*.whl")))
-    [stored] = Home(laptop.home).whole_archives.rglob("*.whl")
+    until(lambda: any(Home(laptop.data).whole_archives.rglob("*.whl")))
+    [stored] = Home(laptop.data).whole_archives.rglob("*.whl")
     laptop.dpip("store", "verify")
     with files.open_shared(stored) as reader:
         laptop.dpip("store", "gc", "--cache", "--grace", "0")
@@ -138,7 +157,7 @@ def test_files_are_stored_and_deleted_while_clients_read_them(
     assert index.count("/packages/") == 2
 
 
-def test_uv_runs_through_the_node_also_offline(laptop: Laptop, index: PublicIndex) -> None:
+def test_uv_runs_through_the_node_also_offline(laptop: Machine, index: PublicIndex) -> None:
     uv, python = programs.require("uv"), laptop.create_environment()
     laptop.environ["PATH"] = os.pathsep.join(
         [str(python.parent), str(uv.parent), laptop.environ["PATH"]]
@@ -151,26 +170,26 @@ def test_uv_runs_through_the_node_also_offline(laptop: Laptop, index: PublicInde
     laptop.dpip("run", "--", "python", "-c", "import flask; raise SystemExit(7)", code=7)
 
 
-def test_resolve_builds_and_writes_paths_that_pip_reads(laptop: Laptop) -> None:
-    local, project = wheel("lamp", "1.0"), laptop.folder / "shed"
-    (laptop.folder / local.filename).write_bytes(local.content)
+def test_resolve_builds_and_writes_paths_that_pip_reads(laptop: Machine) -> None:
+    local, project = wheel("lamp", "1.0"), laptop.project / "shed"
+    (laptop.project / local.filename).write_bytes(local.content)
     project.mkdir()
     (project / "backend.py").write_bytes(BACKEND)
     (project / "pyproject.toml").write_text(
         '[build-system]\nrequires = []\nbuild-backend = "backend"\nbackend-path = ["."]\n'
     )
     assert "click==8.0" in laptop.dpip("resolve", f".{os.sep}shed").stdout
-    laptop.dpip("resolve", laptop.folder / local.filename, "-o", "lock.txt")
-    laptop.run(sys.executable, "-m", "pip", "install", "--no-index", "-t", "t", "-r", "lock.txt")
-    assert (laptop.folder / "t" / "lamp").is_dir()
+    laptop.dpip("resolve", laptop.project / local.filename, "-o", "lock.txt")
+    laptop.call(sys.executable, "-m", "pip", "install", "--no-index", "-t", "t", "-r", "lock.txt")
+    assert (laptop.project / "t" / "lamp").is_dir()
 
 
-def test_a_packed_program_runs(laptop: Laptop) -> None:
+def test_a_packed_program_runs(laptop: Machine) -> None:
     laptop.dpip("pack", "rich", "-m", "rich", "-o", "rich.pyz")
-    assert laptop.run(sys.executable, "rich.pyz").stdout == "shines\n"
+    assert laptop.call(sys.executable, "rich.pyz").stdout == "shines\n"
 
 
-def test_a_mirror_serves_a_peer(new_laptop: Callable[[], Laptop], index: PublicIndex) -> None:
+def test_a_mirror_serves_a_peer(new_laptop: Callable[[], Machine], index: PublicIndex) -> None:
     server, peer = new_laptop(), new_laptop()
     server.dpip("mirror", "init", "--allow", "flask", "--with-dependencies")
     url = server.json("node", "start")["url"]
@@ -185,15 +204,15 @@ def test_a_mirror_serves_a_peer(new_laptop: Callable[[], Laptop], index: PublicI
 
 
 def test_a_member_gets_the_private_packages_and_blocks_of_its_team(
-    new_laptop: Callable[[], Laptop],
+    new_laptop: Callable[[], Machine],
 ) -> None:
     server, member, tool = new_laptop(), new_laptop(), wheel("acme-tool", "1.0", requires=["click"])
-    (server.folder / tool.filename).write_bytes(tool.content)
+    (server.project / tool.filename).write_bytes(tool.content)
     url = server.json("node", "start")["url"]
     server.dpip("rules", "route", "set", "acme-*", "private")
     token = server.dpip("private", "token", "add", "release", "--project", "acme-tool").stdout
     publish = ("publish", "--token", token.strip(), "--publish-url", f"{url}/legacy/")
-    server.run(programs.require("uv"), *publish, tool.filename)
+    server.call(programs.require("uv"), *publish, tool.filename)
     server.dpip("block", "rich", "--why", "an exercise")
     member.dpip("join", "--no-setup", server.dpip("invite", "alice").stdout.strip())
     assert "click-8.0" in member.dpip("download", "acme-tool").stdout
@@ -201,7 +220,7 @@ def test_a_member_gets_the_private_packages_and_blocks_of_its_team(
 
 
 @pytest.mark.skipif("WINEPREFIX" in os.environ, reason="Wine can take minutes to list all sockets")
-def test_rules_reach_an_index_that_only_pip_knows(laptop: Laptop, tmp_path: Path) -> None:
+def test_rules_reach_an_index_that_only_pip_knows(laptop: Machine, tmp_path: Path) -> None:
     """The proxy has to find out which process is connecting."""
     laptop.dpip("block", "rich", "--why", "an exercise")
     with PublicIndex(folder=tmp_path / "other", hosts=("other.example",)) as other:
@@ -213,22 +232,22 @@ def test_rules_reach_an_index_that_only_pip_knows(laptop: Laptop, tmp_path: Path
         script = (
             f"import subprocess; exit(subprocess.call({pip} + ['https://other.example/simple']))"
         )
-        (laptop.folder / "script.py").write_text(script, "utf-8")
+        (laptop.project / "script.py").write_text(script, "utf-8")
         done = laptop.dpip("run", "--", sys.executable, "script.py", code=1)
     assert re.search("(?m)^dpip: .*rich.*blocked", done.stderr), done.stderr
 
 
 @changes_account
 @pytest.mark.alone
-def test_after_setup_plain_pip_and_uv_use_the_node(laptop: Laptop, index: PublicIndex) -> None:
+def test_after_setup_plain_pip_and_uv_use_the_node(laptop: Machine, index: PublicIndex) -> None:
     uv = programs.require("uv")
     del laptop.environ["PIP_CONFIG_FILE"], laptop.environ["DPIP_PORT"]
     try:
         laptop.dpip("setup", "--user", "--no-service", "--uv", "file")
-        laptop.run(sys.executable, "-m", "pip", "download", "flask")
+        laptop.call(sys.executable, "-m", "pip", "download", "flask")
         index.stop()
         python = laptop.create_environment()
-        assert "flask==3.0" in laptop.run(uv, "pip", "install", "-p", python, "flask").stderr
+        assert "flask==3.0" in laptop.call(uv, "pip", "install", "-p", python, "flask").stderr
     finally:
         laptop.dpip("setup", "--undo")
 
@@ -236,7 +255,7 @@ def test_after_setup_plain_pip_and_uv_use_the_node(laptop: Laptop, index: Public
 @changes_account
 @pytest.mark.alone
 @on_windows
-def test_the_node_starts_at_login(laptop: Laptop) -> None:
+def test_the_node_starts_at_login(laptop: Machine) -> None:
     def registered() -> dict[str, str]:
         found: dict[str, str] = {}
         if sys.platform == "win32":
@@ -252,14 +271,14 @@ def test_the_node_starts_at_login(laptop: Laptop) -> None:
             laptop.dpip("node", "service", "install").stdout.removeprefix("Installed ").strip()
         )
         assert files.is_private(script)
-        until(lambda: read_record(laptop.home))
-        assert "//127.0.0.1:" in repr(read_record(laptop.home)), "the shell's settings do not apply"
+        until(lambda: read_record(laptop.data))
+        assert "//127.0.0.1:" in repr(read_record(laptop.data)), "the shell's settings do not apply"
         laptop.dpip("node", "stop")
         # As Windows does at login.
         login = subprocess.Popen(registered()[script.stem], env=laptop.environ)
-        until(lambda: read_record(laptop.home))
+        until(lambda: read_record(laptop.data))
     finally:
         laptop.dpip("node", "service", "uninstall")
     assert login.wait(PATIENCE) == 0
     assert script.stem not in registered()
-    assert read_record(laptop.home) is None
+    assert read_record(laptop.data) is None

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import os
-import subprocess
 import sys
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -12,8 +10,8 @@ from pathlib import Path
 import pytest
 from tests.lib import programs
 from tests.lib.fixture_index import FixtureIndex
+from tests.lib.machine import Machine
 from tests.lib.nodes import node
-from tests.lib.warm_start import DPIP
 from tests.lib.wheels import wheel
 
 pytestmark = pytest.mark.process
@@ -27,20 +25,19 @@ PIP = (sys.executable, "-m", "pip", "download", "--no-deps", "--no-cache-dir", "
 class Place:
     """A project's folder, and two indexes with different versions of six."""
 
-    folder: Path
+    machine: Machine
     upstream: FixtureIndex
     named: FixtureIndex
+
+    @property
+    def folder(self) -> Path:
+        return self.machine.project
 
     def dpip(self, *argv: str | Path, **environ: str) -> str:
         """Run a command; return the version of six that it takes, and whom it asked."""
         for index in (self.upstream, self.named):
             index.requests.clear()
-        done = subprocess.run(
-            [*DPIP, *map(str, argv)],
-            cwd=self.folder, capture_output=True, text=True, check=False, timeout=90,
-            env={**os.environ, "HOME": str(self.folder), **environ},
-        )  # fmt: skip
-        assert done.returncode == 0, done.stdout + done.stderr
+        done = self.machine.dpip(*argv, code=0, **environ)
         found = [path.name.split("-")[1] for path in (self.folder / "out").glob("*.whl")]
         for path in (self.folder / "out").glob("*.whl"):
             path.unlink()
@@ -52,16 +49,15 @@ class Place:
 @pytest.fixture
 def place(tmp_path: Path) -> Iterator[Place]:
     folder = tmp_path / "project"
-    folder.mkdir()
+    machine = Machine.create(tmp_path, HOME=str(folder))
     with FixtureIndex() as upstream, FixtureIndex() as named:
         upstream.add("six", wheel("six", PLAIN))
         named.add("six", wheel("six", NAMED))
         (folder / "named.txt").write_text(f"--index-url {named.url}\nsix\n")
         (folder / "outer.txt").write_text("-r named.txt\n")
         (folder / "in.txt").write_text("six\n")
-        home = Path(os.environ["DPIP_HOME"])
-        with node(home, "--index-url", upstream.url, DPIP_PAGE_MAX_AGE="0"):
-            yield Place(folder, upstream, named)
+        with node(machine.data, "--index-url", upstream.url, DPIP_PAGE_MAX_AGE="0"):
+            yield Place(machine, upstream, named)
 
 
 @pytest.mark.full

@@ -17,7 +17,7 @@ from pathlib import Path
 import pytest
 from tests.features.peers.transfer.lab import inside, is_supported
 from tests.features.team.guides import TEAM, code_in
-from tests.lib.lan import TEAM_HOST, Machine, Network
+from tests.lib.lan import TEAM_HOST, LanMachine, Network
 from tests.lib.network_index import COMPANY_WHEELS
 from tests.lib.programs import INSTALLED_DPIP, absent, require
 from tests.lib.waiting import until
@@ -84,8 +84,8 @@ class Story:
         self.laptops = (self.alice, self.bob, self.carol)
         for machine in (*self.laptops, self.builder):
             machine.environ |= SETTINGS
-            machine.folder = machine.home / "shop"
-            machine.folder.mkdir()
+            machine.project = machine.home / "shop"
+            machine.project.mkdir()
         self.invitations: dict[str, dict[str, str]] = {}
 
     def the_server_starts_behind_nginx(self) -> None:
@@ -119,19 +119,19 @@ class Story:
         self.server.run("ip route get 192.168.1.2", fails=True)
 
     def alice_locks_the_project(self) -> None:
-        (self.alice.folder / "pyproject.toml").write_text(PROJECT)
+        (self.alice.project / "pyproject.toml").write_text(PROJECT)
         self.lock(self.alice)
         for name in LOCKS:
-            text = (self.alice.folder / name).read_text()
+            text = (self.alice.project / name).read_text()
             assert TEAM in text
             assert "127.0.0.1" not in text
             assert "99.0" not in text
         identity = "-c user.name=Alice -c user.email=alice@example"
         self.alice.run(f"git init -q; git add .; git {identity} commit -qm Lock")
         for machine in (self.bob, self.carol, self.builder):
-            machine.run(f"git clone -q {self.alice.folder} .")
+            machine.run(f"git clone -q {self.alice.project} .")
 
-    def lock(self, machine: Machine) -> None:
+    def lock(self, machine: LanMachine) -> None:
         output = machine.run(f"rm -f {' '.join(LOCKS)}; dpip run -- uv lock; {POETRY} lock")
         assert "dpip:" not in output
         machine.run("dpip resolve -r pyproject.toml -o pylock.toml")
@@ -198,7 +198,7 @@ class Story:
         guide = ("docker.md", "Docker builds")
         self.server.run(code_in(*guide, "sh").splitlines()[0])
         builder.run(f"install -D {self.server.home}/netrc /run/secrets/netrc")
-        (builder.folder / "requirements.txt").write_text(f"lamp\ndesk\n{extra and 'demo==1.1'}")
+        (builder.project / "requirements.txt").write_text(f"lamp\ndesk\n{extra and 'demo==1.1'}")
         builder.environ |= {
             "XDG_CONFIG_DIRS": f"{builder.home}/etc", "PIP_TARGET": f"{builder.home}/site",
         }  # fmt: skip

@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
-import os
-import subprocess
 import sys
-import venv
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
+from tests.lib.machine import Machine
 from tests.lib.nodes import dpip
 from tests.lib.public_index import PublicIndex
 from tests.lib.wheels import sdist, wheel
@@ -50,34 +48,20 @@ TOOLS = {
 class Place:
     """A project under git, and the public index."""
 
-    folder: Path
+    machine: Machine
     index: PublicIndex
+
+    @property
+    def folder(self) -> Path:
+        return self.machine.project
 
     def run(self, *argv: str, cache: str = "cache", **more: str) -> str:
         """Run a command in the project, with a cache of its own; return what it prints."""
-        own = str(self.folder.parent / cache)
         caches = [f"{name}_CACHE_DIR" for name in ("UV", "POETRY", "PDM", "PIP", "PIPENV")]
-        environ = {
-            **{name: value for name, value in os.environ.items() if name != "VIRTUAL_ENV"},
-            **self.index.variables,
-            **dict.fromkeys(caches, own),
-            "HOME": str(self.folder.parent),
-            "DPIP_PORT": "0",
-            "POETRY_VIRTUALENVS_IN_PROJECT": "1",
-            "PIPENV_VENV_IN_PROJECT": "1",
-            "PIPENV_IGNORE_VIRTUALENVS": "1",
-            "PDM_CHECK_UPDATE": "0",
-            # pdm installs into the environment of this Python.
-            "PDM_PYTHON": str(self.folder / ".venv" / "bin" / "python"),
-            "UV_PYTHON": sys.executable,
-            **more,
-        }
+        variables = dict.fromkeys(caches, str(self.machine.home / cache)) | more
         if any(Path(arg).name == "pdm" for arg in argv):
-            venv.create(self.folder / ".venv", symlinks=True)
-        done = subprocess.run(
-            argv, cwd=self.folder, env=environ, capture_output=True, text=True, check=False
-        )
-        assert done.returncode == 0, f"{argv}: {done.stdout}{done.stderr}"
+            self.machine.create_environment()
+        done = self.machine.call(*argv, code=0, **variables)
         return done.stdout + done.stderr
 
     def changes(self) -> str:
@@ -92,11 +76,19 @@ class Place:
 @pytest.fixture
 def place(tmp_path: Path) -> Iterator[Place]:
     folder = tmp_path / "project"
-    folder.mkdir()
+    variables = {
+        "POETRY_VIRTUALENVS_IN_PROJECT": "1",
+        "PIPENV_VENV_IN_PROJECT": "1",
+        "PIPENV_IGNORE_VIRTUALENVS": "1",
+        "PDM_CHECK_UPDATE": "0",
+        # pdm installs into the environment of this Python.
+        "PDM_PYTHON": str(folder / ".venv" / "bin" / "python"),
+        "UV_PYTHON": sys.executable,
+    }
     with PublicIndex(folder=tmp_path) as index:
         index.add("demo", wheel("demo", "1.0"), wheel("demo", "1.1", requires=["needed>=2"]))
         index.add("needed", wheel("needed", "1.0"), wheel("needed", "2.0"), sdist("needed", "2.0"))
-        found = Place(folder, index)
+        found = Place(Machine.create(tmp_path, **index.variables, **variables), index)
         (folder / "pyproject.toml").write_text(PYPROJECT)
         (folder / ".gitignore").write_text(".venv\nout\n.pdm-python\n")
         found.run("git", "init", "--quiet")
