@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 from tests.ipfs.s3 import S3Server, s3_server
 from tests.servers.postgres import Postgres, postgres_server
-from tests.servers.teams import Team
+from tests.servers.teams import PostgresTeam
 
 
 @pytest.fixture(scope="module")
@@ -22,14 +22,14 @@ def s3(tmp_path_factory: pytest.TempPathFactory) -> Iterator[S3Server]:
 
 
 @pytest.fixture
-def blank(postgres: Postgres, s3: S3Server, tmp_path: Path) -> Iterator[Team]:
+def blank(postgres: Postgres, s3: S3Server, tmp_path: Path) -> Iterator[PostgresTeam]:
     """An empty database and an empty bucket."""
-    with Team(tmp_path, postgres, s3) as team:
+    with PostgresTeam(tmp_path, postgres, s3) as team:
         yield team
 
 
 @pytest.fixture
-def team(blank: Team) -> Team:
+def team(blank: PostgresTeam) -> PostgresTeam:
     """A new team, without a server."""
     blank.run("first", "node", "migrate")
     return blank

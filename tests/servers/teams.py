@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import base64
-import contextlib
-import json
 import re
 import secrets
 import urllib.error
@@ -13,8 +11,8 @@ from pathlib import Path
 from typing import Any
 
 from tests.ipfs.s3 import S3Server
-from tests.lib.fixture_index import FixtureIndex
-from tests.lib.nodes import AnyNode, Done, LocalNode, dpip, node
+from tests.lib.nodes import AnyNode, LocalNode
+from tests.lib.team import Team
 from tests.lib.uploading import upload
 from tests.lib.wheels import Archive, wheel
 from tests.servers.postgres import Postgres
@@ -23,46 +21,27 @@ ACME = wheel("acme", "1.0")
 LAMP, BAD_LAMP = wheel("lamp", "1.0"), wheel("lamp", "2.0")
 
 
-class Team(contextlib.ExitStack[bool | None]):
-    """Homes have names. Upstream has lamp, and a stranger's acme 99.0."""
+class PostgresTeam(Team):
+    """All homes share one database and one bucket. Upstream has lamp, and a stranger's acme 99.0."""
 
     def __init__(self, folder: Path, postgres: Postgres, s3: S3Server) -> None:
-        super().__init__()
-        self.folder = folder
-        self.index = self.enter_context(FixtureIndex())
+        super().__init__(folder)
         self.index.add("lamp", LAMP, BAD_LAMP)
         self.index.add("acme", wheel("acme", "99.0"))
         self.database_url = postgres.database()
         self.archive_url = s3.bucket(f"team-{secrets.token_hex(4)}")
 
     def variables(self, home: str) -> dict[str, str]:
-        return {
-            "DPIP_HOME": str(self.folder / home),
-            "DPIP_INDEX_URL": self.index.url,
+        return super().variables(home) | {
             "DPIP_DATABASE_URL": self.database_url,
             "DPIP_ARCHIVE_URL": self.archive_url,
         }
-
-    def start(self, home: str, port: int = 0, **variables: str) -> LocalNode:
-        variables = self.variables(home) | variables
-        return self.enter_context(node(self.folder / home, port=port, **variables))
 
     def start_running(self, home: str, **variables: str) -> LocalNode:
         """Start a server that follows the team's pins, and says so, without being told to."""
         server = self.start(home, 0, **variables)
         server.schedule_tasks("watermark", "pins of the team")
         return server
-
-    def attempt(self, home: str, *argv: str, **variables: str) -> Done:
-        return dpip(*argv, **self.variables(home) | variables)
-
-    def run(self, home: str, *argv: str, **variables: str) -> str:
-        done = self.attempt(home, *argv, **variables)
-        assert done.returncode == 0, done.stderr
-        return done.stdout.strip()
-
-    def json(self, home: str, *argv: str, **variables: str) -> Any:
-        return json.loads(self.run(home, *argv, "--json", **variables))
 
     def publish(self, server: AnyNode, archive: Archive = ACME, **variables: str) -> str:
         """Upload a file with a new token, and return that."""

@@ -8,7 +8,7 @@ from contextlib import closing
 import pytest
 from tests.features.private.packages_in_any_database import *  # noqa: F403 - they run here
 from tests.features.private.uploads import NOW, upload
-from tests.servers.teams import Team
+from tests.servers.teams import PostgresTeam
 from tests.store.state.later_release import change_each_table, later_release, use_new_columns
 
 from dpip.features.peers.blocked_nodes import BlockedNodes
@@ -24,7 +24,7 @@ pytestmark = pytest.mark.process
 
 
 @pytest.fixture
-def private(blank: Team) -> Iterator[PrivatePackages]:
+def private(blank: PostgresTeam) -> Iterator[PrivatePackages]:
     blank.run(".", "node", "migrate")
     with closing(State(blank.folder)) as state:
         assert state.database is not None
@@ -32,7 +32,7 @@ def private(blank: Team) -> Iterator[PrivatePackages]:
 
 
 @pytest.fixture(params=["SQLite", "PostgreSQL"])
-def state(request: pytest.FixtureRequest, team: Team) -> Iterator[State]:
+def state(request: pytest.FixtureRequest, team: PostgresTeam) -> Iterator[State]:
     with closing(State(team.folder / ("alone" if request.param == "SQLite" else "first"))) as state:
         yield state
 
@@ -83,7 +83,7 @@ def test_of_two_notes_the_later_one_stays(state: State) -> None:
 
 
 def test_each_table_gets_a_new_column_on_servers(
-    team: Team, monkeypatch: pytest.MonkeyPatch
+    team: PostgresTeam, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("DPIP_DATABASE_URL", team.database_url)
     monkeypatch.setenv("DPIP_ARCHIVE_URL", team.archive_url)

@@ -12,7 +12,7 @@ import pytest
 from tests.ipfs.s3 import S3Server
 from tests.lib.waiting import until
 from tests.servers.postgres import Postgres, postgres_server, sql
-from tests.servers.teams import ACME, BAD_LAMP, Team, download, get, versions
+from tests.servers.teams import ACME, BAD_LAMP, PostgresTeam, download, get, versions
 
 from dpip.features.private import service
 
@@ -20,7 +20,7 @@ pytestmark = pytest.mark.process
 BLOCK = ("block", "lamp==2.0", "--why", "steals keys")
 
 
-class Replicated(Team):
+class Replicated(PostgresTeam):
     def __init__(self, folder: Path, primary: Postgres, standby: Postgres, s3: S3Server) -> None:
         super().__init__(folder, primary, s3)
         self.primary, self.standby = primary, standby

@@ -15,7 +15,7 @@ from tests.lib.nodes import dpip_process
 from tests.lib.ports import free_port
 from tests.lib.uploading import upload
 from tests.servers.postgres import PASSWORD, Postgres, sql
-from tests.servers.teams import ACME, ALONE, BAD_LAMP, LAMP, Team, download, get, versions
+from tests.servers.teams import ACME, ALONE, BAD_LAMP, LAMP, PostgresTeam, download, get, versions
 
 from dpip.base.errors import DiskFull
 from dpip.store.archives.content_store import Limit, opened
@@ -27,7 +27,9 @@ pytestmark = pytest.mark.process
 
 @pytest.mark.full_except("on the disk")
 @pytest.mark.parametrize("uploads_were", ["on the disk", "in the bucket", "in another bucket"])
-def test_a_team_moves_and_its_members_go_on(blank: Team, s3: S3Server, uploads_were: str) -> None:
+def test_a_team_moves_and_its_members_go_on(
+    blank: PostgresTeam, s3: S3Server, uploads_were: str
+) -> None:
     team, port = blank, free_port()
     if "bucket" in uploads_were:
         url = s3.bucket("earlier") if "another" in uploads_were else team.archive_url
@@ -56,7 +58,7 @@ def test_a_team_moves_and_its_members_go_on(blank: Team, s3: S3Server, uploads_w
 @pytest.mark.full_except("PostgreSQL")
 @pytest.mark.parametrize("engine", ["SQLite", "PostgreSQL"])
 def test_a_backup_outlasts_the_database_and_the_bucket(
-    team: Team, postgres: Postgres, s3: S3Server, engine: str
+    team: PostgresTeam, postgres: Postgres, s3: S3Server, engine: str
 ) -> None:
     port, backup = free_port(), team.folder / "nightly.tar"
     server = team.start("first", port)
@@ -80,7 +82,7 @@ def test_a_backup_outlasts_the_database_and_the_bucket(
     assert versions(team.start("alice", DPIP_TEAM=invitation, **ALONE), "acme") == ["1.0"]
 
 
-def test_any_server_can_replace_a_lost_database(team: Team, postgres: Postgres) -> None:
+def test_any_server_can_replace_a_lost_database(team: PostgresTeam, postgres: Postgres) -> None:
     one, two = team.start("one"), team.start("two")
     team.publish(one)
     assert versions(two, "acme") == ["1.0"]
@@ -93,7 +95,7 @@ def test_any_server_can_replace_a_lost_database(team: Team, postgres: Postgres) 
     assert download(team.start("three"), ACME) == (200, ACME.content)
 
 
-def test_verify_finds_damage_in_the_bucket_from_any_home(team: Team) -> None:
+def test_verify_finds_damage_in_the_bucket_from_any_home(team: PostgresTeam) -> None:
     server = team.start("one")
     secret = team.publish(server)
     team.run("laptop", "store", "verify")
@@ -106,7 +108,9 @@ def test_verify_finds_damage_in_the_bucket_from_any_home(team: Team) -> None:
     team.run("laptop", "store", "verify")
 
 
-def test_no_server_starts_on_a_wrong_database(team: Team, postgres: Postgres, s3: S3Server) -> None:
+def test_no_server_starts_on_a_wrong_database(
+    team: PostgresTeam, postgres: Postgres, s3: S3Server
+) -> None:
     def refusal(home: str, **variables: str) -> str:
         done = team.attempt(home, "node", "run", "--port", "0", **variables)
         assert done.returncode
@@ -125,12 +129,12 @@ def test_no_server_starts_on_a_wrong_database(team: Team, postgres: Postgres, s3
     assert "database_url is not set" in refusal("first", **ALONE)
 
 
-def test_the_database_of_another_application_is_left_alone(blank: Team) -> None:
+def test_the_database_of_another_application_is_left_alone(blank: PostgresTeam) -> None:
     sql(blank.database_url, "CREATE TABLE invoices (number BIGINT)")
     assert "not empty" in blank.attempt("first", "node", "migrate").stderr
 
 
-def test_no_error_shows_the_password(blank: Team) -> None:
+def test_no_error_shows_the_password(blank: PostgresTeam) -> None:
     word = secrets.token_hex(8)
     with_word = blank.database_url.replace(PASSWORD, word)
     urls = [with_word, f"{with_word}?no=1", with_word.replace("@", ""), f"password={word}"]
@@ -150,7 +154,9 @@ def test_a_laptop_imports_no_driver(tmp_path: Path) -> None:
     subprocess.run([sys.executable, "-c", code, tmp_path], check=True)
 
 
-def test_no_server_follows_a_database_made_from_an_old_copy(team: Team, postgres: Postgres) -> None:
+def test_no_server_follows_a_database_made_from_an_old_copy(
+    team: PostgresTeam, postgres: Postgres
+) -> None:
     server = team.start("one")
     team.publish(server)
     postgres.replace(team.database_url, postgres.database())
@@ -162,7 +168,7 @@ def test_no_server_follows_a_database_made_from_an_old_copy(team: Team, postgres
 
 
 def test_a_migration_that_failed_after_its_commit_is_finished(
-    blank: Team, postgres: Postgres
+    blank: PostgresTeam, postgres: Postgres
 ) -> None:
     with patch("dpip.store.move_to_postgres._save_settings", side_effect=DiskFull("full")):
         assert blank.attempt("first", "node", "migrate").returncode
@@ -172,7 +178,7 @@ def test_a_migration_that_failed_after_its_commit_is_finished(
     assert "belongs to a team already" in refused.stderr
 
 
-def test_no_team_moves_without_the_uploads_in_its_earlier_bucket(blank: Team) -> None:
+def test_no_team_moves_without_the_uploads_in_its_earlier_bucket(blank: PostgresTeam) -> None:
     earlier = blank.archive_url.replace("?", "-earlier?")
     before = ALONE | {"DPIP_ARCHIVE_URL": earlier}
     old = blank.start("old", **before)
@@ -183,7 +189,7 @@ def test_no_team_moves_without_the_uploads_in_its_earlier_bucket(blank: Team) ->
     assert blank.json("old", "node", "migrate")["migrated"]["lost_uploads"] == []
 
 
-def test_a_node_without_the_settings_changes_no_cache(team: Team) -> None:
+def test_a_node_without_the_settings_changes_no_cache(team: PostgresTeam) -> None:
     team.start("one", **ALONE)
     # The owner's shell has both variables, so this fills the home from the database.
     team.run("one", "config", "list")
@@ -191,7 +197,7 @@ def test_a_node_without_the_settings_changes_no_cache(team: Team) -> None:
     assert "database_url is not set" in refused.stderr
 
 
-def test_a_cache_is_neither_backed_up_nor_salvaged_without_its_database(team: Team) -> None:
+def test_a_cache_is_neither_backed_up_nor_salvaged_without_its_database(team: PostgresTeam) -> None:
     team.run("one", "config", "list")
     backup = team.attempt("one", "node", "backup", str(team.folder / "old.tar"), **ALONE)
     (team.folder / "one" / "state.db").write_bytes(b"damaged" * 1000)
@@ -200,7 +206,7 @@ def test_a_cache_is_neither_backed_up_nor_salvaged_without_its_database(team: Te
 
 
 @pytest.mark.full
-def test_a_server_with_only_the_bucket_serves_no_strangers_package(blank: Team) -> None:
+def test_a_server_with_only_the_bucket_serves_no_strangers_package(blank: PostgresTeam) -> None:
     running = blank.start("running", DPIP_DATABASE_URL="")
     blank.run("first", "node", "migrate")
     running.run_tasks("check of the bucket")
@@ -216,7 +222,7 @@ def test_a_server_with_only_the_bucket_serves_no_strangers_package(blank: Team) 
     assert versions(blank.start("single", DPIP_DATABASE_URL=""), "lamp") == ["1.0", "2.0"]
 
 
-def test_no_upload_goes_to_a_bucket_that_only_has_the_same_name(team: Team) -> None:
+def test_no_upload_goes_to_a_bucket_that_only_has_the_same_name(team: PostgresTeam) -> None:
     server = team.start("one")
     secret = team.run("one", "private", "token", "add", "ci", "--project=acme")
     connect(team.archive_url).delete("uploads/team")
@@ -225,7 +231,7 @@ def test_no_upload_goes_to_a_bucket_that_only_has_the_same_name(team: Team) -> N
     assert upload(server, secret, ACME)[0] == 200
 
 
-def test_common_mistakes_with_the_bucket_are_named(blank: Team) -> None:
+def test_common_mistakes_with_the_bucket_are_named(blank: PostgresTeam) -> None:
     def error(**variables: str) -> str:
         return blank.attempt("new", "node", "migrate", **variables).stderr
 
@@ -234,18 +240,18 @@ def test_common_mistakes_with_the_bucket_are_named(blank: Team) -> None:
     assert "the credentials are wrong" in error(AWS_SECRET_ACCESS_KEY="wrong")
 
 
-def test_migrate_says_that_it_has_marked_a_replaced_bucket(team: Team) -> None:
+def test_migrate_says_that_it_has_marked_a_replaced_bucket(team: PostgresTeam) -> None:
     bucket = connect(team.archive_url)
     bucket.delete([each["path"] for each in bucket.list().collect()])
     assert "Marked the bucket" in team.run("first", "node", "migrate")
     assert "Nothing has changed" in team.run("first", "node", "migrate")
 
 
-def test_a_block_on_a_stopped_server_does_not_ask_to_start_it(team: Team) -> None:
+def test_a_block_on_a_stopped_server_does_not_ask_to_start_it(team: PostgresTeam) -> None:
     assert "applies on all servers" in team.run("first", "block", "lamp", "--why", "steals keys")
 
 
-def test_a_cached_file_that_is_gone_is_forgotten_completely(blank: Team) -> None:
+def test_a_cached_file_that_is_gone_is_forgotten_completely(blank: PostgresTeam) -> None:
     """As after a restore, because a backup lacks the cached files of the bucket."""
     server = blank.start("one", **ALONE)
     assert versions(server, "lamp")
@@ -261,7 +267,9 @@ def test_a_cached_file_that_is_gone_is_forgotten_completely(blank: Team) -> None
 
 @pytest.mark.full
 @pytest.mark.parametrize("engine", ["SQLite", "PostgreSQL"])
-def test_a_restored_home_misses_no_cached_file(team: Team, postgres: Postgres, engine: str) -> None:
+def test_a_restored_home_misses_no_cached_file(
+    team: PostgresTeam, postgres: Postgres, engine: str
+) -> None:
     server, backup = team.start("one"), str(team.folder / "nightly.tar")
     team.publish(server)
     assert versions(server, "lamp")
@@ -277,7 +285,7 @@ def test_a_restored_home_misses_no_cached_file(team: Team, postgres: Postgres, e
 @pytest.mark.full
 @pytest.mark.parametrize("catalog", ["has it", "has forgotten it"])
 def test_a_repair_forgets_an_upload_that_a_restore_has_dropped(
-    team: Team, postgres: Postgres, catalog: str
+    team: PostgresTeam, postgres: Postgres, catalog: str
 ) -> None:
     server, backup = team.start("one"), str(team.folder / "nightly.tar")
     team.run("one", "node", "backup", backup)

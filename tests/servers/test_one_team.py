@@ -17,7 +17,7 @@ from tests.lib.nodes import AnyNode
 from tests.lib.uploading import upload
 from tests.lib.waiting import until
 from tests.lib.wheels import wheel
-from tests.servers.teams import ACME, ALONE, BAD_LAMP, LAMP, Team, download, get, versions
+from tests.servers.teams import ACME, ALONE, BAD_LAMP, LAMP, PostgresTeam, download, get, versions
 
 from dpip.features.guard.feeds.advisories import copy_of, last_fetch
 from dpip.features.private.packages import PrivatePackages
@@ -29,7 +29,7 @@ pytestmark = pytest.mark.process
 FOR_TOKENS_ONLY: dict[str, Any] = {"DPIP_PRIVATE_READERS": "192.0.2.1/32"}
 
 
-def test_an_upload_takes_its_name_on_every_server(team: Team) -> None:
+def test_an_upload_takes_its_name_on_every_server(team: PostgresTeam) -> None:
     one, two = team.start("one"), team.start("two", **FOR_TOKENS_ONLY)
     assert versions(two, "acme") == ["99.0"]
     secret = team.publish(one)
@@ -44,14 +44,14 @@ def test_an_upload_takes_its_name_on_every_server(team: Team) -> None:
     assert b"100% broken?" in get(two, "/simple/acme/", secret)[1]
 
 
-def test_a_server_without_upstream_offers_the_uploads_of_another(team: Team) -> None:
+def test_a_server_without_upstream_offers_the_uploads_of_another(team: PostgresTeam) -> None:
     team.publish(team.start("one"))
     closed = team.start("two", DPIP_OFFLINE="on")
     assert versions(closed, "acme") == ["1.0"]
     assert download(closed, ACME) == (200, ACME.content)
 
 
-def test_blocks_routes_and_revocations_need_no_node(team: Team) -> None:
+def test_blocks_routes_and_revocations_need_no_node(team: PostgresTeam) -> None:
     server = team.start("one")
     secret = team.run("laptop", "private", "token", "add", "alice")
     assert versions(server, "lamp", secret) == ["1.0", "2.0"]
@@ -63,7 +63,7 @@ def test_blocks_routes_and_revocations_need_no_node(team: Team) -> None:
     assert get(server, "/simple/lamp/", secret)[0] == 401
 
 
-def test_of_two_uploads_under_one_name_one_wins(team: Team) -> None:
+def test_of_two_uploads_under_one_name_one_wins(team: PostgresTeam) -> None:
     servers = [team.start("one"), team.start("two")]
     secret = team.publish(servers[0])
     for version in ("2.0", "3.0", "4.0"):
@@ -77,7 +77,7 @@ def test_of_two_uploads_under_one_name_one_wins(team: Team) -> None:
             assert download(server, loser)[0] == 404
 
 
-def test_neither_gc_nor_the_loss_of_all_homes_loses_anything(team: Team) -> None:
+def test_neither_gc_nor_the_loss_of_all_homes_loses_anything(team: PostgresTeam) -> None:
     one, two = team.start("one"), team.start("two")
     secret = team.publish(one)
     for server in (one, two):
@@ -94,7 +94,7 @@ def test_neither_gc_nor_the_loss_of_all_homes_loses_anything(team: Team) -> None
 
 
 @pytest.mark.parametrize("content", [None, b"damaged" * 1000])
-def test_a_servers_state_db_is_only_a_cache(team: Team, content: bytes | None) -> None:
+def test_a_servers_state_db_is_only_a_cache(team: PostgresTeam, content: bytes | None) -> None:
     server = team.start("one")
     team.publish(server)
     server.stop()
@@ -104,13 +104,13 @@ def test_a_servers_state_db_is_only_a_cache(team: Team, content: bytes | None) -
     assert versions(team.start("one"), "acme") == ["1.0"]
 
 
-def test_any_server_frees_the_space_of_a_deleted_upload(team: Team) -> None:
+def test_any_server_frees_the_space_of_a_deleted_upload(team: PostgresTeam) -> None:
     team.publish(team.start("one"))
     team.run("laptop", "private", "delete", ACME.filename)
     assert connect(team.archive_url).list(f"uploads/{ACME.sha256}").collect() == []
 
 
-def test_an_upload_survives_the_deletion_of_the_same_bytes_elsewhere(team: Team) -> None:
+def test_an_upload_survives_the_deletion_of_the_same_bytes_elsewhere(team: PostgresTeam) -> None:
     add_file = PrivatePackages.add_file
 
     def after_a_deletion(*arguments: Any) -> bool:
@@ -122,7 +122,7 @@ def test_an_upload_survives_the_deletion_of_the_same_bytes_elsewhere(team: Team)
     assert download(team.start("two"), ACME) == (200, ACME.content)
 
 
-def test_the_settings_that_become_rules_are_the_teams(team: Team) -> None:
+def test_the_settings_that_become_rules_are_the_teams(team: PostgresTeam) -> None:
     server = team.start("one", DPIP_COOLDOWN="1d")
     assert team.json("one", "status")["cooldown"] == 0
     team.run("laptop", "config", "set", "cooldown", "7d")
@@ -133,7 +133,9 @@ def test_the_settings_that_become_rules_are_the_teams(team: Team) -> None:
     assert "own setting cooldown is ignored" in (server.home / "node.log").read_text()
 
 
-def test_a_feed_on_one_server_blocks_on_all_and_an_old_copy_lifts_nothing(team: Team) -> None:
+def test_a_feed_on_one_server_blocks_on_all_and_an_old_copy_lifts_nothing(
+    team: PostgresTeam,
+) -> None:
     def load_feed(home: str, version: str) -> None:
         affected = [{"package": {"ecosystem": "PyPI", "name": "lamp"}, "versions": [version]}]
         record = {"id": f"MAL-{version}", "modified": "2026-01-01T00:00:00Z", "affected": affected}
@@ -153,7 +155,7 @@ def test_a_feed_on_one_server_blocks_on_all_and_an_old_copy_lifts_nothing(team: 
     assert download(server, BAD_LAMP)[0] == 200
 
 
-def test_a_feed_is_as_old_as_its_last_fetch_by_any_server(team: Team) -> None:
+def test_a_feed_is_as_old_as_its_last_fetch_by_any_server(team: PostgresTeam) -> None:
     def fetch_on(home: str) -> float:
         team.run(home, "rules", "osv", "update")
         return last_fetch(copy_of(team.folder / home, "feed.json"))
@@ -166,7 +168,7 @@ def test_a_feed_is_as_old_as_its_last_fetch_by_any_server(team: Team) -> None:
     assert fetch_on("first") == fetch_on("second") == fetched_at > 0
 
 
-def test_members_and_their_copies_are_known_on_every_server(team: Team) -> None:
+def test_members_and_their_copies_are_known_on_every_server(team: PostgresTeam) -> None:
     one, two = team.start("one"), team.start("two")
     for server in (one, two):
         server.schedule_tasks("servers of the team", "changes of other servers")
@@ -181,7 +183,7 @@ def test_members_and_their_copies_are_known_on_every_server(team: Team) -> None:
     assert any(copy["url"].startswith("member alice") for copy in copies)
 
 
-def test_downloads_from_a_lost_server_are_remembered(team: Team) -> None:
+def test_downloads_from_a_lost_server_are_remembered(team: PostgresTeam) -> None:
     one = team.start("one")
     assert download(one, BAD_LAMP)[0] == 200
     one.stop()
@@ -191,7 +193,7 @@ def test_downloads_from_a_lost_server_are_remembered(team: Team) -> None:
     assert team.json("two", "rules", "who-has", "lamp==1.0")["copies"] == []
 
 
-def test_rules_from_before_a_change_get_no_serial(team: Team) -> None:
+def test_rules_from_before_a_change_get_no_serial(team: PostgresTeam) -> None:
     with closing(State(team.folder / "first")) as state:
         built_from = state.version
         team.run("laptop", "block", "lamp", "--why", "steals keys")
@@ -199,7 +201,7 @@ def test_rules_from_before_a_change_get_no_serial(team: Team) -> None:
             Teams(state).own_serial("without the block", time.time(), built_from)
 
 
-def test_a_sign_in_works_once_and_on_every_server(team: Team) -> None:
+def test_a_sign_in_works_once_and_on_every_server(team: PostgresTeam) -> None:
     def visit(server: AnyNode, path: str, cookie: str = "") -> http.client.HTTPResponse:
         with closing(http.client.HTTPConnection(urlsplit(server.url).netloc)) as browser:
             browser.request("GET", path, headers={"Cookie": cookie})
@@ -214,7 +216,7 @@ def test_a_sign_in_works_once_and_on_every_server(team: Team) -> None:
     assert visit(one, "/simple/acme/", cookie).status == 200
 
 
-def test_rules_that_another_server_has_just_issued_are_no_loss(team: Team) -> None:
+def test_rules_that_another_server_has_just_issued_are_no_loss(team: PostgresTeam) -> None:
     one, two = team.start("one"), team.start("two")
     invitation = team.run("one", "invite", "alice", "--url", one.url)
     assert versions(two, "lamp") == ["1.0", "2.0"]

@@ -16,7 +16,7 @@ from tests.lib.uploading import upload
 from tests.lib.waiting import until
 from tests.lib.wheels import wheel
 from tests.servers.postgres import PASSWORD, Postgres, sql
-from tests.servers.teams import ACME, ALONE, BAD_LAMP, LAMP, Team, download, get, versions
+from tests.servers.teams import ACME, ALONE, BAD_LAMP, LAMP, PostgresTeam, download, get, versions
 
 from dpip.ipfs.archive import RemoteStoreError
 from dpip.store.bucket import BucketArchives
@@ -26,7 +26,7 @@ NEWER = wheel("acme", "1.1")
 
 
 def test_a_running_server_keeps_its_rules_and_refuses_changes(
-    team: Team, postgres: Postgres
+    team: PostgresTeam, postgres: Postgres
 ) -> None:
     server = team.start("one")
     secret = team.publish(server)
@@ -57,7 +57,7 @@ def test_a_running_server_keeps_its_rules_and_refuses_changes(
 @pytest.mark.full_except("first")
 @pytest.mark.parametrize("home", ["new", "first"])
 def test_a_server_that_starts_without_the_database_serves_nothing(
-    team: Team, postgres: Postgres, home: str
+    team: PostgresTeam, postgres: Postgres, home: str
 ) -> None:
     team.publish(team.start("one"))
     with postgres.stopped():
@@ -73,7 +73,7 @@ def test_a_server_that_starts_without_the_database_serves_nothing(
 
 
 @pytest.mark.full
-def test_the_doctor_fails_without_the_database(team: Team, postgres: Postgres) -> None:
+def test_the_doctor_fails_without_the_database(team: PostgresTeam, postgres: Postgres) -> None:
     team.start("one")
     with postgres.stopped():
         done = team.attempt("one", "doctor")
@@ -83,13 +83,15 @@ def test_the_doctor_fails_without_the_database(team: Team, postgres: Postgres) -
 
 
 @pytest.mark.full
-def test_a_backup_without_the_database_warns_once(team: Team, postgres: Postgres) -> None:
+def test_a_backup_without_the_database_warns_once(team: PostgresTeam, postgres: Postgres) -> None:
     with postgres.stopped():
         done = dpip_process("node", "backup", str(team.folder / "b.tar"), **team.variables("first"))
     assert (done.returncode, done.stderr.count("database is unavailable")) == (0, 1)
 
 
-def test_a_database_that_hangs_is_waited_for_only_once(team: Team, postgres: Postgres) -> None:
+def test_a_database_that_hangs_is_waited_for_only_once(
+    team: PostgresTeam, postgres: Postgres
+) -> None:
     secret = team.publish(team.start("one"))
     # Any other wait for the database would last an hour.
     server = team.start("two", **expiring(database_check=1))
@@ -102,7 +104,7 @@ def test_a_database_that_hangs_is_waited_for_only_once(team: Team, postgres: Pos
     until(lambda: upload(server, secret, NEWER)[0] == 200)
 
 
-def test_without_the_bucket_no_upload_is_acknowledged(team: Team, s3: S3Server) -> None:
+def test_without_the_bucket_no_upload_is_acknowledged(team: PostgresTeam, s3: S3Server) -> None:
     secret = team.publish(team.start("one"))
     server = team.start("two", **expiring(object_store=0.5))
     bucket = psutil.Process(s3.process.pid)
@@ -126,7 +128,7 @@ def test_without_the_bucket_no_upload_is_acknowledged(team: Team, s3: S3Server) 
     "accident", ["gone back in time", "has no team", "has format 999", "has format 6"]
 )
 def test_a_running_server_follows_no_database_that_would_lose_its_rules(
-    team: Team, postgres: Postgres, accident: str
+    team: PostgresTeam, postgres: Postgres, accident: str
 ) -> None:
     earlier = postgres.database(copy_of=team.database_url)
     server = team.start("one")
@@ -144,7 +146,7 @@ def test_a_running_server_follows_no_database_that_would_lose_its_rules(
     assert accident in team.run("one", "status")
 
 
-def test_requests_that_wait_for_the_bucket_delay_no_page(team: Team) -> None:
+def test_requests_that_wait_for_the_bucket_delay_no_page(team: PostgresTeam) -> None:
     one, two = team.start("one"), team.start("two")
     secret = team.publish(one)
     waiting, is_back = [], threading.Event()
@@ -169,7 +171,7 @@ def test_requests_that_wait_for_the_bucket_delay_no_page(team: Team) -> None:
 
 
 def test_a_new_connection_to_a_database_that_hangs_has_the_short_limit_too(
-    team: Team, postgres: Postgres
+    team: PostgresTeam, postgres: Postgres
 ) -> None:
     server = team.start("one", **expiring(database_check=1))
     assert versions(server, "lamp") == ["1.0", "2.0"]
@@ -179,7 +181,7 @@ def test_a_new_connection_to_a_database_that_hangs_has_the_short_limit_too(
         assert versions(server, "lamp") == ["1.0", "2.0"]
 
 
-def test_a_bucket_that_hangs_is_noticed_after_one_time_out(team: Team) -> None:
+def test_a_bucket_that_hangs_is_noticed_after_one_time_out(team: PostgresTeam) -> None:
     server = team.start("one")
     prefixes: set[BucketArchives] = set()
 
@@ -194,7 +196,7 @@ def test_a_bucket_that_hangs_is_noticed_after_one_time_out(team: Team) -> None:
     assert b"dpip_bucket_up 0.0" in get(server, "/metrics")[1]
 
 
-def test_without_the_bucket_the_metadata_of_an_upload_gets_503_too(team: Team) -> None:
+def test_without_the_bucket_the_metadata_of_an_upload_gets_503_too(team: PostgresTeam) -> None:
     """pip asks for it first, and nginx tries another server only after this status."""
     server = team.start("one")
     team.publish(server)

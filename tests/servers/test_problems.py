@@ -8,27 +8,27 @@ from tests.lib.nodes import LocalNode
 from tests.lib.timeouts import expiring
 from tests.lib.waiting import until
 from tests.servers.postgres import Postgres, dump, restore, sql
-from tests.servers.teams import Team, get, versions
+from tests.servers.teams import PostgresTeam, get, versions
 
 pytestmark = pytest.mark.process
 WAITS = expiring(silent_server=60)
 
 
-def parts(team: Team, server: LocalNode) -> list[str]:
+def parts(team: PostgresTeam, server: LocalNode) -> list[str]:
     status = team.json(server.home.name, "status")
     found = [problem["part"] for problem in status.get("problems", ())]
     assert (status["status"] == "ok") == (not found)
     return found
 
 
-def for_new_connections(team: Team, setting: str) -> None:
+def for_new_connections(team: PostgresTeam, setting: str) -> None:
     name = team.database_url.rpartition("/")[2]
     other = team.database_url.replace(name, "postgres")
     sql(other, f"ALTER DATABASE {name} {setting}")
     sql(other, f"SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname='{name}'")
 
 
-def test_a_database_that_refuses_writes_is_a_problem(team: Team) -> None:
+def test_a_database_that_refuses_writes_is_a_problem(team: PostgresTeam) -> None:
     server = team.start_running("one")
     for_new_connections(team, "SET default_transaction_read_only=on")
     until(lambda: "cannot write to the database" in team.run("one", "status"))
@@ -40,7 +40,7 @@ def test_a_database_that_refuses_writes_is_a_problem(team: Team) -> None:
     until(lambda: not parts(team, server))
 
 
-def test_a_missing_privilege_is_a_problem(team: Team) -> None:
+def test_a_missing_privilege_is_a_problem(team: PostgresTeam) -> None:
     role = f"user_{team.database_url.rpartition('_')[2]}"
     sql(team.database_url, f"CREATE USER {role} PASSWORD 'p'")
     for kind in ("TABLES", "SEQUENCES"):
@@ -52,7 +52,7 @@ def test_a_missing_privilege_is_a_problem(team: Team) -> None:
     assert "may not change the tables rulings" in team.run("one", "status")
 
 
-def test_rules_that_cannot_be_issued_are_a_problem(team: Team) -> None:
+def test_rules_that_cannot_be_issued_are_a_problem(team: PostgresTeam) -> None:
     server = team.start("one")
     team.run("one", "invite", "alice", "--url", server.url)
     sql(team.database_url, "ALTER TABLE own_rules ADD CONSTRAINT never CHECK (false) NOT VALID")
@@ -64,14 +64,14 @@ def test_rules_that_cannot_be_issued_are_a_problem(team: Team) -> None:
     assert parts(team, server) == []
 
 
-def test_a_damaged_key_is_a_problem(team: Team) -> None:
+def test_a_damaged_key_is_a_problem(team: PostgresTeam) -> None:
     server = team.start("one")
     sql(team.database_url, "UPDATE team_files SET content=content || 'x'")
     server.run_tasks("changes of other servers")
     assert parts(team, server) == ["key"]
 
 
-def test_a_publication_of_all_tables_breaks_nothing(team: Team) -> None:
+def test_a_publication_of_all_tables_breaks_nothing(team: PostgresTeam) -> None:
     without_key = """
         SELECT tablename FROM pg_tables WHERE schemaname='public' AND NOT EXISTS (
           SELECT FROM pg_index WHERE indrelid=to_regclass(tablename) AND indisprimary)
@@ -90,7 +90,7 @@ def test_a_publication_of_all_tables_breaks_nothing(team: Team) -> None:
 
 
 def test_each_change_names_the_server_that_it_has_missed(
-    team: Team, caplog: pytest.LogCaptureFixture
+    team: PostgresTeam, caplog: pytest.LogCaptureFixture
 ) -> None:
     team.start_running("one", **expiring(silent_server=0.5))
     cut_off = team.start("two")
@@ -120,7 +120,7 @@ def test_each_change_names_the_server_that_it_has_missed(
     assert len(team.json("one", "team")["servers"]) == 1
 
 
-def test_a_server_that_is_gone_can_be_forgotten(team: Team, postgres: Postgres) -> None:
+def test_a_server_that_is_gone_can_be_forgotten(team: PostgresTeam, postgres: Postgres) -> None:
     server = team.start("one")
     server.run_tasks("watermark")
     with postgres.stopped():
@@ -132,7 +132,7 @@ def test_a_server_that_is_gone_can_be_forgotten(team: Team, postgres: Postgres) 
     assert versions(team.start("one"), "lamp") == ["1.0", "2.0"]
 
 
-def test_servers_are_listed_after_an_earlier_dump(team: Team) -> None:
+def test_servers_are_listed_after_an_earlier_dump(team: PostgresTeam) -> None:
     earlier = dump(team.database_url, team.folder / "team.dump")
     team.run("one", "block", "lamp==2.0", "--why", "steals keys")
     one, two = team.start("one"), team.start("two")
@@ -152,7 +152,7 @@ def test_servers_are_listed_after_an_earlier_dump(team: Team) -> None:
     assert [each["is_ahead"] for each in team.json("one", "team")["servers"]] == [False]
 
 
-def test_no_server_is_blamed_for_a_read_only_database(team: Team) -> None:
+def test_no_server_is_blamed_for_a_read_only_database(team: PostgresTeam) -> None:
     team.start("one").run_tasks("watermark")
     sql(team.database_url, "UPDATE notes SET at=at-60")
     assert "not answering" in team.run("one", "team")

@@ -18,7 +18,7 @@ from tests.lib.timeouts import expiring
 from tests.lib.waiting import until
 from tests.lib.wheels import Archive, wheel
 from tests.servers.postgres import dump, restore
-from tests.servers.teams import ALONE, BAD_LAMP, LAMP, Team, download, get, versions
+from tests.servers.teams import ALONE, BAD_LAMP, LAMP, PostgresTeam, download, get, versions
 
 from dpip.store.archives import team_pins
 from dpip.store.bucket import connect
@@ -36,7 +36,7 @@ def download_through(server: LocalNode, *archives: Archive) -> None:
     server.run_tasks("pages in the bucket")
 
 
-def objects(team: Team, prefix: str) -> list[str]:
+def objects(team: PostgresTeam, prefix: str) -> list[str]:
     return [each["path"] for each in connect(team.archive_url).list(prefix).collect()]
 
 
@@ -53,7 +53,7 @@ def pip_install(index_url: str, target: Path, requirement: str) -> list[str]:
 @pytest.mark.full_except("with hashes")
 @pytest.mark.parametrize("has_hashes", [True, False], ids=["with hashes", "without"])
 def test_a_new_server_installs_what_the_bucket_has(
-    team: Team, tmp_path: Path, has_hashes: bool
+    team: PostgresTeam, tmp_path: Path, has_hashes: bool
 ) -> None:
     team.index.switches.hashes = has_hashes
     old = team.start("old")
@@ -74,14 +74,14 @@ def test_a_new_server_installs_what_the_bucket_has(
 
 
 @pytest.mark.full
-def test_a_new_server_does_not_wait_for_an_index_that_hangs(team: Team) -> None:
+def test_a_new_server_does_not_wait_for_an_index_that_hangs(team: PostgresTeam) -> None:
     download_through(team.start("old"), LAMP)
     team.index.switches.delay = 10
     assert versions(team.start("new", **expiring(stored_page=0.2)), "lamp") == ["1.0"]
 
 
 @pytest.mark.full
-def test_a_running_server_gains_the_files_of_the_others(team: Team) -> None:
+def test_a_running_server_gains_the_files_of_the_others(team: PostgresTeam) -> None:
     one, two = team.start("one"), team.start("two", **ALWAYS_ASKS)
     download_through(two, LAMP)
     team.index.add("lamp", newest := wheel("lamp", "3.0"))
@@ -92,7 +92,7 @@ def test_a_running_server_gains_the_files_of_the_others(team: Team) -> None:
     assert download(two, newest) == (200, newest.content)
 
 
-def test_a_new_member_installs_through_a_new_server(team: Team, tmp_path: Path) -> None:
+def test_a_new_member_installs_through_a_new_server(team: PostgresTeam, tmp_path: Path) -> None:
     team.index.switches.etag = False
     download_through(team.start("old"), LAMP)
     new = team.start("new")
@@ -109,7 +109,7 @@ def test_a_new_member_installs_through_a_new_server(team: Team, tmp_path: Path) 
         assert bob.node.stored.catalog.tombstones("lamp") == []
 
 
-def test_blocks_and_private_names_apply_to_the_bucket(team: Team) -> None:
+def test_blocks_and_private_names_apply_to_the_bucket(team: PostgresTeam) -> None:
     old = team.start("old")
     download_through(old, LAMP, BAD_LAMP, team.index.projects["acme"][0])
     team.run("old", "block", "lamp==2.0", "--why", "steals keys")
@@ -123,7 +123,7 @@ def test_blocks_and_private_names_apply_to_the_bucket(team: Team) -> None:
     assert len(objects(team, "pages/acme")) == 1, "the upload has no entry"
 
 
-def test_a_block_knows_the_projects_of_other_servers(team: Team) -> None:
+def test_a_block_knows_the_projects_of_other_servers(team: PostgresTeam) -> None:
     old = team.start("old")
     download_through(old, LAMP)
     team.publish(old)
@@ -134,7 +134,7 @@ def test_a_block_knows_the_projects_of_other_servers(team: Team) -> None:
 
 @pytest.mark.full_except("release")
 @pytest.mark.parametrize("what", ["release", "project", "quarantine"])
-def test_what_any_server_has_seen_removed_stays_away(team: Team, what: str) -> None:
+def test_what_any_server_has_seen_removed_stays_away(team: PostgresTeam, what: str) -> None:
     old = team.start("old", **ALWAYS_ASKS)
     download_through(old, LAMP, BAD_LAMP)
     if what == "release":
@@ -155,7 +155,7 @@ def test_what_any_server_has_seen_removed_stays_away(team: Team, what: str) -> N
 
 
 @pytest.mark.full
-def test_a_forged_entry_and_a_removed_archive_are_not_offered(team: Team) -> None:
+def test_a_forged_entry_and_a_removed_archive_are_not_offered(team: PostgresTeam) -> None:
     download_through(team.start("old"), LAMP, BAD_LAMP)
     bucket = connect(team.archive_url)
     bucket.delete(f"{BAD_LAMP.sha256}/archive")  # as a lifecycle rule does
@@ -170,7 +170,9 @@ def test_a_forged_entry_and_a_removed_archive_are_not_offered(team: Team) -> Non
 
 @pytest.mark.full
 @pytest.mark.parametrize("is_pinned", [False, True], ids=["cached", "pinned"])
-def test_packages_that_needed_credentials_stay_for_readers(team: Team, is_pinned: bool) -> None:
+def test_packages_that_needed_credentials_stay_for_readers(
+    team: PostgresTeam, is_pinned: bool
+) -> None:
     old = team.start("old")
     old.node.index.upstream.sharing.note_credentials()
     download_through(old, LAMP)
@@ -181,7 +183,7 @@ def test_packages_that_needed_credentials_stay_for_readers(team: Team, is_pinned
 
 
 @pytest.mark.full
-def test_an_outage_does_not_start_the_cooldown_of_old_releases(team: Team) -> None:
+def test_an_outage_does_not_start_the_cooldown_of_old_releases(team: PostgresTeam) -> None:
     team.index.switches.upload_times = False
     team.run("old", "config", "set", "cooldown", "7d")
     download_through(team.start("old"), LAMP)
@@ -195,14 +197,14 @@ def test_an_outage_does_not_start_the_cooldown_of_old_releases(team: Team) -> No
 # Pins
 
 
-def pins_of(team: Team, home: str) -> list[str]:
+def pins_of(team: PostgresTeam, home: str) -> list[str]:
     listed = team.json(home, "store", "pins")
     return [pin["filename"] for pin in listed if pin["name"] != "archive"]
 
 
 @pytest.mark.full_except("after the pin")
 @pytest.mark.parametrize("deleted", ["before the pin", "after the pin"])
-def test_a_pin_holds_on_every_server(team: Team, deleted: str) -> None:
+def test_a_pin_holds_on_every_server(team: PostgresTeam, deleted: str) -> None:
     one, two = (team.start_running(name, **ALWAYS_ASKS) for name in ("one", "two"))
     download_through(one, BAD_LAMP)
     if deleted == "before the pin":
@@ -229,7 +231,9 @@ def test_a_pin_holds_on_every_server(team: Team, deleted: str) -> None:
 
 
 @pytest.mark.full
-def test_a_pinned_file_that_upstream_has_deleted_installs_during_an_outage(team: Team) -> None:
+def test_a_pinned_file_that_upstream_has_deleted_installs_during_an_outage(
+    team: PostgresTeam,
+) -> None:
     old = team.start("old", **ALWAYS_ASKS)
     download_through(old, BAD_LAMP)
     del team.index.projects["lamp"]
@@ -244,7 +248,7 @@ def test_a_pinned_file_that_upstream_has_deleted_installs_during_an_outage(team:
 
 @pytest.mark.full_except("release")
 @pytest.mark.parametrize("deleted", ["release", "project"])
-def test_a_pin_holds_for_members(team: Team, tmp_path: Path, deleted: str) -> None:
+def test_a_pin_holds_for_members(team: PostgresTeam, tmp_path: Path, deleted: str) -> None:
     old = team.start("old")
     download_through(old, BAD_LAMP)
     old.stop()
@@ -261,7 +265,7 @@ def test_a_pin_holds_for_members(team: Team, tmp_path: Path, deleted: str) -> No
         assert BAD_LAMP.filename.encode() not in get(alice, "/simple/lamp/")[1]
 
 
-def test_an_earlier_dump_brings_no_pinned_malware_back(team: Team) -> None:
+def test_an_earlier_dump_brings_no_pinned_malware_back(team: PostgresTeam) -> None:
     old = team.start("old", **ALWAYS_ASKS)
     download_through(old, BAD_LAMP)
     team.run("old", "store", "pin", "lamp==2.0")
@@ -279,7 +283,7 @@ def test_an_earlier_dump_brings_no_pinned_malware_back(team: Team) -> None:
 
 
 @pytest.mark.full
-def test_gc_deletes_only_the_objects_of_removed_pins(team: Team) -> None:
+def test_gc_deletes_only_the_objects_of_removed_pins(team: PostgresTeam) -> None:
     old = team.start("old")
     download_through(old, LAMP, BAD_LAMP)
     old.stop()
@@ -293,7 +297,7 @@ def test_gc_deletes_only_the_objects_of_removed_pins(team: Team) -> None:
 
 
 @pytest.mark.full
-def test_pinning_again_repairs_the_bucket(team: Team) -> None:
+def test_pinning_again_repairs_the_bucket(team: PostgresTeam) -> None:
     old = team.start("old")
     download_through(old, LAMP)
     old.stop()
@@ -303,7 +307,7 @@ def test_pinning_again_repairs_the_bucket(team: Team) -> None:
     assert objects(team, "uploads/pins") == [f"uploads/pins/{LAMP.sha256}/archive"]
 
 
-def test_a_server_that_lacks_a_pin_is_not_ok(team: Team) -> None:
+def test_a_server_that_lacks_a_pin_is_not_ok(team: PostgresTeam) -> None:
     old = team.start("old")
     download_through(old, LAMP)
     old.stop()
@@ -342,7 +346,7 @@ def has_desk(server: AnyNode) -> bool:
 
 
 def test_a_snapshot_is_imported_once_for_all_servers_and_members(
-    team: Team, snapshot: Path, tmp_path: Path
+    team: PostgresTeam, snapshot: Path, tmp_path: Path
 ) -> None:
     team.index.stop()
     one, two = team.start_running("one"), team.start_running("two")
@@ -369,7 +373,7 @@ def test_a_snapshot_is_imported_once_for_all_servers_and_members(
 
 
 @pytest.mark.full
-def test_a_snapshot_does_not_hide_an_outage(team: Team, snapshot: Path) -> None:
+def test_a_snapshot_does_not_hide_an_outage(team: PostgresTeam, snapshot: Path) -> None:
     team.run("old", "snapshot", "use", str(snapshot))
     old = team.start("old", **ALWAYS_ASKS)
     download_through(old, LAMP)
@@ -381,7 +385,9 @@ def test_a_snapshot_does_not_hide_an_outage(team: Team, snapshot: Path) -> None:
 
 
 @pytest.mark.full
-def test_a_closed_snapshot_hides_upstream_on_every_server(team: Team, snapshot: Path) -> None:
+def test_a_closed_snapshot_hides_upstream_on_every_server(
+    team: PostgresTeam, snapshot: Path
+) -> None:
     team.index.add("desk", wheel("desk", "99.0"))
     two = team.start_running("two")
     assert versions(two, "desk") == ["99.0"]
@@ -390,7 +396,9 @@ def test_a_closed_snapshot_hides_upstream_on_every_server(team: Team, snapshot: 
 
 
 @pytest.mark.full
-def test_a_new_server_is_not_ready_until_it_has_the_snapshots(team: Team, snapshot: Path) -> None:
+def test_a_new_server_is_not_ready_until_it_has_the_snapshots(
+    team: PostgresTeam, snapshot: Path
+) -> None:
     team.run("one", "snapshot", "use", str(snapshot))
     may_fetch, fetch = threading.Event(), team_pins.TeamPins.fetch
 
@@ -413,7 +421,7 @@ def test_a_new_server_is_not_ready_until_it_has_the_snapshots(team: Team, snapsh
 
 @pytest.mark.full
 def test_the_pins_and_snapshots_of_a_single_server_move_with_it(
-    blank: Team, snapshot: Path
+    blank: PostgresTeam, snapshot: Path
 ) -> None:
     alone = blank.start("one", **ALONE)
     assert download(alone, LAMP)[0] == 200
@@ -427,7 +435,7 @@ def test_the_pins_and_snapshots_of_a_single_server_move_with_it(
 
 
 def test_a_backup_from_an_empty_home_has_the_pins_and_snapshots(
-    team: Team, snapshot: Path, tmp_path: Path
+    team: PostgresTeam, snapshot: Path, tmp_path: Path
 ) -> None:
     team.run("one", "snapshot", "use", str(snapshot))
     team.run("job", "node", "backup", str(tmp_path / "team.tar"))
@@ -438,7 +446,7 @@ def test_a_backup_from_an_empty_home_has_the_pins_and_snapshots(
 
 @pytest.mark.full
 def test_an_earlier_dump_lists_a_snapshot_as_lost_and_keeps_its_files(
-    team: Team, snapshot: Path
+    team: PostgresTeam, snapshot: Path
 ) -> None:
     earlier = dump(team.database_url, team.folder / "team.dump")
     root = team.run("one", "snapshot", "use", str(snapshot))
@@ -454,7 +462,7 @@ def test_an_earlier_dump_lists_a_snapshot_as_lost_and_keeps_its_files(
 
 @pytest.mark.full
 def test_a_slow_import_does_not_undo_what_another_server_has_followed(
-    team: Team, snapshot: Path
+    team: PostgresTeam, snapshot: Path
 ) -> None:
     other, share = "bafkqaaa", team_pins.TeamPins.share
 
@@ -467,7 +475,7 @@ def test_a_slow_import_does_not_undo_what_another_server_has_followed(
     assert team.json("one", "config", "get", "followed_indexes") == [root, other]
 
 
-def test_two_sets_of_rules_never_have_one_serial(team: Team, snapshot: Path) -> None:
+def test_two_sets_of_rules_never_have_one_serial(team: PostgresTeam, snapshot: Path) -> None:
     """Only a server that cannot reach upstream tells members of the snapshots."""
     team.run("one", "snapshot", "use", str(snapshot))
     connected = team.start("connected")
@@ -485,12 +493,12 @@ def test_two_sets_of_rules_never_have_one_serial(team: Team, snapshot: Path) -> 
 
 
 @pytest.mark.full
-def test_what_stays_with_one_server_says_so(team: Team) -> None:
+def test_what_stays_with_one_server_says_so(team: PostgresTeam) -> None:
     for argv in (("mirror", "init", "--allow=lamp"), ("index", "publish")):
         assert "belongs to this server alone" in team.attempt("one", *argv).stderr
 
 
-def test_a_new_container_with_the_same_volume_is_the_same_server(team: Team) -> None:
+def test_a_new_container_with_the_same_volume_is_the_same_server(team: PostgresTeam) -> None:
     # The first cannot take itself off the list, as when it is killed.
     with (
         patch("socket.gethostname", return_value="3f9c1a"),
@@ -506,7 +514,7 @@ def test_a_new_container_with_the_same_volume_is_the_same_server(team: Team) -> 
     assert len(team.json("two", "team")["servers"]) == 2
 
 
-def test_the_json_api_finds_an_upload_of_another_server(team: Team) -> None:
+def test_the_json_api_finds_an_upload_of_another_server(team: PostgresTeam) -> None:
     one, two = team.start("one"), team.start("two")
     secret = team.publish(one)
     _, answer = get(two, "/pypi/acme/json", secret)

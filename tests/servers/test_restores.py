@@ -32,7 +32,7 @@ from tests.servers.postgres import (
     run_client,
     sql,
 )
-from tests.servers.teams import ACME, ALONE, BAD_LAMP, Team, download, get, versions
+from tests.servers.teams import ACME, ALONE, BAD_LAMP, PostgresTeam, download, get, versions
 
 from dpip.ipfs.archive import RemoteStoreError
 from dpip.store.bucket import connect
@@ -44,7 +44,7 @@ BLOCK = ("block", "lamp==2.0", "--why", "steals keys")
 LOOK = "changes of other servers"
 
 
-def with_rules(team: Team) -> LocalNode:
+def with_rules(team: PostgresTeam) -> LocalNode:
     """Start a server, with the private name acme and a block."""
     server = team.start("one")
     team.publish(server)
@@ -56,23 +56,23 @@ def keeps_the_rules(server: LocalNode) -> bool:
     return versions(server, "acme") == ["1.0"] and download(server, BAD_LAMP)[0] == 403
 
 
-def is_private(team: Team, server: LocalNode, name: str = "acme") -> bool:
+def is_private(team: PostgresTeam, server: LocalNode, name: str = "acme") -> bool:
     team.index.requests.clear()
     status, page = get(server, f"/simple/{name}/")
     assert status in {200, 404}, page
     return b"-99.0-" not in page and not team.index.count(f"/simple/{name}")
 
 
-def dump_of(team: Team) -> Path:
+def dump_of(team: PostgresTeam) -> Path:
     return dump(team.database_url, team.folder / "team.dump")
 
 
-def restore_and_start(team: Team, path: Path, **variables: Any) -> LocalNode:
+def restore_and_start(team: PostgresTeam, path: Path, **variables: Any) -> LocalNode:
     restore(team.database_url, path, "--clean")
     return team.start("new", **variables)
 
 
-def markers(team: Team) -> list[str]:
+def markers(team: PostgresTeam) -> list[str]:
     return [each["path"] for each in connect(team.archive_url).list(FOLDER).collect()]
 
 
@@ -86,7 +86,7 @@ def bucket_down(s3: S3Server) -> Iterator[None]:
         process.resume()
 
 
-def damage_the_copy(team: Team, home: str) -> None:
+def damage_the_copy(team: PostgresTeam, home: str) -> None:
     """Leave it as an earlier release did, if it started during a restore."""
     with closing(sqlite3.connect(team.folder / home / "state.db")) as copy, copy:
         copy.execute("DELETE FROM uploads")
@@ -96,14 +96,14 @@ def damage_the_copy(team: Team, home: str) -> None:
 # A restore that has not ended
 
 
-def by_section(team: Team, path: Path) -> Iterator[None]:
+def by_section(team: PostgresTeam, path: Path) -> Iterator[None]:
     restore(team.database_url, path, "--section=pre-data")
     for section in ("data", "post-data"):
         yield
         restore(team.database_url, path, f"--section={section}")
 
 
-def by_table(team: Team, path: Path) -> Iterator[None]:
+def by_table(team: PostgresTeam, path: Path) -> Iterator[None]:
     """Pause after the tables, after the rows of each, and before the last trigger."""
     url = team.database_url
     restore(url, path, "--section=pre-data")
@@ -113,7 +113,7 @@ def by_table(team: Team, path: Path) -> Iterator[None]:
         restore_entries(url, path, entries)
 
 
-def schema_first(team: Team, path: Path) -> Iterator[None]:
+def schema_first(team: PostgresTeam, path: Path) -> Iterator[None]:
     """As tools do that copy one table after the other. The triggers are there from the start."""
     url = team.database_url
     restore(url, path, "--schema-only")
@@ -122,7 +122,7 @@ def schema_first(team: Team, path: Path) -> Iterator[None]:
         restore_entries(url, path, [entry], "--data-only", "--disable-triggers")
 
 
-def psql_in_steps(team: Team, script: str) -> Iterator[str]:
+def psql_in_steps(team: PostgresTeam, script: str) -> Iterator[str]:
     """Run a plain dump in one psql, and yield each part of it that has been run."""
     command = client("psql", team.database_url, "--quiet", "--tuples-only", "--set=ON_ERROR_STOP=1")
     with subprocess.Popen(
@@ -146,7 +146,7 @@ def psql_in_steps(team: Team, script: str) -> Iterator[str]:
     ],
 )
 def test_a_new_server_waits_for_a_restore_and_a_running_one_keeps_its_copy(
-    team: Team, postgres: Postgres, restoring: Any
+    team: PostgresTeam, postgres: Postgres, restoring: Any
 ) -> None:
     running, path = with_rules(team), dump_of(team)
     # The database has to show it by itself.
@@ -169,7 +169,7 @@ def test_a_new_server_waits_for_a_restore_and_a_running_one_keeps_its_copy(
 @pytest.mark.full
 @pytest.mark.parametrize("options", [(), ("--clean",)], ids=["into a new database", "--clean"])
 def test_a_plain_dump_is_waited_for_after_each_statement(
-    team: Team, postgres: Postgres, options: tuple[str, ...]
+    team: PostgresTeam, postgres: Postgres, options: tuple[str, ...]
 ) -> None:
     running = with_rules(team)
     script = run_client("pg_dump", team.database_url, *options)
@@ -189,7 +189,9 @@ def test_a_plain_dump_is_waited_for_after_each_statement(
     assert versions(running, "lamp") == []
 
 
-def test_nothing_is_written_to_a_table_whose_trigger_a_restore_has_dropped(team: Team) -> None:
+def test_nothing_is_written_to_a_table_whose_trigger_a_restore_has_dropped(
+    team: PostgresTeam,
+) -> None:
     server = team.start("one")
     sql(team.database_url, "DROP TRIGGER note_change ON rulings")
     assert "may still be being restored" in team.attempt("one", *BLOCK).stderr
@@ -199,7 +201,9 @@ def test_nothing_is_written_to_a_table_whose_trigger_a_restore_has_dropped(team:
 
 @pytest.mark.full
 @pytest.mark.parametrize("missing", ["rows", "a row"])
-def test_no_server_follows_a_restore_that_has_skipped_rows(team: Team, missing: str) -> None:
+def test_no_server_follows_a_restore_that_has_skipped_rows(
+    team: PostgresTeam, missing: str
+) -> None:
     """Unless it is told otherwise, pg_restore goes on after an error."""
     running = with_rules(team)
     team.publish(running, wheel("acme", "1.1"))
@@ -218,7 +222,7 @@ def test_no_server_follows_a_restore_that_has_skipped_rows(team: Team, missing: 
 # A copy that differs from the database
 
 
-def test_a_copy_is_repaired_at_the_start(team: Team) -> None:
+def test_a_copy_is_repaired_at_the_start(team: PostgresTeam) -> None:
     with_rules(team).stop()
     damage_the_copy(team, "one")
     team.run("admin", "private", "token", "add", "later")
@@ -227,7 +231,7 @@ def test_a_copy_is_repaired_at_the_start(team: Team) -> None:
 
 @pytest.mark.full_except("from time to time")
 @pytest.mark.parametrize("check", ["from time to time", "store verify"])
-def test_the_copy_of_a_running_server_is_repaired(team: Team, check: str) -> None:
+def test_the_copy_of_a_running_server_is_repaired(team: PostgresTeam, check: str) -> None:
     with_rules(team).stop()
     team.run("two", "config", "list")
     server = team.start("two")
@@ -247,14 +251,14 @@ def test_the_copy_of_a_running_server_is_repaired(team: Team, check: str) -> Non
 
 
 @pytest.mark.full
-def test_verify_says_that_it_could_not_compare(team: Team, postgres: Postgres) -> None:
+def test_verify_says_that_it_could_not_compare(team: PostgresTeam, postgres: Postgres) -> None:
     with postgres.stopped():
         done = team.attempt("first", "store", "verify")
     assert (done.returncode, "was not compared" in done.stderr) == (9, True)
 
 
 @pytest.mark.full
-def test_no_backup_is_made_from_a_wrong_copy(team: Team, postgres: Postgres) -> None:
+def test_no_backup_is_made_from_a_wrong_copy(team: PostgresTeam, postgres: Postgres) -> None:
     with_rules(team).stop()
     damage_the_copy(team, "one")
     backup = str(team.folder / "nightly.tar")
@@ -266,7 +270,7 @@ def test_no_backup_is_made_from_a_wrong_copy(team: Team, postgres: Postgres) -> 
 
 
 @pytest.mark.full
-def test_no_database_is_written_from_a_wrong_copy(team: Team, postgres: Postgres) -> None:
+def test_no_database_is_written_from_a_wrong_copy(team: PostgresTeam, postgres: Postgres) -> None:
     with_rules(team).stop()
     team.run("first", "config", "list")
     team.database_url = postgres.database()
@@ -284,7 +288,7 @@ def test_no_database_is_written_from_a_wrong_copy(team: Team, postgres: Postgres
 
 @pytest.mark.full_except("running")
 @pytest.mark.parametrize("kind", ["new", "running", "restarted"])
-def test_an_earlier_dump_makes_no_name_public(team: Team, kind: str) -> None:
+def test_an_earlier_dump_makes_no_name_public(team: PostgresTeam, kind: str) -> None:
     team.run("first", "private", "token", "add", "bob")
     port = free_port()
     server = team.start("one", port)
@@ -326,7 +330,7 @@ def test_an_earlier_dump_makes_no_name_public(team: Team, kind: str) -> None:
 
 @pytest.mark.full
 def test_a_server_with_later_changes_learns_new_names_and_can_save_the_team(
-    team: Team, postgres: Postgres
+    team: PostgresTeam, postgres: Postgres
 ) -> None:
     path, running = dump_of(team), with_rules(team)
     restore(team.database_url, path, "--clean")
@@ -346,7 +350,7 @@ def test_a_server_with_later_changes_learns_new_names_and_can_save_the_team(
 @pytest.mark.full
 @pytest.mark.parametrize("revealed_by", ["the bucket", "the running server"])
 def test_an_earlier_backup_of_dpip_makes_no_name_public(
-    team: Team, postgres: Postgres, revealed_by: str
+    team: PostgresTeam, postgres: Postgres, revealed_by: str
 ) -> None:
     backup = str(team.folder / "nightly.tar")
     team.run("first", "node", "backup", backup)
@@ -364,7 +368,7 @@ def test_an_earlier_backup_of_dpip_makes_no_name_public(
 
 
 @pytest.mark.full
-def test_a_trial_of_a_backup_does_not_stop_the_team(team: Team, postgres: Postgres) -> None:
+def test_a_trial_of_a_backup_does_not_stop_the_team(team: PostgresTeam, postgres: Postgres) -> None:
     server, backup = with_rules(team), str(team.folder / "nightly.tar")
     team.run("one", "node", "backup", backup)
     team.run("trial", "node", "restore", backup, DPIP_DATABASE_URL=postgres.database())
@@ -374,7 +378,7 @@ def test_a_trial_of_a_backup_does_not_stop_the_team(team: Team, postgres: Postgr
 
 @pytest.mark.full_except("before the upload")
 @pytest.mark.parametrize("dumped", ["before the upload", "after the upload", "after giving back"])
-def test_names_that_were_given_back(team: Team, dumped: str) -> None:
+def test_names_that_were_given_back(team: PostgresTeam, dumped: str) -> None:
     server = team.start("one")
     for moment in ("before the upload", "after the upload", "after giving back"):
         if moment == dumped:
@@ -396,7 +400,7 @@ def test_names_that_were_given_back(team: Team, dumped: str) -> None:
     assert versions(team.start("one"), "acme") == ["99.0"]
 
 
-def test_a_start_reads_no_names_unless_the_database_is_behind(team: Team) -> None:
+def test_a_start_reads_no_names_unless_the_database_is_behind(team: PostgresTeam) -> None:
     with_rules(team).stop()
     with (
         patch.object(Markers, "find", autospec=True, side_effect=Markers.find) as find,
@@ -411,7 +415,7 @@ def test_a_start_reads_no_names_unless_the_database_is_behind(team: Team) -> Non
 
 @pytest.mark.full_except("a crash after the commit")
 @pytest.mark.parametrize("cause", ["an earlier release", "a crash after the commit"])
-def test_a_missing_marker_is_written(team: Team, cause: str) -> None:
+def test_a_missing_marker_is_written(team: PostgresTeam, cause: str) -> None:
     path, other = dump_of(team), team.start("other")
     with patch.object(RestoreDetector, "update", return_value=True):
         with_rules(team).stop()
@@ -425,7 +429,7 @@ def test_a_missing_marker_is_written(team: Team, cause: str) -> None:
     assert is_private(team, restore_and_start(team, path))
 
 
-def test_an_upload_is_acknowledged_only_with_its_marker(team: Team) -> None:
+def test_an_upload_is_acknowledged_only_with_its_marker(team: PostgresTeam) -> None:
     secret = team.run("first", "private", "token", "add", "ci", "--project=acme")
     path, server = dump_of(team), team.start("one")
     with patch.object(Markers, "write", side_effect=RemoteStoreError(0, "timed out")):
@@ -436,7 +440,7 @@ def test_an_upload_is_acknowledged_only_with_its_marker(team: Team) -> None:
 
 
 @pytest.mark.full
-def test_a_slow_marker_does_not_replace_a_later_one(team: Team) -> None:
+def test_a_slow_marker_does_not_replace_a_later_one(team: PostgresTeam) -> None:
     secret = team.run("first", "private", "token", "add", "slow", "--project=bolt")
     server, slow = team.start("one"), team.start("slow")
     is_writing, may_go_on = threading.Event(), threading.Event()
@@ -470,7 +474,7 @@ def test_a_slow_marker_does_not_replace_a_later_one(team: Team) -> None:
 @pytest.mark.parametrize(
     "content", [b"{", b'{"issued_at": 1e12, "routes": {"a b": "team"}, "made_public": {}}']
 )
-def test_a_damaged_marker_is_reported(team: Team, content: bytes) -> None:
+def test_a_damaged_marker_is_reported(team: PostgresTeam, content: bytes) -> None:
     path = dump_of(team)
     team.run("first", *BLOCK)
     connect(team.archive_url).put(markers(team)[0], content)
@@ -479,7 +483,7 @@ def test_a_damaged_marker_is_reported(team: Team, content: bytes) -> None:
 
 
 def test_without_the_bucket_servers_serve_and_take_blocks_and_revocations(
-    team: Team, s3: S3Server
+    team: PostgresTeam, s3: S3Server
 ) -> None:
     impatient = expiring(object_store=0.2)
     secret = team.run("first", "private", "token", "add", "bob")
@@ -500,7 +504,7 @@ def test_without_the_bucket_servers_serve_and_take_blocks_and_revocations(
 
 
 @pytest.mark.full
-def test_a_restore_is_noticed_when_the_bucket_is_back(team: Team) -> None:
+def test_a_restore_is_noticed_when_the_bucket_is_back(team: PostgresTeam) -> None:
     path = dump_of(team)
     with_rules(team).stop()
     restore(team.database_url, path, "--clean")

@@ -11,7 +11,7 @@ import psycopg
 import pytest
 from tests.features.identity.company import ALICE, TOOL, Company, may_read, post
 from tests.servers.postgres import Postgres, dump, restore
-from tests.servers.teams import Team, download, get, versions
+from tests.servers.teams import PostgresTeam, download, get, versions
 
 from dpip.features.identity.server.tokens import IdentityTokens
 from dpip.simple.upload import token_digest
@@ -19,20 +19,22 @@ from dpip.simple.upload import token_digest
 pytestmark = pytest.mark.process
 
 
-def count_changes(team: Team) -> int:
+def count_changes(team: PostgresTeam) -> int:
     with psycopg.connect(team.database_url) as database:
         return len(database.execute("SELECT 1 FROM dpip_changes").fetchall())
 
 
 @pytest.fixture
-def company(team: Team) -> Iterator[Company]:
+def company(team: PostgresTeam) -> Iterator[Company]:
     with Company(team.folder, **team.variables("server")) as running:
         running.trust_jobs()
         running.trust_people()
         yield running
 
 
-def test_a_token_begins_and_ends_at_once_on_every_server(team: Team, company: Company) -> None:
+def test_a_token_begins_and_ends_at_once_on_every_server(
+    team: PostgresTeam, company: Company
+) -> None:
     other = team.start("other")
     publish = f"uv publish --publish-url {company.url}/legacy/"
     assert (done := company.shell(publish, **company.on_ci("gitlab"))).returncode == 0, done.stderr
@@ -66,7 +68,7 @@ def test_hundreds_of_made_up_tokens_take_one_query(company: Company) -> None:
     assert list(filter(tokens.permissions, digests)) == [real]
 
 
-def test_a_renewal_reaches_every_server(team: Team, company: Company) -> None:
+def test_a_renewal_reaches_every_server(team: PostgresTeam, company: Company) -> None:
     other, secret = team.start("other"), company.join()
     company.let_tokens_expire()
     assert not may_read(other, secret)
@@ -76,7 +78,7 @@ def test_a_renewal_reaches_every_server(team: Team, company: Company) -> None:
 
 
 def test_tokens_outlast_an_outage_but_none_is_issued(
-    team: Team, company: Company, postgres: Postgres
+    team: PostgresTeam, company: Company, postgres: Postgres
 ) -> None:
     other, copied = team.start("other"), company.mint()
     other.run_tasks("changes of other servers", "short-lived tokens")
@@ -91,7 +93,7 @@ def test_tokens_outlast_an_outage_but_none_is_issued(
 
 
 @pytest.mark.full
-def test_an_earlier_dump_lists_the_lost_removals(team: Team, company: Company) -> None:
+def test_an_earlier_dump_lists_the_lost_removals(team: PostgresTeam, company: Company) -> None:
     company.join()
     earlier = dump(team.database_url, team.folder / "team.dump")
     company.run("server", "team", "remove", ALICE)
@@ -104,7 +106,7 @@ def test_an_earlier_dump_lists_the_lost_removals(team: Team, company: Company) -
     assert f"still missing: revoking the access of {ALICE}" in lost
 
 
-def test_a_callback_port_reaches_every_server(team: Team) -> None:
+def test_a_callback_port_reaches_every_server(team: PostgresTeam) -> None:
     other = team.start("two")
     add = ("private", "trust", "add", "--issuer=http://127.0.0.1:9", "--client-id=dpip")
     team.run("one", *add, "earlier", "--claim=roles=a")

@@ -18,7 +18,7 @@ from tests.lib.uploading import upload
 from tests.lib.waiting import until
 from tests.lib.wheels import wheel
 from tests.servers.postgres import sql
-from tests.servers.teams import ACME, BAD_LAMP, LAMP, Team, download, get, versions
+from tests.servers.teams import ACME, BAD_LAMP, LAMP, PostgresTeam, download, get, versions
 
 pytestmark = [pytest.mark.process, pytest.mark.full, pytest.mark.timeout(900)]
 EARLIER_COMMIT = "f013f475"
@@ -36,7 +36,9 @@ def earlier_code(tmp_path: Path) -> dict[str, Any]:
     return {"PYTHONPATH": os.pathsep.join(str(tmp_path / each) for each in export[3:])}
 
 
-def test_a_rolling_upgrade(blank: Team, earlier_code: dict[str, Any], tmp_path: Path) -> None:
+def test_a_rolling_upgrade(
+    blank: PostgresTeam, earlier_code: dict[str, Any], tmp_path: Path
+) -> None:
     team, ports = blank, {"one": free_port(), "two": free_port()}
     usual = {**expiring(silent_server=3), "DPIP_PAGE_MAX_AGE": "0"}
 

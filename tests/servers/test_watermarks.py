@@ -22,7 +22,7 @@ from tests.lib.uploading import upload
 from tests.lib.waiting import until
 from tests.lib.wheels import wheel
 from tests.servers.postgres import Postgres, sql
-from tests.servers.teams import ACME, BAD_LAMP, Team, download, versions
+from tests.servers.teams import ACME, BAD_LAMP, PostgresTeam, download, versions
 
 from dpip.node.shared_state.team_database import QUICK_ATTEMPTS, SLOW_ATTEMPT_ROUNDS
 from dpip.store.state.postgres import watermarks
@@ -33,13 +33,13 @@ pytestmark = pytest.mark.process
 PATIENT = expiring(silent_server=3600)
 
 
-def busy_server(team: Team) -> LocalNode:
+def busy_server(team: PostgresTeam) -> LocalNode:
     server = team.start("busy", **PATIENT)
     server.schedule_tasks("watermark")
     return server
 
 
-def idle_server(team: Team, **variables: Any) -> LocalNode:
+def idle_server(team: PostgresTeam, **variables: Any) -> LocalNode:
     server = team.start("idle", **variables)
     assert versions(server, "lamp") == ["1.0", "2.0"]
     return server
@@ -57,7 +57,7 @@ def whenever_a_writer_waits(action: Callable[[], object]) -> Any:
 
 
 def test_an_idle_server_knows_of_the_last_upload_before_an_outage(
-    team: Team, postgres: Postgres
+    team: PostgresTeam, postgres: Postgres
 ) -> None:
     busy, idle = busy_server(team), idle_server(team)
     with whenever_a_writer_waits(lambda: idle.run_tasks("watermark")):
@@ -67,7 +67,7 @@ def test_an_idle_server_knows_of_the_last_upload_before_an_outage(
 
 
 def test_an_idle_server_obeys_the_last_block_before_the_database_hangs(
-    team: Team, postgres: Postgres
+    team: PostgresTeam, postgres: Postgres
 ) -> None:
     idle = idle_server(team, **expiring(database_check=2))
     with whenever_a_writer_waits(lambda: idle.run_tasks("watermark")):
@@ -78,7 +78,7 @@ def test_an_idle_server_obeys_the_last_block_before_the_database_hangs(
 
 
 def test_an_upload_fails_if_the_database_is_lost_before_all_servers_know_of_it(
-    team: Team, postgres: Postgres
+    team: PostgresTeam, postgres: Postgres
 ) -> None:
     secret = team.run("admin", "private", "token", "add", "ci", "--project=acme")
     busy, idle = busy_server(team), idle_server(team)
@@ -94,7 +94,7 @@ def test_an_upload_fails_if_the_database_is_lost_before_all_servers_know_of_it(
 
 
 def test_a_silent_server_delays_one_change_and_counts_again_when_it_is_back(
-    team: Team, postgres: Postgres
+    team: PostgresTeam, postgres: Postgres
 ) -> None:
     idle = idle_server(team)
     argv = ("block", "first", "other", "--why", "steals keys")
@@ -109,7 +109,7 @@ def test_a_silent_server_delays_one_change_and_counts_again_when_it_is_back(
         assert download(idle, BAD_LAMP)[0] == 403
 
 
-def test_no_change_waits_for_a_server_that_was_stopped(team: Team) -> None:
+def test_no_change_waits_for_a_server_that_was_stopped(team: PostgresTeam) -> None:
     idle_server(team).stop()
     with whenever_a_writer_waits(lambda: pytest.fail("the writer waits")):
         team.run("admin", "block", "lamp", "--why", "steals keys", **PATIENT)
@@ -121,7 +121,7 @@ def test_no_change_waits_for_a_server_that_was_stopped(team: Team) -> None:
     ["rules route set acme-* private", f"private yank {ACME.filename}", "private extend lamp"],
 )
 def test_a_repeated_command_does_not_succeed_during_an_outage(
-    team: Team, postgres: Postgres, command: str
+    team: PostgresTeam, postgres: Postgres, command: str
 ) -> None:
     """The home has the change, but cannot tell whether the other servers have it too."""
     team.publish(busy_server(team), **PATIENT)
@@ -137,7 +137,7 @@ def test_a_repeated_command_does_not_succeed_during_an_outage(
 @pytest.mark.parametrize("command", ["private token remove ci", "team remove ci"])
 @pytest.mark.parametrize("home", ["admin", "busy"], ids=["without a node", "through the node"])
 def test_a_repeated_revocation_does_not_look_done_during_an_outage(
-    team: Team, postgres: Postgres, command: str, home: str
+    team: PostgresTeam, postgres: Postgres, command: str, home: str
 ) -> None:
     team.publish(busy_server(team), **PATIENT)
     team.run(home, *command.split(), **PATIENT)
@@ -148,7 +148,7 @@ def test_a_repeated_revocation_does_not_look_done_during_an_outage(
 
 
 def test_a_repeated_import_does_not_succeed_during_an_outage(
-    team: Team, postgres: Postgres
+    team: PostgresTeam, postgres: Postgres
 ) -> None:
     busy_server(team)
     old_index = team.enter_context(FixtureIndex())
@@ -162,7 +162,7 @@ def test_a_repeated_import_does_not_succeed_during_an_outage(
 
 
 def test_a_change_fails_if_a_failover_loses_it_while_the_writer_waits(
-    team: Team, postgres: Postgres
+    team: PostgresTeam, postgres: Postgres
 ) -> None:
     idle_server(team).run_tasks("watermark")
     replicas = [postgres.database(copy_of=team.database_url)]
@@ -181,7 +181,7 @@ def test_a_change_fails_if_a_failover_loses_it_while_the_writer_waits(
 
 
 def test_a_server_that_is_busy_applying_rules_notices_that_the_database_is_back(
-    team: Team, postgres: Postgres
+    team: PostgresTeam, postgres: Postgres
 ) -> None:
     idle = idle_server(team, **expiring(database_check=2))
     with whenever_a_writer_waits(lambda: idle.run_tasks("watermark")):
@@ -209,7 +209,7 @@ def test_a_server_that_is_busy_applying_rules_notices_that_the_database_is_back(
 
 
 def test_a_server_counts_again_after_a_failover_has_lost_its_watermark(
-    team: Team, postgres: Postgres
+    team: PostgresTeam, postgres: Postgres
 ) -> None:
     idle = idle_server(team)
     idle.run_tasks("watermark")
@@ -224,7 +224,7 @@ def test_a_server_counts_again_after_a_failover_has_lost_its_watermark(
 
 
 def test_a_server_that_cannot_write_says_so_once_and_tries_rarely(
-    team: Team, caplog: pytest.LogCaptureFixture
+    team: PostgresTeam, caplog: pytest.LogCaptureFixture
 ) -> None:
     name = team.database_url.rpartition("/")[2]
     sql(team.database_url, f"ALTER DATABASE {name} SET default_transaction_read_only = on")
@@ -236,7 +236,9 @@ def test_a_server_that_cannot_write_says_so_once_and_tries_rarely(
     assert caplog.text.count("cannot write to the database") == 1
 
 
-def test_no_change_waits_for_the_servers_in_a_backup(team: Team, postgres: Postgres) -> None:
+def test_no_change_waits_for_the_servers_in_a_backup(
+    team: PostgresTeam, postgres: Postgres
+) -> None:
     idle, backup = idle_server(team), str(team.folder / "nightly.tar")
     team.run("admin", "node", "backup", backup)
     idle.stop()

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import json
 import os
 import subprocess
@@ -14,10 +13,10 @@ from typing import Any
 from unittest.mock import patch
 
 from tests.features.identity.issuer import CLIENT_ID, RUNNER_SECRET, Issuer
-from tests.lib.fixture_index import FixtureIndex
-from tests.lib.nodes import AnyNode, Done, LocalNode, dpip, node
+from tests.lib.nodes import AnyNode, Done
 from tests.lib.ports import free_port
 from tests.lib.programs import INSTALLED_DPIP, require
+from tests.lib.team import Team
 from tests.lib.uploading import upload
 from tests.lib.wheels import Archive, wheel
 from tests.servers.teams import get
@@ -55,14 +54,12 @@ def _browse(link: str) -> None:
         error.close()
 
 
-class Company(contextlib.ExitStack[bool | None]):
-    """Homes have names. `of_server` are further variables for the home "server"."""
+class Company(Team):
+    """A team with an issuer and HTTPS. `of_server` are further variables for the home "server"."""
 
     def __init__(self, folder: Path, **of_server: str) -> None:
-        super().__init__()
-        self.folder = folder
+        super().__init__(folder)
         self.issuer = self.enter_context(Issuer())
-        self.index = self.enter_context(FixtureIndex())
         self.index.add("lamp", LAMP)
         certificate = certificate_for([HOST], folder / "tls")
         self.authority = folder / "authority.pem"
@@ -81,25 +78,14 @@ class Company(contextlib.ExitStack[bool | None]):
 
     def variables(self, home: str) -> dict[str, str]:
         bundles = ("PIP_CERT", "SSL_CERT_FILE", "REQUESTS_CA_BUNDLE", "CURL_CA_BUNDLE")
-        return {
-            "DPIP_HOME": str(self.folder / home),
-            "DPIP_INDEX_URL": self.index.url,
+        return super().variables(home) | {
             **dict.fromkeys(bundles, str(self.authority)),
             **(self._of_server if home == "server" else {}),
         }
 
-    def start(self, home: str, **variables: str) -> LocalNode:
-        variables = self.variables(home) | variables
-        return self.enter_context(node(self.folder / home, port=0, **variables))
-
     def attempt(self, home: str, *argv: str, **variables: str) -> Done:
         with patch("webbrowser.open", _browse):
-            return dpip(*argv, **self.variables(home) | {"BROWSER": "any"} | variables)
-
-    def run(self, home: str, *argv: str, **variables: str) -> str:
-        done = self.attempt(home, *argv, **variables)
-        assert done.returncode == 0, done.stderr
-        return done.stdout.strip()
+            return super().attempt(home, *argv, **{"BROWSER": "any"} | variables)
 
     def refusal(self, home: str, *argv: str, **variables: str) -> str:
         # A `dpip join` that wrongly succeeds must not set up the developer's own tools and shells.
