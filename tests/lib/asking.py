@@ -3,16 +3,23 @@
 from __future__ import annotations
 
 import http.client
+import json
 from dataclasses import dataclass
+from typing import Any
 
 JSON = "application/vnd.pypi.simple.v1+json"
 
 
 @dataclass(frozen=True)
 class Answer:
+    """A response. The names of its headers are in lower case."""
+
     status: int
     headers: dict[str, str]
     body: bytes
+
+    def json(self) -> Any:
+        return json.loads(self.body)
 
 
 def ask(

@@ -25,6 +25,7 @@ from unittest.mock import patch
 
 import pytest
 from tests.lib import programs, surroundings, warm_start
+from tests.lib.asking import Answer, ask
 from tests.lib.in_process import NodeThread
 
 from dpip import settings
@@ -44,6 +45,12 @@ class AnyNode:
     @property
     def simple(self) -> str:
         return f"{self.url}/simple/"
+
+    def ask(
+        self, path: str, *, method: str = "GET", body: bytes | None = None, **headers: str
+    ) -> Answer:
+        """Send a request. In the name of a header, `_` stands for `-`. Pages come as JSON."""
+        return ask(self.url, path, method=method, body=body, **headers)
 
     def stop(self) -> object:
         """Stop the node gracefully, and wait for that."""

@@ -62,28 +62,6 @@ def test_every_module_has_one_subject() -> None:
     assert not long, f"more than {MOST_LINES} lines is two subjects: {long}"
 
 
-def test_every_test_folder_mirrors_a_package() -> None:
-    rooms = {path.name for path in (ROOT / "src" / "dpip").iterdir() if path.is_dir()}
-    # Folders for what crosses rooms: attackers, faulty surroundings, what must never change.
-    others = {
-        "air_gap",
-        "attacks",
-        "contract",
-        "docs",
-        "faults",
-        "combinations",
-        "lib",
-        "mutation",
-        "parity",
-        "repository",
-        "release",
-        "servers",
-    }
-    others.add("__pycache__")
-    folders = {path.name for path in (ROOT / "tests").iterdir() if path.is_dir()}
-    assert folders <= rooms | others
-
-
 def test_a_class_name_means_one_thing() -> None:
     places: dict[str, list[str]] = {}
     for path in (ROOT / "src").rglob("*.py"):

@@ -22,7 +22,7 @@ LAMP, BAD_LAMP = wheel("lamp", "1.0"), wheel("lamp", "2.0")
 
 
 class PostgresTeam(Team):
-    """All homes share one database and one bucket. Upstream has lamp, and a stranger's acme 99.0."""
+    """Its homes share a database and a bucket. Upstream has lamp, and a stranger's acme 99.0."""
 
     def __init__(self, folder: Path, postgres: Postgres, s3: S3Server) -> None:
         super().__init__(folder)
