@@ -25,7 +25,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from tests.features.peers.transfer.lab import CLUSTER, SWITCH, CountingIndex, Lab, Machine
+from tests.features.peers.transfer.lab import CLUSTER, SWITCH, CountingIndex, Lab, LabNode
 from tests.lib import programs
 from tests.lib.wheels import Archive, wheel
 
@@ -53,27 +53,27 @@ SETTLE = 20.0
 """Seconds for the announcements of new nodes to end."""
 
 
-def processor_time(machine: Machine) -> float:
+def processor_time(machine: LabNode) -> float:
     """Return the seconds that a node has run."""
     fields = Path(f"/proc/{machine.node.pid}/stat").read_text().rpartition(")")[2].split()
     return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
 
-def private_memory(machine: Machine) -> float:
+def private_memory(machine: LabNode) -> float:
     """Return the megabytes that a node shares with no other process."""
     text = Path(f"/proc/{machine.node.pid}/smaps_rollup").read_text()
     return sum(map(int, re.findall(r"Private_\w+: +(\d+)", text))) * 1024 / 1e6
 
 
-def idle(machines: list[Machine], seconds: float) -> list[str]:
+def idle(machines: list[LabNode], seconds: float) -> list[str]:
     """Return traffic, processor time and memory of nodes that have nothing to do."""
     if not seconds:
         return ["", "", ""]
     time.sleep(SETTLE)
-    sent, used = sum(map(Machine.sent_bytes, machines)), sum(map(processor_time, machines))
+    sent, used = sum(map(LabNode.sent_bytes, machines)), sum(map(processor_time, machines))
     time.sleep(seconds)
     return [
-        f"{(sum(map(Machine.sent_bytes, machines)) - sent) / seconds:.0f}",
+        f"{(sum(map(LabNode.sent_bytes, machines)) - sent) / seconds:.0f}",
         f"{100 * (sum(map(processor_time, machines)) - used) / seconds / len(machines):.2f}",
         f"{statistics.median(map(private_memory, machines)):.1f}",
     ]
@@ -94,7 +94,7 @@ def measure(count: int, mode: str, args: argparse.Namespace) -> list[str]:
         if has_faults:
             machines[1].slow_down()
         at_rest = idle(machines, args.idle if mode in {"lan", "cluster"} else 0)
-        started, sent = time.monotonic(), sum(map(Machine.sent_bytes, machines))
+        started, sent = time.monotonic(), sum(map(LabNode.sent_bytes, machines))
         copies = lab.download(archives, kill=count // 10 if has_faults else 0)
         load = os.getloadavg()[0]
         by_faulty = sum(lab.index.by_address[one.address] for one in machines[:2])
@@ -102,20 +102,20 @@ def measure(count: int, mode: str, args: argparse.Namespace) -> list[str]:
             *(str(count), mode, f"{copies:.2f}"),
             f"{copies * by_faulty / lab.index.file_bytes:.2f}" if has_faults else "",
             f"{time.monotonic() - started:.1f}",
-            f"{(sum(map(Machine.sent_bytes, machines)) - sent) / 1e6:.0f}",
+            f"{(sum(map(LabNode.sent_bytes, machines)) - sent) / 1e6:.0f}",
             *at_rest,
             idle(machines, 1)[2] if any(at_rest) else "",
             f"{load:.0f}",
         ]
 
 
-def peak_memory(machine: Machine) -> float:
+def peak_memory(machine: LabNode) -> float:
     """Return the most megabytes that a node has had in memory."""
     text = Path(f"/proc/{machine.node.pid}/status").read_text()
     return int(text.partition("VmHWM:")[2].split()[0]) * 1024 / 1e6
 
 
-def ask_for(machine: Machine, archive: Archive, index: CountingIndex, way: str) -> None:
+def ask_for(machine: LabNode, archive: Archive, index: CountingIndex, way: str) -> None:
     """Have pip or uv get the wheel of a second index through the node of a machine."""
     (folder := machine.home.with_suffix(".project")).mkdir()
     url = f"{index.origin}/packages/{archive.filename}"

@@ -48,7 +48,7 @@ from tests.air_gap.random_cases import (
     requirements_of,
     source_tree,
 )
-from tests.air_gap.world import AirGapMachine, World
+from tests.air_gap.world import AirGap, AirGapMachine
 from tests.lib import programs
 from tests.lib.isolation import isolate
 from tests.lib.network import COMPANY, PUBLIC, PUBLIC_FILES
@@ -113,7 +113,7 @@ def verdict_in(output: str, exit_code: int) -> str:
 class Story:
     """One case, from the lock file to the install behind the gap. A fault is an AssertionError."""
 
-    def __init__(self, world: World, seed: int) -> None:
+    def __init__(self, world: AirGap, seed: int) -> None:
         self.world = world
         self.chance = random.Random(seed)
         self.case, self.index = random_case(self.chance)
@@ -458,7 +458,7 @@ def main() -> int:
         with (
             tempfile.TemporaryDirectory() as folder,
             contextlib.redirect_stdout(log),
-            World(Path(folder)) as world,
+            AirGap(Path(folder)) as world,
         ):
             story = Story(world, seed)
             try:

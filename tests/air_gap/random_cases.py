@@ -129,7 +129,7 @@ def source_archive(
 
 
 class PublicIndex(FixtureIndex):
-    """Answers in the place of PyPI, as a host of a `World`."""
+    """Answers in the place of PyPI, as a host of an `AirGap`."""
 
     def __call__(self, request: Request) -> Response:
         match request.path.split("/")[1:]:

@@ -10,17 +10,17 @@ from dataclasses import dataclass
 import pytest
 from tests.air_gap import pytorch
 from tests.air_gap.projects import INSTALL, LOCK, SOURCES, THROUGH_DPIP, Dependency, project
-from tests.air_gap.world import DESK, LAMP, SAFE, AirGapMachine, World
+from tests.air_gap.world import DESK, LAMP, SAFE, AirGap, AirGapMachine
 
 pytestmark = [pytest.mark.process, pytest.mark.full, pytest.mark.timeout(900)]
 OF_INDEXES = [SOURCES[name] for name in ("PyPI", "second index", "source archive")]
 
 
 @dataclass
-class Team:
+class ClosedTeam:
     """A closed `server` at `url`, with a snapshot from a `connected` machine."""
 
-    world: World
+    world: AirGap
     connected: AirGapMachine
     server: AirGapMachine
     url: str
@@ -38,9 +38,9 @@ class Team:
 
 
 @pytest.fixture(scope="module")
-def team(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Team]:
-    with World(tmp_path_factory.mktemp("team")) as world:
-        team = Team(world, world.connected("open"), *world.closed_server())
+def team(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClosedTeam]:
+    with AirGap(tmp_path_factory.mktemp("team")) as world:
+        team = ClosedTeam(world, world.connected("open"), *world.closed_server())
         team.locked("uv", *SOURCES.values())
         team.connected.run(f"dpip snapshot create --include-private -o {world.folder}/all.car")
         team.server.run(f"dpip snapshot use --include-private {world.folder}/all.car")
@@ -48,7 +48,7 @@ def team(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Team]:
         yield team
 
 
-def test_a_member_installs_with_plain_tools(team: Team) -> None:
+def test_a_member_installs_with_plain_tools(team: ClosedTeam) -> None:
     files, expected = team.locked("uv", *OF_INDEXES)
     member = team.member("plain")
     member.write(files)
@@ -60,7 +60,7 @@ def test_a_member_installs_with_plain_tools(team: Team) -> None:
         assert member.installed() == {"desk 1.0 by PyPI", "safe 1.0 by the company"}
 
 
-def test_an_image_installs_with_the_lines_of_the_guide(team: Team) -> None:
+def test_an_image_installs_with_the_lines_of_the_guide(team: ClosedTeam) -> None:
     files, expected = team.locked("uv", *OF_INDEXES)
     image = team.world.image(team.url)
     image.write(files)
@@ -74,7 +74,7 @@ def test_an_image_installs_with_the_lines_of_the_guide(team: Team) -> None:
         assert "lamp 1.0+cpu by PyTorch" in image.installed()
 
 
-def test_poetry_gets_a_private_package_from_a_primary_source(team: Team) -> None:
+def test_poetry_gets_a_private_package_from_a_primary_source(team: ClosedTeam) -> None:
     text = project("poetry", SOURCES["private index"])["pyproject.toml"]
     team.connected.run("rm -f *")
     team.connected.write({"pyproject.toml": text.replace("explicit", "primary")})
@@ -85,7 +85,7 @@ def test_poetry_gets_a_private_package_from_a_primary_source(team: Team) -> None
     assert team.server.installed() == {"safe 1.0 by the company"}
 
 
-def test_a_server_on_all_addresses_is_also_the_index_on_loopback(team: Team) -> None:
+def test_a_server_on_all_addresses_is_also_the_index_on_loopback(team: ClosedTeam) -> None:
     team.server.start_afresh()
     team.server.write(project("uv"))
     team.server.run(f"dpip run -- uv add --index team={team.url}/private/ safe")
@@ -93,7 +93,9 @@ def test_a_server_on_all_addresses_is_also_the_index_on_loopback(team: Team) -> 
 
 
 @pytest.mark.parametrize("tool", INSTALL)
-def test_a_failed_install_names_what_is_missing_and_how_to_get_it(team: Team, tool: str) -> None:
+def test_a_failed_install_names_what_is_missing_and_how_to_get_it(
+    team: ClosedTeam, tool: str
+) -> None:
     files, _ = team.locked(tool, Dependency("rug"))
     team.server.run("rm -f *")
     team.server.start_afresh()
@@ -102,7 +104,7 @@ def test_a_failed_install_names_what_is_missing_and_how_to_get_it(team: Team, to
     assert re.search("dpip: not available offline: .*rug.*; run `dpip snapshot create", output)
 
 
-def test_a_member_prefetches_from_the_snapshot(team: Team) -> None:
+def test_a_member_prefetches_from_the_snapshot(team: ClosedTeam) -> None:
     member = team.member("traveller")
     member.write(project("pip", *SOURCES.values()))
     check = "dpip prefetch --check --json 2>/dev/null"
@@ -116,7 +118,7 @@ def test_a_member_prefetches_from_the_snapshot(team: Team) -> None:
     assert json.loads(member.run(check, fails=True))["projects"] == [answer]
 
 
-def test_the_check_of_a_member_counts_what_the_server_can_give_it(team: Team) -> None:
+def test_the_check_of_a_member_counts_what_the_server_can_give_it(team: ClosedTeam) -> None:
     wheels = [SOURCES[name] for name in ("PyPI", "second index", "private index", "URL")]
     files, _ = team.locked("uv", *wheels)
     member = team.member("new")
@@ -131,7 +133,7 @@ def test_the_check_of_a_member_counts_what_the_server_can_give_it(team: Team) ->
         team.server.run("dpip node start")
 
 
-def test_a_lock_that_plain_uv_has_written_from_a_snapshot_is_reported(team: Team) -> None:
+def test_a_lock_that_plain_uv_has_written_from_a_snapshot_is_reported(team: ClosedTeam) -> None:
     member = team.member("careless")
     member.write(team.locked("uv", SOURCES["PyPI"])[0])
     assert "lead nowhere" not in member.run(THROUGH_DPIP["uv"])
@@ -139,7 +141,7 @@ def test_a_lock_that_plain_uv_has_written_from_a_snapshot_is_reported(team: Team
     assert "lead nowhere" in member.run(THROUGH_DPIP["uv"])
 
 
-def test_poetry_is_warned_that_a_new_lock_may_name_the_wrong_index(team: Team) -> None:
+def test_poetry_is_warned_that_a_new_lock_may_name_the_wrong_index(team: ClosedTeam) -> None:
     files = project("poetry", Dependency("safe", "", "https://other.example/simple"))
     team.server.run("rm -f *")
     team.server.start_afresh()

@@ -7,7 +7,7 @@ import re
 
 import pytest
 from tests.air_gap import pytorch
-from tests.air_gap.world import STOOL_URL, VASE, AirGapMachine, World, sources_of, stool_commit
+from tests.air_gap.world import STOOL_URL, VASE, AirGap, AirGapMachine, sources_of, stool_commit
 from tests.lib import programs
 from tests.lib.network import COMPANY, FORGE, PUBLIC_FILES, Request, Response
 from tests.lib.wheels import Wheel
@@ -32,7 +32,7 @@ def advised(output: str) -> str:
     return "\n".join(re.findall("`(dpip [^`]*)`", line)).replace("FILE", "../../a.car")
 
 
-def test_tox_runs_after_the_advice_about_its_file_and_one_snapshot(world: World) -> None:
+def test_tox_runs_after_the_advice_about_its_file_and_one_snapshot(world: AirGap) -> None:
     connected = with_tox(world.connected("connected"), "lamp")
     said = connected.run("dpip prefetch")
     assert "warning: tox.ini asks for packages that are not included" in said
@@ -49,7 +49,7 @@ def test_tox_runs_after_the_advice_about_its_file_and_one_snapshot(world: World)
 
 
 @pytest.mark.full
-def test_the_advice_after_a_failed_run_brings_every_kind_of_requirement(world: World) -> None:
+def test_the_advice_after_a_failed_run_brings_every_kind_of_requirement(world: AirGap) -> None:
     # Like PyPI, it then offers no metadata file for a source archive.
     world.pypi.metadata = "no"
     deps = [f"--extra-index-url {pytorch.INDEX}", "lamp==1.0+cpu", "chair", "rug"]
@@ -76,7 +76,7 @@ def test_the_advice_after_a_failed_run_brings_every_kind_of_requirement(world: W
 
 
 @pytest.mark.full
-def test_the_hooks_of_pre_commit_run_after_the_advice(world: World) -> None:
+def test_the_hooks_of_pre_commit_run_after_the_advice(world: AirGap) -> None:
     hook = "- {id: look, name: look, language: python, entry: python -c 'import lint; import bulb'}"
     files = {**sources_of(Wheel("lint", "1.0", "git")), ".pre-commit-hooks.yaml": hook}
     world.forge.commit("maker/lint", files, tag="v1.0")
@@ -94,7 +94,7 @@ def test_the_hooks_of_pre_commit_run_after_the_advice(world: World) -> None:
 
 
 @pytest.mark.full
-def test_additions_obey_the_rules_and_can_be_dropped(world: World) -> None:
+def test_additions_obey_the_rules_and_can_be_dropped(world: AirGap) -> None:
     machine = world.connected("connected")
     machine.write({"requirements.txt": "desk"})
     install = f"uv pip install lamp safe --index https://{COMPANY}/simple"
@@ -128,7 +128,7 @@ def test_additions_obey_the_rules_and_can_be_dropped(world: World) -> None:
 
 
 @pytest.mark.full
-def test_additions_and_the_pip_section_of_conda_reach_a_wheelhouse(world: World) -> None:
+def test_additions_and_the_pip_section_of_conda_reach_a_wheelhouse(world: AirGap) -> None:
     connected = with_tox(world.connected("connected"), "lamp", "chair")
     connected.write({"environment.yml": "dependencies:\n- pip\n- pip:\n  - rug\n"})
     connected.run("dpip prefetch -- tox")
@@ -141,7 +141,7 @@ def test_additions_and_the_pip_section_of_conda_reach_a_wheelhouse(world: World)
     closed.run(f"{variables}\nuv pip install lamp")
 
 
-def with_a_newer_lamp(world: World) -> AirGapMachine:
+def with_a_newer_lamp(world: AirGap) -> AirGapMachine:
     """Return a laptop whose node has lamp 1.0, while PyPI has 2.0 and lets tools cache it."""
 
     def cacheable(request: Request) -> Response:
@@ -158,7 +158,7 @@ def with_a_newer_lamp(world: World) -> AirGapMachine:
 
 @pytest.mark.full_except("pip")
 @pytest.mark.parametrize("tool", ["pip", "old-pip", "tox"])
-def test_what_pip_has_taken_from_its_cache_installs_offline(world: World, tool: str) -> None:
+def test_what_pip_has_taken_from_its_cache_installs_offline(world: AirGap, tool: str) -> None:
     laptop = with_a_newer_lamp(world)
     if tool == "tox":
         with_tox(laptop, "lamp>=2")
@@ -174,7 +174,7 @@ def test_what_pip_has_taken_from_its_cache_installs_offline(world: World, tool: 
 
 
 @pytest.mark.full
-def test_what_uv_has_taken_from_its_cache_gets_a_warning_and_true_advice(world: World) -> None:
+def test_what_uv_has_taken_from_its_cache_gets_a_warning_and_true_advice(world: AirGap) -> None:
     laptop = with_a_newer_lamp(world)
     laptop.write({"install.sh": "uv pip install --reinstall 'lamp>=2'"})
     laptop.run("sh install.sh; dpip run -- sh install.sh")
@@ -192,7 +192,7 @@ def test_what_uv_has_taken_from_its_cache_gets_a_warning_and_true_advice(world: 
 
 
 @pytest.mark.full
-def test_the_advice_for_a_project_without_a_lock_file_says_to_lock_it(world: World) -> None:
+def test_the_advice_for_a_project_without_a_lock_file_says_to_lock_it(world: AirGap) -> None:
     requires = """['desk', 'saw; sys_platform == "win32"']"""
     files = {"pyproject.toml": f"[project]\nname = 'p'\nversion = '1'\ndependencies = {requires}"}
     (connected := world.connected("connected")).write(files)
@@ -206,7 +206,7 @@ def test_the_advice_for_a_project_without_a_lock_file_says_to_lock_it(world: Wor
 
 
 @pytest.mark.full
-def test_the_advice_for_a_script_is_not_about_the_project_around_it(world: World) -> None:
+def test_the_advice_for_a_script_is_not_about_the_project_around_it(world: AirGap) -> None:
     files = {
         "pyproject.toml": "[project]\nname = 'p'\nversion = '1'\ndependencies = ['desk']",
         "script.py": "# /// script\n# dependencies = ['saw']\n# ///\nimport saw",

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import pytest
 from tests.air_gap.projects import SOURCES, project
-from tests.air_gap.world import World
+from tests.air_gap.world import AirGap
 from tests.lib.wheels import Wheel
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(600)]
 
 
-def test_a_pdm_project_with_a_cutoff_crosses(world: World) -> None:
+def test_a_pdm_project_with_a_cutoff_crosses(world: AirGap) -> None:
     # The build of the source archive needs saw, and must not get this one.
     world.pypi.wheels.append(Wheel("saw", "2.0", "PyPI", uploaded="2022-01-01T12:00:00Z"))
     text = project("pdm", SOURCES["PyPI"], SOURCES["source archive"])["pyproject.toml"]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 from tests.air_gap.projects import SOURCES, project
-from tests.air_gap.world import DESK, VASE, World
+from tests.air_gap.world import DESK, VASE, AirGap
 from tests.lib.wheels import Wheel
 
 pytestmark = [pytest.mark.process, pytest.mark.full, pytest.mark.timeout(600)]
@@ -14,7 +14,7 @@ pytestmark = [pytest.mark.process, pytest.mark.full, pytest.mark.timeout(600)]
     "remaining", [[], [Wheel("desk", "2.0", "PyPI")]], ids=["project", "release"]
 )
 def test_poetry_installs_a_deleted_release_unless_it_is_blocked(
-    world: World, remaining: list[Wheel]
+    world: AirGap, remaining: list[Wheel]
 ) -> None:
     machine = world.connected("laptop")
     machine.write(project("poetry", SOURCES["PyPI"]))
@@ -31,7 +31,7 @@ def test_poetry_installs_a_deleted_release_unless_it_is_blocked(
     assert "steals" in machine.run("dpip run -- poetry install", fails=True)
 
 
-def test_a_pruned_nightly_installs_by_its_url_once_it_is_pinned(world: World) -> None:
+def test_a_pruned_nightly_installs_by_its_url_once_it_is_pinned(world: AirGap) -> None:
     machine = world.connected("laptop")
     machine.write(project("pip", SOURCES["URL"]))
     machine.run("dpip install -r requirements.txt")
@@ -43,7 +43,7 @@ def test_a_pruned_nightly_installs_by_its_url_once_it_is_pinned(world: World) ->
     assert machine.installed() == {"vase 1.0+cpu by a nightly build"}
 
 
-def test_a_deleted_release_is_packed_by_its_lock(world: World) -> None:
+def test_a_deleted_release_is_packed_by_its_lock(world: AirGap) -> None:
     machine = world.connected("laptop")
     machine.write(project("uv", SOURCES["PyPI"]))
     machine.run("dpip run -- uv sync")

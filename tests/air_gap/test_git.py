@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import pytest
 from tests.air_gap.projects import LOCK, SOURCES, THROUGH_DPIP, Dependency, project
-from tests.air_gap.world import STOOL_URL, World, stool_commit
+from tests.air_gap.world import STOOL_URL, AirGap, stool_commit
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(600)]
 
 
 @pytest.mark.parametrize("tool", LOCK)
-def test_a_locked_commit_installs_after_its_branch_has_moved(world: World, tool: str) -> None:
+def test_a_locked_commit_installs_after_its_branch_has_moved(world: AirGap, tool: str) -> None:
     branch = Dependency("stool", f" @ git+{STOOL_URL}@main")
     connected = world.connected("connected")
     connected.write(project(tool, SOURCES["git"] if tool == "pip" else branch))
@@ -35,7 +35,7 @@ def test_a_locked_commit_installs_after_its_branch_has_moved(world: World, tool:
         assert newer in connected.files()["uv.lock"]
 
 
-def test_resolve_and_pack_read_the_stored_commit(world: World) -> None:
+def test_resolve_and_pack_read_the_stored_commit(world: AirGap) -> None:
     connected = world.connected("connected")
     connected.write(project("uv", Dependency("stool", f" @ git+{STOOL_URL}@main")))
     connected.run("uv lock; dpip snapshot create -o ../../a.car")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from tests.air_gap import pytorch
 from tests.air_gap.projects import THROUGH_DPIP, Dependency, project
-from tests.air_gap.world import STOOL_URL, AirGapMachine, World, sources_of, stool_commit
+from tests.air_gap.world import STOOL_URL, AirGap, AirGapMachine, sources_of, stool_commit
 from tests.lib.network import COMPANY, FORGE
 from tests.lib.wheels import Wheel
 
@@ -15,7 +15,7 @@ BENCH_URL = f"https://{FORGE}/joiner/bench"
 UV_PIP = "dpip run -- uv pip install -r requirements.txt"
 
 
-def release(world: World, name: str, maker: str, *requires: str, tag: str = "") -> str:
+def release(world: AirGap, name: str, maker: str, *requires: str, tag: str = "") -> str:
     """Commit a project whose wheel says who made it; return the commit."""
     wheel = Wheel(name, "1.0", maker, more_metadata=tuple(f"Requires-Dist: {x}" for x in requires))
     files = sources_of(wheel)
@@ -23,7 +23,7 @@ def release(world: World, name: str, maker: str, *requires: str, tag: str = "") 
     return world.forge.commit(f"joiner/{name}", files, tag)
 
 
-def cross(world: World, connected: AirGapMachine, options: str = "") -> AirGapMachine:
+def cross(world: AirGap, connected: AirGapMachine, options: str = "") -> AirGapMachine:
     connected.run(f"dpip snapshot create -o ../../a.car {options}")
     closed = world.closed("closed")
     closed.write(connected.files())
@@ -34,7 +34,7 @@ def cross(world: World, connected: AirGapMachine, options: str = "") -> AirGapMa
 @pytest.mark.full_except(UV_PIP)
 @pytest.mark.parametrize("install", [UV_PIP, THROUGH_DPIP["pip"]])
 def test_the_advice_for_an_unpinned_requirement_lets_the_unchanged_file_install(
-    world: World, install: str
+    world: AirGap, install: str
 ) -> None:
     bench = release(world, "bench", "main")
     release(world, "stool", "main")
@@ -56,7 +56,7 @@ def test_the_advice_for_an_unpinned_requirement_lets_the_unchanged_file_install(
 
 @pytest.mark.full
 def test_a_recorded_commit_is_only_for_its_ref_and_only_while_the_host_is_absent(
-    world: World,
+    world: AirGap,
 ) -> None:
     machine = world.connected("laptop")
 
@@ -92,7 +92,7 @@ def test_a_recorded_commit_is_only_for_its_ref_and_only_while_the_host_is_absent
 
 @pytest.mark.full
 @pytest.mark.parametrize("is_private", [False, True])
-def test_the_snapshot_that_was_imported_last_counts(world: World, is_private: bool) -> None:
+def test_the_snapshot_that_was_imported_last_counts(world: AirGap, is_private: bool) -> None:
     connected = world.connected("connected")
     world.network.hosts[COMPANY] = world.forge
     url = STOOL_URL.replace(FORGE, COMPANY) if is_private else STOOL_URL
@@ -109,7 +109,7 @@ def test_the_snapshot_that_was_imported_last_counts(world: World, is_private: bo
 
 @pytest.mark.full
 @pytest.mark.parametrize("where", ["repository", "local project", "wheel", "archive", "build"])
-def test_a_branch_among_the_dependencies_of_a_dependency(world: World, where: str) -> None:
+def test_a_branch_among_the_dependencies_of_a_dependency(world: AirGap, where: str) -> None:
     stool = f"stool @ git+{STOOL_URL}@main"
     wheel = Wheel("bench", "1.0", "main", more_metadata=(f"Requires-Dist: {stool}",))
     connected = world.connected("connected")
@@ -142,7 +142,7 @@ def test_a_branch_among_the_dependencies_of_a_dependency(world: World, where: st
 @pytest.mark.full
 @pytest.mark.parametrize("key", ["branch = 'fix/legs'", "tag = 'v1.0'", "rev = '{short}'"])
 @pytest.mark.parametrize("tool", ["uv", "poetry"])
-def test_a_source_in_a_project_without_a_lock_file(world: World, tool: str, key: str) -> None:
+def test_a_source_in_a_project_without_a_lock_file(world: AirGap, tool: str, key: str) -> None:
     world.forge.git("joiner/stool", "branch", "fix/legs")
     release(world, "stool", "later work")
     files = project(tool, Dependency("stool"))
@@ -158,7 +158,7 @@ def test_a_source_in_a_project_without_a_lock_file(world: World, tool: str, key:
 
 
 @pytest.mark.full
-def test_a_blocked_package_stays_out_even_if_it_is_from_git(world: World) -> None:
+def test_a_blocked_package_stays_out_even_if_it_is_from_git(world: AirGap) -> None:
     connected = world.connected("connected")
     connected.write({"requirements.txt": f"stool @ git+{STOOL_URL}"})
     command = "dpip block stool --why steals; dpip snapshot create -o ../../a.car"
@@ -166,7 +166,7 @@ def test_a_blocked_package_stays_out_even_if_it_is_from_git(world: World) -> Non
 
 
 @pytest.mark.full
-def test_a_block_of_one_release_applies_by_the_version_in_the_repository(world: World) -> None:
+def test_a_block_of_one_release_applies_by_the_version_in_the_repository(world: AirGap) -> None:
     connected = world.connected("connected")
     connected.write({"requirements.txt": f"git+{STOOL_URL}"})
     create = "dpip snapshot create -o ../../a.car"
@@ -180,7 +180,7 @@ def test_a_block_of_one_release_applies_by_the_version_in_the_repository(world: 
 
 
 @pytest.mark.full
-def test_a_name_that_is_both_a_branch_and_a_tag_is_refused(world: World) -> None:
+def test_a_name_that_is_both_a_branch_and_a_tag_is_refused(world: AirGap) -> None:
     world.forge.git("joiner/stool", "tag", "stable")
     world.forge.commit("joiner/stool", {"NEWS": "later"})
     world.forge.git("joiner/stool", "branch", "stable")
@@ -190,7 +190,7 @@ def test_a_name_that_is_both_a_branch_and_a_tag_is_refused(world: World) -> None
 
 
 @pytest.mark.full
-def test_the_users_own_clone_keeps_its_branches(world: World) -> None:
+def test_the_users_own_clone_keeps_its_branches(world: AirGap) -> None:
     world.forge.git("joiner/stool", "branch", "topic")
     connected = world.connected("connected")
     connected.write({"requirements.txt": "desk"})

@@ -14,7 +14,7 @@ from tests.air_gap.random_cases import (
     source_archive,
     with_wheels_for_macos,
 )
-from tests.air_gap.world import World
+from tests.air_gap.world import AirGap
 from tests.lib.network import COMPANY, PUBLIC, PUBLIC_FILES, Request, Response
 from tests.lib.wheels import Archive
 
@@ -31,7 +31,7 @@ class CompanyIndex(PublicIndex):
 
 
 @pytest.mark.parametrize("host", [PUBLIC, pytest.param(COMPANY, marks=pytest.mark.full)])
-def test_uv_adds_a_prefetched_package(world: World, host: str) -> None:
+def test_uv_adds_a_prefetched_package(world: AirGap, host: str) -> None:
     # The public index has its files on another host than its pages.
     index, settings = PublicIndex(), ""
     if host == COMPANY:
@@ -64,7 +64,7 @@ def test_uv_adds_a_prefetched_package(world: World, host: str) -> None:
 
 
 @pytest.mark.full
-def test_a_note_names_an_archive_for_other_platforms_that_uv_has_to_build(world: World) -> None:
+def test_a_note_names_an_archive_for_other_platforms_that_uv_has_to_build(world: AirGap) -> None:
     index = PublicIndex()
     index.add("saw", old_wheel("saw", "1.0"))
     index.add("lamp", old_wheel("lamp", "1.0", requires=["cable; os_name == 'nt'"]))
@@ -87,7 +87,7 @@ def test_a_note_names_an_archive_for_other_platforms_that_uv_has_to_build(world:
 
 
 @pytest.mark.full
-def test_uv_locks_again_with_indexes_that_lack_a_package(world: World) -> None:
+def test_uv_locks_again_with_indexes_that_lack_a_package(world: AirGap) -> None:
     """uv asks the company's index for `lamp`, and both indexes for the package of --find-links."""
     public, company = PublicIndex(), CompanyIndex()
     public.add("lamp", old_wheel("lamp", "1.0"))

@@ -8,7 +8,7 @@ from dataclasses import replace
 
 import pytest
 from tests.air_gap.random_cases import PublicIndex, old_wheel, source_archive
-from tests.air_gap.world import World
+from tests.air_gap.world import AirGap
 from tests.lib.network import PUBLIC, PUBLIC_FILES
 
 pytestmark = [pytest.mark.process, pytest.mark.timeout(600)]
@@ -18,7 +18,7 @@ pytestmark = [pytest.mark.process, pytest.mark.timeout(600)]
     "filename",
     ["Chair-1.0.post1.tar.bz2", pytest.param("chair-1.0-1.tar.gz", marks=pytest.mark.full)],
 )
-def test_it_is_prefetched_and_installs_offline(world: World, filename: str) -> None:
+def test_it_is_prefetched_and_installs_offline(world: AirGap, filename: str) -> None:
     built = old_wheel("chair", "1.0.post1")
     archive = source_archive(built, hides_dependencies=False, asked=[], saws=("1.0",))
     if filename.endswith(".bz2"):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 from tests.air_gap.oracle import Story
-from tests.air_gap.world import World
+from tests.air_gap.world import AirGap
 
 pytestmark = [pytest.mark.process, pytest.mark.timeout(600)]
 FULL = (6, 7, 316)
@@ -14,5 +14,5 @@ FULL = (6, 7, 316)
 @pytest.mark.parametrize(
     "seed", [19, 42, 57, *(pytest.param(x, marks=pytest.mark.full) for x in FULL)]
 )
-def test_a_snapshot_that_succeeds_also_installs(world: World, seed: int) -> None:
+def test_a_snapshot_that_succeeds_also_installs(world: AirGap, seed: int) -> None:
     assert Story(world, seed).run()[-1] == "complete"

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from tests.air_gap.world import World
+from tests.air_gap.world import AirGap
 from tests.features.prefetch.reading.first_step import doubts, read
 from tests.lib.network import PUBLIC
 
@@ -26,7 +26,7 @@ CHECK = {"poetry": "poetry check --lock", "pipenv": "pipenv verify"}
     ],
     ids=["tool.poetry", "project", "dependency-groups", "no source", "category"],
 )
-def test_the_tool_agrees(world: World, tool: str, text: str) -> None:
+def test_the_tool_agrees(world: AirGap, tool: str, text: str) -> None:
     connected, (project, lock) = world.connected("connected"), FILES[tool]
     connected.write({project: text})
     connected.run(f"{tool} lock; echo ' # a comment' >> {project}; {CHECK[tool]}")
@@ -61,7 +61,7 @@ sources.member.workspace = true
 """
 
 
-def test_uv_agrees(world: World) -> None:
+def test_uv_agrees(world: AirGap) -> None:
     connected, text = world.connected("connected"), PROJECT + REWRITTEN_BY_UV
     member = PROJECT.replace("'a'", "'member'") + "optional-dependencies.More_Tools = ['saw']"
     (connected.project / "member").mkdir()
@@ -76,7 +76,7 @@ def test_uv_agrees(world: World) -> None:
     assert doubts(task.needs) == ["requirements of a have changed since it was locked: saw"]
 
 
-def test_uv_agrees_about_the_range_of_pythons(world: World) -> None:
+def test_uv_agrees_about_the_range_of_pythons(world: AirGap) -> None:
     connected = world.connected("connected")
     for pythons in (">=3.9", ">=3.11.1", ">3.11.1, <4", "~=3.11.1", "==3.11.*", ">3.9, <=3.13"):
         connected.write(

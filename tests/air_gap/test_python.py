@@ -18,7 +18,7 @@ from urllib.parse import unquote
 
 import pytest
 from tests.air_gap.projects import SOURCES, project
-from tests.air_gap.world import AirGapMachine, World, follow_advice
+from tests.air_gap.world import AirGap, AirGapMachine, follow_advice
 from tests.lib import programs
 from tests.lib.network import FORGE, PYTHONS, Response
 from tests.parity.tools import program_of
@@ -63,7 +63,7 @@ def download(tmp_path_factory: pytest.TempPathFactory) -> Download:
     return Download(content, row | {"sha256": hashlib.sha256(content).hexdigest()})
 
 
-def serve(world: World, download: Download, *machines: AirGapMachine) -> None:
+def serve(world: AirGap, download: Download, *machines: AirGapMachine) -> None:
     end = unquote(download.row["url"]).partition("/astral-sh")[2]
     world.network.hosts[PYTHONS] = lambda request: (
         Response(200, download.content) if unquote(request.path).endswith(end) else Response(404)
@@ -75,7 +75,9 @@ def serve(world: World, download: Download, *machines: AirGapMachine) -> None:
         machine.environ["UV_MANAGED_PYTHON"] = "1"
 
 
-def test_a_missing_python_comes_with_the_advised_snapshot(world: World, download: Download) -> None:
+def test_a_missing_python_comes_with_the_advised_snapshot(
+    world: AirGap, download: Download
+) -> None:
     connected, closed = world.connected("connected"), world.closed("closed")
     connected.write(project("uv", SOURCES["PyPI"]))
     connected.run("uv lock; echo 3.13 > .python-version")
@@ -93,7 +95,7 @@ def test_a_missing_python_comes_with_the_advised_snapshot(world: World, download
 
 
 @pytest.mark.full
-def test_uv_installs_it_from_a_wheelhouse(world: World, download: Download) -> None:
+def test_uv_installs_it_from_a_wheelhouse(world: AirGap, download: Download) -> None:
     connected, closed = world.connected("connected"), world.without_dpip("closed")
     serve(world, download, connected, closed)
     connected.write({"requirements.txt": "desk"})
@@ -113,7 +115,7 @@ def test_uv_installs_it_from_a_wheelhouse(world: World, download: Download) -> N
 
 
 @pytest.mark.full
-def test_uv_refuses_a_forged_one(world: World, download: Download) -> None:
+def test_uv_refuses_a_forged_one(world: AirGap, download: Download) -> None:
     connected, closed = world.connected("connected"), world.closed("closed")
     serve(world, Download(download.content + b"\0", download.row), connected, closed)
     connected.run("dpip snapshot create --with-python --python 3.13 -o ../../a.car")
@@ -122,7 +124,7 @@ def test_uv_refuses_a_forged_one(world: World, download: Download) -> None:
 
 
 @pytest.mark.full
-def test_a_python_that_cannot_be_downloaded_is_no_package_to_exclude(world: World) -> None:
+def test_a_python_that_cannot_be_downloaded_is_no_package_to_exclude(world: AirGap) -> None:
     world.network.hosts[PYTHONS] = lambda _request: Response(404)
     connected = world.connected("connected")
     connected.write({"requirements.txt": "desk"})
@@ -132,7 +134,7 @@ def test_a_python_that_cannot_be_downloaded_is_no_package_to_exclude(world: Worl
 
 
 @pytest.mark.full
-def test_each_version_and_platform_gets_the_archive_that_uv_names(world: World) -> None:
+def test_each_version_and_platform_gets_the_archive_that_uv_names(world: AirGap) -> None:
     world.network.hosts[PYTHONS] = lambda request: Response(200, request.path.encode())
     connected = world.connected("connected")
     triples = ["aarch64-apple-darwin", "x86_64-pc-windows-msvc"]

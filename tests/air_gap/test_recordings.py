@@ -7,7 +7,7 @@ import re
 import pytest
 from tests.air_gap.projects import SOURCES, project
 from tests.air_gap.random_cases import PublicIndex, add_setuptools, old_wheel, source_archive
-from tests.air_gap.world import PASSWORD, STOOL_URL, AirGapMachine, World, sources_of
+from tests.air_gap.world import PASSWORD, STOOL_URL, AirGap, AirGapMachine, sources_of
 from tests.lib.network import COMPANY, FORGE, PUBLIC, PUBLIC_FILES, Response
 from tests.lib.programs import ROOT
 from tests.lib.wheels import Wheel
@@ -22,11 +22,11 @@ def advice_in(output: str) -> str:
     return str(command)
 
 
-def pins_in(world: World, name: str = "requirements.txt") -> list[str]:
+def pins_in(world: AirGap, name: str = "requirements.txt") -> list[str]:
     return re.findall(r"(?m)^\S+==\S+", (world.folder / "house" / name).read_text())
 
 
-def with_hidden_needs(world: World) -> tuple[AirGapMachine, PublicIndex]:
+def with_hidden_needs(world: AirGap) -> tuple[AirGapMachine, PublicIndex]:
     """Only the build of `lamp` shows that it asks for `glue`, and that it requires `desk`."""
     index, built = PublicIndex(), old_wheel("lamp", "1.0", requires=["desk"])
     index.add("lamp", source_archive(built, hides_dependencies=True, asked=["glue"], saws=("1.0",)))
@@ -36,7 +36,7 @@ def with_hidden_needs(world: World) -> tuple[AirGapMachine, PublicIndex]:
     return world.connected("connected"), index
 
 
-def test_a_recorded_command_shows_the_dependencies_of_a_source_archive(world: World) -> None:
+def test_a_recorded_command_shows_the_dependencies_of_a_source_archive(world: AirGap) -> None:
     connected, index = with_hidden_needs(world)
     said = connected.run(f"echo lamp > requirements.txt; {HOUSE}")
     assert re.findall("warning: .*", said) == [
@@ -52,7 +52,7 @@ def test_a_recorded_command_shows_the_dependencies_of_a_source_archive(world: Wo
     assert any(world.folder.glob("house/glue-*"))
 
 
-def test_a_trial_keeps_the_choice_of_a_pip_that_takes_no_prerelease(world: World) -> None:
+def test_a_trial_keeps_the_choice_of_a_pip_that_takes_no_prerelease(world: AirGap) -> None:
     connected, index = with_hidden_needs(world)
     # With this release, dpip relies on the trial alone, as in the next test.
     built = old_wheel("desk", "2.0", requires=["glue>9"])
@@ -63,7 +63,7 @@ def test_a_trial_keeps_the_choice_of_a_pip_that_takes_no_prerelease(world: World
     assert len(list(world.folder.glob("house/rug-*"))) == 2
 
 
-def test_one_trial_is_enough_if_pip_gives_up_a_source_archive(world: World) -> None:
+def test_one_trial_is_enough_if_pip_gives_up_a_source_archive(world: AirGap) -> None:
     connected, index = with_hidden_needs(world)
     # dpip learns of desk only from the trial, and would then take this release. pip has found that
     # its dependency does not exist, so no trial will ever build its wheel.
@@ -80,7 +80,7 @@ def test_one_trial_is_enough_if_pip_gives_up_a_source_archive(world: World) -> N
     assert pins_in(world) == ["desk==1.5", "lamp==1.0"]
 
 
-def test_builds_can_be_tried_although_the_constraints_are_on_the_web(world: World) -> None:
+def test_builds_can_be_tried_although_the_constraints_are_on_the_web(world: AirGap) -> None:
     connected, index = with_hidden_needs(world)
     index.add("desk", old_wheel("desk", "2.0"))
     world.network.hosts[FORGE] = lambda _request: Response(200, b"desk<2\n")
@@ -91,7 +91,7 @@ def test_builds_can_be_tried_although_the_constraints_are_on_the_web(world: Worl
     assert pins_in(world) == ["desk==1.0", "lamp==1.0"]
 
 
-def test_a_trial_reads_a_project_whose_dependencies_are_computed(world: World) -> None:
+def test_a_trial_reads_a_project_whose_dependencies_are_computed(world: AirGap) -> None:
     connected = world.connected("connected")
     connected.write({**Wheel("lamp", "1.0", "the user").sources, "requirements.txt": ".\ndesk"})
     create = f"{HOUSE} requirements.txt"
@@ -103,7 +103,7 @@ def test_a_trial_reads_a_project_whose_dependencies_are_computed(world: World) -
     connected.run(f"echo . > requirements.txt; {create}", fails=True)
 
 
-def test_a_trial_shows_the_dependencies_of_a_repository(world: World) -> None:
+def test_a_trial_shows_the_dependencies_of_a_repository(world: AirGap) -> None:
     world.forge.commit("maker/lamp", Wheel("lamp", "1.0", "git").sources)
     connected, closed = world.connected("connected"), world.closed("closed")
     for machine in (connected, closed):
@@ -114,7 +114,7 @@ def test_a_trial_shows_the_dependencies_of_a_repository(world: World) -> None:
     assert closed.installed() == {"lamp 1.0 by git", "bulb 2.0 by PyPI"}
 
 
-def test_a_trial_says_nothing_about_a_later_commit_of_a_branch(world: World) -> None:
+def test_a_trial_says_nothing_about_a_later_commit_of_a_branch(world: AirGap) -> None:
     world.forge.commit("maker/desk", Wheel("desk", "1.0", "git").sources)
     connected = world.connected("connected")
     requirements = f".\ndesk @ git+https://{FORGE}/maker/desk.git@main"
@@ -125,7 +125,7 @@ def test_a_trial_says_nothing_about_a_later_commit_of_a_branch(world: World) -> 
     assert advice_in(connected.run(f"{CAR} requirements.txt", fails=True))
 
 
-def with_setup_py(world: World, extras: dict[str, list[str]]) -> AirGapMachine:
+def with_setup_py(world: AirGap, extras: dict[str, list[str]]) -> AirGapMachine:
     """Return a machine that has tried a setup.py, which reads `desk` from deps.txt."""
     connected, index = with_hidden_needs(world)
     add_setuptools(index)
@@ -137,7 +137,7 @@ def with_setup_py(world: World, extras: dict[str, list[str]]) -> AirGapMachine:
     return connected
 
 
-def test_a_setup_py_is_tried_with_its_extras(world: World) -> None:
+def test_a_setup_py_is_tried_with_its_extras(world: AirGap) -> None:
     connected = with_setup_py(world, {"dev": ["glue"]})
     assert "It is complete\n" in connected.run(HOUSE)
     assert pins_in(world) == ["desk==1.0", "glue==2.0"]
@@ -145,14 +145,14 @@ def test_a_setup_py_is_tried_with_its_extras(world: World) -> None:
     assert advice_in(connected.run(f"echo saw > deps.txt; {HOUSE}", fails=True))
 
 
-def test_an_extra_of_a_setup_py_holds_no_version_back_in_production(world: World) -> None:
+def test_an_extra_of_a_setup_py_holds_no_version_back_in_production(world: AirGap) -> None:
     connected = with_setup_py(world, {"old": ["glue<2"]})
     connected.run(f"echo glue > deps.txt; dpip prefetch --build; {HOUSE}")
     assert pins_in(world) == ["glue==1.0"]
     assert pins_in(world, "requirements-production.txt") == ["glue==2.0"]
 
 
-def test_extras_of_a_setup_py_that_exclude_each_other_are_left_out(world: World) -> None:
+def test_extras_of_a_setup_py_that_exclude_each_other_are_left_out(world: AirGap) -> None:
     connected = with_setup_py(world, {"old": ["glue<2"], "new": ["glue>=2"]})
     assert "cannot be installed together" in connected.run(HOUSE)
     assert pins_in(world) == ["desk==1.0"]
@@ -160,7 +160,7 @@ def test_extras_of_a_setup_py_that_exclude_each_other_are_left_out(world: World)
     assert pins_in(world) == ["desk==1.0", "glue==1.0"]
 
 
-def test_the_groups_of_poetry_stay_out_of_production_without_a_lock(world: World) -> None:
+def test_the_groups_of_poetry_stay_out_of_production_without_a_lock(world: AirGap) -> None:
     connected = world.connected("connected")
     group = "[tool.poetry.group.dev.dependencies]\nsaw = '*'\n"
     text = project("poetry", SOURCES["PyPI"])["pyproject.toml"]
@@ -173,7 +173,7 @@ def test_the_groups_of_poetry_stay_out_of_production_without_a_lock(world: World
     assert "for production, because there is no lock file; run `poetry lock`" in said
 
 
-def test_only_the_files_with_builds_are_tried_also_those_of_conda(world: World) -> None:
+def test_only_the_files_with_builds_are_tried_also_those_of_conda(world: AirGap) -> None:
     connected = world.connected("connected")
     environment = f"dependencies:\n- pip:\n  - git+{STOOL_URL}\n"
     connected.write({"environment.yml": environment, "requirements.txt": "desk"})
@@ -182,7 +182,7 @@ def test_only_the_files_with_builds_are_tried_also_those_of_conda(world: World) 
     assert "It is complete" in connected.run(f"{advice}; {CAR}")
 
 
-def test_the_advice_works_although_an_excluded_package_cannot_be_had(world: World) -> None:
+def test_the_advice_works_although_an_excluded_package_cannot_be_had(world: AirGap) -> None:
     connected, _ = with_hidden_needs(world)
     connected.write({"requirements.txt": f"lamp\ngone\nstool @ git+{STOOL_URL}"})
     create = f"{CAR} --exclude gone"
@@ -194,7 +194,7 @@ def test_the_advice_works_although_an_excluded_package_cannot_be_had(world: Worl
     assert "It is complete" in connected.run(f"{create} --exclude stool")
 
 
-def test_no_secret_in_the_error_of_a_trial_is_kept(world: World) -> None:
+def test_no_secret_in_the_error_of_a_trial_is_kept(world: AirGap) -> None:
     connected = world.connected("connected")
     error = f"error: no answer from https://me:{PASSWORD}@{COMPANY}/a.zip?key={PASSWORD}"
     connected.write(
@@ -209,7 +209,7 @@ def test_no_secret_in_the_error_of_a_trial_is_kept(world: World) -> None:
     assert PASSWORD.encode() not in stored
 
 
-def test_a_block_applies_to_a_recorded_repository_of_another_name(world: World) -> None:
+def test_a_block_applies_to_a_recorded_repository_of_another_name(world: AirGap) -> None:
     world.forge.commit("maker/furniture", sources_of(Wheel("bench", "1.0", "git")))
     connected = world.connected("connected")
     connected.run(f"dpip prefetch -- uv pip install git+https://{FORGE}/maker/furniture.git")
@@ -218,14 +218,14 @@ def test_a_block_applies_to_a_recorded_repository_of_another_name(world: World) 
     connected.run(f"{CAR} --exclude bench")
 
 
-def test_a_recording_outlives_the_password_in_its_command(world: World) -> None:
+def test_a_recording_outlives_the_password_in_its_command(world: AirGap) -> None:
     connected = world.connected("connected")
     index = f"https://me:{PASSWORD}@{COMPANY}/simple"
     connected.run(f"rm ~/.netrc; dpip prefetch -- uv pip install safe --index {index}")
     connected.run(f"{HOUSE} --include-private; ls ../../house/safe-*")
 
 
-def test_the_guide_builds_source_archives_beforehand(world: World) -> None:
+def test_the_guide_builds_source_archives_beforehand(world: AirGap) -> None:
     guide = (ROOT / "docs/how-to/snapshots.md").read_text().replace("/media/usb", "../..")
     section = guide.partition("### Without a compiler")[2]
     build, install, *_ = re.findall("(?s)```sh\n(.*?)```", section)
@@ -239,14 +239,14 @@ def test_the_guide_builds_source_archives_beforehand(world: World) -> None:
     assert closed.installed() == {"chair 1.0 by a build", "desk 1.0 by PyPI"}
 
 
-def test_a_tool_with_a_cache_of_its_own_is_told_how_to_empty_it(world: World) -> None:
+def test_a_tool_with_a_cache_of_its_own_is_told_how_to_empty_it(world: AirGap) -> None:
     # With a warm cache, the real pixi fetches as little as this one.
     commands = "ln -s /bin/true .venv/bin/pixi; dpip prefetch -- pixi install"
     assert "run `pixi clean cache --pypi`" in world.connected("connected").run(commands)
 
 
 def test_a_source_archive_at_a_url_gets_the_advice_to_build_without_its_password(
-    world: World,
+    world: AirGap,
 ) -> None:
     connected, index = with_hidden_needs(world)
     [archive] = index.projects["lamp"]

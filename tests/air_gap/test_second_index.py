@@ -8,7 +8,7 @@ import json
 import pytest
 from tests.air_gap import pytorch
 from tests.air_gap.projects import INSTALL, LOCK, SOURCES, THROUGH_DPIP, Dependency, project
-from tests.air_gap.world import World
+from tests.air_gap.world import AirGap
 from tests.lib.network import PUBLIC
 from tests.lib.wheels import Wheel
 
@@ -16,7 +16,7 @@ pytestmark = [pytest.mark.full, pytest.mark.timeout(600)]
 
 
 @pytest.mark.parametrize("tool", ["pip", "pdm"])
-def test_an_old_copy_on_pytorchs_index_is_not_taken(world: World, tool: str) -> None:
+def test_an_old_copy_on_pytorchs_index_is_not_taken(world: AirGap, tool: str) -> None:
     connected = world.connected("connected")
     connected.write(
         project(tool, SOURCES["second index"], SOURCES["private index"], Dependency("rug"))
@@ -80,7 +80,7 @@ RULES = {
 
 
 @pytest.mark.parametrize("rule", RULES)
-def test_a_snapshot_has_the_files_that_the_tool_chooses(world: World, rule: str) -> None:
+def test_a_snapshot_has_the_files_that_the_tool_chooses(world: AirGap, rule: str) -> None:
     # PyTorch's index has an older bulb, an older shelf, and another build of the same desk.
     world.pypi.wheels.append(Wheel("shelf", "2.0", "PyPI"))
     world.pytorch.wheels += [Wheel(name, "1.0", "PyTorch") for name in ("shelf", "desk")]

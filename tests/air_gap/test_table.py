@@ -15,7 +15,7 @@ from dataclasses import dataclass
 
 import pytest
 from tests.air_gap.projects import INSTALL, LOCK, SOURCES, THROUGH_DPIP, Dependency, project
-from tests.air_gap.world import AirGapMachine, World
+from tests.air_gap.world import AirGap, AirGapMachine
 
 pytestmark = [pytest.mark.process, pytest.mark.full, pytest.mark.timeout(1200)]
 EVERYTHING = [*SOURCES.values(), Dependency("rug")]
@@ -33,7 +33,7 @@ class Crossing:
     """A project's `files`, what they install `online`, and what `snapshot create` has `said`."""
 
     tool: str
-    world: World
+    world: AirGap
     connected: AirGapMachine
     files: dict[str, str]
     online: set[str]
@@ -59,7 +59,7 @@ def crossing(
     request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[Crossing]:
     tool = request.param
-    with World(tmp_path_factory.mktemp(tool)) as world:
+    with AirGap(tmp_path_factory.mktemp(tool)) as world:
         connected = world.connected("open")
         connected.write(project(tool, *EVERYTHING))
         connected.run(f"{LOCK[tool]}; {INSTALL[tool]}")

@@ -11,7 +11,7 @@ from functools import cached_property
 import pytest
 from tests.air_gap import pytorch
 from tests.air_gap.projects import LOCK, SOURCES, project
-from tests.air_gap.world import AirGapMachine, World, follow_advice
+from tests.air_gap.world import AirGap, AirGapMachine, follow_advice
 from tests.lib import programs
 from tests.lib.ports import free_port
 from tests.lib.wheels import Member, Wheel
@@ -62,7 +62,7 @@ def files_in(machine: AirGapMachine, options: str = "") -> set[str]:
 
 
 @pytest.mark.full
-def test_pipx_runs_after_its_advice_was_followed(world: World) -> None:
+def test_pipx_runs_after_its_advice_was_followed(world: AirGap) -> None:
     world.pypi.wheels += [real_pip(), tool("1.0"), tool("2.0")]
     connected, closed = world.connected("connected"), world.closed("closed")
     connected.run("echo 'bulb>=2' > requirements.txt; dpip snapshot create -o ../../a.car")
@@ -83,7 +83,7 @@ def test_pipx_runs_after_its_advice_was_followed(world: World) -> None:
         "dpip run -- sh -c 'uv pip install hammer'",
     ],
 )
-def test_the_advice_for_a_missing_package_holds(world: World, install: str) -> None:
+def test_the_advice_for_a_missing_package_holds(world: AirGap, install: str) -> None:
     world.pypi.wheels += [tool("1.0"), tool("2.0")]
     connected, closed = world.connected("connected"), world.closed("closed")
     connected.run("dpip snapshot create --with desk -o ../../a.car")
@@ -93,7 +93,7 @@ def test_the_advice_for_a_missing_package_holds(world: World, install: str) -> N
 
 
 @pytest.mark.full
-def test_the_advice_names_the_python_of_the_closed_machine(world: World) -> None:
+def test_the_advice_names_the_python_of_the_closed_machine(world: AirGap) -> None:
     world.pypi.wheels += [Wheel("nail", "1.0", "PyPI", tag="cp39-none-any")]
     connected, closed = world.connected("connected"), world.closed("closed")
     connected.run("dpip snapshot create --with desk -o ../../a.car")
@@ -105,7 +105,7 @@ def test_the_advice_names_the_python_of_the_closed_machine(world: World) -> None
 
 
 @pytest.mark.full
-def test_a_laptop_has_the_seeds_and_can_follow_the_advice(world: World) -> None:
+def test_a_laptop_has_the_seeds_and_can_follow_the_advice(world: AirGap) -> None:
     world.pypi.wheels += [*SEEDS, tool("1.0")]
     laptop = world.connected("laptop")
     # Another test may have the default port, and `node start` takes no other by itself.
@@ -119,7 +119,7 @@ def test_a_laptop_has_the_seeds_and_can_follow_the_advice(world: World) -> None:
 
 
 @pytest.mark.full
-def test_the_seeds_can_be_left_out_and_hide_nothing(world: World) -> None:
+def test_the_seeds_can_be_left_out_and_hide_nothing(world: AirGap) -> None:
     connected = world.connected("connected")
     connected.run("echo bulb==1.0 > requirements.txt")
     before = connected.run("dpip snapshot create -q")
@@ -148,7 +148,7 @@ def test_the_seeds_can_be_left_out_and_hide_nothing(world: World) -> None:
 
 
 @pytest.mark.full
-def test_a_private_url_is_not_taken_for_a_strangers(world: World) -> None:
+def test_a_private_url_is_not_taken_for_a_strangers(world: AirGap) -> None:
     connected, closed = world.connected("connected"), world.closed("closed")
     connected.write(project("uv", SOURCES["URL"]))
     connected.run(f"dpip config set public_hosts pypi; {LOCK['uv']}")

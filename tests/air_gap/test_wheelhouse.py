@@ -11,7 +11,7 @@ import zipfile
 import pytest
 from tests.air_gap import pytorch
 from tests.air_gap.projects import LOCK, SOURCES, Dependency, project
-from tests.air_gap.world import DESK, VASE, AirGapMachine, SourceArchive, World, sources_of
+from tests.air_gap.world import DESK, VASE, AirGap, AirGapMachine, SourceArchive, sources_of
 from tests.lib.network import FORGE, Response
 from tests.lib.wheels import Wheel
 from tests.parity.tools import program_of
@@ -29,7 +29,7 @@ def pip_lines(output: str) -> list[str]:
     return re.findall(r"(?m)^python3? -m pip install .*", output)
 
 
-def with_uv(world: World, name: str) -> AirGapMachine:
+def with_uv(world: AirGap, name: str) -> AirGapMachine:
     machine = world.without_dpip(name, has_oldest_pip=True)
     (machine.project / ".venv/bin/uv").symlink_to(program_of("uv"))
     return machine
@@ -37,7 +37,7 @@ def with_uv(world: World, name: str) -> AirGapMachine:
 
 @pytest.mark.full_except("uv")
 @pytest.mark.parametrize("tool", LOCK)
-def test_it_installs_with_nothing_but_python_3_9(world: World, tool: str) -> None:
+def test_it_installs_with_nothing_but_python_3_9(world: AirGap, tool: str) -> None:
     connected = world.connected("connected")
     connected.write(project(tool, *EVERYTHING, python="3.9"))
     connected.run(LOCK[tool])
@@ -69,7 +69,7 @@ def test_it_installs_with_nothing_but_python_3_9(world: World, tool: str) -> Non
     ],
     ids=["Pipfile.lock", "pylock.toml"],
 )
-def test_it_has_the_versions_of_other_lock_files(world: World, lock: str) -> None:
+def test_it_has_the_versions_of_other_lock_files(world: AirGap, lock: str) -> None:
     connected = world.connected("connected")
     connected.run(lock)
     world.pypi.wheels.append(Wheel("bulb", "3.0", "PyPI"))
@@ -80,7 +80,7 @@ def test_it_has_the_versions_of_other_lock_files(world: World, lock: str) -> Non
 
 
 @pytest.mark.full
-def test_no_seed_package_undoes_a_build_constraint(world: World) -> None:
+def test_no_seed_package_undoes_a_build_constraint(world: AirGap) -> None:
     world.pypi.wheels += (
         Wheel(name, x, "PyPI") for name in ("pip", "setuptools", "wheel") for x in ("98", "99")
     )
@@ -95,7 +95,7 @@ def test_no_seed_package_undoes_a_build_constraint(world: World) -> None:
 
 
 @pytest.mark.full
-def test_each_project_and_target_has_a_file(world: World) -> None:
+def test_each_project_and_target_has_a_file(world: AirGap) -> None:
     for_windows = Wheel("desk", "1.0", "Windows", tag="py3-none-win_amd64")
     world.pypi.wheels.append(for_windows)
     connected = world.connected("connected")
@@ -125,7 +125,7 @@ def test_each_project_and_target_has_a_file(world: World) -> None:
 
 @pytest.mark.full
 @pytest.mark.parametrize("tool", ["pip", "uv"])
-def test_an_archive_without_a_name_gets_one(world: World, tool: str) -> None:
+def test_an_archive_without_a_name_gets_one(world: AirGap, tool: str) -> None:
     bench = SourceArchive("bench", "1.0", "a release")
     world.network.hosts[FORGE] = lambda _request: Response(200, bench.content)
     connected = world.connected("connected")
@@ -140,7 +140,7 @@ def test_an_archive_without_a_name_gets_one(world: World, tool: str) -> None:
 
 @pytest.mark.full
 @pytest.mark.parametrize("lock", ["uv lock", "true"])
-def test_extras_that_exclude_each_other_have_a_file_each(world: World, lock: str) -> None:
+def test_extras_that_exclude_each_other_have_a_file_each(world: AirGap, lock: str) -> None:
     connected = world.connected("connected")
     text = project("uv", SOURCES["PyPI"], Dependency("lamp"), python="3.9")["pyproject.toml"]
     text += "[project.optional-dependencies]\nold = ['bulb==1.0', 'saw']\n"
@@ -161,7 +161,7 @@ def test_extras_that_exclude_each_other_have_a_file_each(world: World, lock: str
 
 
 @pytest.mark.full
-def test_so_have_those_of_poetry(world: World) -> None:
+def test_so_have_those_of_poetry(world: AirGap) -> None:
     connected = world.connected("connected")
     text = project("poetry", python="3.9")["pyproject.toml"] + "[project.optional-dependencies]\n"
     text += """old = ['bulb==1.0; extra != "new"']\nnew = ['bulb==2.0; extra != "old"']\n"""
@@ -172,7 +172,7 @@ def test_so_have_those_of_poetry(world: World) -> None:
 
 
 @pytest.mark.full
-def test_what_it_cannot_hold_is_named(world: World) -> None:
+def test_what_it_cannot_hold_is_named(world: AirGap) -> None:
     connected = world.connected("connected")
     connected.write(project("pip", SOURCES["git"], SOURCES["PyPI"]))
     assert "cannot hold git dependencies: stool" in connected.run(CREATE, fails=True)
@@ -190,7 +190,7 @@ def test_what_it_cannot_hold_is_named(world: World) -> None:
 
 @pytest.mark.full
 @pytest.mark.parametrize("source", ["PyPI", "URL"])
-def test_a_stored_file_that_is_blocked_stays_out(world: World, source: str) -> None:
+def test_a_stored_file_that_is_blocked_stays_out(world: AirGap, source: str) -> None:
     connected, name = world.connected("connected"), SOURCES[source].name
     connected.write(project("uv", SOURCES[source], python="3.9"))
     connected.run(f"uv lock; dpip prefetch --python 3.9 || true; dpip block {name} --why steals")
@@ -201,7 +201,7 @@ def test_a_stored_file_that_is_blocked_stays_out(world: World, source: str) -> N
 
 @pytest.mark.full
 @pytest.mark.parametrize("tool", ["pip", "uv"])
-def test_a_subdirectory_is_not_taken_for_the_whole_archive(world: World, tool: str) -> None:
+def test_a_subdirectory_is_not_taken_for_the_whole_archive(world: AirGap, tool: str) -> None:
     files = sources_of(Wheel("bench", "1.0", "the top folder"))
     files |= {f"lib/{x}": text for x, text in sources_of(Wheel("bench", "1.0", "lib")).items()}
     with zipfile.ZipFile(content := io.BytesIO(), "w") as archive:
@@ -215,7 +215,7 @@ def test_a_subdirectory_is_not_taken_for_the_whole_archive(world: World, tool: s
 
 
 @pytest.mark.full
-def test_an_added_archive_without_a_name_is_known_by_its_package(world: World) -> None:
+def test_an_added_archive_without_a_name_is_known_by_its_package(world: AirGap) -> None:
     bench = SourceArchive("bench", "1.0+cpu", "a release")
     world.network.hosts[FORGE] = lambda _request: Response(200, bench.content)
     connected = world.connected("connected")
@@ -228,7 +228,7 @@ def test_an_added_archive_without_a_name_is_known_by_its_package(world: World) -
 
 
 @pytest.mark.full
-def test_the_second_run_replaces_the_first(world: World) -> None:
+def test_the_second_run_replaces_the_first(world: AirGap) -> None:
     connected = world.connected("connected")
     create = "dpip snapshot create --format wheelhouse -o house"
     connected.run(f"echo desk > requirements.txt; {create}; echo saw > requirements.txt; {create}")
@@ -238,7 +238,7 @@ def test_the_second_run_replaces_the_first(world: World) -> None:
 
 
 @pytest.mark.full
-def test_a_car_file_for_an_old_python_points_to_it(world: World) -> None:
+def test_a_car_file_for_an_old_python_points_to_it(world: AirGap) -> None:
     connected = world.connected("connected")
     create = "echo desk > requirements.txt; dpip snapshot create -o ../a.car --python"
     assert "--format wheelhouse" in connected.run(f"{create} 3.10")

@@ -150,7 +150,7 @@ class AirGapMachine(Machine):
         venv.create(self.project / ".venv", clear=True, symlinks=True)
 
 
-class World(contextlib.ExitStack):
+class AirGap(contextlib.ExitStack):
     """The internet, and any number of machines. Their nodes are stopped at the end."""
 
     def __init__(self, folder: Path) -> None:

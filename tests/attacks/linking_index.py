@@ -30,7 +30,7 @@ class LinkingIndex(FixtureIndex):
 
 
 @dataclass
-class World:
+class LinkedIndexes:
     node: LocalNode
     upstream: LinkingIndex
     company: FixtureIndex

@@ -9,7 +9,7 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 import pytest
-from tests.attacks.linking_index import STRANGER, LinkingIndex, World
+from tests.attacks.linking_index import STRANGER, LinkedIndexes, LinkingIndex
 from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import dpip, node
 from tests.lib.waiting import until
@@ -29,24 +29,26 @@ FILE = f"/packages/{LAMP.filename}"
 
 
 @pytest.fixture
-def world(tmp_path: Path) -> Iterator[World]:
+def world(tmp_path: Path) -> Iterator[LinkedIndexes]:
     with (
         LinkingIndex() as upstream,
         FixtureIndex() as company,
         node(tmp_path / "dpip-home", "--index-url", upstream.url) as running,
     ):
         company.add("lamp", LAMP)
-        yield World(running, upstream, company)
+        yield LinkedIndexes(running, upstream, company)
 
 
-def test_private_file_without_a_listed_hash_is_not_served_by_its_hash(world: World) -> None:
+def test_private_file_without_a_listed_hash_is_not_served_by_its_hash(world: LinkedIndexes) -> None:
     world.company.switches.hashes = False
     assert dpip("rules", "route", "set", "lamp", world.company.url).returncode == 0
     assert world.get(world.link("lamp"), {}) == (200, LAMP.content)
     assert world.get(f"/files/{LAMP.sha256}/{LAMP.filename}", STRANGER)[0] == 404
 
 
-def test_upstream_cannot_have_a_file_downloaded_with_the_owners_credentials(world: World) -> None:
+def test_upstream_cannot_have_a_file_downloaded_with_the_owners_credentials(
+    world: LinkedIndexes,
+) -> None:
     world.company.switches.credentials = ("me", "secret")
     world.upstream.target, world.upstream.switches.hashes = world.company, False
     world.upstream.add("lamp", LAMP)
@@ -55,7 +57,7 @@ def test_upstream_cannot_have_a_file_downloaded_with_the_owners_credentials(worl
     assert world.get(link, STRANGER)[0] != 200
 
 
-def test_upstream_cannot_put_its_file_under_the_url_of_another_index(world: World) -> None:
+def test_upstream_cannot_put_its_file_under_the_url_of_another_index(world: LinkedIndexes) -> None:
     world.upstream.add("other", FORGED)
     assert world.get(world.link("other"), STRANGER) == (200, FORGED.content)
     world.upstream.target = world.company
@@ -64,7 +66,7 @@ def test_upstream_cannot_put_its_file_under_the_url_of_another_index(world: Worl
     assert world.relay(world.company.origin + FILE) == (200, LAMP.content)
 
 
-def test_what_a_session_cookie_has_opened_is_for_the_owner_alone(world: World) -> None:
+def test_what_a_session_cookie_has_opened_is_for_the_owner_alone(world: LinkedIndexes) -> None:
     world.upstream.add("lamp", LAMP)
     for path in (f"{world.upstream.url}lamp/", world.upstream.origin + FILE):
         assert world.relay(path, Cookie="session=secret")[0] == 200
@@ -73,7 +75,7 @@ def test_what_a_session_cookie_has_opened_is_for_the_owner_alone(world: World) -
         assert world.get(path, STRANGER)[0] == 404
 
 
-def test_token_in_the_url_of_a_tool_is_not_stored(world: World) -> None:
+def test_token_in_the_url_of_a_tool_is_not_stored(world: LinkedIndexes) -> None:
     world.upstream.add("lamp", LAMP)
     world.link("lamp")
     assert world.relay(f"{world.upstream.origin}{FILE}?token=secret") == (200, LAMP.content)
@@ -84,7 +86,7 @@ def test_token_in_the_url_of_a_tool_is_not_stored(world: World) -> None:
         assert databases.catalog.was_downloaded(stored)
 
 
-def test_blocked_file_of_another_index_is_refused_under_any_name(world: World) -> None:
+def test_blocked_file_of_another_index_is_refused_under_any_name(world: LinkedIndexes) -> None:
     assert world.relay(world.company.origin + FILE) == (200, LAMP.content)
     owner = {"Authorization": f"Bearer {Owner(world.node.home).token()}"}
     assert world.get(f"/files/{LAMP.sha256}/x.whl", owner)[0] == 200
@@ -93,7 +95,9 @@ def test_blocked_file_of_another_index_is_refused_under_any_name(world: World) -
 
 
 @pytest.mark.parametrize("was_split", [False, True])
-def test_readers_get_no_part_of_a_file_of_the_owner(world: World, *, was_split: bool) -> None:
+def test_readers_get_no_part_of_a_file_of_the_owner(
+    world: LinkedIndexes, *, was_split: bool
+) -> None:
     assert LAMP.metadata is not None
     assert world.relay(world.company.origin + FILE) == (200, LAMP.content)
     guess = CID.of(LAMP.metadata, RAW)
@@ -108,7 +112,7 @@ def test_readers_get_no_part_of_a_file_of_the_owner(world: World, *, was_split: 
 
 
 def test_readers_get_no_metadata_of_a_file_of_the_owner_whose_hash_upstream_lists(
-    world: World,
+    world: LinkedIndexes,
 ) -> None:
     secret = wheel("lamp", "1.0", requires=["secret-plan"])
     world.company.projects["lamp"] = [secret]
@@ -126,7 +130,9 @@ def test_readers_get_no_metadata_of_a_file_of_the_owner_whose_hash_upstream_list
     assert "secret-plan" not in resolved.stdout + resolved.stderr
 
 
-def test_false_hash_of_one_index_does_not_fail_the_download_of_another(world: World) -> None:
+def test_false_hash_of_one_index_does_not_fail_the_download_of_another(
+    world: LinkedIndexes,
+) -> None:
     world.upstream.add("lamp", LAMP)
     link = world.link("lamp")
     world.relay(f"{world.company.url}lamp/")
@@ -147,12 +153,17 @@ def test_json_api_of_the_public_index_is_not_asked_for_a_private_name(tmp_path: 
         node(tmp_path / "dpip-home", PIP_INDEX_URL=upstream.url) as running,
     ):
         assert dpip("rules", "route", "set", "lamp", "private").returncode == 0
-        world, host = World(running, upstream, upstream), urlsplit(public_index().url).netloc
+        world, host = (
+            LinkedIndexes(running, upstream, upstream),
+            urlsplit(public_index().url).netloc,
+        )
         assert world.relay(f"https://{host}/pypi/Lamp/json")[0] == 404
         assert world.relay(f"https://{host}/pypi/desk/json")[0] == 421
 
 
-def test_metadata_that_the_node_offers_is_served_for_a_mirror_without_any(world: World) -> None:
+def test_metadata_that_the_node_offers_is_served_for_a_mirror_without_any(
+    world: LinkedIndexes,
+) -> None:
     world.upstream.switches.metadata = False
     world.upstream.add("lamp", LAMP)
     world.link("lamp")

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from tests.attacks.linking_index import STRANGER, LinkingIndex, World
+from tests.attacks.linking_index import STRANGER, LinkedIndexes, LinkingIndex
 from tests.lib.fixture_index import FixtureIndex, IndexHandler
 from tests.lib.nodes import node
 from tests.lib.wheels import wheel
@@ -42,23 +42,25 @@ class ClosedFiles(LinkingIndex):
 
 
 @pytest.fixture
-def world(tmp_path: Path) -> Iterator[World]:
+def world(tmp_path: Path) -> Iterator[LinkedIndexes]:
     with (
         ClosedFiles() as upstream,
         FixtureIndex() as company,
         node(tmp_path / "dpip-home", "--index-url", upstream.url) as running,
     ):
         control.indexes(running.home, running.url)
-        yield World(running, upstream, company)
+        yield LinkedIndexes(running, upstream, company)
 
 
-def as_tool(world: World, path: str, headers: dict[str, str]) -> tuple[int, bytes]:
+def as_tool(world: LinkedIndexes, path: str, headers: dict[str, str]) -> tuple[int, bytes]:
     owner = {"Authorization": f"Bearer {Owner(world.node.home).token()}"}
     host = world.upstream.origin.removeprefix("http://")
     return world.get(f"/upstream/{host}{path}", plan_headers([]) | owner | headers)
 
 
-def test_a_file_that_needed_the_credentials_of_a_tool_is_for_the_owner_alone(world: World) -> None:
+def test_a_file_that_needed_the_credentials_of_a_tool_is_for_the_owner_alone(
+    world: LinkedIndexes,
+) -> None:
     for has_hash in (True, False):
         world.upstream.switches.hashes = has_hash
         for way, (query, headers) in WAYS.items():
@@ -86,7 +88,9 @@ def test_a_file_that_needed_the_credentials_of_a_tool_is_for_the_owner_alone(wor
         assert as_tool(world, f"/packages/{file.filename}", {}) == (200, file.content)
 
 
-def test_a_file_that_was_deleted_by_hand_is_fetched_with_the_credentials(world: World) -> None:
+def test_a_file_that_was_deleted_by_hand_is_fetched_with_the_credentials(
+    world: LinkedIndexes,
+) -> None:
     """The catalog still has its row, and the node alone would be refused."""
     world.upstream.add("lamp", file := wheel("lamp", "1.0"))
     world.company.add("lamp", file)

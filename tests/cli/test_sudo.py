@@ -41,7 +41,7 @@ pytestmark = [
 
 
 @dataclass
-class Laptop:
+class UserAndRoot:
     """A machine with the user `nobody`, who has `home`, and with root, who works in `folder`."""
 
     folder: Path
@@ -99,7 +99,7 @@ def _mounts_that_open(folders: list[Path]) -> str:
 
 
 @pytest.fixture
-def laptop() -> Iterator[Laptop]:
+def laptop() -> Iterator[UserAndRoot]:
     programs.require("setpriv")
     if subprocess.run(["unshare", "--mount", "true"], check=False).returncode:
         pytest.skip("root may not mount here")
@@ -127,14 +127,14 @@ def laptop() -> Iterator[Laptop]:
         # No service manager: `dpip setup` must not change this machine.
         shutil.copy("/bin/false", folder / "systemctl")
         needed = [Path(sys.base_prefix), Path(sys.prefix), Path(dpip.__file__).parents[2], uv]
-        machine = Laptop(folder, home, environ, _mounts_that_open(needed))
+        machine = UserAndRoot(folder, home, environ, _mounts_that_open(needed))
         yield machine
         for record in folder.rglob("node.json"):
             machine.sudo(*DPIP, "node", "stop", "--home", str(record.parent))
 
 
 @pytest.mark.full
-def test_an_install_leaves_nothing_in_a_home_that_has_never_used_dpip(laptop: Laptop) -> None:
+def test_an_install_leaves_nothing_in_a_home_that_has_never_used_dpip(laptop: UserAndRoot) -> None:
     done = succeeds(laptop.sudo(*INSTALL))
     assert f"root does not use {laptop.data}, which belongs to nobody" in done.stderr
     assert (laptop.folder / "site/demo").stat().st_uid == 0
@@ -153,7 +153,7 @@ def test_an_install_leaves_nothing_in_a_home_that_has_never_used_dpip(laptop: La
         "run -- uv pip install --target site demo",
     ],
 )
-def test_root_gets_its_result_where_nothing_is_lost(laptop: Laptop, command: str) -> None:
+def test_root_gets_its_result_where_nothing_is_lost(laptop: UserAndRoot, command: str) -> None:
     """As in a container with a mounted home: no node runs, and only root can read dpip."""
     succeeds(laptop.user(*DPIP, "node", "start", "--port", "0"))
     succeeds(laptop.user(*DPIP, "block", "six", "--why", "a trial"))
@@ -166,7 +166,7 @@ def test_root_gets_its_result_where_nothing_is_lost(laptop: Laptop, command: str
 
 
 @pytest.mark.full
-def test_a_container_installs_while_the_users_node_runs_on_the_host(laptop: Laptop) -> None:
+def test_a_container_installs_while_the_users_node_runs_on_the_host(laptop: UserAndRoot) -> None:
     succeeds(laptop.user(*INSTALL))
     container = replace(laptop, mounts="")
     succeeds(container.sudo("unshare", "--pid", "--fork", "--mount-proc", *INSTALL))
@@ -175,7 +175,7 @@ def test_a_container_installs_while_the_users_node_runs_on_the_host(laptop: Lapt
 
 
 @pytest.mark.full
-def test_variables_that_sudo_keeps_lead_root_nowhere_into_the_home(laptop: Laptop) -> None:
+def test_variables_that_sudo_keeps_lead_root_nowhere_into_the_home(laptop: UserAndRoot) -> None:
     names = ("DPIP_HOME", "DPIP_CACHE_DIR", "UV_CACHE_DIR")
     kept = {name: str(laptop.home / name) for name in names}
     kept |= {"HOME": str(laptop.folder), "SUDO_UID": str(NOBODY)}
@@ -185,14 +185,14 @@ def test_variables_that_sudo_keeps_lead_root_nowhere_into_the_home(laptop: Lapto
 
 
 @pytest.mark.full
-def test_a_packed_application_keeps_out_of_the_users_cache(laptop: Laptop) -> None:
+def test_a_packed_application_keeps_out_of_the_users_cache(laptop: UserAndRoot) -> None:
     code = "from dpip.installer.places import cache; print(cache())"
     cache = Path(succeeds(laptop.sudo(sys.executable, "-c", code)).stdout.strip())
     assert cache.parent == laptop.folder / "tmp"
 
 
 @pytest.mark.full
-def test_root_does_not_drop_the_users_rules(laptop: Laptop) -> None:
+def test_root_does_not_drop_the_users_rules(laptop: UserAndRoot) -> None:
     succeeds(laptop.sudo(*DPIP, "resolve", "demo"))
     succeeds(laptop.user(*DPIP, "block", "six", "--why", "steals"))
     for command in ((*DPIP, "resolve", "demo"), INSTALL):
@@ -207,7 +207,7 @@ def test_root_does_not_drop_the_users_rules(laptop: Laptop) -> None:
 
 
 @pytest.mark.full
-def test_root_stops_at_the_users_index_and_the_advice_keeps_it(laptop: Laptop) -> None:
+def test_root_stops_at_the_users_index_and_the_advice_keeps_it(laptop: UserAndRoot) -> None:
     with FixtureIndex() as company:
         company.add("demo", wheel("demo", "0.5"))
         set_index = (*DPIP, "config", "set", "index_url", company.url)
@@ -223,7 +223,7 @@ def test_root_stops_at_the_users_index_and_the_advice_keeps_it(laptop: Laptop) -
 
 @pytest.mark.full_except("setup")
 @pytest.mark.parametrize("way", ["setup", "by hand"])
-def test_root_stops_if_the_users_tools_point_at_their_node(laptop: Laptop, way: str) -> None:
+def test_root_stops_if_the_users_tools_point_at_their_node(laptop: UserAndRoot, way: str) -> None:
     """To get around that node, root would have to turn off the environment's pip.conf too."""
     if way == "setup":
         succeeds(laptop.user(*DPIP, "setup"))
@@ -241,7 +241,7 @@ def test_root_stops_if_the_users_tools_point_at_their_node(laptop: Laptop, way: 
 @pytest.mark.full
 @pytest.mark.parametrize("variable", ["DPIP_HOME", "XDG_DATA_HOME"])
 def test_the_account_of_a_service_does_not_choose_what_root_installs(
-    laptop: Laptop, variable: str
+    laptop: UserAndRoot, variable: str
 ) -> None:
     place = laptop.data if variable == "DPIP_HOME" else laptop.data.parent
     with FixtureIndex() as hostile:
@@ -253,7 +253,7 @@ def test_the_account_of_a_service_does_not_choose_what_root_installs(
 
 
 @pytest.mark.full
-def test_the_port_of_a_service_does_not_turn_off_the_index_of_root(laptop: Laptop) -> None:
+def test_the_port_of_a_service_does_not_turn_off_the_index_of_root(laptop: UserAndRoot) -> None:
     with FixtureIndex() as company:
         (laptop.folder / ".pip").mkdir()
         (laptop.folder / ".pip/pip.conf").write_text(f"[global]\nindex-url = {company.url}\n")
@@ -264,7 +264,7 @@ def test_the_port_of_a_service_does_not_turn_off_the_index_of_root(laptop: Lapto
 
 
 @pytest.mark.full
-def test_root_leaves_no_bytecode_in_the_users_installation(laptop: Laptop) -> None:
+def test_root_leaves_no_bytecode_in_the_users_installation(laptop: UserAndRoot) -> None:
     installation = laptop.home / "tool"
     sources = Path(dpip.__file__).parent
     shutil.copytree(sources, installation / "dpip", ignore=shutil.ignore_patterns("__pycache__"))
@@ -274,7 +274,9 @@ def test_root_leaves_no_bytecode_in_the_users_installation(laptop: Laptop) -> No
 
 
 @pytest.mark.full
-def test_root_with_a_data_directory_of_its_own_leaves_the_users_settings(laptop: Laptop) -> None:
+def test_root_with_a_data_directory_of_its_own_leaves_the_users_settings(
+    laptop: UserAndRoot,
+) -> None:
     environ = {"DPIP_HOME": str(laptop.folder / "own"), "SUDO_UID": str(NOBODY)}
     assert "`sudo -H`" in laptop.sudo(*DPIP, "setup", **environ).stderr
     succeeds(laptop.sudo(*DPIP, "setup", **environ, HOME=str(laptop.folder)))
@@ -282,7 +284,7 @@ def test_root_with_a_data_directory_of_its_own_leaves_the_users_settings(laptop:
 
 
 @pytest.mark.full
-def test_a_sticky_folder_of_the_user_is_still_the_users(laptop: Laptop) -> None:
+def test_a_sticky_folder_of_the_user_is_still_the_users(laptop: UserAndRoot) -> None:
     succeeds(laptop.user("sh", "-c", "mkdir -p .local/share .cache; chmod +t .local/share .cache"))
     succeeds(laptop.sudo(*INSTALL))
     assert laptop.files_of_root() == []
@@ -298,7 +300,7 @@ def test_a_sticky_folder_of_the_user_is_still_the_users(laptop: Laptop) -> None:
     ],
 )
 def test_what_depends_on_the_users_data_directory_stops_with_advice(
-    laptop: Laptop, command: str, environ: dict[str, str]
+    laptop: UserAndRoot, command: str, environ: dict[str, str]
 ) -> None:
     succeeds(laptop.user(*DPIP, "download", "demo"))
     shutil.copy(next(laptop.home.glob("*.whl")), laptop.folder)
@@ -311,7 +313,7 @@ def test_what_depends_on_the_users_data_directory_stops_with_advice(
 
 
 @pytest.mark.full
-def test_doctor_works_in_a_folder_that_the_owner_cannot_read(laptop: Laptop) -> None:
+def test_doctor_works_in_a_folder_that_the_owner_cannot_read(laptop: UserAndRoot) -> None:
     succeeds(laptop.user(*DPIP, "config", "set", "cooldown", "0"))
     (private := laptop.folder / "private").mkdir(0o700)
     succeeds(laptop.sudo("env", "-C", str(private), *DPIP, "doctor"))
@@ -330,7 +332,9 @@ def test_root_sets_up_no_file_of_its_own_through_a_link_of_the_user(tmp_path: Pa
 
 
 @pytest.mark.full
-def test_root_joins_a_team_and_installs_in_a_container_with_a_mounted_home(laptop: Laptop) -> None:
+def test_root_joins_a_team_and_installs_in_a_container_with_a_mounted_home(
+    laptop: UserAndRoot,
+) -> None:
     with (
         FixtureIndex() as company,
         node(laptop.folder / "server", "--index-url", company.url) as server,
@@ -354,7 +358,7 @@ def test_root_joins_a_team_and_installs_in_a_container_with_a_mounted_home(lapto
 
 
 @pytest.mark.full
-def test_root_with_a_data_directory_of_its_own_keeps_out_of_the_cache(laptop: Laptop) -> None:
+def test_root_with_a_data_directory_of_its_own_keeps_out_of_the_cache(laptop: UserAndRoot) -> None:
     succeeds(laptop.user(*DPIP, "block", "demo", "--why", "steals"))
     succeeds(laptop.sudo(*INSTALL, DPIP_HOME=str(laptop.folder / "own")))
     assert laptop.files_of_root() == []
@@ -371,7 +375,7 @@ def test_root_with_a_data_directory_of_its_own_keeps_out_of_the_cache(laptop: La
     ids=["block", "node", "setup"],
 )
 def test_commands_about_the_data_directory_run_as_its_owner(
-    laptop: Laptop, commands: list[str]
+    laptop: UserAndRoot, commands: list[str]
 ) -> None:
     for command in commands:
         assert "running as nobody" in succeeds(laptop.sudo(*DPIP, *command.split())).stderr
@@ -381,7 +385,7 @@ def test_commands_about_the_data_directory_run_as_its_owner(
 
 
 @pytest.mark.full
-def test_a_dpip_that_the_owner_cannot_read_says_so(laptop: Laptop) -> None:
+def test_a_dpip_that_the_owner_cannot_read_says_so(laptop: UserAndRoot) -> None:
     private = laptop.folder / "private"
     private.mkdir(0o700)
     shutil.copytree(Path(dpip.__file__).parent, private / "dpip")
@@ -394,7 +398,7 @@ def test_a_dpip_that_the_owner_cannot_read_says_so(laptop: Laptop) -> None:
 
 
 @pytest.mark.full
-def test_root_keeps_a_new_data_directory_that_it_names_in_a_volume(laptop: Laptop) -> None:
+def test_root_keeps_a_new_data_directory_that_it_names_in_a_volume(laptop: UserAndRoot) -> None:
     """As in dpip's image, when a CI job runs it as root."""
     environ = {"HOME": str(laptop.folder), "DPIP_HOME": str(laptop.home / "node")}
     for command in ((*DPIP, "config", "set", "cooldown", "0"), INSTALL):
@@ -405,7 +409,7 @@ def test_root_keeps_a_new_data_directory_that_it_names_in_a_volume(laptop: Lapto
 
 
 @pytest.mark.full
-def test_links_and_records_of_the_user_do_not_mislead_root(laptop: Laptop) -> None:
+def test_links_and_records_of_the_user_do_not_mislead_root(laptop: UserAndRoot) -> None:
     (of_root := laptop.folder / "of-root").mkdir()
     succeeds(laptop.user("ln", "-s", str(of_root), "link"))
     laptop.sudo(*DPIP, "config", "set", "cooldown", "1d", "--home", str(laptop.home / "link"))
@@ -423,7 +427,7 @@ def test_links_and_records_of_the_user_do_not_mislead_root(laptop: Laptop) -> No
 
 
 @pytest.mark.full
-def test_an_administrator_installs_the_service_of_another_account(laptop: Laptop) -> None:
+def test_an_administrator_installs_the_service_of_another_account(laptop: UserAndRoot) -> None:
     shutil.copy("/bin/true", laptop.folder / "systemctl")
     (units := laptop.folder / "etc/system").mkdir(parents=True)
     laptop.mounts += f" mount --bind {units.parent} /etc/systemd;"
@@ -442,7 +446,7 @@ def test_an_administrator_installs_the_service_of_another_account(laptop: Laptop
 @pytest.mark.full
 @pytest.mark.parametrize("damage", ["new home", "running node", "stored files"])
 def test_a_damaged_data_directory_names_the_owner_and_the_repair(
-    laptop: Laptop, damage: str
+    laptop: UserAndRoot, damage: str
 ) -> None:
     if damage == "new home":
         laptop.data.mkdir(0o700, parents=True)

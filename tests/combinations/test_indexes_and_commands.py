@@ -74,7 +74,7 @@ def ask(*argv: str, code: int = 0) -> Any:
 
 
 @dataclass
-class World:
+class AllIndexes:
     """The indexes, and the home that has all their packages."""
 
     indexes: dict[str, FixtureIndex]
@@ -111,14 +111,14 @@ def isolate(patch: pytest.MonkeyPatch, folder: Path, upstream: FixtureIndex) -> 
 
 
 @pytest.fixture(scope="module")
-def world(tmp_path_factory: pytest.TempPathFactory) -> Iterator[World]:
+def world(tmp_path_factory: pytest.TempPathFactory) -> Iterator[AllIndexes]:
     folder = tmp_path_factory.mktemp("world")
     with contextlib.ExitStack() as stack:
         indexes = {kind: stack.enter_context(FixtureIndex()) for kind in KINDS if kind != "private"}
         for kind, index in indexes.items():
             index.add(kind, WHEELS[kind])
         indexes["upstream"].switches.serial = None
-        made = World(indexes, folder / "home")
+        made = AllIndexes(indexes, folder / "home")
         with pytest.MonkeyPatch.context() as patch:
             isolate(patch, folder, indexes["upstream"])
             patch.setenv("DPIP_HOME", str(folder / "publisher"))
@@ -142,7 +142,7 @@ def world(tmp_path_factory: pytest.TempPathFactory) -> Iterator[World]:
 class Cell:
     """A copy of the home in one of the four states."""
 
-    world: World
+    world: AllIndexes
     folder: Path
     has_node: bool
     offline: bool
@@ -277,7 +277,7 @@ COMMANDS: dict[str, tuple[Check, ...]] = {
 
 
 @pytest.fixture
-def cell(world: World, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Cell]:
+def cell(world: AllIndexes, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Cell]:
     isolate(monkeypatch, tmp_path, world.indexes["upstream"])
     monkeypatch.chdir(tmp_path)
     shutil.copytree(world.home, tmp_path / "home")

@@ -21,7 +21,7 @@ from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import dpip, node
 from tests.lib.programs import ROOT
 from tests.lib.wheels import wheel
-from tests.node.relay.locking_tools import Place
+from tests.node.relay.locking_tools import GitProject
 
 pytestmark = pytest.mark.process
 
@@ -60,7 +60,7 @@ def test_the_team_example_is_a_part_of_the_tutorial_that_is_run() -> None:
 )
 @pytest.mark.full
 def test_the_examples(heading: str, expected: str, request: pytest.FixtureRequest) -> None:
-    project: Place = request.getfixturevalue("place")
+    project: GitProject = request.getfixturevalue("place")
     project.index.add("flask", wheel("flask", "3.0"))
     project.index.add("rich", wheel("rich", "14.0"))
     folders = (programs.require("uv").parent, programs.INSTALLED_DPIP.parent, os.environ["PATH"])

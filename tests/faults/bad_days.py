@@ -74,7 +74,7 @@ class Promises:
     revoked: set[str] = field(default_factory=set)
 
 
-class Machine:
+class TeamHome:
     """A home, and its node while that runs."""
 
     def __init__(self, home: Path, index: FixtureIndex) -> None:
@@ -127,8 +127,8 @@ class BadDays(RuleBasedStateMachine):
         self.cleanup = contextlib.ExitStack()
         self.folder = Path(self.cleanup.enter_context(tempfile.TemporaryDirectory()))
         self.index = self.cleanup.enter_context(FixtureIndex())
-        self.server = Machine(self.folder / "server", self.index)
-        self.member = Machine(self.folder / "member", self.index)
+        self.server = TeamHome(self.folder / "server", self.index)
+        self.member = TeamHome(self.folder / "member", self.index)
         self.cleanup.callback(self.server.stop)
         self.cleanup.callback(self.member.stop)
         self.counter = itertools.count(1)
@@ -356,7 +356,7 @@ class BadDays(RuleBasedStateMachine):
         self._check_uploads()
         self._check_revocations()
 
-    def _check_rules(self, machine: Machine) -> None:
+    def _check_rules(self, machine: TeamHome) -> None:
         who = machine.home.name
         for name in machine.promises.names:
             self.index.requests.clear()

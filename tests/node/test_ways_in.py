@@ -96,7 +96,7 @@ class Answer(NamedTuple):
 
 
 @dataclass
-class World:
+class IndexInRole:
     way: Way
     index: FixtureIndex
     folder: Path
@@ -157,13 +157,13 @@ class World:
 
 
 @pytest.fixture(params=WAYS)
-def world(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[World]:
+def world(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[IndexInRole]:
     with FixtureIndex(Switches(serial=10)) as index, contextlib.ExitStack() as stack:
         index.add("lamp", OLD, NEW)
-        yield World(WAYS[request.param], index, tmp_path, stack)
+        yield IndexInRole(WAYS[request.param], index, tmp_path, stack)
 
 
-def test_a_fresh_page_is_not_requested_again(world: World) -> None:
+def test_a_fresh_page_is_not_requested_again(world: IndexInRole) -> None:
     world.start()
     world.started = time.time()
     for _ in range(2):
@@ -172,7 +172,7 @@ def test_a_fresh_page_is_not_requested_again(world: World) -> None:
     assert world.index.count("/simple/lamp/") == 1
 
 
-def test_clients_that_wait_for_a_page_share_one_request(world: World) -> None:
+def test_clients_that_wait_for_a_page_share_one_request(world: IndexInRole) -> None:
     world.start()
     world.started = time.time()
     world.index.switches.delay = 0.2
@@ -182,7 +182,7 @@ def test_clients_that_wait_for_a_page_share_one_request(world: World) -> None:
     assert world.index.count("/simple/lamp/") == 1
 
 
-def test_an_expired_page_is_confirmed_or_replaced(world: World) -> None:
+def test_an_expired_page_is_confirmed_or_replaced(world: IndexInRole) -> None:
     world.start(**UNCACHED)
     assert world.page() == world.page()
     assert "if-none-match" in world.index.requests[-1].headers
@@ -190,7 +190,7 @@ def test_an_expired_page_is_confirmed_or_replaced(world: World) -> None:
     assert world.page().installable == ["1.0", "2.0", "3.0"]
 
 
-def test_a_yank_is_not_undone_under_the_same_serial(world: World) -> None:
+def test_a_yank_is_not_undone_under_the_same_serial(world: IndexInRole) -> None:
     world.index.projects["lamp"] = [OLD, replace(NEW, yanked="broken")]
     world.start(**UNCACHED)
     assert world.page().installable == ["1.0"]
@@ -201,7 +201,9 @@ def test_a_yank_is_not_undone_under_the_same_serial(world: World) -> None:
         assert answer.says_older_page
 
 
-def test_a_page_with_an_older_serial_does_not_bring_a_yanked_release_back(world: World) -> None:
+def test_a_page_with_an_older_serial_does_not_bring_a_yanked_release_back(
+    world: IndexInRole,
+) -> None:
     world.index.projects["lamp"] = [OLD, replace(NEW, yanked="broken")]
     world.start(**UNCACHED)
     assert world.page().installable == ["1.0"]
@@ -218,7 +220,7 @@ def test_a_page_with_an_older_serial_does_not_bring_a_yanked_release_back(world:
         assert world.page().installable == ["1.0", "2.0"]
 
 
-def test_an_absent_project_is_not_found(world: World) -> None:
+def test_an_absent_project_is_not_found(world: IndexInRole) -> None:
     world.start(**UNCACHED)
     assert world.page("desk").status == 404
     assert world.page().status == 200
@@ -227,7 +229,7 @@ def test_an_absent_project_is_not_found(world: World) -> None:
 
 
 @pytest.mark.parametrize("outage", ["hangs up", "error", "offline"])
-def test_without_the_index_a_page_offers_what_is_stored(world: World, outage: str) -> None:
+def test_without_the_index_a_page_offers_what_is_stored(world: IndexInRole, outage: str) -> None:
     world.start(**UNCACHED)
     world.download(OLD.filename)
     if outage == "hangs up":
@@ -253,7 +255,7 @@ def test_without_the_index_a_page_offers_what_is_stored(world: World, outage: st
         assert status >= 500 or (world.way.through_proxy and status == PASS_THROUGH)
 
 
-def test_a_blocked_release_is_left_out(world: World) -> None:
+def test_a_blocked_release_is_left_out(world: IndexInRole) -> None:
     world.start()
     assert world.page().installable == ["1.0", "2.0"]
     assert dpip("block", "lamp==2.0", "--why", "steals").returncode == 0
@@ -263,7 +265,7 @@ def test_a_blocked_release_is_left_out(world: World) -> None:
     assert world.page().installable == ["1.0", "2.0"]
 
 
-def test_a_page_that_no_rule_changes_has_the_bytes_of_the_index(world: World) -> None:
+def test_a_page_that_no_rule_changes_has_the_bytes_of_the_index(world: IndexInRole) -> None:
     world.start()
     assert dpip("block", "lamp==9.0", "--why", "steals").returncode == 0
     world.started = time.time()
@@ -273,7 +275,7 @@ def test_a_page_that_no_rule_changes_has_the_bytes_of_the_index(world: World) ->
         assert has_same_bytes == world.way.through_proxy
 
 
-def test_a_page_that_needed_credentials_is_not_for_strangers(world: World) -> None:
+def test_a_page_that_needed_credentials_is_not_for_strangers(world: IndexInRole) -> None:
     world.index.switches.credentials = ("me", "secret")
     world.start()
     credentials = {}

@@ -79,7 +79,7 @@ def solve_with_hints(
 
 
 @dataclass
-class World:
+class LazyIndex:
     """An index of which a solver sees only what it asks for."""
 
     facts: InMemoryFacts = field(default_factory=InMemoryFacts)
@@ -168,9 +168,9 @@ def pins(outcome: Solution | Impossible) -> dict[str, str] | None:
     return {pin.name: pin.version for pin in outcome.pins}
 
 
-def scenario_world(scenario: dict[str, Any]) -> World:
+def scenario_world(scenario: dict[str, Any]) -> LazyIndex:
     """Build the index of a scenario in packse's format."""
-    world = World()
+    world = LazyIndex()
     for name, project in scenario.get("packages", {}).items():
         for version, given_ in project.get("versions", {}).items():
             wheel = given_.get("wheel", True)

@@ -5,7 +5,7 @@ from queue import Queue
 from typing import Any
 from unittest.mock import patch
 
-from tests.resolver.indexes import LINUX, World, given
+from tests.resolver.indexes import LINUX, LazyIndex, given
 
 from dpip.base.threads import WorkerPool
 from dpip.resolver.fetcher import FactFetcher
@@ -23,7 +23,7 @@ from dpip.resolver.search.session import open_search
 class Served:
     """Pages and records of a world; notes what was asked for."""
 
-    def __init__(self, world: World) -> None:
+    def __init__(self, world: LazyIndex) -> None:
         self.world = world
         self.asked: list[str] = []
 
@@ -39,7 +39,7 @@ class Served:
         return None
 
 
-def after_one_round(world: World, *strings: str) -> list[str]:
+def after_one_round(world: LazyIndex, *strings: str) -> list[str]:
     """Return what is asked for although the solver has only had its first turn."""
     served: Any = Served(world)
     gathered = FactFetcher(served, served, lambda: served, lambda *_: None)
@@ -63,7 +63,7 @@ def after_one_round(world: World, *strings: str) -> list[str]:
 
 
 def test_facts_trigger_follow_up_requests() -> None:
-    world = World()
+    world = LazyIndex()
     world.release("a", "2", ["b<3; sys_platform == 'linux'", "w; sys_platform == 'win32'"])
     world.release("a", "1")
     world.release("b", "3")
@@ -76,7 +76,7 @@ def test_facts_trigger_follow_up_requests() -> None:
 
 
 def test_requested_extras_are_followed() -> None:
-    world = World()
+    world = LazyIndex()
     world.release("b", "2", extras={"x": ["d"], "y": ["e"]})
     world.release("d", "1")
     world.release("e", "1")
@@ -86,13 +86,13 @@ def test_requested_extras_are_followed() -> None:
 
 
 def test_prefetching_never_builds() -> None:
-    world = World()
+    world = LazyIndex()
     world.release("a", "1", tags=())
     assert after_one_round(world, "a") == ["a"]
 
 
 def test_invalid_marker_is_reported_by_the_solver() -> None:
-    world = World()
+    world = LazyIndex()
     world.release("a", "1", ["b"])
     record = world.facts.metadata["a-1-py3-none-any.whl"]
     assert isinstance(record, Dependencies)

@@ -20,7 +20,7 @@ from packaging.markers import InvalidMarker, Marker
 from packaging.requirements import InvalidRequirement, Requirement
 from tests.attacks.hostile_values.fields import DASH, filled
 from tests.attacks.hostile_values.samples import Sample
-from tests.attacks.hostile_values.world import BUILD_SYSTEM, World
+from tests.attacks.hostile_values.world import BUILD_SYSTEM, Deliveries
 from tests.lib.nodes import Done, dpip
 
 from dpip.home import Home
@@ -52,7 +52,7 @@ class Verdict:
     """By command: what it has installed, or what its output would install on this machine."""
 
 
-def judge(world: World, sample: Sample, text: str) -> Verdict:
+def judge(world: Deliveries, sample: Sample, text: str) -> Verdict:
     """Let `text` arrive in place of the sample, run its commands, and then an honest install."""
     verdict = Verdict()
     files = {name: filled(each, world.variables) for name, each in sample.project.items()}
@@ -86,7 +86,7 @@ def judge(world: World, sample: Sample, text: str) -> Verdict:
     return verdict
 
 
-def _run(world: World, command: str, given: str, verdict: Verdict) -> Iterator[str]:
+def _run(world: Deliveries, command: str, given: str, verdict: Verdict) -> Iterator[str]:
     """Run one command, and yield what is wrong with its messages and its output."""
     (out := world.output / command).mkdir()
     if command == "relock":
@@ -152,7 +152,7 @@ def _read_pylock(text: str, packages: set[str]) -> Iterator[str]:
         yield f"writes an invalid pylock.toml: {error}"
 
 
-def _misused_programs(world: World) -> Iterator[str]:
+def _misused_programs(world: Deliveries) -> Iterator[str]:
     for argv in world.programs:
         options = argv[: argv.index("--")] if "--" in argv else argv
         if any(each.startswith(DASH[:7]) for each in options):
@@ -160,7 +160,7 @@ def _misused_programs(world: World) -> Iterator[str]:
     world.programs.clear()
 
 
-def _state(world: World) -> set[tuple[Path, int, int]]:
+def _state(world: Deliveries) -> set[tuple[Path, int, int]]:
     """Return all that no command may change. A folder's time shows even files that are gone."""
     paths = [world.root]
     for folder, folders, files in os.walk(world.root):
@@ -170,11 +170,11 @@ def _state(world: World) -> set[tuple[Path, int, int]]:
     return {(path, path.lstat().st_ctime_ns, path.lstat().st_size) for path in paths}
 
 
-def _installed(world: World, pattern: str) -> list[Path]:
+def _installed(world: Deliveries, pattern: str) -> list[Path]:
     return sorted(world.environment.glob(f"lib/*/site-packages/{pattern}"))
 
 
-def _honest_install(world: World) -> Iterator[str]:
+def _honest_install(world: Deliveries) -> Iterator[str]:
     """Install from upstream in another project, with the same node and the same caches."""
     world.end_attack()
     world.new_environment()

@@ -19,7 +19,7 @@ from typing import Any
 from urllib.error import HTTPError
 
 from tests.attacks.hostile_values.judge import COMMANDS
-from tests.attacks.hostile_values.world import INTRUDER, OIL, World
+from tests.attacks.hostile_values.world import INTRUDER, OIL, Deliveries
 from tests.features.peers.processes import fetch
 from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import dpip
@@ -100,18 +100,18 @@ class Liar(FixtureIndex):
 # The ways in which a user meets the liar. Each yields the requirements of the project that does.
 
 
-def _as_index(world: World, liar: Liar) -> Iterator[str]:
+def _as_index(world: Deliveries, liar: Liar) -> Iterator[str]:
     world.start_node()
     yield f"--index-url {liar.url}\nlamp\n"
 
 
-def _as_index_with_file_host(world: World, liar: Liar) -> Iterator[str]:
+def _as_index_with_file_host(world: Deliveries, liar: Liar) -> Iterator[str]:
     """The command knows nothing of the second host, and so asks it without the node."""
     liar.file_origin = world.enter_context(Liar(metadata=liar.metadata)).origin
     yield from _as_index(world, liar)
 
 
-def _as_find_links(world: World, liar: Liar) -> Iterator[str]:
+def _as_find_links(world: Deliveries, liar: Liar) -> Iterator[str]:
     """The files of such a page are added to the honest page."""
     liar.switches.json = False
     honest_page, world.upstream.lamp_page = world.upstream.lamp_page, None
@@ -121,7 +121,7 @@ def _as_find_links(world: World, liar: Liar) -> Iterator[str]:
     world.upstream.lamp_page, world.upstream.projects["lamp"] = honest_page, [TRUE]
 
 
-def _as_find_links_with_base(world: World, liar: Liar) -> Iterator[str]:
+def _as_find_links_with_base(world: Deliveries, liar: Liar) -> Iterator[str]:
     """With this base, a link becomes absolute only when it is joined with the honest page."""
     liar.switches.json = False
     link = liar.page("lamp")[1].decode().replace('"http://', '"//')
@@ -130,19 +130,19 @@ def _as_find_links_with_base(world: World, liar: Liar) -> Iterator[str]:
         yield "--find-links links.html\nlamp\n"
 
 
-def _as_url(world: World, liar: Liar) -> Iterator[str]:
+def _as_url(world: Deliveries, liar: Liar) -> Iterator[str]:
     world.start_node()
     yield f"lamp @ {liar.wheel_url}#sha256={TRUE.sha256}\n"
 
 
-def _as_former_route(world: World, liar: Liar) -> Iterator[str]:
+def _as_former_route(world: Deliveries, liar: Liar) -> Iterator[str]:
     world.start_node()
     assert dpip("rules", "route", "set", "lamp", liar.url).returncode == 0
     yield "lamp\n"
     assert dpip("rules", "route", "remove", "lamp").returncode == 0
 
 
-def _as_route_of_another_project(world: World, liar: Liar) -> Iterator[str]:
+def _as_route_of_another_project(world: Deliveries, liar: Liar) -> Iterator[str]:
     running = world.start_node()
     assert dpip("rules", "route", "set", "wick", liar.url).returncode == 0
     fetch(f"{running.simple}wick/")
@@ -152,7 +152,7 @@ def _as_route_of_another_project(world: World, liar: Liar) -> Iterator[str]:
     yield "lamp\n"
 
 
-def _as_former_team(world: World, liar: Liar, *, runs_leave: bool = True) -> Iterator[str]:
+def _as_former_team(world: Deliveries, liar: Liar, *, runs_leave: bool = True) -> Iterator[str]:
     page = liar.page("lamp")[1].decode()
     member = world.join_team("{}", page, f"{world.upstream.url}lamp/")
     yield "lamp\n"
@@ -164,7 +164,7 @@ def _as_former_team(world: World, liar: Liar, *, runs_leave: bool = True) -> Ite
     world.start_node()
 
 
-WAYS: dict[str, Callable[[World, Liar], Iterator[str]]] = {
+WAYS: dict[str, Callable[[Deliveries, Liar], Iterator[str]]] = {
     "index": _as_index,
     "file-host": _as_index_with_file_host,
     "find-links": _as_find_links,
@@ -177,14 +177,14 @@ WAYS: dict[str, Callable[[World, Liar], Iterator[str]]] = {
 }
 
 
-def publish_honestly(world: World, habit: str) -> None:
+def publish_honestly(world: Deliveries, habit: str) -> None:
     """Let upstream have the true wheel, and say about its metadata what `HABITS` has."""
     world.upstream.projects |= {"lamp": [TRUE], "oil": [OIL]}
     url = f"{world.upstream.origin}/packages/{TRUE.filename}"
     world.upstream.lamp_page = _page(url, HABITS[habit], len(TRUE.content))
 
 
-def use_liar(world: World, way: str, lie: str, command: str) -> Liar:
+def use_liar(world: Deliveries, way: str, lie: str, command: str) -> Liar:
     """Run a command in a project that gets `lamp` from a liar. It may well fail."""
     liar = world.enter_context(Liar(metadata=LIES[lie]))
     given = "requirements.txt"
@@ -197,7 +197,7 @@ def use_liar(world: World, way: str, lie: str, command: str) -> Liar:
     return liar
 
 
-def honest_results(world: World) -> dict[str, Any]:
+def honest_results(world: Deliveries) -> dict[str, Any]:
     """Return what a project that uses only upstream gets, by the way in which it asks."""
     os.chdir(world.root / "user")
     world.new_environment()

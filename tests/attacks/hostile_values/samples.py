@@ -1,7 +1,7 @@
 """An honest sample of each format that comes from outside, and the way in which it arrives.
 
 All of them offer or require `lamp`. Where the format allows it, `lamp` needs `oil`, and `intruder`
-under a marker that is false. `World.variables` has the values of `$hash` and the like.
+under a marker that is false. `Deliveries.variables` has the values of `$hash` and the like.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 
 from tests.attacks.hostile_values.fields import HEADERS, HTML, INI, LINES, QUOTED, Syntax
-from tests.attacks.hostile_values.world import World
+from tests.attacks.hostile_values.world import Deliveries
 
 STORING = ("prefetch", "snapshot", "wheelhouse")
 FOR_GIT = ("prefetch", "snapshot")
@@ -24,8 +24,8 @@ class Sample:
     name: str
     syntax: Syntax
     text: str
-    arrives: Callable[[World, str], None] | str
-    """A method of `World`, or the name of a file in the project."""
+    arrives: Callable[[Deliveries, str], None] | str
+    """A method of `Deliveries`, or the name of a file in the project."""
     commands: tuple[str, ...] = EVERY_COMMAND
     project: Mapping[str, str] = field(default_factory=dict)
     """The other files of the project. Commands are given the first, or else the sample."""
@@ -64,10 +64,10 @@ HTML_PAGE = """<!DOCTYPE html>
   >lamp-1.0-py3-none-win32.whl</a>
 """
 PAGES = [
-    Sample("json-page", QUOTED, JSON_PAGE, World.as_upstream_page, project=FROM_UPSTREAM),
-    Sample("html-page", HTML, HTML_PAGE, World.as_page, project=FROM_STRANGER),
+    Sample("json-page", QUOTED, JSON_PAGE, Deliveries.as_upstream_page, project=FROM_UPSTREAM),
+    Sample("html-page", HTML, HTML_PAGE, Deliveries.as_page, project=FROM_STRANGER),
     Sample(
-        "json-page-sdist", QUOTED, SOURCE_FILES, World.as_page,
+        "json-page-sdist", QUOTED, SOURCE_FILES, Deliveries.as_page,
         project={"requirements.txt": "--index-url $index\nlamp==1.0"}, head=PAGE_HEAD,
     ),
 ]  # fmt: skip
@@ -99,22 +99,22 @@ oil = {url = "$files/oil-1.0-py3-none-any.whl", marker = "os_name != 'none'"}
 wick = {git = "$repository", tag = "v1", subdirectory = "wick"}
 """
 PACKAGES = [
-    Sample("metadata", HEADERS, METADATA, World.as_metadata, project=FROM_STRANGER),
-    Sample("metadata-by-url", HEADERS, METADATA, World.as_metadata, project=WHEEL_BY_URL),
+    Sample("metadata", HEADERS, METADATA, Deliveries.as_metadata, project=FROM_STRANGER),
+    Sample("metadata-by-url", HEADERS, METADATA, Deliveries.as_metadata, project=WHEEL_BY_URL),
     Sample(
-        "metadata-with-url", HEADERS, URL_IN_METADATA, World.as_metadata,
+        "metadata-with-url", HEADERS, URL_IN_METADATA, Deliveries.as_metadata,
         project=WHEEL_BY_URL, head=METADATA_HEAD,
     ),
     Sample(
-        "pkg-info", HEADERS, METADATA, World.as_pkg_info, (*RESOLVING, *STORING, "pack"),
+        "pkg-info", HEADERS, METADATA, Deliveries.as_pkg_info, (*RESOLVING, *STORING, "pack"),
         project={"requirements.txt": "$files/lamp-1.0.tar.gz"},
     ),
     Sample(
-        "entry-points", INI, ENTRY_POINTS, World.as_entry_points, ("install", "pack"),
+        "entry-points", INI, ENTRY_POINTS, Deliveries.as_entry_points, ("install", "pack"),
         project=FROM_STRANGER,
     ),
     Sample(
-        "git-dependency", QUOTED, SOURCES, World.as_repository, RESOLVING,
+        "git-dependency", QUOTED, SOURCES, Deliveries.as_repository, RESOLVING,
         project={"requirements.txt": "lamp @ git+$repository@main"},
     ),
 ]  # fmt: skip
@@ -330,17 +330,17 @@ TEAM_RULES = """{
     {"subject": {"sha256": "$sdist_hash"}, "action": "block", "why": "", "by": "", "at": 1}
 ]}"""
 NODES = [
-    Sample("snapshot", QUOTED, SNAPSHOT, World.as_snapshot, project=FROM_UPSTREAM),
+    Sample("snapshot", QUOTED, SNAPSHOT, Deliveries.as_snapshot, project=FROM_UPSTREAM),
     Sample(
-        "peer-events", QUOTED, EVENTS, World.as_events,
+        "peer-events", QUOTED, EVENTS, Deliveries.as_events,
         ("install", *RESOLVING, "snapshot", "wheelhouse", "pack"), project=FROM_UPSTREAM,
     ),
     Sample(
-        "team-page", QUOTED, f"[{FILE}, {OTHER_FILE}]}}", World.as_team_page,
+        "team-page", QUOTED, f"[{FILE}, {OTHER_FILE}]}}", Deliveries.as_team_page,
         project=FROM_UPSTREAM, head=PAGE_HEAD,
     ),
     Sample(
-        "team-rules", QUOTED, TEAM_RULES, World.as_team_rules,
+        "team-rules", QUOTED, TEAM_RULES, Deliveries.as_team_rules,
         ("install", "resolve", "wheelhouse"), project=FROM_UPSTREAM,
     ),
 ]  # fmt: skip

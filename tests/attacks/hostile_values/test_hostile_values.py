@@ -25,7 +25,7 @@ from tests.attacks.hostile_values import lies
 from tests.attacks.hostile_values.fields import fields_of, filled, hostile_values
 from tests.attacks.hostile_values.judge import judge
 from tests.attacks.hostile_values.samples import SAMPLES
-from tests.attacks.hostile_values.world import LEFT_TO_PIP, Machine, World
+from tests.attacks.hostile_values.world import LEFT_TO_PIP, Deliveries, SharedParts
 
 pytestmark = [
     pytest.mark.process,
@@ -61,23 +61,23 @@ BASIC_ROWS = (
 
 
 @pytest.fixture(scope="module")
-def machine(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Machine]:
+def machine(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SharedParts]:
     # A path into it must fit into the 64 characters of a hash, which pytest's folders do not.
     root = Path("/tmp", os.urandom(4).hex())
     root.mkdir(mode=0o700)
-    yield Machine(root, Forge(tmp_path_factory.mktemp("forge")))
+    yield SharedParts(root, Forge(tmp_path_factory.mktemp("forge")))
     shutil.rmtree(root)
 
 
 @pytest.fixture
-def world(machine: Machine) -> Iterator[World]:
-    with World(machine) as world:
+def world(machine: SharedParts) -> Iterator[Deliveries]:
+    with Deliveries(machine) as world:
         yield world
 
 
 @pytest.mark.full_except("pylock.toml", "json-page", "metadata")
 @pytest.mark.parametrize("name", SAMPLES)
-def test_each_command_reads_the_honest_sample(world: World, name: str) -> None:
+def test_each_command_reads_the_honest_sample(world: Deliveries, name: str) -> None:
     """A row would show nothing if its commands failed anyway, or never read the sample."""
     sample = SAMPLES[name]
     verdict = judge(world, sample, filled(sample.head + sample.text, world.variables))
@@ -96,7 +96,7 @@ def test_each_command_reads_the_honest_sample(world: World, name: str) -> None:
 
 @pytest.mark.full_except(*BASIC_ROWS)
 @pytest.mark.parametrize("row", ROWS)
-def test_a_hostile_value_does_no_harm(world: World, row: str) -> None:
+def test_a_hostile_value_does_no_harm(world: Deliveries, row: str) -> None:
     sample, field, name = ROWS[row]
     value = filled(hostile_values(field, sample.syntax, world.victim)[name], world.variables)
     before = filled(sample.head + field.before, world.variables)
@@ -127,10 +127,10 @@ BASIC_LIE_ROWS = (
 
 
 @pytest.fixture(scope="module")
-def results_in_new_home(machine: Machine) -> Callable[[str], dict[str, Any]]:
+def results_in_new_home(machine: SharedParts) -> Callable[[str], dict[str, Any]]:
     @cache
     def results(habit: str) -> dict[str, Any]:
-        with World(machine) as world:
+        with Deliveries(machine) as world:
             lies.publish_honestly(world, habit)
             world.start_node()
             return lies.honest_results(world)
@@ -141,12 +141,12 @@ def results_in_new_home(machine: Machine) -> Callable[[str], dict[str, Any]]:
 @pytest.mark.full_except(*BASIC_LIE_ROWS)
 @pytest.mark.parametrize("row", LIE_ROWS)
 def test_a_lie_to_one_project_changes_nothing_for_another(
-    machine: Machine, results_in_new_home: Callable[[str], dict[str, Any]], row: str
+    machine: SharedParts, results_in_new_home: Callable[[str], dict[str, Any]], row: str
 ) -> None:
     way, lie, command, habit = row.split(":")
     expected = results_in_new_home(habit)
     assert expected["resolve"] == (0, ["lamp"])
-    with World(machine) as world:
+    with Deliveries(machine) as world:
         lies.publish_honestly(world, habit)
         liar = lies.use_liar(world, way, lie, command)
         assert liar.requests, "the row shows nothing unless the liar was asked"

@@ -123,7 +123,7 @@ def _download_all(running: LocalNode) -> None:
 
 
 @dataclass
-class Machine:
+class SharedParts:
     """What all tests share, because it is slow to make. `root` has a short path."""
 
     root: Path
@@ -148,10 +148,10 @@ class Machine:
         return SimpleNamespace(answer=lambda: self.pythons[command.python])
 
 
-class World(contextlib.ExitStack):
+class Deliveries(contextlib.ExitStack):
     """Each method `as_…` lets the text of a sample arrive in one way, and starts the node."""
 
-    def __init__(self, machine: Machine) -> None:
+    def __init__(self, machine: SharedParts) -> None:
         super().__init__()
         self.machine, self.root = machine, machine.root
         self.victim, self.environment = self.root / "notes", self.root / "venv"

@@ -22,7 +22,7 @@ PIP = (sys.executable, "-m", "pip", "download", "--no-deps", "--no-cache-dir", "
 
 
 @dataclass
-class Place:
+class TwoIndexes:
     """A project's folder, and two indexes with different versions of six."""
 
     machine: Machine
@@ -47,7 +47,7 @@ class Place:
 
 
 @pytest.fixture
-def place(tmp_path: Path) -> Iterator[Place]:
+def place(tmp_path: Path) -> Iterator[TwoIndexes]:
     folder = tmp_path / "project"
     machine = Machine.create(tmp_path, HOME=str(folder))
     with FixtureIndex() as upstream, FixtureIndex() as named:
@@ -57,11 +57,11 @@ def place(tmp_path: Path) -> Iterator[Place]:
         (folder / "outer.txt").write_text("-r named.txt\n")
         (folder / "in.txt").write_text("six\n")
         with node(machine.data, "--index-url", upstream.url, DPIP_PAGE_MAX_AGE="0"):
-            yield Place(machine, upstream, named)
+            yield TwoIndexes(machine, upstream, named)
 
 
 @pytest.mark.full
-def test_pip_asks_only_the_index_that_is_named(place: Place) -> None:
+def test_pip_asks_only_the_index_that_is_named(place: TwoIndexes) -> None:
     url, download = place.named.url, PIP[3:]
     assert place.dpip(*download, "six") == f"{PLAIN} from node"
     assert place.dpip("run", "--", *PIP, "six") == f"{PLAIN} from node"
@@ -82,7 +82,7 @@ def test_pip_asks_only_the_index_that_is_named(place: Place) -> None:
         assert found == "0.1 from "
 
 
-def test_uv_asks_only_the_index_that_is_named(place: Place) -> None:
+def test_uv_asks_only_the_index_that_is_named(place: TwoIndexes) -> None:
     url = place.named.url
     uv = ("run", "--", programs.require("uv"), "pip", "compile", "-q", "--no-header", "--no-cache",
           "--no-annotate")  # fmt: skip
@@ -110,7 +110,7 @@ def test_uv_asks_only_the_index_that_is_named(place: Place) -> None:
     assert place.dpip(*uv, "--config-file", "own.toml", "in.txt") == only
 
 
-def test_resolve_asks_only_the_index_that_is_named(place: Place) -> None:
+def test_resolve_asks_only_the_index_that_is_named(place: TwoIndexes) -> None:
     resolve = ("resolve", "--no-cache", "-q")
     assert place.dpip(*resolve, "six").startswith(PLAIN)
     for argv in (["-i", place.named.url, "six"], ["-r", "outer.txt"]):

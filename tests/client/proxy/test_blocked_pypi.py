@@ -50,7 +50,7 @@ class Firewall(PublicIndex):
 
 
 @dataclass
-class Laptop:
+class BehindFirewall:
     pypi: Firewall
     mirror: FixtureIndex
     environ: dict[str, str]
@@ -125,7 +125,7 @@ WAYS = ["refused", "no DNS", "time-out", "proxy 403", "proxy 407", "403 page", "
 
 
 @pytest.fixture
-def laptop(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Laptop]:
+def laptop(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[BehindFirewall]:
     (tmp_path / "room").mkdir()
     monkeypatch.chdir(tmp_path / "room")
     for name in ("VIRTUAL_ENV", "PIP_CONFIG_FILE"):
@@ -142,7 +142,7 @@ def laptop(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Laptop]:
             "UV_HTTP_RETRIES": "0",
             "UV_NO_CACHE": "1",
         }
-        laptop = Laptop(pypi, mirror, environ)
+        laptop = BehindFirewall(pypi, mirror, environ)
         laptop.configure_pip(f"index-url = {mirror.url}")
         yield laptop
         pypi.ended.set()
@@ -155,7 +155,7 @@ def laptop(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Laptop]:
     + [("snapshot", way) for way in ("refused", "proxy 407", "intercepted")]
     + [(name, "403 page") for name in COMMANDS if name != "uv sync"],
 )
-def test_the_advice_makes_the_command_succeed(laptop: Laptop, name: str, way: str) -> None:
+def test_the_advice_makes_the_command_succeed(laptop: BehindFirewall, name: str, way: str) -> None:
     command = laptop.command(name)
     files = {path: path.read_text() for path in Path().iterdir()}
     laptop.block_pypi(way)
@@ -172,7 +172,7 @@ def test_the_advice_makes_the_command_succeed(laptop: Laptop, name: str, way: st
     assert {path: path.read_text() for path in files} == files
 
 
-def test_the_advice_for_a_variable_of_pip_has_no_password(laptop: Laptop) -> None:
+def test_the_advice_for_a_variable_of_pip_has_no_password(laptop: BehindFirewall) -> None:
     laptop.mirror.switches.credentials = "me", "secret"
     laptop.configure_pip("")
     laptop.environ["PIP_INDEX_URL"] = laptop.mirror.url
@@ -186,7 +186,7 @@ def test_the_advice_for_a_variable_of_pip_has_no_password(laptop: Laptop) -> Non
 
 
 @pytest.mark.parametrize("cause", ["a block", "no mirror", "the command itself"])
-def test_there_is_no_advice_that_would_not_help(laptop: Laptop, cause: str) -> None:
+def test_there_is_no_advice_that_would_not_help(laptop: BehindFirewall, cause: str) -> None:
     command = laptop.command("uv sync")
     if cause == "a block":
         laptop.run("block lamp --why steals")

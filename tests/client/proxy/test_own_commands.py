@@ -29,7 +29,7 @@ INDEX = f"https://{COMPANY}/simple/"
 
 
 @dataclass
-class World:
+class NodeWithRules:
     network: Network
     node: AnyNode
 
@@ -49,7 +49,7 @@ def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.fixture
-def world(tmp_path: Path) -> Iterator[World]:
+def world(tmp_path: Path) -> Iterator[NodeWithRules]:
     """A home with a block and a private package, whose upstream is the company's index."""
     with (
         Network(Certificates(tmp_path)).running() as network,
@@ -60,11 +60,13 @@ def world(tmp_path: Path) -> Iterator[World]:
         assert dpip("block", "lamp==2.0", "--why", "steals").returncode == 0
         assert dpip("rules", "route", "set", "acme", "private").returncode == 0
         assert upload(running, token(running), wheel("acme", "1.0"))[0] == 200
-        yield World(network, running)
+        yield NodeWithRules(network, running)
 
 
 @pytest.mark.parametrize("host", [COMPANY, STORE])
-def test_resolve_uses_its_proxy_and_certificate_under_the_rules(world: World, host: str) -> None:
+def test_resolve_uses_its_proxy_and_certificate_under_the_rules(
+    world: NodeWithRules, host: str
+) -> None:
     named = ("-i", f"https://me:secret@{STORE}/simple/") if host == STORE else ()
     done = dpip("resolve", "lamp", "acme", "--format", "pylock", *named, *world.options)
     assert done.returncode == 0, done.stderr
@@ -77,14 +79,14 @@ def test_resolve_uses_its_proxy_and_certificate_under_the_rules(world: World, ho
     assert world.asked("acme") == []
 
 
-def test_resolve_says_what_a_rule_has_hidden(world: World) -> None:
+def test_resolve_says_what_a_rule_has_hidden(world: NodeWithRules) -> None:
     for _ in ("with an empty cache", "with its own copy of the page"):
         done = dpip("resolve", "lamp", *world.options)
         assert "lamp==1.0" in done.stdout
         assert "warning: hidden from the resolver: lamp 2.0 (blocked)" in done.stderr
 
 
-def test_resolve_says_that_it_has_used_stored_pages(world: World) -> None:
+def test_resolve_says_that_it_has_used_stored_pages(world: NodeWithRules) -> None:
     assert "not reached" not in dpip("resolve", "bulb", *world.options).stderr
     done = dpip("resolve", "bulb", "--upgrade", "--proxy", "127.0.0.1:9")
     assert done.stdout == "bulb==1.0\n"
@@ -92,7 +94,7 @@ def test_resolve_says_that_it_has_used_stored_pages(world: World) -> None:
     assert "not reached" not in dpip("resolve", "bulb", "--offline", *world.options).stderr
 
 
-def test_resolve_says_that_a_certificate_is_not_trusted(world: World) -> None:
+def test_resolve_says_that_a_certificate_is_not_trusted(world: NodeWithRules) -> None:
     argv = ("resolve", "lamp", "--proxy", world.network.address)
     done = dpip(*argv)
     assert (done.returncode != 0, world.asked("lamp")) == (True, [])
@@ -100,7 +102,7 @@ def test_resolve_says_that_a_certificate_is_not_trusted(world: World) -> None:
     assert "lamp==1.0" in dpip(*argv, "--trusted-host", COMPANY).stdout
 
 
-def test_pack_uses_its_proxy_and_certificate_under_the_rules(world: World) -> None:
+def test_pack_uses_its_proxy_and_certificate_under_the_rules(world: NodeWithRules) -> None:
     done = dpip("pack", "lamp", "acme", "-m", "code", "--include", "-o", "a.pyz", *world.options)
     assert done.returncode == 0, done.stderr
     with zipfile.ZipFile("a.pyz") as packed:
@@ -111,7 +113,7 @@ def test_pack_uses_its_proxy_and_certificate_under_the_rules(world: World) -> No
 
 @pytest.mark.parametrize("line", ["", f"--extra-index-url https://me:secret@{STORE}/simple/"])
 def test_prefetch_uses_the_proxy_and_certificate_of_pip_under_the_rules(
-    world: World, line: str
+    world: NodeWithRules, line: str
 ) -> None:
     Path("requirements.txt").write_text(f"{line}\nlamp\nacme\n")
     _, proxy, _, certificate = world.options
@@ -128,7 +130,7 @@ def test_prefetch_uses_the_proxy_and_certificate_of_pip_under_the_rules(
     assert world.network.requests == []
 
 
-def test_offline_no_host_is_asked_for_what_is_not_stored(world: World) -> None:
+def test_offline_no_host_is_asked_for_what_is_not_stored(world: NodeWithRules) -> None:
     assert dpip("resolve", "lamp", *world.options).returncode == 0
     world.network.requests.clear()
     for url in (f"https://{COMPANY}/packages/{OLD.filename}", f"https://{STORE}/archive/main.zip"):

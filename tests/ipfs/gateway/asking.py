@@ -36,7 +36,7 @@ ABSENT = str(CID.of(b"absent"))
 
 
 @dataclass
-class World:
+class ServedContent:
     """Files, directories, a symlink, DAG-CBOR, and a name; `app` is any handler of requests."""
 
     store: MemoryBlockstore = field(default_factory=MemoryBlockstore)
@@ -120,9 +120,9 @@ class Reply:
         return [str(block.cid) for block in car.read(io.BytesIO(self.body))]
 
 
-def world() -> World:
+def world() -> ServedContent:
     """Return the test data."""
-    made = World()
+    made = ServedContent()
     hello, long = made.add(b"hello world"), made.add(LONG)
     sub = made.directory(hello_txt=hello, copy_txt=hello, long=long)
     site = made.directory(index_html=made.add(b"<p>index</p>"))

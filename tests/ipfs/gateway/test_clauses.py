@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 from tests.ipfs.gateway import fixtures as made
-from tests.ipfs.gateway.asking import Reply, World, over_http
+from tests.ipfs.gateway.asking import Reply, ServedContent, over_http
 from tests.ipfs.gateway.checking import check
 from tests.ipfs.gateway.clauses import EVERY, OURS
 
@@ -29,9 +29,9 @@ def fixtures() -> made.Fixtures:
 
 
 @pytest.fixture(scope="module")
-def ours(fixtures: made.Fixtures) -> World:
+def ours(fixtures: made.Fixtures) -> ServedContent:
     """Our gateway with the fixtures. Invalid IPNS records are rejected when they are added."""
-    world = World(store=fixtures.store)
+    world = ServedContent(store=fixtures.store)
     for name, raw in fixtures.records.items():
         world.records.put(parse_name(name), raw, time.time_ns())
     for name, raw in fixtures.refused.items():
@@ -42,7 +42,7 @@ def ours(fixtures: made.Fixtures) -> World:
 
 
 @pytest.mark.parametrize("clause", OURS, ids=str)
-def test_own_gateway(fixtures: made.Fixtures, ours: World, clause: Clause) -> None:
+def test_own_gateway(fixtures: made.Fixtures, ours: ServedContent, clause: Clause) -> None:
     def ask(method: str, path: str, headers: dict[str, str]) -> Reply:
         return ours.send(path, headers, method)
 

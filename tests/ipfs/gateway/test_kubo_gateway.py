@@ -9,7 +9,7 @@ import urllib.parse
 from typing import TYPE_CHECKING
 
 import pytest
-from tests.ipfs.gateway.asking import KEY, Reply, World
+from tests.ipfs.gateway.asking import KEY, Reply, ServedContent
 from tests.ipfs.stores import multihashes
 from tests.lib import programs
 
@@ -68,7 +68,7 @@ def ask_kubo(kubo: Kubo, path: str, method: str, headers: dict[str, str]) -> Rep
 
 
 @pytest.fixture
-def both(world: World, kubo: Kubo) -> tuple[World, Kubo]:
+def both(world: ServedContent, kubo: Kubo) -> tuple[ServedContent, Kubo]:
     """Return the test data and a Kubo daemon with the same blocks and IPNS name."""
     cids = [CID.v1(0x55, multihash) for multihash in multihashes(world.store)]
     blocks = (Block(cid, world.store.get(cid)) for cid in cids)
@@ -102,7 +102,7 @@ def compare(ours: Reply, theirs: Reply) -> None:
 
 @pytest.mark.parametrize(("path", "headers"), QUESTIONS)
 def test_responses_equal_those_of_kubo(
-    both: tuple[World, Kubo], path: str, headers: dict[str, str]
+    both: tuple[ServedContent, Kubo], path: str, headers: dict[str, str]
 ) -> None:
     world, kubo = both
     ours = world.send(path, headers)
@@ -127,7 +127,7 @@ FIXTURES = [
 ]
 
 
-def test_responses_for_conformance_fixtures(world: World, kubo: Kubo) -> None:
+def test_responses_for_conformance_fixtures(world: ServedContent, kubo: Kubo) -> None:
     for path in sorted(programs.bench_data("gateway").glob("*/*.car")):
         with path.open("rb") as file:
             world.store.put(car.read(file))

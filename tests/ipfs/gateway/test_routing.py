@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 
 import pytest
-from tests.ipfs.gateway.asking import KEY, World
+from tests.ipfs.gateway.asking import KEY, ServedContent
 from tests.ipfs.gateway.asking import world as make
 
 from dpip.ipfs import ipns
@@ -19,7 +19,7 @@ PUT = {"method": "PUT", "content_type": RECORD}
 
 
 @pytest.fixture
-def world() -> World:
+def world() -> ServedContent:
     made = make()
     made.app = DelegatedRouter(
         made.store,
@@ -31,7 +31,7 @@ def world() -> World:
     return made
 
 
-def test_node_provides_its_blocks(world: World) -> None:
+def test_node_provides_its_blocks(world: ServedContent) -> None:
     reply = world.ask("/routing/v1/providers/{hello}")
     assert reply.headers["content-type"] == "application/json"
     assert reply.headers["access-control-allow-origin"] == "*"
@@ -46,7 +46,7 @@ def test_node_provides_its_blocks(world: World) -> None:
     assert (absent.status, json.loads(absent.body)) == (200, {"Providers": []})
 
 
-def test_ndjson_on_request(world: World) -> None:
+def test_ndjson_on_request(world: ServedContent) -> None:
     reply = world.ask("/routing/v1/providers/{hello}", accept="application/x-ndjson")
     assert reply.headers["content-type"] == "application/x-ndjson"
     assert json.loads(reply.body)["ID"] == PEER
@@ -54,7 +54,7 @@ def test_ndjson_on_request(world: World) -> None:
     assert (reply.status, reply.body) == (200, b"")
 
 
-def test_put_and_get_records(world: World) -> None:
+def test_put_and_get_records(world: ServedContent) -> None:
     path, name = "/routing/v1/ipns/{name}", KEY.name
     assert world.ask(path, accept=RECORD).status == 404
     expires = world.now + ipns.DEFAULT_LIFETIME
@@ -80,11 +80,11 @@ def test_put_and_get_records(world: World) -> None:
         ("/routing/v1/providers/{hello}", "OPTIONS", 200),
     ],
 )
-def test_other_requests(world: World, path: str, method: str, status: int) -> None:
+def test_other_requests(world: ServedContent, path: str, method: str, status: int) -> None:
     assert world.ask(path, method).status == status
 
 
-def test_invalid_records_are_rejected(world: World) -> None:
+def test_invalid_records_are_rejected(world: ServedContent) -> None:
     path = "/routing/v1/ipns/{name}"
     for body in (b"", b"nonsense", b"x" * 100_000):
         assert world.ask(path, body=body, **PUT).status == 400

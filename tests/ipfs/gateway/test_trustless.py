@@ -13,7 +13,7 @@ from dpip.ipfs.blockstore import Block
 from dpip.ipfs.cid import CID, verify
 
 if TYPE_CHECKING:
-    from tests.ipfs.gateway.asking import World
+    from tests.ipfs.gateway.asking import ServedContent
 
 RAW = "application/vnd.ipld.raw"
 CAR = "application/vnd.ipld.car"
@@ -21,7 +21,7 @@ RECORD = "application/vnd.ipfs.ipns-record"
 
 
 @pytest.mark.parametrize("path", ["/ipfs/{hello}", "/ipfs/{root}", "/ipfs/{root}/sub/long"])
-def test_blocks(world: World, path: str) -> None:
+def test_blocks(world: ServedContent, path: str) -> None:
     by_query, by_accept = world.ask(path + "?format=raw"), world.ask(path, accept=RAW)
     assert by_query.status == by_accept.status == 200
     assert by_query.body == by_accept.body
@@ -37,7 +37,7 @@ def test_blocks(world: World, path: str) -> None:
     assert by_accept.headers["content-location"].endswith("?format=raw")
 
 
-def test_head_has_the_headers_of_get(world: World) -> None:
+def test_head_has_the_headers_of_get(world: ServedContent) -> None:
     for path in ("/ipfs/{hello}?format=raw", "/ipfs/{root}?format=car&dag-scope=block"):
         get, head = world.ask(path), world.ask(path, "HEAD")
         assert head.body == b""
@@ -47,7 +47,7 @@ def test_head_has_the_headers_of_get(world: World) -> None:
         }
 
 
-def test_probe(world: World) -> None:
+def test_probe(world: ServedContent) -> None:
     for method in ("GET", "HEAD"):
         assert world.ask("/ipfs/bafkqaaa?format=raw", method).status == 200
         assert world.ask("/ipfs/bafkqaaa", method, accept=RAW).body == b""
@@ -56,14 +56,14 @@ def test_probe(world: World) -> None:
     assert reply.car() == []
 
 
-def test_probe_responses_are_small_enough_for_kubo(world: World) -> None:
+def test_probe_responses_are_small_enough_for_kubo(world: ServedContent) -> None:
     headers = world.ask("/ipfs/bafkqaaa?format=raw", "HEAD").headers
     assert sum(len(k) + len(v) + 4 for k, v in headers.items()) < 1500
 
 
 @pytest.mark.parametrize("method", ["GET", "HEAD"])
 @pytest.mark.parametrize("format_", ["raw", "car"])
-def test_an_absent_root_is_404(world: World, method: str, format_: str) -> None:
+def test_an_absent_root_is_404(world: ServedContent, method: str, format_: str) -> None:
     assert world.ask(f"/ipfs/{{absent}}?format={format_}", method).status == 404
     assert world.ask(f"/ipfs/{{absent}}/x?format={format_}", method).status == 404
 
@@ -85,20 +85,20 @@ def test_an_absent_root_is_404(world: World, method: str, format_: str) -> None:
         ("/ipfs/{root}/sub?entity-bytes=0:5", "root sub"),
     ],
 )
-def test_blocks_in_a_car(world: World, path: str, expected: str) -> None:
+def test_blocks_in_a_car(world: ServedContent, path: str, expected: str) -> None:
     path += "&format=car" if "?" in path else "?format=car"
     reply = world.ask(path)
     assert reply.status == 200
     assert reply.car() == [world.cids[name] for name in expected.split()]
 
 
-def test_car_is_depth_first(world: World) -> None:
+def test_car_is_depth_first(world: ServedContent) -> None:
     cids = world.ask("/ipfs/{sub}?format=car").car()
     assert cids[:3] == [world.cids[name] for name in ("sub", "hello", "long")]
     assert len(cids) == len(set(cids)) == 3 + 2 + 5
 
 
-def test_duplicate_blocks_only_on_request(world: World) -> None:
+def test_duplicate_blocks_only_on_request(world: ServedContent) -> None:
     once = world.ask("/ipfs/{sub}?format=car&car-dups=n")
     twice = world.ask("/ipfs/{sub}", accept=f"{CAR}; version=1; order=dfs; dups=y")
     assert twice.car().count(world.cids["hello"]) == 2
@@ -117,7 +117,9 @@ def test_duplicate_blocks_only_on_request(world: World) -> None:
         ("9999:99999", 0),
     ],
 )  # fmt: skip
-def test_entity_bytes_select_the_fewest_blocks(world: World, byte_range: str, leaves: int) -> None:
+def test_entity_bytes_select_the_fewest_blocks(
+    world: ServedContent, byte_range: str, leaves: int
+) -> None:
     reply = world.ask("/ipfs/{long}?format=car&dag-scope=entity&entity-bytes=" + byte_range)
     assert reply.status == 200
     cids = reply.car()
@@ -138,11 +140,11 @@ def test_entity_bytes_select_the_fewest_blocks(world: World, byte_range: str, le
         "entity-bytes=1",
     ],
 )
-def test_invalid_parameters(world: World, query: str) -> None:
+def test_invalid_parameters(world: ServedContent, query: str) -> None:
     assert world.ask("/ipfs/{long}?format=car&" + query).status == 400
 
 
-def test_etag_depends_on_parameters(world: World) -> None:
+def test_etag_depends_on_parameters(world: ServedContent) -> None:
     queries = ["", "&dag-scope=block", "&dag-scope=entity", "&entity-bytes=0:5", "&car-dups=y"]
     etags = {world.ask("/ipfs/{long}?format=car" + query).headers["etag"] for query in queries}
     assert len(etags) == len(queries)
@@ -155,7 +157,7 @@ def test_etag_depends_on_parameters(world: World) -> None:
         assert world.ask(path, if_none_match='"other"').status == 200
 
 
-def test_format_parameter_has_priority_over_accept(world: World) -> None:
+def test_format_parameter_has_priority_over_accept(world: ServedContent) -> None:
     reply = world.ask("/ipfs/{hello}?format=raw", accept=CAR)
     assert reply.headers["content-type"] == RAW
     reply = world.ask("/ipfs/{sub}?format=car&car-dups=n", accept=f"{CAR}; dups=y")
@@ -167,7 +169,7 @@ def test_format_parameter_has_priority_over_accept(world: World) -> None:
     )
 
 
-def test_missing_block_aborts_the_response(world: World) -> None:
+def test_missing_block_aborts_the_response(world: ServedContent) -> None:
     reply = world.ask("/ipfs/{holed}?format=car")
     assert reply.status == 200
     assert not reply.complete
@@ -175,7 +177,7 @@ def test_missing_block_aborts_the_response(world: World) -> None:
     assert world.ask("/ipfs/{holed}?format=car&dag-scope=entity").complete
 
 
-def test_response_for_missing_block_is_not_cached(world: World) -> None:
+def test_response_for_missing_block_is_not_cached(world: ServedContent) -> None:
     inner, _ = world.directory(hello_txt=world.add(b"hello world"))
     outer, _ = world.directory(inner=(inner, 0))
     data = world.store.get(inner)
@@ -200,7 +202,7 @@ def test_response_for_missing_block_is_not_cached(world: World) -> None:
     ],
 )
 def test_ranges_of_blocks_and_files(
-    world: World, header: str, status: int, body: bytes | None
+    world: ServedContent, header: str, status: int, body: bytes | None
 ) -> None:
     for path in ("/ipfs/{hello}?format=raw", "/ipfs/{root}/sub/hello.txt"):
         reply = world.ask(path, range=header)
@@ -212,13 +214,13 @@ def test_ranges_of_blocks_and_files(
             assert reply.headers["content-range"] == expected
 
 
-def test_only_if_cached(world: World) -> None:
+def test_only_if_cached(world: ServedContent) -> None:
     for method in ("GET", "HEAD"):
         assert world.ask("/ipfs/{absent}", method, cache_control="only-if-cached").status == 412
         assert world.ask("/ipfs/{hello}", method, cache_control="only-if-cached").status == 200
 
 
-def test_ipns_records(world: World) -> None:
+def test_ipns_records(world: ServedContent) -> None:
     raw = world.publish("/ipfs/" + world.cids["root"]).raw
     for reply in (
         world.ask("/ipns/{name}?format=ipns-record"),
@@ -236,13 +238,13 @@ def test_ipns_records(world: World) -> None:
     assert world.ask(f"/ipns/{other}?format=ipns-record").status == 500
 
 
-def test_a_record_is_cached_no_longer_than_it_is_valid(world: World) -> None:
+def test_a_record_is_cached_no_longer_than_it_is_valid(world: ServedContent) -> None:
     world.publish("/ipfs/" + world.cids["root"], ttl=10**18)
     age = world.ask("/ipns/{name}?format=ipns-record").headers["cache-control"]
     assert age == f"public, max-age={48 * 3600}"
 
 
-def test_car_for_ipns_name(world: World) -> None:
+def test_car_for_ipns_name(world: ServedContent) -> None:
     world.publish("/ipfs/" + world.cids["root"])
     reply = world.ask("/ipns/{name}/sub?format=car&dag-scope=block")
     assert reply.car() == [world.cids["root"], world.cids["sub"]]
@@ -251,7 +253,7 @@ def test_car_for_ipns_name(world: World) -> None:
     assert [str(root) for root in roots] == [world.cids["sub"]]
 
 
-def test_other_methods(world: World) -> None:
+def test_other_methods(world: ServedContent) -> None:
     assert world.ask("/ipfs/{hello}", "POST").status == 405
     options = world.ask("/ipfs/{hello}", "OPTIONS")
     assert options.status == 200

@@ -16,10 +16,10 @@ from dpip.ipfs.gateway.ranges import parse_range
 from dpip.ipfs.unixfs.nodes import DIRECTORY
 
 if TYPE_CHECKING:
-    from tests.ipfs.gateway.asking import World
+    from tests.ipfs.gateway.asking import ServedContent
 
 
-def test_a_file(world: World) -> None:
+def test_a_file(world: ServedContent) -> None:
     reply = world.ask("/ipfs/{root}/sub/hello.txt")
     assert (reply.status, reply.body) == (200, b"hello world")
     cids = world.cids
@@ -38,7 +38,7 @@ def test_a_file(world: World) -> None:
     assert world.ask("/ipfs/{root}/sub/hello.txt", if_none_match=etag).status == 304
 
 
-def test_a_file_of_many_blocks_and_its_ranges(world: World) -> None:
+def test_a_file_of_many_blocks_and_its_ranges(world: ServedContent) -> None:
     assert world.ask("/ipfs/{long}").body == LONG
     assert world.ask("/ipfs/{long}", range="bytes=990-2010").body == LONG[990:2011]
     etag = world.ask("/ipfs/{long}", "HEAD").headers["etag"]
@@ -47,13 +47,13 @@ def test_a_file_of_many_blocks_and_its_ranges(world: World) -> None:
 
 
 @pytest.mark.parametrize("query", ["", "?a=b&c=%20d"])
-def test_directory_redirects_to_trailing_slash(world: World, query: str) -> None:
+def test_directory_redirects_to_trailing_slash(world: ServedContent, query: str) -> None:
     reply = world.ask("/ipfs/{root}/sub" + query)
     assert reply.status == 301
     assert reply.headers["location"] == f"/ipfs/{world.cids['root']}/sub/{query}"
 
 
-def test_a_directory_without_index_html_is_not_listed(world: World) -> None:
+def test_a_directory_without_index_html_is_not_listed(world: ServedContent) -> None:
     reply = world.ask("/ipfs/{root}/sub/")
     assert reply.status == 501
     assert b"dpip ipfs ls" in reply.body
@@ -69,12 +69,14 @@ def test_a_directory_without_index_html_is_not_listed(world: World) -> None:
         ("index.html", "text/html"),
     ],
 )
-def test_media_type_depends_on_the_name_alone(world: World, name: str, expected: str) -> None:
+def test_media_type_depends_on_the_name_alone(
+    world: ServedContent, name: str, expected: str
+) -> None:
     cid, _ = world.add(b"<!doctype html><script></script>")
     assert world.ask(f"/ipfs/{cid}?filename={name}").headers["content-type"] == expected
 
 
-def test_names_are_escaped_in_headers_and_redirects(world: World) -> None:
+def test_names_are_escaped_in_headers_and_redirects(world: ServedContent) -> None:
     nasty = '<b>"&\r\nx: y ą%2C'
     hello = world.add(b"hello world")
     below = world.directory(inner=hello)
@@ -86,13 +88,13 @@ def test_names_are_escaped_in_headers_and_redirects(world: World) -> None:
         assert not any(set(value) & {"\r", "\n"} for value in reply.headers.values())
 
 
-def test_directory_serves_index_html(world: World) -> None:
+def test_directory_serves_index_html(world: ServedContent) -> None:
     reply = world.ask("/ipfs/{site}/")
     assert reply.body == b"<p>index</p>"
     assert reply.headers["content-type"] == "text/html"
 
 
-def test_symlink_returns_its_target(world: World) -> None:
+def test_symlink_returns_its_target(world: ServedContent) -> None:
     reply = world.ask("/ipfs/{root}/symlink")
     assert (reply.body, reply.headers["content-type"]) == (b"hello.txt", "inode/symlink")
 
@@ -107,12 +109,12 @@ def test_symlink_returns_its_target(world: World) -> None:
         ("/ipfs/{root}/%C4%85/../sub%20x", "/ipfs/{root}/sub%20x"),
     ],
 )
-def test_paths_are_normalized_by_redirect(world: World, asked: str, tidy: str) -> None:
+def test_paths_are_normalized_by_redirect(world: ServedContent, asked: str, tidy: str) -> None:
     reply = world.ask(asked)
     assert (reply.status, reply.headers["location"]) == (307, tidy.format(**world.cids))
 
 
-def test_only_unixfs_is_deserialized(world: World) -> None:
+def test_only_unixfs_is_deserialized(world: ServedContent) -> None:
     assert world.ask("/ipfs/{data}").status == world.ask("/ipfs/{data}/n").status == 501
     assert world.ask("/ipfs/{data}/file").body == b"hello world"
     assert world.ask("/ipfs/{hello}?format=dag-json").status == 400
@@ -133,11 +135,11 @@ def test_only_unixfs_is_deserialized(world: World) -> None:
         ("/ipfs/{root}?format=car;x", 301),
     ],
 )
-def test_failures(world: World, path: str, status: int) -> None:
+def test_failures(world: ServedContent, path: str, status: int) -> None:
     assert world.ask(path).status == status
 
 
-def test_redirections(world: World) -> None:
+def test_redirections(world: ServedContent) -> None:
     peer = "12D3KooWRBy97UB99e3J6hiPesre1MZeuNQvfan4gBziswrRJsNK"
     reply = world.ask(f"/ipns/{peer}/x")
     assert reply.status == 302
@@ -145,7 +147,7 @@ def test_redirections(world: World) -> None:
     assert world.ask("/ipfs/{root}", service_worker="script").status == 400
 
 
-def test_filenames(world: World) -> None:
+def test_filenames(world: ServedContent) -> None:
     reply = world.ask("/ipfs/{hello}?filename=te%C3%9Ft%D1%82.pdf&download=true")
     assert reply.headers["content-disposition"] == (
         "attachment; filename=\"te_t_.pdf\"; filename*=UTF-8''te%C3%9Ft%D1%82.pdf"
@@ -155,7 +157,7 @@ def test_filenames(world: World) -> None:
     assert reply.headers["content-disposition"].startswith("inline; ")
 
 
-def test_ipns_names_resolve(world: World) -> None:
+def test_ipns_names_resolve(world: ServedContent) -> None:
     world.publish("/ipfs/" + world.cids["root"] + "/sub")
     reply = world.ask("/ipns/{name}/hello.txt")
     assert reply.body == b"hello world"
@@ -168,16 +170,16 @@ def test_ipns_names_resolve(world: World) -> None:
     assert world.ask("/ipns/{name}/").body == b"<p>index</p>"
 
 
-def test_circular_ipns_names(world: World) -> None:
+def test_circular_ipns_names(world: ServedContent) -> None:
     world.publish("/ipns/" + world.cids["name"])
     assert world.ask("/ipns/{name}/").status == 400
 
 
-def test_tar_is_refused(world: World) -> None:
+def test_tar_is_refused(world: ServedContent) -> None:
     assert world.ask("/ipfs/{hello}?format=tar").status == 400
 
 
-def test_large_files_are_streamed(world: World) -> None:
+def test_large_files_are_streamed(world: ServedContent) -> None:
     data = LONG * 100
     cid, _ = world.add(data)
     reply = world.ask(f"/ipfs/{cid}")

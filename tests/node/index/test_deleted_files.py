@@ -33,7 +33,7 @@ from tests.node.index.deleted_release import (
     uv_sync,
     yanked,
 )
-from tests.node.relay.proxied_node import FILE, INDEX, LAMP, PAGE, Command, World
+from tests.node.relay.proxied_node import FILE, INDEX, LAMP, PAGE, Command, ProxiedNode
 
 from dpip.base.timeouts import VARIABLE
 from dpip.cache.pages.writes import PageWrites
@@ -361,7 +361,9 @@ def locked(
     folder = running.home.parent / f"certificates-{running.home.name}"
     folder.mkdir(exist_ok=True)
     names = {f"https://{COMPANY}{FILE}": LAMP_HASH} if has_url else {}
-    with World(network, running, folder, company(network)).command(INDEX, names=names) as found:
+    with ProxiedNode(network, running, folder, company(network)).command(
+        INDEX, names=names
+    ) as found:
         # More hashes than fit into one header.
         pins = [("lamp", [*(f"{number:064x}" for number in range(150)), LAMP_HASH])]
         found.proxy.routing.locked = LockedHashes(lambda: pins, are_public=are_public)

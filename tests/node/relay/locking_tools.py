@@ -45,7 +45,7 @@ TOOLS = {
 
 
 @dataclass
-class Place:
+class GitProject:
     """A project under git, and the public index."""
 
     machine: Machine
@@ -74,7 +74,7 @@ class Place:
 
 
 @pytest.fixture
-def place(tmp_path: Path) -> Iterator[Place]:
+def place(tmp_path: Path) -> Iterator[GitProject]:
     folder = tmp_path / "project"
     variables = {
         "POETRY_VIRTUALENVS_IN_PROJECT": "1",
@@ -88,7 +88,7 @@ def place(tmp_path: Path) -> Iterator[Place]:
     with PublicIndex(folder=tmp_path) as index:
         index.add("demo", wheel("demo", "1.0"), wheel("demo", "1.1", requires=["needed>=2"]))
         index.add("needed", wheel("needed", "1.0"), wheel("needed", "2.0"), sdist("needed", "2.0"))
-        found = Place(Machine.create(tmp_path, **index.variables, **variables), index)
+        found = GitProject(Machine.create(tmp_path, **index.variables, **variables), index)
         (folder / "pyproject.toml").write_text(PYPROJECT)
         (folder / ".gitignore").write_text(".venv\nout\n.pdm-python\n")
         found.run("git", "init", "--quiet")

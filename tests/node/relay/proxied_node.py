@@ -69,7 +69,7 @@ class Command:
 
 
 @dataclass
-class World:
+class ProxiedNode:
     network: Network
     node: AnyNode
     folder: Path
@@ -109,10 +109,10 @@ class World:
 
 
 @pytest.fixture
-def world(tmp_path: Path) -> Iterator[World]:
+def world(tmp_path: Path) -> Iterator[ProxiedNode]:
     with (
         Network(Certificates(tmp_path)).running() as network,
         node(tmp_path / "dpip-home", "--index-url", "http://127.0.0.1:9/simple/") as running,
     ):
         network.hosts[COMPANY] = company = Index([LAMP], page="latin-1")
-        yield World(network, running, tmp_path, company)
+        yield ProxiedNode(network, running, tmp_path, company)

@@ -16,11 +16,7 @@ from tests.lib.nodes import dpip, node
 from tests.lib.uploading import token, upload
 from tests.lib.warm_start import DPIP
 from tests.lib.wheels import sdist, wheel
-from tests.node.relay.locking_tools import (
-    PYPROJECT,
-    TOOLS,
-    Place,
-)
+from tests.node.relay.locking_tools import PYPROJECT, TOOLS, GitProject
 
 from dpip.client.setup.setup import uv_values
 from dpip.store.catalog.catalog import Catalog
@@ -33,7 +29,7 @@ PIP = (sys.executable, "-m", "pip")
 @pytest.mark.full_except("uv")
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("name", TOOLS)
-def test_a_lock_stays_as_it_is_and_installs_without_the_index(name: str, place: Place) -> None:
+def test_a_lock_stays_as_it_is_and_installs_without_the_index(name: str, place: GitProject) -> None:
     tool = TOOLS[name]
     program = PIP if name == "pip" else (str(programs.require(name)),)
     # The public index sorts this, and removes the spaces.
@@ -62,7 +58,7 @@ def test_a_lock_stays_as_it_is_and_installs_without_the_index(name: str, place: 
     assert not place.changes()
 
 
-def test_a_private_name_gets_into_no_lock(place: Place) -> None:
+def test_a_private_name_gets_into_no_lock(place: GitProject) -> None:
     uv = str(programs.require("uv"))
     lock = (*DPIP, "run", "--", uv, "lock")
     private = wheel("demo", "0.1")
@@ -85,7 +81,7 @@ def test_a_private_name_gets_into_no_lock(place: Place) -> None:
     assert place.index.count("/simple/demo") == 0
 
 
-def test_uv_uses_a_node_as_proxy_index(place: Place) -> None:
+def test_uv_uses_a_node_as_proxy_index(place: GitProject) -> None:
     uv = str(programs.require("uv"))
     place.run(uv, "lock")
     expected = (place.folder / "uv.lock").read_text()
@@ -107,7 +103,7 @@ def test_uv_uses_a_node_as_proxy_index(place: Place) -> None:
         assert place.index.requests
 
 
-def test_plain_uv_and_a_mirror_with_paths_of_its_own(place: Place) -> None:
+def test_plain_uv_and_a_mirror_with_paths_of_its_own(place: GitProject) -> None:
     uv = str(programs.require("uv"))
     with FixtureIndex() as mirror:
         mirror.add("mirrored", wheel("mirrored", "1.0+own"))
@@ -134,7 +130,7 @@ def test_plain_uv_and_a_mirror_with_paths_of_its_own(place: Place) -> None:
 
 
 @pytest.mark.timeout(300)
-def test_hatch_creates_its_environment_without_the_index(place: Place) -> None:
+def test_hatch_creates_its_environment_without_the_index(place: GitProject) -> None:
     (place.folder / "hatch.toml").write_text(
         '[envs.default]\npath = ".venv"\ninstaller = "uv"\ndetached = true\n'
         'dependencies = ["demo"]\n'
@@ -150,7 +146,7 @@ def test_hatch_creates_its_environment_without_the_index(place: Place) -> None:
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("name", ["uv", "poetry", "pdm"])
 def test_a_lock_made_during_an_outage_has_the_files_of_all_platforms(
-    name: str, place: Place
+    name: str, place: GitProject
 ) -> None:
     tool, program = TOOLS[name], str(programs.require(name))
     for position, platform in ((0, "win32"), (9, "win_amd64")):
@@ -177,7 +173,9 @@ def test_a_lock_made_during_an_outage_has_the_files_of_all_platforms(
 
 
 @pytest.mark.full
-def test_an_upgrade_during_an_outage_keeps_the_releases_for_older_pythons(place: Place) -> None:
+def test_an_upgrade_during_an_outage_keeps_the_releases_for_older_pythons(
+    place: GitProject,
+) -> None:
     uv = str(programs.require("uv"))
     place.index.add("needed", wheel("needed", "3.0", requires_python=">=3.11"))
     place.run(uv, "lock")
@@ -189,7 +187,7 @@ def test_an_upgrade_during_an_outage_keeps_the_releases_for_older_pythons(place:
     assert (place.folder / "uv.lock").read_text() == expected
 
 
-def test_uv_takes_the_stored_release_right_after_the_network_is_gone(place: Place) -> None:
+def test_uv_takes_the_stored_release_right_after_the_network_is_gone(place: GitProject) -> None:
     uv = (*DPIP, "run", str(programs.require("uv")))
     place.run(*uv, "pip", "install", "--target", "before", "needed==1.0")
     place.index.stop()
@@ -197,14 +195,14 @@ def test_uv_takes_the_stored_release_right_after_the_network_is_gone(place: Plac
 
 
 @pytest.mark.full
-def test_pip_keeps_no_page_that_an_offline_node_cannot_serve(place: Place) -> None:
+def test_pip_keeps_no_page_that_an_offline_node_cannot_serve(place: GitProject) -> None:
     download = (*DPIP, "download", "--use-pip", "-d", "out")
     place.run(*download, "needed==1.0")
     dpip("node", "stop")
     assert "needed-1.0" in place.run(*download, "needed", DPIP_OFFLINE="1")
 
 
-def test_pip_does_not_take_a_private_name_from_its_cache(place: Place) -> None:
+def test_pip_does_not_take_a_private_name_from_its_cache(place: GitProject) -> None:
     place.index.switches.max_age = 600
     place.run(*PIP, "download", "needed", "-d", "out")
     assert dpip("rules", "route", "set", "needed", "private").returncode == 0
@@ -212,7 +210,7 @@ def test_pip_does_not_take_a_private_name_from_its_cache(place: Place) -> None:
         place.run(*DPIP, "download", "--use-pip", "needed", "-d", "out")
 
 
-def test_uv_does_not_take_a_private_name_from_its_cache(place: Place) -> None:
+def test_uv_does_not_take_a_private_name_from_its_cache(place: GitProject) -> None:
     place.index.switches.max_age = 600
     install = (str(programs.require("uv")), "pip", "install", "needed", "--target")
     place.run(*install, "before")
@@ -221,7 +219,7 @@ def test_uv_does_not_take_a_private_name_from_its_cache(place: Place) -> None:
         place.run(*DPIP, "run", *install, "after")
 
 
-def test_prefetch_includes_the_builds_of_a_lock(place: Place) -> None:
+def test_prefetch_includes_the_builds_of_a_lock(place: GitProject) -> None:
     place.index.add("old", sdist("old", "1.0"))
     for name in ("setuptools", "wheel", "poetry-core"):
         place.index.add(name, wheel(name, "99"))
@@ -236,7 +234,7 @@ def test_prefetch_includes_the_builds_of_a_lock(place: Place) -> None:
 
 
 @pytest.mark.full
-def test_prefetch_for_uv_uses_the_public_index_beside_the_mirror_of_pip(place: Place) -> None:
+def test_prefetch_for_uv_uses_the_public_index_beside_the_mirror_of_pip(place: GitProject) -> None:
     uv, command = str(programs.require("uv")), DPIP
     (place.folder / "pyproject.toml").write_text(
         '[project]\nname = "a"\nversion = "0"\ndependencies = ["needed"]\n'
@@ -253,7 +251,7 @@ def test_prefetch_for_uv_uses_the_public_index_beside_the_mirror_of_pip(place: P
     assert "needed==2.0" in place.run(*command, "run", uv, "sync", cache="empty", **more)
 
 
-def test_the_second_run_of_prefetch_build_reaches_no_host(place: Place) -> None:
+def test_the_second_run_of_prefetch_build_reaches_no_host(place: GitProject) -> None:
     path = f"{programs.require('uv').parent}{os.pathsep}{os.environ['PATH']}"
     (place.folder / "pyproject.toml").write_text(PYPROJECT.partition("[tool")[0])
     printed = place.run(*DPIP, "prefetch", "--build", PATH=path)

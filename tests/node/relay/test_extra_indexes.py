@@ -16,7 +16,7 @@ from tests.lib.nodes import dpip, node
 from tests.lib.uploading import token, upload
 from tests.lib.warm_start import DPIP
 from tests.lib.wheels import wheel
-from tests.node.relay.locking_tools import PYPROJECT, TOOLS, Place
+from tests.node.relay.locking_tools import PYPROJECT, TOOLS, GitProject
 
 from dpip.base.http.connection_settings import ConnectionSettings
 from dpip.base.http.transport import Request, Transport
@@ -48,8 +48,8 @@ def extra() -> Iterator[FixtureIndex]:
 
 
 @pytest.fixture
-def project(request: pytest.FixtureRequest) -> Place:
-    found: Place = request.getfixturevalue("place")
+def project(request: pytest.FixtureRequest) -> GitProject:
+    found: GitProject = request.getfixturevalue("place")
     return found
 
 
@@ -58,7 +58,7 @@ def project(request: pytest.FixtureRequest) -> Place:
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("name", SOURCES)
 def test_a_lock_with_a_company_index_stays_and_installs_offline(
-    name: str, project: Place, extra: FixtureIndex
+    name: str, project: GitProject, extra: FixtureIndex
 ) -> None:
     tool, program = TOOLS[name], str(programs.require(name))
     text = PYPROJECT + SOURCES[name].replace("URL", extra.url)
@@ -86,7 +86,7 @@ def test_a_lock_with_a_company_index_stays_and_installs_offline(
 
 @pytest.mark.full
 @pytest.mark.process
-def test_prefetch_and_gc_include_extra_indexes(project: Place, extra: FixtureIndex) -> None:
+def test_prefetch_and_gc_include_extra_indexes(project: GitProject, extra: FixtureIndex) -> None:
     uv = str(programs.require("uv"))
     text = PYPROJECT + SOURCES["uv"].replace("URL", extra.url)
     (project.folder / "pyproject.toml").write_text(text)
@@ -106,7 +106,7 @@ def test_prefetch_and_gc_include_extra_indexes(project: Place, extra: FixtureInd
 
 @pytest.mark.process
 def test_a_pylock_with_single_quotes_installs_after_its_index_has_stopped(
-    project: Place, extra: FixtureIndex
+    project: GitProject, extra: FixtureIndex
 ) -> None:
     (project.folder / "pylock.toml").write_text(
         "lock-version = '1.0'\ncreated-by = 'hand'\n"
@@ -128,7 +128,9 @@ def stored_wheels() -> list[str]:
 
 
 @pytest.mark.process
-def test_prefetch_follows_a_source_without_a_lock_file(project: Place, extra: FixtureIndex) -> None:
+def test_prefetch_follows_a_source_without_a_lock_file(
+    project: GitProject, extra: FixtureIndex
+) -> None:
     text = PYPROJECT + SOURCES["uv"].replace("URL", extra.url)
     (project.folder / "pyproject.toml").write_text(text)
     project.run(*DPIP, "prefetch", **DIRECT)
@@ -139,7 +141,7 @@ def test_prefetch_follows_a_source_without_a_lock_file(project: Place, extra: Fi
 
 @pytest.mark.process
 def test_prefetch_uses_the_extra_index_of_pip_with_its_credentials(
-    project: Place, extra: FixtureIndex
+    project: GitProject, extra: FixtureIndex
 ) -> None:
     extra.switches.credentials = ("me", "s3cret")
     (project.folder / "requirements.txt").write_text("demo\n")
@@ -151,7 +153,7 @@ def test_prefetch_uses_the_extra_index_of_pip_with_its_credentials(
 
 @pytest.mark.process
 def test_resolve_uses_the_extra_index_of_pip_but_not_for_private_names(
-    project: Place, extra: FixtureIndex
+    project: GitProject, extra: FixtureIndex
 ) -> None:
     extra.add("acme", wheel("acme", "99"))
     environ = {"PIP_EXTRA_INDEX_URL": extra.url, **DIRECT}

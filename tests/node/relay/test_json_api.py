@@ -46,7 +46,7 @@ class WithVulnerabilities:
 
 
 @dataclass
-class World:
+class NodeAndPyPI:
     network: Network
     node: AnyNode
 
@@ -67,7 +67,7 @@ class World:
 
 
 @pytest.fixture
-def world(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[World]:
+def world(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[NodeAndPyPI]:
     with Network(Certificates(tmp_path)).running() as network:
         index = public_index()
         index.wheels = [OLD, NEW]
@@ -77,11 +77,13 @@ def world(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[World]:
         for name in ("SSL_CERT_FILE", "REQUESTS_CA_BUNDLE", "PIP_CERT"):
             monkeypatch.setenv(name, str(network.certificates.bundle))
         with node(tmp_path / "dpip-home") as running:
-            yield World(network, running)
+            yield NodeAndPyPI(network, running)
 
 
 @pytest.mark.full
-def test_pip_audit_finds_what_it_finds_without_dpip_or_fails(world: World, tmp_path: Path) -> None:
+def test_pip_audit_finds_what_it_finds_without_dpip_or_fails(
+    world: NodeAndPyPI, tmp_path: Path
+) -> None:
     (tmp_path / "r.txt").write_text("lamp==1.0\n")
 
     def audit(attempt: str) -> str:
@@ -100,7 +102,7 @@ def test_pip_audit_finds_what_it_finds_without_dpip_or_fails(world: World, tmp_p
     assert VULNERABILITY["id"] in audit("blocked").split()
 
 
-def test_poetry_gets_the_hosts_answer_but_for_a_rule_or_an_outage(world: World) -> None:
+def test_poetry_gets_the_hosts_answer_but_for_a_rule_or_an_outage(world: NodeAndPyPI) -> None:
     response, hosts = world.relay(RELEASE, "poetry/2")
     assert json.loads(hosts)["vulnerabilities"] == [VULNERABILITY]
     assert STALE_MARK not in response.headers
@@ -119,7 +121,7 @@ def test_poetry_gets_the_hosts_answer_but_for_a_rule_or_an_outage(world: World) 
     assert world.relay(RELEASE, "curl/8")[0].status == PASS_THROUGH
 
 
-def test_no_answer_of_the_node_reads_as_no_vulnerabilities(world: World) -> None:
+def test_no_answer_of_the_node_reads_as_no_vulnerabilities(world: NodeAndPyPI) -> None:
     for prefix in ("", f"/upstream/{PUBLIC}"):
         assert json.loads(world.get(f"{prefix}/pypi/lamp/json", {})[1])["vulnerabilities"]
         # pip-audit skips a release after a 404.

@@ -13,14 +13,7 @@ from tests.lib.network import COMPANY, STORE, Request, Response
 from tests.lib.network_index import Gate, Index
 from tests.lib.nodes import dpip, node
 from tests.lib.wheels import Wheel
-from tests.node.relay.proxied_node import (
-    FILE,
-    FORGED,
-    INDEX,
-    LAMP,
-    PAGE,
-    World,
-)
+from tests.node.relay.proxied_node import FILE, FORGED, INDEX, LAMP, PAGE, ProxiedNode
 
 from dpip.base.http.credentials import basic
 from dpip.client import control
@@ -31,7 +24,7 @@ from dpip.store.catalog import page_values
 pytestmark = pytest.mark.process
 
 
-def test_the_host_gets_the_tools_request_and_the_tool_its_bytes(world: World) -> None:
+def test_the_host_gets_the_tools_request_and_the_tool_its_bytes(world: ProxiedNode) -> None:
     world.network.hosts[COMPANY] = Gate(world.company, credentials="me:secret")
     credentials = {"Authorization": basic("me", "secret")}
     with world.command() as command:
@@ -53,7 +46,9 @@ def test_the_host_gets_the_tools_request_and_the_tool_its_bytes(world: World) ->
         assert command.proxy.routing.report.stale_hosts == {COMPANY}
 
 
-def test_an_install_need_not_read_a_page_twice_even_if_its_host_has_no_etag(world: World) -> None:
+def test_an_install_need_not_read_a_page_twice_even_if_its_host_has_no_etag(
+    world: ProxiedNode,
+) -> None:
     def without_etag(request: Request) -> Response:
         response = world.company(request)
         response.headers.pop("ETag", None)
@@ -69,7 +64,7 @@ def test_an_install_need_not_read_a_page_twice_even_if_its_host_has_no_etag(worl
 
 
 def test_not_modified_is_answered_without_decompressing_the_page(
-    world: World, monkeypatch: pytest.MonkeyPatch
+    world: ProxiedNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def with_etag(request: Request) -> Response:
         if request.headers.get("If-None-Match") == '"first"':
@@ -90,7 +85,9 @@ def test_not_modified_is_answered_without_decompressing_the_page(
         assert decompressed
 
 
-def test_a_file_is_requested_with_the_tools_signature_not_the_stored_one(world: World) -> None:
+def test_a_file_is_requested_with_the_tools_signature_not_the_stored_one(
+    world: ProxiedNode,
+) -> None:
     world.company.link_query = "signature=old"
     with world.command() as command:
         command.get(COMPANY, PAGE)
@@ -101,7 +98,7 @@ def test_a_file_is_requested_with_the_tools_signature_not_the_stored_one(world: 
 
 @pytest.mark.parametrize("has_hash", [True, False])
 def test_a_metadata_file_is_the_hosts_even_if_the_stored_wheel_differs(
-    world: World, has_hash: bool
+    world: ProxiedNode, has_hash: bool
 ) -> None:
     """pip compares it with the hash on the page, and uv locks what it says."""
     sent = LAMP.metadata + b"Summary: added by the index\n"
@@ -117,7 +114,7 @@ def test_a_metadata_file_is_the_hosts_even_if_the_stored_wheel_differs(
         assert command.get(COMPANY, f"{FILE}.metadata") == (200, sent)
 
 
-def test_a_cookie_goes_to_its_own_host_only(world: World) -> None:
+def test_a_cookie_goes_to_its_own_host_only(world: ProxiedNode) -> None:
     world.company.files, world.network.hosts[STORE] = "signed", world.company
     with world.command() as command:
         assert command.get(COMPANY, FILE, Cookie="a=b") == (200, LAMP.content)
@@ -125,7 +122,7 @@ def test_a_cookie_goes_to_its_own_host_only(world: World) -> None:
     assert seen == {(f"https://{COMPANY}", "a=b"), (f"https://{STORE}", None)}
 
 
-def test_what_is_no_page_or_package_is_passed_through_and_reported(world: World) -> None:
+def test_what_is_no_page_or_package_is_passed_through_and_reported(world: ProxiedNode) -> None:
     with world.command() as command:
         assert command.get(COMPANY, "/missing").status == 404
         assert not command.proxy.routing.report.hosts_declined_by_node
@@ -134,7 +131,9 @@ def test_what_is_no_page_or_package_is_passed_through_and_reported(world: World)
 
 
 @pytest.mark.parametrize("path", ["/lamp-1.0.tar.gz", "/v1.0.tar.gz", "/tarball/main", "/get/"])
-def test_a_blocked_hash_is_refused_at_a_url_that_no_page_lists(world: World, path: str) -> None:
+def test_a_blocked_hash_is_refused_at_a_url_that_no_page_lists(
+    world: ProxiedNode, path: str
+) -> None:
     contents = [b"harmless"]
 
     def host(request: Request) -> Response:
@@ -165,7 +164,7 @@ def test_a_blocked_hash_is_refused_at_a_url_that_no_page_lists(world: World, pat
 
 
 @pytest.mark.parametrize("path", ["/v1.0.tar.gz", "/tarball/main", "/pypi/lamp/1.0/json"])
-def test_nothing_is_passed_through_while_offline(world: World, path: str) -> None:
+def test_nothing_is_passed_through_while_offline(world: ProxiedNode, path: str) -> None:
     world.node.stop()
     with node(world.node.home, "--offline") as world.node, world.command() as command:
         answer = command.get(COMPANY, path)
@@ -175,7 +174,7 @@ def test_nothing_is_passed_through_while_offline(world: World, path: str) -> Non
 
 @pytest.mark.parametrize("has_read_page", [False, True])
 def test_a_tool_may_cache_a_locked_file_only_if_its_url_has_it(
-    world: World, has_read_page: bool
+    world: ProxiedNode, has_read_page: bool
 ) -> None:
     def without_hashes(request: Request) -> Response:
         response = world.company(request)
@@ -201,7 +200,7 @@ def test_a_tool_may_cache_a_locked_file_only_if_its_url_has_it(
     assert locked(COMPANY, LAMP) == (LAMP.content, True)
 
 
-def test_a_release_that_a_rule_hides_is_reported(world: World) -> None:
+def test_a_release_that_a_rule_hides_is_reported(world: ProxiedNode) -> None:
     world.company.wheels.append(newer := Wheel("lamp", "2.0", "company"))
     assert dpip("block", "lamp==2.0", "--why", "steals").returncode == 0
     with world.command() as command:
@@ -210,7 +209,7 @@ def test_a_release_that_a_rule_hides_is_reported(world: World) -> None:
         assert command.proxy.routing.report.withheld_releases == {"lamp 2.0 (blocked)"}
 
 
-def test_the_next_command_learns_where_an_index_has_its_files(world: World) -> None:
+def test_the_next_command_learns_where_an_index_has_its_files(world: ProxiedNode) -> None:
     world.company.files, world.network.hosts[STORE] = "other-host", world.company
     with world.command() as command:
         command.get(COMPANY, PAGE)
@@ -219,7 +218,7 @@ def test_the_next_command_learns_where_an_index_has_its_files(world: World) -> N
     assert found["file_origins"] == {INDEX: [f"https://{STORE}"]}
 
 
-def test_an_index_cannot_put_its_file_under_the_url_of_another_host(world: World) -> None:
+def test_an_index_cannot_put_its_file_under_the_url_of_another_host(world: ProxiedNode) -> None:
     """It lists a file at its own host, and then with the same hash at that of the company."""
     world.network.hosts[STORE] = stranger = Index([FORGED])
     with world.command(
@@ -239,7 +238,7 @@ def test_an_index_cannot_put_its_file_under_the_url_of_another_host(world: World
         assert command.get(COMPANY, FILE) == (200, LAMP.content)
 
 
-def test_an_index_cannot_put_its_file_under_another_url_of_its_own_host(world: World) -> None:
+def test_an_index_cannot_put_its_file_under_another_url_of_its_own_host(world: ProxiedNode) -> None:
     """A tenant of a registry lists its file, and then its hash with the URL of a neighbour's."""
     tenant, own = f"https://{COMPANY}/tenant/simple/", f"/tenant{FILE}"
 
@@ -271,7 +270,7 @@ def test_an_index_cannot_put_its_file_under_another_url_of_its_own_host(world: W
         assert command.get(COMPANY, FILE) == (200, LAMP.content)
 
 
-def test_files_are_kept_for_an_index_that_dpip_has_not_found_beforehand(world: World) -> None:
+def test_files_are_kept_for_an_index_that_dpip_has_not_found_beforehand(world: ProxiedNode) -> None:
     with world.command(f"https://{COMPANY}/another/simple/") as command:
         command.get(COMPANY, PAGE)
         assert command.get(COMPANY, FILE) == (200, LAMP.content)
@@ -280,7 +279,7 @@ def test_files_are_kept_for_an_index_that_dpip_has_not_found_beforehand(world: W
 
 
 @pytest.mark.parametrize("files", ["same-host", "other-host"])
-def test_what_came_unverified_serves_no_verified_request(world: World, files: str) -> None:
+def test_what_came_unverified_serves_no_verified_request(world: ProxiedNode, files: str) -> None:
     """Somebody in between answers for the host of a file. Without a hash, only TLS vouches."""
     network, host = world.network, COMPANY if files == "same-host" else STORE
     world.company.hash, world.company.files = "none", files
@@ -299,7 +298,7 @@ def test_what_came_unverified_serves_no_verified_request(world: World, files: st
         assert command.get(host, FILE, "uv/1").status >= 500
 
 
-def test_a_tool_decides_for_itself_about_a_host_that_dpip_cannot_verify(world: World) -> None:
+def test_a_tool_decides_for_itself_about_a_host_that_dpip_cannot_verify(world: ProxiedNode) -> None:
     world.network.contexts[COMPANY] = world.network.certificates.untrusted
     with world.command() as command:
         assert command.get(COMPANY, PAGE).status == 307

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from hypothesis import strategies as st
-from tests.resolver.indexes import World
+from tests.resolver.indexes import LazyIndex
 
 NAMES = ["a", "b", "c", "d"]
 VERSIONS = ["1", "2", "3"]
@@ -23,8 +23,8 @@ index = st.fixed_dictionaries(
 Index = dict[str, dict[str, dict[str, list[str]]]]
 
 
-def world_of(index: Index) -> World:
-    world = World()
+def world_of(index: Index) -> LazyIndex:
+    world = LazyIndex()
     for name, versions in index.items():
         for version, entry in versions.items():
             world.release(name, version, entry["requires"], extras={"x": entry["x"]})

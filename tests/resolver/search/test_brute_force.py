@@ -11,7 +11,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from tests.resolver import indexes
-from tests.resolver.indexes import LINUX, InMemoryFacts, World, pins, solve_with_hints
+from tests.resolver.indexes import LINUX, InMemoryFacts, LazyIndex, pins, solve_with_hints
 from tests.resolver.search.small_indexes import (
     NAMES,
     Index,
@@ -84,7 +84,9 @@ def test_cached_facts_do_not_change_the_solution(
     assert solve_with_hints(request, known, partial(world.give, known)) == world.solve(request)
 
 
-def run(request: ResolveRequest, world: World, known: InMemoryFacts, chance: random.Random) -> Any:
+def run(
+    request: ResolveRequest, world: LazyIndex, known: InMemoryFacts, chance: random.Random
+) -> Any:
     """Return the result, and what shows that the search has gone the same way."""
     search = EnvironmentSearch(request, request.target, known)
     while isinstance(wants := search.run(), FactRequest):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.resolver.indexes import LINUX, InMemoryFacts, World, given, pins
+from tests.resolver.indexes import LINUX, InMemoryFacts, LazyIndex, given, pins
 
 from dpip.resolver.search.facts import FactRequest
 from dpip.resolver.search.request import ResolveRequest
@@ -10,7 +10,7 @@ from dpip.resolver.search.session import open_search
 
 
 def test_known_requirements_are_fetched_in_one_round() -> None:
-    world = World()
+    world = LazyIndex()
     for name in "abcdefgh":
         world.release(name, "1", [f"{name}{name}"])
         world.release(name * 2, "1")
@@ -20,7 +20,7 @@ def test_known_requirements_are_fetched_in_one_round() -> None:
 
 
 def test_older_versions_are_prefetched_in_growing_batches() -> None:
-    world = World()
+    world = LazyIndex()
     names = [f"p{place}" for place in range(10)]
     for name in names:
         for version in range(1, 41):
@@ -35,7 +35,7 @@ def test_older_versions_are_prefetched_in_growing_batches() -> None:
 
 
 def test_first_candidate_prefetches_no_others() -> None:
-    world = World()
+    world = LazyIndex()
     for version in range(1, 20):
         world.release("a", str(version))
     world.solve(ResolveRequest(given("a"), LINUX))
@@ -43,7 +43,7 @@ def test_first_candidate_prefetches_no_others() -> None:
 
 
 def test_versions_that_constraints_exclude_are_not_prefetched() -> None:
-    world = World()
+    world = LazyIndex()
     world.release("b", "1")
     world.release("b", "2")
     search = open_search(
@@ -61,7 +61,7 @@ def test_versions_that_constraints_exclude_are_not_prefetched() -> None:
 
 
 def test_rejected_version_requests_no_pages() -> None:
-    world = World()
+    world = LazyIndex()
     world.release("a", "2", ["core==2", "useless"])
     world.release("a", "1")
     world.release("core", "1")
@@ -74,7 +74,7 @@ def test_rejected_version_requests_no_pages() -> None:
 
 
 def test_prefetching_requests_only_unknown_facts() -> None:
-    world = World()
+    world = LazyIndex()
     world.release("a", "1", ["b"])
     world.release("b", "1")
     known = InMemoryFacts()

@@ -7,7 +7,7 @@ from hypothesis import given as property_given
 from hypothesis import settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
-from tests.resolver.indexes import LINUX, World, given, solve_with_hints
+from tests.resolver.indexes import LINUX, LazyIndex, given, solve_with_hints
 from tests.resolver.search import small_indexes as brute
 
 from dpip.resolver.formats.requirement import parse
@@ -27,15 +27,15 @@ from dpip.resolver.search.result import Impossible
 from dpip.resolver.solver.pubgrub import NoSolution, Solver
 
 
-def why(world: World, *roots: str, **rules: Any) -> Explanation:
+def why(world: LazyIndex, *roots: str, **rules: Any) -> Explanation:
     outcome = world.solve(ResolveRequest(given(*roots), rules.pop("target", LINUX), **rules))
     assert isinstance(outcome, Impossible)
     return outcome.explanation
 
 
 @pytest.fixture
-def world() -> World:
-    index = World()
+def world() -> LazyIndex:
+    index = LazyIndex()
     index.release("app", "1", ["lib<2"])
     index.release("app", "2", ["lib>=2"])
     index.release("lib", "1")
@@ -48,7 +48,7 @@ def world() -> World:
     return index
 
 
-def test_conflicting_user_requirements(world: World) -> None:
+def test_conflicting_user_requirements(world: LazyIndex) -> None:
     found = why(world, "lib>=2", "lib<2")
     assert found.lines == (
         (
@@ -59,14 +59,14 @@ def test_conflicting_user_requirements(world: World) -> None:
     assert [bound.kind for bound in found.bounds] == ["requirement", "requirement"]
 
 
-def test_missing_project_is_explained(world: World) -> None:
+def test_missing_project_is_explained(world: LazyIndex) -> None:
     found = why(world, "lib==2")
     assert "lib 2 requires gone, but no index has a project gone" in found.lines[0]
     assert "missing" in {bound.kind for bound in found.bounds}
     assert found.hints == ("relax lib==2 (the command line): this resolves it, with lib 1",)
 
 
-def test_constraint_is_named(world: World) -> None:
+def test_constraint_is_named(world: LazyIndex) -> None:
     limits = (UserRequirement(parse("lib<1"), "limits.txt, line 3"),)
     found = why(world, "app", constraints=limits)
     text = " ".join(found.lines)
@@ -74,7 +74,7 @@ def test_constraint_is_named(world: World) -> None:
     assert found.hints[0].startswith("relax the constraint lib<1 (limits.txt, line 3)")
 
 
-def test_override_is_named(world: World) -> None:
+def test_override_is_named(world: LazyIndex) -> None:
     over = (UserRequirement(parse("lib==9"), "over.txt, line 1"),)
     found = why(world, "app", overrides=over)
     assert "(your override, over.txt, line 1)" in " ".join(found.lines)
@@ -97,7 +97,7 @@ def test_override_is_named(world: World) -> None:
     ],
 )  # fmt: skip
 def test_reasons_for_unusable_versions_are_explained(
-    world: World, root: str, kind: str, words: str, hint: str | None
+    world: LazyIndex, root: str, kind: str, words: str, hint: str | None
 ) -> None:
     rules: dict[str, Any] = {}
     if kind == "date":
@@ -110,20 +110,20 @@ def test_reasons_for_unusable_versions_are_explained(
     assert found.hints == (() if hint is None else (hint,))
 
 
-def test_wheel_tags_do_not_include_source_archives(world: World) -> None:
+def test_wheel_tags_do_not_include_source_archives(world: LazyIndex) -> None:
     world.release("both", "1", tags=("cp312-cp312-macosx_11_0_arm64",))
     found = why(world, "both", formats=FormatControl(no_sdists=frozenset({":all:"})))
     assert "(1 has wheels for cp312-cp312-macosx_11_0_arm64)" in found.lines[0]
 
 
-def test_no_matching_version(world: World) -> None:
+def test_no_matching_version(world: LazyIndex) -> None:
     text = why(world, "lib>7").text()
     assert "no version of lib matches (the newest is 2)" in text
     assert "∅" not in text
 
 
 def test_version_ranges_are_merged() -> None:
-    world = World()
+    world = LazyIndex()
     for version in range(1, 10):
         world.release("a", str(version), ["b==2"])
     world.release("b", "1")
@@ -136,7 +136,7 @@ def test_version_ranges_are_merged() -> None:
     )
 
 
-def test_explanation_as_json(world: World) -> None:
+def test_explanation_as_json(world: LazyIndex) -> None:
     found = why(world, "app==2", target=target("3.9", "linux")).as_dict()
     assert found["error"] == "no-answer"
     assert {"kind", "name", "text", "requirement", "origin", "versions"} == set(found["bounds"][0])
@@ -160,7 +160,7 @@ def test_every_fact_of_a_short_proof_is_necessary(index: brute.Index, roots: lis
         assert proofs.contradiction(facts, universes) is not None
 
 
-def all_known(world: World) -> Any:
+def all_known(world: LazyIndex) -> Any:
     from dpip.resolver.search.facts import UnavailableFact
 
     class Everything:
@@ -177,7 +177,7 @@ def all_known(world: World) -> Any:
 
 
 def test_long_explanation_is_truncated() -> None:
-    world = World()
+    world = LazyIndex()
     for place in range(60):
         world.release(f"p{place:02}", "1", [f"p{place + 1:02}", f"q{place:02}==1"])
         world.release(f"p{place:02}", "2", [f"p{place + 1:02}", f"q{place:02}==2"])
@@ -191,7 +191,7 @@ def test_long_explanation_is_truncated() -> None:
 @pytest.mark.timeout(60)
 @pytest.mark.parametrize("releases", [5, 40, 300])
 def test_similar_requirements_are_summarized(releases: int) -> None:
-    index = World()
+    index = LazyIndex()
     for number in range(releases):
         index.release("top", f"1.{number}", [f"core==1.{number}"])
         index.release("core", f"1.{number}", ["net<2"])
@@ -207,11 +207,11 @@ def test_similar_requirements_are_summarized(releases: int) -> None:
     assert found.hints == ("relax net>=2 (the command line): this resolves it, with net 1",)
 
 
-def test_available_wheel_tags_are_named(world: World) -> None:
+def test_available_wheel_tags_are_named(world: LazyIndex) -> None:
     assert "1 has wheels for cp312-cp312-macosx_11_0_arm64" in why(world, "mac").lines[0]
 
 
-def test_universal_explanation_names_the_marker(world: World) -> None:
+def test_universal_explanation_names_the_marker(world: LazyIndex) -> None:
     world.release("wide", "1", ["lib>=9 ; sys_platform == 'win32'"])
     assert "lib>=9 ; sys_platform == 'win32'" in why(world, "wide", universal=True).lines[0]
 
@@ -223,14 +223,14 @@ def from_file(*lines: str, name: str = "r.txt") -> tuple[UserRequirement, ...]:
     )
 
 
-def explained(world: World, *lines: str, **rules: Any) -> Explanation:
+def explained(world: LazyIndex, *lines: str, **rules: Any) -> Explanation:
     outcome = world.solve(ResolveRequest(from_file(*lines), rules.pop("target", LINUX), **rules))
     assert isinstance(outcome, Impossible)
     return outcome.explanation
 
 
 def test_all_conflicts_with_constraints_are_found_in_one_run() -> None:
-    index = World()
+    index = LazyIndex()
     names = ["pandas", "numpy", "pyarrow", "psycopg2"]
     for name in (*names, "fine"):
         for version in ("1", "2"):
@@ -256,7 +256,7 @@ def test_all_conflicts_with_constraints_are_found_in_one_run() -> None:
 
 
 def test_conflicts_that_share_a_requirement() -> None:
-    index = World()
+    index = LazyIndex()
     index.release("chain", "1", ["core<2"])
     index.release("chain", "2", ["core>=2"])
     index.release("chain-ai", "3", ["core>=2", "ai>=1.5"])
@@ -270,7 +270,7 @@ def test_conflicts_that_share_a_requirement() -> None:
 
 
 def test_the_same_conflict_is_reported_once() -> None:
-    index = World()
+    index = LazyIndex()
     for version in ("1", "2"):
         index.release("a", version, ["c==1"])
         index.release("b", version, ["c==2"])
@@ -279,13 +279,15 @@ def test_the_same_conflict_is_reported_once() -> None:
     assert (found.hints, found.further) == ((), ())
 
 
-def release_for_python(index: World, name: str, version: str, *minors: int, sdist: bool) -> None:
+def release_for_python(
+    index: LazyIndex, name: str, version: str, *minors: int, sdist: bool
+) -> None:
     tags = tuple(f"cp3{minor}-cp3{minor}-manylinux_2_17_x86_64" for minor in minors)
     index.release(name, version, tags=(*tags, "cp39-cp39-win_amd64"), sdist=sdist)
 
 
 def test_python_with_wheels_is_named() -> None:
-    index = World()
+    index = LazyIndex()
     release_for_python(index, "tensor", "2.15", 9, 10, 11, sdist=False)
     found = explained(index, "tensor==2.15")
     assert (
@@ -298,7 +300,7 @@ def test_python_with_wheels_is_named() -> None:
 
 
 def test_hints_offer_no_releases_that_are_too_old_for_this_python() -> None:
-    index = World()
+    index = LazyIndex()
     release_for_python(index, "frame", "2.0", 10, 11, sdist=True)
     release_for_python(index, "frame", "1.0", 9, 10, sdist=True)
     release_for_python(index, "num", "1.0", 9, 10, sdist=True)
@@ -321,7 +323,7 @@ def test_hints_offer_no_releases_that_are_too_old_for_this_python() -> None:
     [("reqeustss", "requests"), ("sklearn", "scikit-learn"), ("somebodys-project", None)],
 )
 def test_misspelt_names(written: str, meant: str | None) -> None:
-    index = World()
+    index = LazyIndex()
     index.release("requests", "1")
     index.release("scikit-learn", "1")
     hints = explained(index, written).hints
@@ -329,11 +331,11 @@ def test_misspelt_names(written: str, meant: str | None) -> None:
 
 
 def test_similar_names_are_offered_only_if_they_exist() -> None:
-    assert explained(World(), "reqeustss").hints == ()
+    assert explained(LazyIndex(), "reqeustss").hints == ()
 
 
 def test_versions_on_another_index() -> None:
-    index = World()
+    index = LazyIndex()
     index.release("torch", "2.1.0")
     hints = explained(index, "torch==2.1.0+cu118").hints
     assert hints[0] == (
@@ -344,7 +346,7 @@ def test_versions_on_another_index() -> None:
 
 
 def test_hints_without_time_for_trials() -> None:
-    index = World()
+    index = LazyIndex()
     release_for_python(index, "tensor", "2.15", 11, sdist=False)
     release_for_python(index, "tensor", "2.16", 12, sdist=False)
     request = ResolveRequest(from_file("tensor==2.15", "gone"), LINUX)
@@ -375,7 +377,7 @@ def test_every_reported_conflict_is_real(index: brute.Index, roots: list[str]) -
 
 
 def test_conflict_with_a_url() -> None:
-    index = World()
+    index = LazyIndex()
     for version in ("1", "2"):
         index.release("lib", version)
         index.release("app", version, ["lib<2"])

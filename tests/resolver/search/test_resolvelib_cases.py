@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 from packaging.version import InvalidVersion, Version
 from tests.lib import programs
-from tests.resolver.indexes import LINUX, World, given, pins
+from tests.resolver.indexes import LINUX, LazyIndex, given, pins
 
 from dpip.resolver import names
 from dpip.resolver.formats.requirement import InvalidRequirement, parse
@@ -39,8 +39,8 @@ def load_index(data: Path, name: str) -> dict[str, Any]:
         return dict(json.load(file))
 
 
-def world_of(index: dict[str, Any]) -> World:
-    world = World()
+def world_of(index: dict[str, Any]) -> LazyIndex:
+    world = LazyIndex()
     for name, versions in index.items():
         if not isinstance(versions, dict):
             continue

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 from msgspec.structs import replace
-from tests.resolver.indexes import LINUX, World, given, pins
+from tests.resolver.indexes import LINUX, LazyIndex, given, pins
 
 from dpip.resolver.errors import BadDirect
 from dpip.resolver.formats.requirement import parse
@@ -30,8 +30,8 @@ MAC = "cp312-cp312-macosx_11_0_arm64"
 LINUX_TAG = "cp312-cp312-manylinux_2_17_x86_64"
 
 
-def releases(**packages: list[Any]) -> World:
-    world = World()
+def releases(**packages: list[Any]) -> LazyIndex:
+    world = LazyIndex()
     for name, versions in packages.items():
         for each in versions:
             version, requires = each if isinstance(each, tuple) else (each, [])
@@ -39,7 +39,7 @@ def releases(**packages: list[Any]) -> World:
     return world
 
 
-def solve(world: World, *roots: str, **rules: Any) -> dict[str, str] | None:
+def solve(world: LazyIndex, *roots: str, **rules: Any) -> dict[str, str] | None:
     return pins(world.solve(ResolveRequest(given(*roots), rules.pop("target", LINUX), **rules)))
 
 
@@ -76,7 +76,7 @@ def test_a_prerelease_when_every_final_release_is_rejected() -> None:
 # Yanked (PEP 592)
 
 
-def yanked_world() -> World:
+def yanked_world() -> LazyIndex:
     world = releases(a=["1"], top=[("1", ["a==2"])])
     world.release("a", "2", yanked="broken")
     return world
@@ -123,7 +123,7 @@ def test_warning_for_a_yanked_pin() -> None:
 @pytest.mark.parametrize("bound", ["a>=2", "a==7", "c==7"])
 def test_failed_search_is_not_repeated_for_hints(bound: str) -> None:
     """What a hint's trial still has to read makes the session run again."""
-    world = World()
+    world = LazyIndex()
     world.release("a", "1", ["c"])
     world.release("c", "1")
     outcome = world.solve(ResolveRequest(given("a"), LINUX, constraints=constraint(bound)))
@@ -148,7 +148,7 @@ def test_failed_search_is_not_repeated_for_hints(bound: str) -> None:
     ],
 )
 def test_requires_python(requires_python: str, python: str, fits: bool) -> None:
-    world = World()
+    world = LazyIndex()
     world.release("a", "2", requires_python=requires_python)
     world.release("a", "1")
     expected = "2" if fits else "1"
@@ -168,7 +168,7 @@ def test_requires_python_from_metadata() -> None:
 
 
 def test_version_needs_a_compatible_file() -> None:
-    world = World()
+    world = LazyIndex()
     world.release("a", "3", tags=(MAC,), sdist=False)
     world.release("a", "2", tags=(MAC, LINUX_TAG), sdist=False)
     assert solve(world, "a") == {"a": "2"}
@@ -176,7 +176,7 @@ def test_version_needs_a_compatible_file() -> None:
 
 
 def test_the_best_file_is_first() -> None:
-    world = World()
+    world = LazyIndex()
     world.release("a", "1", tags=("py3-none-any", LINUX_TAG, MAC))
     outcome = world.solve(ResolveRequest(given("a"), LINUX))
     assert isinstance(outcome, Solution)
@@ -188,7 +188,7 @@ def test_the_best_file_is_first() -> None:
 
 
 def test_metadata_from_an_incompatible_wheel() -> None:
-    world = World()
+    world = LazyIndex()
     world.release("a", "1", tags=(MAC,))
     outcome = world.solve(ResolveRequest(given("a"), LINUX))
     assert isinstance(outcome, Solution)
@@ -209,14 +209,14 @@ def test_metadata_from_an_incompatible_wheel() -> None:
     ],
 )
 def test_formats(formats: FormatControl, expected: str) -> None:
-    world = World()
+    world = LazyIndex()
     world.release("a", "3", tags=())
     world.release("a", "2", sdist=False)
     assert solve(world, "a", formats=formats) == {"a": expected}
 
 
 def test_exclude_newer() -> None:
-    world = World()
+    world = LazyIndex()
     world.release("a", "3", upload_time=None)
     world.release("a", "2", upload_time=200.0)
     world.release("a", "1", upload_time=100.0)
@@ -236,7 +236,7 @@ def test_required_hashes() -> None:
     assert outcome.pins[0].files == (file,)
 
 
-def page_files(world: World, name: str) -> list[tuple[CandidateFile, ...]]:
+def page_files(world: LazyIndex, name: str) -> list[tuple[CandidateFile, ...]]:
     page = world.facts.projects[name]
     assert not isinstance(page, UnavailableFact)
     return list(page.files)
@@ -258,8 +258,8 @@ def test_sdist_replaces_a_wheel_with_bad_metadata() -> None:
 # Extras
 
 
-def extras_world() -> World:
-    world = World()
+def extras_world() -> LazyIndex:
+    world = LazyIndex()
     world.release("a", "2", extras={"x": ["b==2"]})
     world.release("a", "1", extras={"x": ["b==1"]})
     for version in ("1", "2"):
@@ -281,7 +281,7 @@ def test_an_unknown_extra_is_a_warning() -> None:
 
 
 def test_extras_that_require_each_other() -> None:
-    world = World()
+    world = LazyIndex()
     world.release("a", "1", extras={"all": ["a[x]"], "x": ["a[all]", "b"]})
     world.release("b", "1")
     assert solve(world, "a[all]") == {"a": "1", "b": "1"}
@@ -344,7 +344,7 @@ def test_markers() -> None:
 # Direct requirements
 
 
-def direct(world: World, url: str, name: str, version: str, *requires: str) -> None:
+def direct(world: LazyIndex, url: str, name: str, version: str, *requires: str) -> None:
     file = CandidateFile(f"{name}-{version}.tar.gz", url, "sdist")
     record = Dependencies(name, version, tuple(map(parse, requires)))
     world.facts.direct_references[url] = DirectReference(url, file, record)
@@ -370,7 +370,7 @@ def test_direct_reference_without_a_name() -> None:
 
 
 def test_direct_reference_of_a_direct_reference() -> None:
-    world = World()
+    world = LazyIndex()
     direct(world, "https://h/a.zip", "a", "1", "b @ https://h/b.zip")
     direct(world, "https://h/b.zip", "b", "7")
     assert solve(world, "a @ https://h/a.zip") == {"a": "1", "b": "7"}
@@ -384,7 +384,7 @@ def test_url_required_by_an_indexed_package_is_rejected() -> None:
 
 
 def test_direct_reference_to_another_project() -> None:
-    world = World()
+    world = LazyIndex()
     direct(world, "https://h/a.zip", "a", "1")
     with pytest.raises(BadDirect, match="contains a, not b"):
         solve(world, "b @ https://h/a.zip")

@@ -9,7 +9,7 @@ from tests.lib import programs
 from tests.resolver.indexes import (
     LINUX,
     InMemoryFacts,
-    World,
+    LazyIndex,
     given,
     load_scenario,
     pins,
@@ -82,7 +82,7 @@ def test_packse(path: Path) -> None:
 @pytest.mark.parametrize("name", ["airflow", "boto3", "jupyter", "tensorflow", "trio"])
 def test_the_pins_of_recorded_inputs(name: str) -> None:
     data = programs.bench_data("resolve")
-    world = World(replay(data / "data"))
+    world = LazyIndex(replay(data / "data"))
     lines = (data / "inputs" / f"{name}.in").read_text("utf-8").split()
     target = environment.target("3.12.1", "x86_64-manylinux_2_39")
     answer = pins(world.solve(ResolveRequest(given(*lines), target)))
@@ -96,7 +96,7 @@ def read_pins(path: Path) -> dict[str, str]:
 
 
 def test_resolve_for_linux() -> None:
-    world = World()
+    world = LazyIndex()
     world.release("a", "1")
     assert pins(world.solve(ResolveRequest(given("a"), LINUX))) == {"a": "1"}
 
@@ -107,14 +107,14 @@ def test_universal_solution_is_valid_for_the_target(name: str) -> None:
     lines = (data / "inputs" / f"{name}.in").read_text("utf-8").split()
     target = environment.target("3.12.1", "x86_64-manylinux_2_39")
     request = ResolveRequest(given(*lines), target, universal=True)
-    outcome = World(replay(data / "data")).solve(request)
+    outcome = LazyIndex(replay(data / "data")).solve(request)
     assert isinstance(outcome, Solution)
     active = {pin.name: pin.version for pin in outcome.pins if target.matches(pin.marker)}
     assert active == read_pins(data / "expected" / f"{name}.uv.txt")
 
 
 def test_explanation_does_not_wait_for_an_index_that_fails_now() -> None:
-    world, known = World(), InMemoryFacts()
+    world, known = LazyIndex(), InMemoryFacts()
     world.release("a", "1", ["b"])
     world.release("a", "2")
 

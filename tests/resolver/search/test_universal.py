@@ -9,7 +9,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from packaging.specifiers import SpecifierSet
 from tests.resolver import indexes
-from tests.resolver.indexes import LINUX, World
+from tests.resolver.indexes import LINUX, LazyIndex
 
 from dpip.resolver.formats.requirement import parse
 from dpip.resolver.markers import environment, parser
@@ -56,8 +56,8 @@ index = st.fixed_dictionaries(
 Index = dict[str, dict[str, dict[str, list[str] | str]]]
 
 
-def world_of(index: Index) -> World:
-    world = World()
+def world_of(index: Index) -> LazyIndex:
+    world = LazyIndex()
     for name, versions in index.items():
         for version, entry in versions.items():
             world.release(
@@ -119,7 +119,7 @@ def test_solution_is_valid_in_every_environment(index: Index, roots: list[str]) 
 
 
 def answer(
-    world: World, *roots: str, required: tuple[str, ...] = ()
+    world: LazyIndex, *roots: str, required: tuple[str, ...] = ()
 ) -> dict[tuple[str, str], str] | None:
     request = ResolveRequest(
         indexes.given(*roots), LINUX, universal=True, required_environments=required
@@ -131,7 +131,7 @@ def answer(
 
 
 def test_differing_requirements_split_the_environments() -> None:
-    world = World()
+    world = LazyIndex()
     world.release("a", "1")
     world.release("a", "2")
     assert answer(world, "a>=2 ; sys_platform == 'linux'", "a<2 ; sys_platform == 'darwin'") == {
@@ -141,7 +141,7 @@ def test_differing_requirements_split_the_environments() -> None:
 
 
 def test_a_newer_python_gets_a_newer_version() -> None:
-    world = World()
+    world = LazyIndex()
     world.release("a", "1")
     world.release("a", "2", requires_python=">=3.13")
     assert answer(world, "a") == {
@@ -151,14 +151,14 @@ def test_a_newer_python_gets_a_newer_version() -> None:
 
 
 def test_unreachable_packages_are_omitted() -> None:
-    world = World()
+    world = LazyIndex()
     world.release("a", "1", ["b ; sys_platform == 'linux'"])
     world.release("b", "1")
     assert answer(world, "a ; sys_platform == 'win32'") == {("a", "1"): "sys_platform == 'win32'"}
 
 
 def test_markers_cover_all_environments() -> None:
-    world = World()
+    world = LazyIndex()
     world.release("a", "1", ["c ; sys_platform == 'linux'"])
     world.release("b", "1", ["c ; sys_platform == 'darwin'"])
     world.release("c", "1")
@@ -170,7 +170,7 @@ def test_markers_cover_all_environments() -> None:
 
 
 def test_required_environment_needs_a_file() -> None:
-    world = World()
+    world = LazyIndex()
     world.release("a", "1")
     world.release("a", "2", tags=("cp312-abi3-win_amd64",), sdist=False)
     linux = "sys_platform == 'linux'"
@@ -182,7 +182,7 @@ def test_required_environment_needs_a_file() -> None:
 
 
 def test_pins_as_requirements_resolve_to_themselves() -> None:
-    world = World()
+    world = LazyIndex()
     world.release("a", "1", ["b==1 ; os_name == 'nt'", "b==2 ; os_name != 'nt'"])
     world.release("b", "1")
     world.release("b", "2")
@@ -215,7 +215,7 @@ def test_pins_as_requirements_resolve_to_themselves() -> None:
 def test_constraints_with_markers_split_the_environments(
     root: str, constraints: tuple[str, ...], expected: dict[tuple[str, str], str]
 ) -> None:
-    world = World()
+    world = LazyIndex()
     world.release("a", "1")
     world.release("a", "2")
     asked = ResolveRequest(
@@ -227,7 +227,7 @@ def test_constraints_with_markers_split_the_environments(
 
 
 def test_bound_that_excludes_the_first_patch_release() -> None:
-    world = World()
+    world = LazyIndex()
     world.release("a", "1")
     world.release("a", "2", requires_python=">3.12")
     assert answer(world, "a") == {
@@ -237,7 +237,7 @@ def test_bound_that_excludes_the_first_patch_release() -> None:
 
 
 def test_environments_that_start_within_a_minor_version() -> None:
-    world = World()
+    world = LazyIndex()
     world.release("a", "1", requires_python=">3.12")
     asked = ResolveRequest(indexes.given("a"), LINUX, universal=True, requires_python=">=3.12.4")
     assert isinstance(world.solve(asked), Solution)
@@ -245,7 +245,7 @@ def test_environments_that_start_within_a_minor_version() -> None:
 
 @pytest.mark.parametrize("python", ["3.12", "3.13"])
 def test_environments_start_at_the_target_python(python: str) -> None:
-    world = World()
+    world = LazyIndex()
     world.release("a", "1", requires_python=">=3.13")
     request = ResolveRequest(
         indexes.given("a ; python_version >= '3.13'"),
@@ -256,7 +256,7 @@ def test_environments_start_at_the_target_python(python: str) -> None:
 
 
 def test_urls_for_different_environments() -> None:
-    world = World()
+    world = LazyIndex()
     world.release("b", "1", ["a"])
     world.release("a", "5")
     for system, version in (("linux", "1"), ("win32", "2")):

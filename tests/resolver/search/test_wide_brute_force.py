@@ -18,7 +18,7 @@ from hypothesis import strategies as st
 from packaging.requirements import Requirement
 from packaging.specifiers import SpecifierSet
 from packaging.version import Version
-from tests.resolver.indexes import LINUX, World, pins
+from tests.resolver.indexes import LINUX, LazyIndex, pins
 from tests.resolver.indexes import given as given_lines
 
 from dpip.resolver.search.request import ResolveRequest
@@ -99,8 +99,8 @@ asked = st.builds(
 )
 
 
-def world_of(index: Index) -> World:
-    world = World()
+def world_of(index: Index) -> LazyIndex:
+    world = LazyIndex()
     for name, versions in index.items():
         for number, entry in versions.items():
             lines = [f"{text}" for text in entry.requires]

@@ -105,7 +105,7 @@ def ip(*commands: str) -> None:
 
 
 @dataclass
-class Machine:
+class LabNode:
     """A namespace, held by the process `pid`, and its node."""
 
     address: str
@@ -162,7 +162,7 @@ class Lab(contextlib.ExitStack):
         self._folder = folder
         self._hosts = folder / "hosts"
         self._hosts.write_text("127.0.0.1 localhost\n")
-        self.machines: list[Machine] = []
+        self.machines: list[LabNode] = []
         self.index = CountingIndex(host=SWITCH)
         self._is_connected = False
 
@@ -184,7 +184,7 @@ class Lab(contextlib.ExitStack):
         assert holder.stdout.readline()
         return holder.pid
 
-    def start(self, count: int, *, liars: int = 0, **settings: str) -> list[Machine]:
+    def start(self, count: int, *, liars: int = 0, **settings: str) -> list[LabNode]:
         """Start the machines, whose nodes have these settings; the first ones lie."""
         if not self._is_connected:
             self.connect()
@@ -195,7 +195,7 @@ class Lab(contextlib.ExitStack):
             assert machine.node.stdout.readline().startswith(b"ready")
         return self.machines
 
-    def _machine(self, number: int, count: int, settings: dict[str, str], *, lies: bool) -> Machine:
+    def _machine(self, number: int, count: int, settings: dict[str, str], *, lies: bool) -> LabNode:
         pid, address, home = self._namespace(), f"10.47.0.{number}", self._folder / str(number)
         ip(
             f"link add port{number} type veth peer name eth0 netns {pid}",
@@ -222,7 +222,7 @@ class Lab(contextlib.ExitStack):
         )
         self.enter_context(node)
         self.callback(node.kill)
-        return Machine(address, pid, home, node, environ)
+        return LabNode(address, pid, home, node, environ)
 
     def wait_for_peers(self) -> None:
         for machine in self.machines:

@@ -11,7 +11,7 @@ from tests.features.peers.transfer.lab import (
     SWITCH,
     CountingIndex,
     Lab,
-    Machine,
+    LabNode,
     inside,
     is_supported,
 )
@@ -33,7 +33,7 @@ def lab(tmp_path: Path) -> Iterator[Lab]:
         yield made
 
 
-def open_ports(machine: Machine) -> set[int]:
+def open_ports(machine: LabNode) -> set[int]:
     """Return the ports on which a machine listens beyond loopback."""
     rows = map(str.split, Path(f"/proc/{machine.pid}/net/tcp").read_text().splitlines())
     return {int(row[1][9:], 16) for row in rows if row[3] == "0A" and row[1][:8] != "0100007F"}

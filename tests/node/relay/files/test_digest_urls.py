@@ -33,7 +33,7 @@ WAYS = pytest.mark.parametrize("way", ["plain", "relay"])
 
 
 @dataclass
-class World:
+class PublicFiles:
     index: PublicIndex
     folder: Path
 
@@ -66,12 +66,12 @@ class World:
 
 
 @pytest.fixture
-def world(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[World]:
+def world(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[PublicFiles]:
     with PublicIndex(folder=tmp_path) as index:
         for name, value in index.variables.items():
             monkeypatch.setenv(name, value)
         index.add("lamp", LAMP)
-        yield World(index, tmp_path)
+        yield PublicFiles(index, tmp_path)
 
 
 def command(running: LocalNode, *argv: str) -> str:
@@ -81,7 +81,7 @@ def command(running: LocalNode, *argv: str) -> str:
 
 
 @WAYS
-def test_the_file_comes_first_and_its_page_afterwards(world: World, way: str) -> None:
+def test_the_file_comes_first_and_its_page_afterwards(world: PublicFiles, way: str) -> None:
     with world.node() as running:
         assert world.get(running, LAMP, way) == (200, LAMP.content)
         with closing(Catalog(running.home / "cache.db")) as catalog:
@@ -92,7 +92,7 @@ def test_the_file_comes_first_and_its_page_afterwards(world: World, way: str) ->
 
 
 @WAYS
-def test_a_stored_file_needs_neither_page_nor_host(world: World, way: str) -> None:
+def test_a_stored_file_needs_neither_page_nor_host(world: PublicFiles, way: str) -> None:
     world.index.switches.garbage_pages = True
     with world.node() as running:
         assert world.get(running, LAMP, way) == (200, LAMP.content)
@@ -102,7 +102,7 @@ def test_a_stored_file_needs_neither_page_nor_host(world: World, way: str) -> No
 
 
 @WAYS
-def test_other_bytes_than_the_digest_says_are_not_sent(world: World, way: str) -> None:
+def test_other_bytes_than_the_digest_says_are_not_sent(world: PublicFiles, way: str) -> None:
     world.index.switches.wrong_bytes = True
     with world.node() as running:
         status, body = world.get(running, LAMP, way)
@@ -113,7 +113,7 @@ def test_other_bytes_than_the_digest_says_are_not_sent(world: World, way: str) -
 
 @WAYS
 @pytest.mark.parametrize("subject", ["lamp==1.0", f"sha256:{LAMP.sha256}"])
-def test_blocks_hold_without_a_page(world: World, way: str, subject: str) -> None:
+def test_blocks_hold_without_a_page(world: PublicFiles, way: str, subject: str) -> None:
     with world.node() as running:
         command(running, "block", subject, "--why", "steals")
         for _ in ("arriving", "stored"):
@@ -125,7 +125,7 @@ def test_blocks_hold_without_a_page(world: World, way: str, subject: str) -> Non
 
 @WAYS
 def test_a_block_by_hash_holds_on_a_full_disk(
-    world: World, way: str, monkeypatch: pytest.MonkeyPatch
+    world: PublicFiles, way: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("dpip.cache.files.downloads.SPARE", 2**62)
     with world.node() as running:
@@ -136,28 +136,30 @@ def test_a_block_by_hash_holds_on_a_full_disk(
 
 
 @WAYS
-def test_a_cooldown_needs_the_page_first(world: World, way: str) -> None:
+def test_a_cooldown_needs_the_page_first(world: PublicFiles, way: str) -> None:
     with world.node(DPIP_COOLDOWN="7 days") as running:
         assert world.get(running, LAMP, way) == (200, LAMP.content)
     assert world.asked() == ["page", "file"]
 
 
 @WAYS
-def test_the_public_index_is_not_asked_for_a_private_name(world: World, way: str) -> None:
+def test_the_public_index_is_not_asked_for_a_private_name(world: PublicFiles, way: str) -> None:
     with world.node() as running:
         command(running, "rules", "route", "set", "lamp", "private")
         assert world.get(running, LAMP, way)[0] == 404
     assert world.asked() == []
 
 
-def test_the_digest_of_a_private_file_gives_nothing(world: World) -> None:
+def test_the_digest_of_a_private_file_gives_nothing(world: PublicFiles) -> None:
     secret = wheel("secret", "1.0")
     with world.node() as running:
         assert upload(running, token(running, "--project", "secret"), secret)[0] == 200
         assert world.get(running, replace(secret, filename="lamp-2.0-py3-none-any.whl"))[0] == 404
 
 
-def test_a_mirror_with_other_paths_is_asked_in_place_of_the_public_index(world: World) -> None:
+def test_a_mirror_with_other_paths_is_asked_in_place_of_the_public_index(
+    world: PublicFiles,
+) -> None:
     with FixtureIndex() as mirror:
         mirror.add("lamp", LAMP)
         with world.node("--index-url", mirror.url, NO_PROXY="127.0.0.1") as running:
@@ -165,7 +167,7 @@ def test_a_mirror_with_other_paths_is_asked_in_place_of_the_public_index(world: 
     assert world.asked() == []
 
 
-def test_a_peer_has_the_file_by_its_digest_and_only_under_its_name(world: World) -> None:
+def test_a_peer_has_the_file_by_its_digest_and_only_under_its_name(world: PublicFiles) -> None:
     with world.node() as first:
         # This node knows the SHA-256 from the page.
         with closing(http.client.HTTPConnection(first.url.removeprefix("http://"))) as client:
@@ -178,7 +180,7 @@ def test_a_peer_has_the_file_by_its_digest_and_only_under_its_name(world: World)
             assert world.get(second, replace(LAMP, filename="lamp-2.0-py3-none-any.whl"))[0] == 404
 
 
-def test_the_digest_refutes_the_hash_in_a_lock_file(world: World) -> None:
+def test_the_digest_refutes_the_hash_in_a_lock_file(world: PublicFiles) -> None:
     """The lock file shows the true URL. uv would keep the forged file under that, too."""
     forged = wheel("lamp", "1.0", files={"forged.py": b""})
     world.index.projects["lamp"] = [forged]
@@ -194,7 +196,7 @@ def test_the_digest_refutes_the_hash_in_a_lock_file(world: World) -> None:
 
 
 @pytest.mark.full
-def test_the_digest_refutes_a_copy_in_the_bucket(world: World) -> None:
+def test_the_digest_refutes_a_copy_in_the_bucket(world: PublicFiles) -> None:
     forged = wheel("lamp", "1.0", files={"forged.py": b""})
     with s3_server(world.folder / "s3") as server:
         bucket = {"DPIP_ARCHIVE_URL": server.bucket("shared")}
@@ -211,7 +213,7 @@ def test_the_digest_refutes_a_copy_in_the_bucket(world: World) -> None:
             assert world.asked().count("file") == downloads
 
 
-def test_a_file_from_elsewhere_is_shown_to_have_the_digest(world: World) -> None:
+def test_a_file_from_elsewhere_is_shown_to_have_the_digest(world: PublicFiles) -> None:
     with world.node() as running:
         assert world.get(running, LAMP) == (200, LAMP.content)
         with closing(sqlite3.connect(running.home / "cache.db")) as catalog, catalog:
@@ -220,7 +222,7 @@ def test_a_file_from_elsewhere_is_shown_to_have_the_digest(world: World) -> None
     assert world.asked().count("file") == 1
 
 
-def test_made_up_files_leave_nothing_behind(world: World) -> None:
+def test_made_up_files_leave_nothing_behind(world: PublicFiles) -> None:
     with world.node() as running:
         for number in range(3):
             assert world.get(running, wheel(f"lamp{number}", "1.0"))[0] == 404
@@ -228,7 +230,7 @@ def test_made_up_files_leave_nothing_behind(world: World) -> None:
         assert not list((running.home / "archives/arriving").iterdir())
 
 
-def test_the_team_has_the_file_by_its_digest(world: World) -> None:
+def test_the_team_has_the_file_by_its_digest(world: PublicFiles) -> None:
     world.index.switches.garbage_pages = True
     with world.node() as server:
         invited = json.loads(command(server, "invite", "--json", "--url", server.url))
@@ -238,7 +240,7 @@ def test_the_team_has_the_file_by_its_digest(world: World) -> None:
     assert world.asked().count("file") == 1
 
 
-def test_no_spelling_of_a_url_leads_around_a_mirror(world: World) -> None:
+def test_no_spelling_of_a_url_leads_around_a_mirror(world: PublicFiles) -> None:
     home = world.folder / "a"
     home.mkdir()
     Home(home).mirror_config.write_text('[mirror]\nallow = ["desk"]\n')

@@ -20,7 +20,7 @@ from tests.lib.programs import require
 from tests.lib.timeouts import expiring
 from tests.lib.waiting import until
 from tests.lib.wheels import wheel
-from tests.node.relay.proxied_node import FILE, FORGED, LAMP, PAGE, World
+from tests.node.relay.proxied_node import FILE, FORGED, LAMP, PAGE, ProxiedNode
 
 from dpip.home import Home
 
@@ -29,18 +29,18 @@ URL, OTHER_URL = f"https://{COMPANY}{FILE}", f"https://{STORE}{FILE}"
 LAMPS, FORGEDS = (hashlib.sha256(wheel.content).hexdigest() for wheel in (LAMP, FORGED))
 
 
-def requested(world: World) -> list[str]:
+def requested(world: ProxiedNode) -> list[str]:
     return [request.origin + request.path for request, _ in world.network.requests]
 
 
-def test_the_file_is_requested_before_its_page(world: World) -> None:
+def test_the_file_is_requested_before_its_page(world: ProxiedNode) -> None:
     with world.command(names={URL: LAMPS}) as command:
         assert command.get(COMPANY, FILE) == (200, LAMP.content)
         # Without the page, a quarantine would never be noticed.
         until(lambda: requested(world) == [URL, f"https://{COMPANY}{PAGE}"])
 
 
-def test_one_line_of_the_log_says_why_a_file_came_from_upstream(world: World) -> None:
+def test_one_line_of_the_log_says_why_a_file_came_from_upstream(world: ProxiedNode) -> None:
     with world.command(names={URL: LAMPS}) as command:
         assert command.get(COMPANY, FILE) == (200, LAMP.content)
     log = Home(Path(os.environ["DPIP_HOME"])).log.read_text()
@@ -52,7 +52,7 @@ def test_one_line_of_the_log_says_why_a_file_came_from_upstream(world: World) ->
     )
 
 
-def test_a_stored_file_serves_every_url_with_its_hash(world: World) -> None:
+def test_a_stored_file_serves_every_url_with_its_hash(world: ProxiedNode) -> None:
     world.network.hosts[STORE] = Index([])
     with world.command(names={URL: LAMPS, OTHER_URL: LAMPS}) as command:
         assert command.get(COMPANY, FILE) == (200, LAMP.content)
@@ -60,7 +60,7 @@ def test_a_stored_file_serves_every_url_with_its_hash(world: World) -> None:
     assert OTHER_URL not in requested(world)
 
 
-def test_a_lock_file_does_not_decide_what_later_commands_get(world: World) -> None:
+def test_a_lock_file_does_not_decide_what_later_commands_get(world: ProxiedNode) -> None:
     """A stranger's repository gives the company's URL the hash of its own file."""
     world.network.hosts[STORE] = Index([FORGED])
     with world.command(names={OTHER_URL: FORGEDS, URL: FORGEDS}) as command:
@@ -74,7 +74,7 @@ def test_a_lock_file_does_not_decide_what_later_commands_get(world: World) -> No
         assert command.get(COMPANY, FILE) == (200, LAMP.content)
 
 
-def test_a_wrong_hash_fails_only_the_command_that_gives_it(world: World) -> None:
+def test_a_wrong_hash_fails_only_the_command_that_gives_it(world: ProxiedNode) -> None:
     cut_short = contextlib.suppress(http.client.IncompleteRead)
     with world.command(names={URL: "0" * 64}) as command, cut_short:
         # If the tool gets the whole file, it reports the difference in its own words.
@@ -84,7 +84,7 @@ def test_a_wrong_hash_fails_only_the_command_that_gives_it(world: World) -> None
 
 
 @pytest.mark.parametrize("blocked", ["lamp", "lamp==1.0", f"sha256:{LAMPS}"])
-def test_a_hash_is_no_permission(world: World, blocked: str) -> None:
+def test_a_hash_is_no_permission(world: ProxiedNode, blocked: str) -> None:
     with world.command(names={URL: LAMPS}) as command:
         assert command.get(COMPANY, FILE) == (200, LAMP.content)
         assert dpip("block", blocked, "--why", "steals").returncode == 0
@@ -124,7 +124,9 @@ def test_a_locked_file_is_served_before_it_is_stored(tmp_path: Path) -> None:
     ):
         network.hosts[COMPANY] = company = Index([LAMP])
         catalog = running.node.stored.catalog
-        with World(network, running, tmp_path, company).command(names={URL: LAMPS}) as command:
+        with ProxiedNode(network, running, tmp_path, company).command(
+            names={URL: LAMPS}
+        ) as command:
             assert command.get(COMPANY, FILE) == (200, LAMP.content)
             assert not catalog.is_stored(LAMPS)
         assert catalog.is_stored(LAMPS)

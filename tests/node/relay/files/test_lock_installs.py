@@ -17,7 +17,7 @@ from tests.lib.network_index import JSON, Index
 from tests.lib.nodes import AnyNode, LocalNode, NodeProcess, dpip, node, node_process
 from tests.lib.timeouts import expiring
 from tests.lib.waiting import until
-from tests.node.relay.proxied_node import FILE, FORGED, INDEX, LAMP, PAGE, World
+from tests.node.relay.proxied_node import FILE, FORGED, INDEX, LAMP, PAGE, ProxiedNode
 
 from dpip.home import Home
 from dpip.simple.client import QUICK
@@ -57,13 +57,13 @@ class IndexClient:
         self,
         start: Callable[..., AbstractContextManager[AnyNode]] = node,
         delays: Mapping[str, str] = NO_PAUSE,
-    ) -> Iterator[World]:
+    ) -> Iterator[ProxiedNode]:
         environ = {
             "SSL_CERT_FILE": str(self.network.certificates.bundle),
             **dict.fromkeys(("HTTPS_PROXY", "https_proxy"), self.network.address),
         }
         with start(self.folder / "dpip-home", "--index-url", INDEX, **environ, **delays) as running:
-            yield World(self.network, running, self.folder, self.index)
+            yield ProxiedNode(self.network, running, self.folder, self.index)
 
     def catalog(self) -> contextlib.closing[Catalog]:
         return contextlib.closing(Catalog(Home(self.folder / "dpip-home").catalog))
