@@ -91,7 +91,7 @@ def test_a_job_joins_with_its_identity(company: Company, system: str) -> None:
     variables = company.on_ci(system)
     assert upload(company.server, company.join("job", **variables), TOOL)[0] == 403
     assert upload(company.server, company.run("job", "team", "token", **variables), TOOL)[0] == 200
-    assert versions(company.start("job", **variables), "acme-tool") == ["1.0"]
+    assert versions(company.start("job", port=0, **variables), "acme-tool") == ["1.0"]
 
 
 def test_a_job_sends_no_token_for_another_audience(company: Company) -> None:
