@@ -14,7 +14,7 @@ from msgspec import structs
 
 from dpip.simple.client import Fetched, FileStream, Range
 from dpip.simple.model import File, Project, ProjectEntry
-from dpip.simple.page import Validators
+from dpip.simple.page import PageResponse, Validators
 from dpip.simple.repository import (
     FileNotFound,
     ProjectNotFound,
@@ -123,6 +123,22 @@ class FakeIndex:
                 raise UpstreamUnavailable("the line broke")
             sent += len(chunk)
             yield chunk
+
+
+@dataclass
+class SentPage:
+    """A `PageContent` with the response of an index, and without files."""
+
+    response: PageResponse
+    project = Project("lamp")
+    version = size = 0
+
+    @property
+    def head(self) -> PageResponse:
+        return self.response.without_body()
+
+    def forget_decoded(self) -> None:
+        pass
 
 
 class Clock:

@@ -3,13 +3,27 @@
 from __future__ import annotations
 
 import json
+from typing import Any
 
 import aiohttp
+from starlette.requests import Request
 from yarl import URL
 
 from dpip.base.http.urls import location_of
 from dpip.compose import CompleteNode
 from dpip.ipc.relay_protocol import INDEX_AUTHORIZATION, RELAY, RelayContext
+from dpip.node.relay.tool_request import ToolRequest
+
+
+def request_for(url: str, credentials: str = "", **context: Any) -> ToolRequest:
+    scope = {
+        "type": "http",
+        "method": "GET",
+        "path": f"/upstream/{location_of(url)}",
+        "query_string": url.partition("?")[2].encode(),
+        "headers": [(INDEX_AUTHORIZATION.encode(), credentials.encode())] if credentials else [],
+    }
+    return ToolRequest(Request(scope), RelayContext(url.partition(":")[0], **context))
 
 
 async def relay(

@@ -5,13 +5,14 @@ from __future__ import annotations
 from typing import Any
 
 from starlette.requests import Request
+from tests.stand_ins import async_returning
 
 from dpip.base.http.credentials import basic
 
 STRANGER = ("192.0.2.7", 1)
 
 
-def request(headers: dict[str, str] | None = None, **scope: Any) -> Request:
+def request(headers: dict[str, str] | None = None, body: bytes = b"", **scope: Any) -> Request:
     """Return a GET request from this machine, unless `scope` says otherwise."""
     usual = {
         "type": "http",
@@ -25,7 +26,7 @@ def request(headers: dict[str, str] | None = None, **scope: Any) -> Request:
             (name.encode(), text.encode("latin-1")) for name, text in (headers or {}).items()
         ],
     }
-    return Request(usual | scope)
+    return Request(usual | scope, async_returning({"type": "http.request", "body": body}))
 
 
 def with_token(secret: str) -> dict[str, str]:
