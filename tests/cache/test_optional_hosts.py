@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-from unittest.mock import AsyncMock, patch
+from unittest.mock import patch
 
 import pytest
+from tests.stand_ins import raising
 from tests.timeouts import patient
 
 from dpip.base.http.connection_settings import ConnectionSettings
@@ -20,9 +21,8 @@ def host(*, is_optional: bool = True, **timeouts: float) -> outages.HostHealth:
 
 
 def test_without_a_snapshot_nothing_is_checked() -> None:
-    with patch.object(outages, "accepts_connections", AsyncMock(return_value=False)) as check:
+    with patch.object(outages, "accepts_connections", raising(AssertionError("it is checked"))):
         asyncio.run(host(is_optional=False).fail_if_absent())
-    check.assert_not_called()
 
 
 def test_a_host_that_is_back_is_used_at_once() -> None:
@@ -31,7 +31,8 @@ def test_a_host_that_is_back_is_used_at_once() -> None:
             await health.fail_if_absent()
         await health.fail_if_absent()
 
-    with patch.object(outages, "accepts_connections", AsyncMock(side_effect=[False, True])):
+    answers = iter([False, True])
+    with patch.object(outages, "accepts_connections", lambda *_: asyncio.sleep(0, next(answers))):
         asyncio.run(ask(host()))
 
 

@@ -6,23 +6,27 @@ import asyncio
 import contextlib
 import errno
 import hashlib
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
 from typing import Any
-from unittest.mock import DEFAULT, AsyncMock, Mock, patch
+from unittest.mock import patch
 
 import pytest
+from tests.cache.fakes import FakeIndex
 from tests.features.private.test_packages import NOW, upload
 from tests.ipfs.disk.conftest import Adder
 from tests.simple.fixture_index import wheel
+from tests.stand_ins import raising
 
 from dpip.cache.files import restricted_files
 from dpip.cache.files.restricted_files import PrivateFiles, PublicBlocks, PublicCopies, ReaderBlocks
 from dpip.cache.sharing import UpstreamSharing
 from dpip.features.private.packages import PrivatePackages
 from dpip.home import Home
+from dpip.ipfs import Blockstore
 from dpip.ipfs.cid import CID, DAG_PB, RAW
+from dpip.ipfs.disk.archives import Archive
 from dpip.ipfs.errors import ContentMismatch
 from dpip.ipfs.unixfs import get
 from dpip.ipfs.unixfs.traverse import walk
@@ -39,6 +43,7 @@ from dpip.store.catalog.records import PageRecord
 from dpip.store.databases import Databases
 
 A, B, C = "a" * 64, "b" * 64, "c" * 64
+TOOL = wheel("tool", "1", size=2**19)  # So large that no CID of it is that of its bytes.
 
 
 @pytest.fixture
@@ -131,9 +136,15 @@ def test_a_scan_that_fails_halfway_is_repeated(tmp_path: Path, good_reads: int) 
         _, *parts = (block.cid for block in walk(archives.store, archive.recipe))
         private_files = PrivateFiles.of(databases, archives)
         private_files.add([secret.sha256])
-        reads = [*[DEFAULT] * good_reads, OSError(errno.EMFILE, "Too many open files")]
+        reads = iter(range(good_reads + 1))
+
+        def read(store: Blockstore, cid: CID) -> bytes:
+            if next(reads) == good_reads:
+                raise OSError(errno.EMFILE, "Too many open files")
+            return get(store, cid)
+
         with (
-            patch.object(restricted_files, "get", wraps=get, side_effect=reads),
+            patch.object(restricted_files, "get", read),
             pytest.raises(OSError, match="Too many open files"),
         ):
             private_files.scan_blocks()
@@ -150,7 +161,7 @@ def test_a_damaged_private_block_is_reported_without_its_cid(tmp_path: Path) -> 
         private_files.add([secret.sha256])
         damage = ContentMismatch(f"block {recipe} is damaged on disk")
         with (
-            patch.object(restricted_files, "get", side_effect=damage),
+            patch.object(restricted_files, "get", raising(damage)),
             pytest.raises(StoreDamaged) as raised,
         ):
             private_files.scan_blocks()
@@ -188,8 +199,8 @@ def test_a_file_gets_its_audience_before_it_is_stored(
     files.before_download(record)
     assert (A in files.owner_files) == (audience == "owner")
     asyncio.run(files.before_storing(record._replace(sha256=None), B))
-    archives, whole = Mock(published_as=lambda _: None), CID.parse(f"f01551220{B}")
-    with Databases(tmp_path) as databases:
+    whole = CID.parse(f"f01551220{B}")
+    with opened(tmp_path) as archives, Databases(tmp_path) as databases:
         after_restart = PrivateFiles.of(databases, archives)
         assert bool(after_restart) == (audience != "all")
         views = (
@@ -204,13 +215,13 @@ def test_a_file_gets_its_audience_before_it_is_stored(
 
 @pytest.mark.parametrize("reason", ["catch-all route", "owner"])
 def test_the_root_of_a_hidden_file_is_hidden_before_any_scan(tmp_path: Path, reason: str) -> None:
-    with Databases(tmp_path) as databases:
+    with opened(tmp_path) as archives, Databases(tmp_path) as databases:
+        archive = Adder(archives)(TOOL.content, TOOL.filename)
         if reason == "owner":
-            OwnerFiles(tmp_path).add(A)
+            OwnerFiles(tmp_path).add(TOOL.sha256)
         else:
             databases.state.set_route("*", "private")
-        files = PrivateFiles.of(databases, Mock(published_as=lambda _: Mock(sha256=A)))
-        assert files.is_private_block(CID.parse(f"f01701220{B}"))
+        assert PrivateFiles.of(databases, archives).is_private_block(archive.root)
 
 
 @pytest.mark.parametrize(
@@ -224,28 +235,26 @@ def test_the_root_of_a_hidden_file_is_hidden_before_any_scan(tmp_path: Path, rea
     ],
 )
 def test_a_private_file_is_public_only_if_upstream_sends_its_bytes(
-    tmp_path: Path, url: str, served: bytes, settings: dict[str, Any], is_public: bool
+    catalog: Catalog,
+    tmp_path: Path,
+    *,
+    url: str,
+    served: bytes,
+    settings: dict[str, Any],
+    is_public: bool,
 ) -> None:
-    async def chunks() -> AsyncIterator[bytes]:
-        yield served
-
-    key = hashlib.sha256(b"same").hexdigest()
-    files = Mock(
-        public_listing=lambda _: FileRecord(key, "a-1.zip", "a", url),
-        mark_public=AsyncMock(),
-        owner_files={key},
-    )
-    fetcher = Mock(open_file=lambda _: contextlib.nullcontext(Mock(chunks=chunks())))
+    key, upstream = hashlib.sha256(b"same").hexdigest(), FakeIndex(files={url: served})
+    page = Project("a", (File("a-1.zip", url, {"sha256": key}),))
+    catalog.put_page(PageRecord("a", 1.0), page).result()
+    files = private_files_by(catalog, tmp_path, {})
+    files.add([key])
+    files.owner_files.add(key)
+    copies = PublicCopies(files, lambda _: upstream, Settings(home=tmp_path, **settings))
     with contextlib.suppress(UpstreamInvalid):
-        assert (
-            asyncio.run(
-                PublicCopies(
-                    files, lambda _: fetcher, Settings(home=tmp_path, **settings)
-                ).is_public(key)
-            )
-            == is_public
-        )
-    assert (files.mark_public.called, not files.owner_files) == (is_public, is_public)
+        assert asyncio.run(copies.is_public(key)) == is_public
+    assert (key in files.owner_files) != is_public
+    files.owner_files.discard(key)
+    assert files.is_private(key) != is_public
 
 
 @pytest.mark.parametrize(
@@ -266,16 +275,16 @@ def test_an_index_that_has_needed_credentials_stays_restricted(
 
 
 @pytest.mark.parametrize("reason", ["upload", "mark", "found on disk", "owner"])
-def test_each_address_of_a_hidden_file_is_hidden(tmp_path: Path, reason: str) -> None:
-    sha256 = upload().sha256
+def test_each_address_of_a_hidden_file_is_hidden(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, reason: str
+) -> None:
+    sha256 = TOOL.sha256
     root, profile, recipe = (CID.of(data) for data in (b"root", b"profile", b"recipe"))
-    archive = Mock(sha256=sha256, root=root, profile=profile, recipe=recipe)
-    archives = Mock(
-        published_as=lambda _: None, find_all=lambda hashes: [archive] * (sha256 in hashes)
-    )
-    with Databases(tmp_path) as databases:
+    archive = Archive(1, sha256, TOOL.filename, 1, root, profile, recipe, used=0)
+    with opened(tmp_path) as archives, Databases(tmp_path) as databases:
+        monkeypatch.setattr(archives, "find_all", lambda hashes: [archive] * (sha256 in hashes))
         if reason == "upload":
-            PrivatePackages(databases.state).add_file(upload(), NOW)
+            PrivatePackages(databases.state).add_file(upload(content=TOOL.content), NOW)
         elif reason == "found on disk":
             databases.state.set_route("tool", "private")
             databases.catalog.put_unlisted_file(record_on_disk(sha256, "tool-1.tar.gz")).result()

@@ -5,15 +5,16 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import hashlib
-from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
-from unittest.mock import AsyncMock, Mock
 
 import pytest
+from tests.cache.homes import Mirror
+from tests.ipfs.conformance.archive_store import put
 from tests.simple.fixture_index import wheel
+from tests.stand_ins import raising
 
-from dpip.cache.files.files import Files
+from dpip.cache.files.file_transfer import Transferred
 from dpip.cache.files.partial_download import PartWriter, download_id
 from dpip.cache.files.verification import verify
 from dpip.simple.repository import UpstreamInvalid
@@ -46,11 +47,11 @@ BY_DIGEST = (
 )
 def test_other_bytes_are_refused(tmp_path: Path, known: dict[str, Any], wrong: bytes) -> None:
     record = FileRecord("url-1", LAMP.filename, "lamp", "https://files.example/")._replace(**known)
-    transfer = Mock(record=record, path=tmp_path / "part", is_from_origin=False)
 
     def check(content: bytes) -> None:
-        transfer.path.write_bytes(content)
-        asyncio.run(verify(transfer, Mock(sha256=hashlib.sha256(content).hexdigest(), blake2b="")))
+        (part := tmp_path / "part").write_bytes(content)
+        result = Transferred(hashlib.sha256(content).hexdigest(), cid=None, blake2b="")
+        asyncio.run(verify(record, part, result, is_from_origin=False))
 
     check(LAMP.content)
     with pytest.raises(UpstreamInvalid):
@@ -99,33 +100,28 @@ def test_claims_of_different_hosts_share_no_download() -> None:
     ids=["right", "none", "wrong"],
 )
 def test_a_file_that_cannot_be_stored_ends_only_with_the_right_hash(
-    sha256: str | None, is_complete: bool
+    mirror: Mirror, monkeypatch: pytest.MonkeyPatch, sha256: str | None, is_complete: bool
 ) -> None:
-    async def chunks() -> AsyncIterator[bytes]:
-        yield LAMP.content[:9]
-        yield LAMP.content[9:]
+    monkeypatch.setattr("tests.cache.fakes.PIECE", 99)
+    file, received = mirror.index.add("lamp", LAMP.filename, LAMP.content), bytearray()
+    record = FileRecord("key", LAMP.filename, "lamp", file.url, sha256)
 
     async def receive() -> None:
         with contextlib.suppress(UpstreamInvalid):
-            async for chunk in files._checked(
-                FileRecord("key", LAMP.filename, "lamp", "", sha256), []
-            ):
+            async for chunk in mirror.files()._checked(record, []):
                 received.extend(chunk)
 
-    received, downloader = bytearray(), Mock(editions=AsyncMock())
-    fetcher = Mock(open_file=lambda _: contextlib.nullcontext(Mock(chunks=chunks())))
-    files = Files(Mock(), downloader, lambda _: fetcher, offline=False)
     asyncio.run(receive())
     assert (received == LAMP.content) == is_complete
-    assert downloader.editions.increment.called != is_complete, (
-        "no client may resume after wrong bytes"
-    )
+    # No client may resume after wrong bytes.
+    assert mirror.downloader.editions.get("key") == (0 if is_complete else 1)
 
 
-def test_a_stored_file_that_cannot_be_read_does_not_stand_in_for_a_url() -> None:
-    contents = Mock(files=Mock(find=Mock(side_effect=OSError)))
+def test_a_stored_file_that_cannot_be_read_does_not_stand_in_for_a_url(
+    mirror: Mirror, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    put(mirror.archives, LAMP.content, LAMP.filename)
+    monkeypatch.setattr("dpip.cache.files.files.blake2b_of", raising(OSError()))
     assert asyncio.run(
-        Files(contents, Mock(), Mock(), offline=False).is_other_than(
-            LAMP.sha256, DigestPath(BLAKE2B, LAMP.filename)
-        )
+        mirror.files().is_other_than(LAMP.sha256, DigestPath(BLAKE2B, LAMP.filename))
     )

@@ -314,7 +314,9 @@ class Downloader:
                     await self._record(transfer, result.archive, result.cid)
                     return result.archive
                 sent = result.sha256
-                blake2b = await verify(transfer, result)
+                blake2b = await verify(
+                    transfer.record, transfer.path, result, is_from_origin=transfer.is_from_origin
+                )
                 self._backoff.note_valid(record)
                 return await self._store(transfer, result, blake2b)
             except UpstreamInvalid as error:

@@ -11,18 +11,22 @@ from dpip.store.catalog.digest_paths import blake2b_of
 from dpip.store.checks.soundness import is_sound, wrong_hash
 
 if TYPE_CHECKING:
-    from dpip.cache.files.file_transfer import FileTransfer, Transferred
+    from pathlib import Path
+
+    from dpip.cache.files.file_transfer import Transferred
     from dpip.store.catalog.file_records import FileRecord
 
 
-async def verify(transfer: FileTransfer, result: Transferred) -> str:
+async def verify(
+    record: FileRecord, part: Path, result: Transferred, *, is_from_origin: bool
+) -> str:
     """Return the BLAKE2b of a file that is right, or "" if it was not computed.
 
     Raises UpstreamInvalid for a wrong file.
     """
-    record, part, blake2b = transfer.record, transfer.path, result.blake2b
+    blake2b = result.blake2b
     if record.required_blake2b:
-        if not blake2b and not transfer.is_from_origin:
+        if not blake2b and not is_from_origin:
             # It was left for later, but only the bytes of the URL itself need no such proof.
             with disk_errors(part), part.open("rb") as file:
                 blake2b = await asyncio.to_thread(blake2b_of, file)
