@@ -18,6 +18,7 @@ from tests.features.peers.processes import filenames, page
 from tests.node.nodes import AnyNode, node
 from tests.ports import free_port
 from tests.simple.fixture_index import FixtureIndex, wheel
+from tests.stand_ins import recorded_calls
 from tests.timeouts import expiring
 from tests.waiting import until
 
@@ -30,7 +31,7 @@ from dpip.ipc import admin as client
 from dpip.ipc.admin import AdminCommand
 from dpip.ipc.owner import Owner
 from dpip.ipc.process import home_lock
-from dpip.node.admin.application import answer_admin
+from dpip.node import application
 from dpip.store.databases import Databases
 from dpip.store.route_changes import set_route
 from dpip.store.state.routing_table import routes_at
@@ -150,9 +151,9 @@ def test_nothing_is_changed_behind_a_node_that_does_not_listen(tmp_path: Path) -
 def test_no_handler_answers_with_any(tmp_path: Path, index: FixtureIndex) -> None:
     """mypy would accept such a handler for every operation, and pass a change's `Any` on."""
     with (
-        patch("dpip.node.application.answer_admin", wraps=answer_admin) as spy,
+        recorded_calls(application, "answer_admin") as calls,
         node(tmp_path, "--index-url", index.url),
     ):
         control.admin(tmp_path).get(client.NODE_SETTINGS)
-    for name, handler in spy.call_args.args[0].items():
+    for name, handler in calls[-1][0].items():
         assert "Any" not in str(inspect.signature(handler.function).return_annotation), name

@@ -13,7 +13,6 @@ import venv
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
-from unittest import mock
 
 import pytest
 from tests.features.guard.records import ask, command, path_of, record, wait_for_feeds
@@ -25,6 +24,7 @@ from tests.parity.indexes import JSON, Index
 from tests.parity.network import COMPANY, Certificates, Network, Response
 from tests.programs import require
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
+from tests.stand_ins import recorded_calls
 from tests.timeouts import expiring
 from tests.waiting import until
 
@@ -202,11 +202,11 @@ def test_a_command_waits_for_no_page_if_its_files_are_known_to_be_there(
     monkeypatch.setenv("DPIP_PUBLIC_HOSTS", index.origin)
     monkeypatch.delenv("DPIP_PAGE_MAX_AGE")
     argv = uv_sync(index, tmp_path)
-    with node(home) as running, mock.patch.object(PageWrites, "fetch_now") as fetch_now:
+    with node(home) as running, recorded_calls(PageWrites, "fetch_now") as awaited:
         for _ in ("the host sends the file", "a current page lists it"):
             assert dpip(*argv).returncode == 0
             until(lambda: running.node.stored.catalog.lists("demo", GONE.sha256))
-        fetch_now.assert_not_called()
+        assert not awaited
 
 
 @pytest.mark.full_except("pip")

@@ -8,7 +8,6 @@ import hashlib
 import http.client
 import os
 from pathlib import Path
-from unittest import mock
 
 import pytest
 from tests.node import installers
@@ -18,6 +17,7 @@ from tests.parity.indexes import Index
 from tests.parity.network import COMPANY, STORE, Certificates, Network
 from tests.programs import require
 from tests.simple.fixture_index import FixtureIndex, wheel
+from tests.stand_ins import raising
 from tests.timeouts import expiring
 from tests.waiting import until
 
@@ -105,7 +105,7 @@ def test_dpip_run_waits_until_its_files_are_stored(
         with node(Path(os.environ["DPIP_HOME"]), **never) as running:
             stored = running.node.stored
             if is_disk_full:
-                full = mock.Mock(side_effect=OSError(errno.ENOSPC, "No space left on device"))
+                full = raising(OSError(errno.ENOSPC, "No space left on device"))
                 monkeypatch.setattr(stored.contents.files, "put", full)
             done = dpip(
                 "run", "--", str(require("uv")), "sync", "--frozen", "--no-cache", "--reinstall"

@@ -11,12 +11,12 @@ from typing import Any
 from unittest import mock
 
 import pytest
-from starlette.requests import Request
 from tests.features.private.test_public_names import PATCH, change, upload
 from tests.features.team.office import BAD, GOOD, Office, in_office
 from tests.features.team.test_public_hosts import CPU, ask, file_at, listed_index, pin
-from tests.node.as_proxy import relay
+from tests.node.as_proxy import relay, request_for
 from tests.simple.fixture_index import wheel
+from tests.stand_ins import async_returning, raising, recorded_calls, returning
 
 from dpip.base.http.connection_settings import ConnectionSettings
 from dpip.base.http.credentials import basic
@@ -25,8 +25,9 @@ from dpip.base.http.urls import location_of
 from dpip.cache.files.sources import BucketSource, FileRequest
 from dpip.cache.pages.clients import IndexRefusal
 from dpip.features.guard.rules import Action
-from dpip.features.peers.transfer import exchange
-from dpip.ipc.relay_protocol import INDEX_AUTHORIZATION, RelayContext
+from dpip.features.peers.transfer.follow import Follower
+from dpip.ipfs.blockstore import MemoryBlockstore
+from dpip.node.access.policy import View
 from dpip.node.relay import public_indexes
 from dpip.node.relay.assembly import build_own_index
 from dpip.node.relay.files.file_claims import ClaimDecision
@@ -40,9 +41,9 @@ from dpip.node.relay.files.model import (
     RequestKind,
 )
 from dpip.node.relay.relay import Relay
-from dpip.node.relay.tool_request import ToolRequest
 from dpip.simple.page import PageResponse
 from dpip.simple.repository import FileNotFound
+from dpip.store.bucket import BucketArchives
 from dpip.store.catalog.file_records import OWN_INDEX, UNVERIFIED
 from dpip.store.catalog.url_contents import record_at
 
@@ -58,17 +59,6 @@ def relay_of(office: Office) -> Relay:
 
 def lookups_of(office: Office) -> FileLookups:
     return relay_of(office).files.lookups
-
-
-def request_for(url: str, credentials: str = "", **context: Any) -> ToolRequest:
-    scope = {
-        "type": "http",
-        "method": "GET",
-        "path": f"/upstream/{location_of(url)}",
-        "query_string": url.partition("?")[2].encode(),
-        "headers": [(INDEX_AUTHORIZATION.encode(), credentials.encode())] if credentials else [],
-    }
-    return ToolRequest(Request(scope), RelayContext(url.partition(":")[0], **context))
 
 
 async def look_up(
@@ -121,11 +111,15 @@ async def test_the_decision_is_told_the_facts_of_a_request(office: Office) -> No
 
 @in_office()
 async def test_a_closed_index_is_asked_about_public_names_only(office: Office) -> None:
-    with mock.patch.object(office.server.index, "may_ask", return_value=False) as may_ask:
+    index = office.server.index
+    with (
+        mock.patch.object(index, "may_ask", async_returning(False)),
+        recorded_calls(index, "may_ask") as asked,
+    ):
         assert (await look_up(office, Lookup.NAME, RequestKind.MEMBER, AT_COMPANY)).is_closed
         office.route("demo", "private")
         await look_up(office, Lookup.NAME, RequestKind.MEMBER, AT_COMPANY)
-    assert may_ask.call_count == 1
+    assert len(asked) == 1
 
 
 @in_office()
@@ -170,13 +164,18 @@ async def test_only_the_nearest_index_on_a_host_hears_of_a_file(office: Office) 
 async def test_a_secret_url_is_not_noted_as_a_deleted_public_file(office: Office) -> None:
     await office.server.core.defaults.load()
     lookups = lookups_of(office)
-    with mock.patch.object(lookups.tool_listings.pages, "note_unlisted") as note:
+    noted: list[bool] = []
+
+    async def note(*_: object, may_share: bool) -> None:
+        noted.append(may_share)
+
+    with mock.patch.object(lookups.tool_listings.pages, "note_unlisted", note):
         for suffix in ("", "?token=secret"):
             request = request_for(file_at(office.index) + suffix, PASSWORD, sha256=CPU.sha256)
             await lookups.tool_listings.note_unlisted(
                 request, lookups.query(request, RequestKind.INDEX)
             )
-    note.assert_called_once_with(mock.ANY, mock.ANY, may_share=False)
+    assert noted == [False]
 
 
 @in_office()
@@ -189,9 +188,9 @@ async def test_what_the_owner_got_with_credentials_is_not_searched_for_others(
         assert await relay(office.server, office.url, each, index=index.url, credentials=PASSWORD)
     index.switches.credentials = ("me", "secret")
     assert not (await look_up(office, Lookup.PAGE, RequestKind.LISTED_HOST, url)).listing
-    with mock.patch.object(lookups_of(office).direct_urls, "usable_copy") as owners_copy:
+    with recorded_calls(lookups_of(office).direct_urls, "usable_copy") as searches:
         await look_up(office, Lookup.LAST_DOWNLOAD, RequestKind.LISTED_HOST, url)
-    owners_copy.assert_not_called()
+    assert not searches
 
 
 @in_office()
@@ -223,11 +222,11 @@ async def test_others_do_not_connect_with_the_owners_certificate(office: Office)
     owners = ConnectionSettings(client_certificate="owner.pem", trusted_hosts=("127.0.0.1",))
     connections = relay_of(office).connections
     with (
-        mock.patch.object(public_indexes, "connection_settings", return_value=owners),
-        mock.patch.object(connections, "client", wraps=connections.client) as client,
+        mock.patch.object(public_indexes, "connection_settings", returning(owners)),
+        recorded_calls(connections, "client") as calls,
     ):
         assert await ask(office, file_at(listed_index(office))) == CPU.content
-    assert client.call_args.args[0].context.connection == ConnectionSettings()
+    assert calls[-1][0].context.connection == ConnectionSettings()
 
 
 @in_office()
@@ -256,11 +255,10 @@ async def test_each_source_refuses_a_file_that_is_not_public(office: Office) -> 
 
     def who_is_asked(request: FileRequest) -> list[str]:
         assert node.features.team.index
-        with mock.patch.object(exchange, "Follower") as follower:
-            node.features.peers.sources.exchange.open(request)
+        bucket = BucketArchives(office.folder, "s3://never-asked")
         readers = {
-            "bucket": BucketSource(mock.Mock(), node.index.is_private).open(request),
-            "peers": follower.called,
+            "bucket": BucketSource(bucket, node.index.is_private).open(request),
+            "peers": isinstance(node.features.peers.sources.exchange.open(request), Follower),
             "team": node.features.team.index.open(request),
         }
         return [name for name, reader in readers.items() if reader]
@@ -322,9 +320,9 @@ async def test_a_stored_copy_does_not_hide_that_credentials_are_refused(office: 
 async def test_the_own_index_finds_no_upload_for_a_stranger(office: Office) -> None:
     await change(office, "extend_project")
     await upload(office, PATCH)
-    view = mock.Mock(pages=office.server.core.pages, is_reader=False)
-    for_strangers = build_own_index(office.server.core, view, mock.Mock())
+    view = View(is_reader=False, pages=office.server.core.pages, blocks=MemoryBlockstore())
     for_readers = relay_of(office).own_index
+    for_strangers = build_own_index(office.server.core, view, for_readers.serve_file)
     asked = request_for(f"{office.index.origin}/files/{PATCH.sha256}/{PATCH.filename}")
     assert await for_readers.key_of(for_readers.request(asked.http, asked.location)) == PATCH.sha256
     with pytest.raises(FileNotFound):
@@ -376,5 +374,5 @@ async def test_a_redirect_that_came_with_credentials_is_not_relayed(office: Offi
     target = {"location": f"{office.index.url}demo/"}
     stored = PageResponse(url, 302, target, b"", has_credentials=True)
     refusal = IndexRefusal("lamp", stored)
-    with mock.patch.object(relay_of(office).pages, "filtered", side_effect=refusal):
+    with mock.patch.object(relay_of(office).pages, "filtered", raising(refusal)):
         assert await ask(office, url) == 504

@@ -1,37 +1,41 @@
-"""Whom the relay serves, and what it lets tools cache. The parts behind it are stand-ins."""
+"""Whom the relay serves, and what it lets tools cache."""
 
 from __future__ import annotations
 
 import asyncio
-from dataclasses import fields
-from unittest.mock import AsyncMock, Mock
+from collections.abc import Iterator
+from dataclasses import replace
 
 import pytest
 from starlette.responses import Response
 from tests.node.access.asking import request
+from tests.node.as_proxy import request_for
+from tests.node.built import built_node
+from tests.stand_ins import async_returning, raising
 
+from dpip.base.http.pip_config import public_index
 from dpip.ipc.relay_protocol import RELAY
 from dpip.node.relay.relay import Relay
+from dpip.simple.routing import PRIVATE, TEAM
 
 
-def relay_with(**parts: Mock) -> Relay:
-    return Relay(**{field.name: AsyncMock() for field in fields(Relay)} | parts)
+@pytest.fixture(scope="module")
+def relay(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Relay]:
+    with built_node(tmp_path_factory.mktemp("node"), {"acme": PRIVATE}, offline=True) as node:
+        yield node._http.relay
 
 
 @pytest.mark.parametrize("location", ["", "intranet.example/simple/lamp/"])
 @pytest.mark.parametrize("headers", [{}, {RELAY: "{}"}])
 def test_a_stranger_can_neither_name_a_host_nor_learn_upstreams_url(
-    monkeypatch: pytest.MonkeyPatch, location: str, headers: dict[str, str]
+    relay: Relay, monkeypatch: pytest.MonkeyPatch, location: str, headers: dict[str, str]
 ) -> None:
-    monkeypatch.setattr("dpip.node.relay.relay.has_token", lambda *_: False)
-    public = AsyncMock()
-    relay = relay_with(public_hosts=public, index=Mock(named_sources={}))
-    assert asyncio.run(relay.answer(request(headers), location)) is public.answer.return_value
+    monkeypatch.setattr(relay.public_hosts, "answer", async_returning(for_anybody := Response()))
+    assert asyncio.run(relay.answer(request(headers), location)) is for_anybody
 
 
-def test_with_a_revoked_token_only_the_known_private_names_are_answered() -> None:
-    relay = relay_with(index=Mock(is_private=lambda name: name == "acme"))
-    source = Mock(check_access=Mock(side_effect=PermissionError))
+def test_with_a_revoked_token_only_the_known_private_names_are_answered(relay: Relay) -> None:
+    source = replace(relay.index.named_sources[TEAM], check_access=raising(PermissionError()))
     asyncio.run(relay._for_named_source(request(), source, "/simple/ACME/"))
     with pytest.raises(PermissionError):
         asyncio.run(relay._for_named_source(request(), source, "/simple/lamp/"))
@@ -49,11 +53,16 @@ def test_with_a_revoked_token_only_the_known_private_names_are_answered() -> Non
     ],
 )
 def test_tools_do_not_cache_for_ever_what_may_change_or_is_only_claimed(
-    host: str, is_direct: bool, sha256: str, read_from: tuple[str, ...], is_limited: bool
+    relay: Relay,
+    *,
+    host: str,
+    is_direct: bool,
+    sha256: str,
+    read_from: tuple[str, ...],
+    is_limited: bool,
 ) -> None:
-    by_url = AsyncMock()
-    relay = relay_with(direct_urls=by_url, defaults=Mock(is_at_public_index="public".__eq__))
-    context = Mock(is_direct=is_direct, sha256=sha256, read_from=read_from)
-    asked = Mock(context=context, url=f"https://{host}/lamp-1.zip", location=host)
+    asyncio.run(relay.defaults.load())
+    url = f"https://{public_index().files if host == 'public' else host}/lamp-1.zip"
+    asked = request_for(url, is_direct=is_direct, sha256=sha256, read_from=read_from)
     response = asyncio.run(relay._with_cache_control(asked, Response()))
-    assert (by_url.limit_caching.called or "cache-control" in response.headers) == is_limited
+    assert ("cache-control" in response.headers) == is_limited

@@ -5,24 +5,29 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import dataclasses
+from collections.abc import Iterator
 from pathlib import Path
-from types import SimpleNamespace
 from typing import Any
-from unittest.mock import AsyncMock, MagicMock, Mock
 
+import msgspec
 import pytest
+from tests.cache.fakes import SentPage
 from tests.features.guard.guarded_home import EXTRA, OLD, YOUNG, GuardedHome
 from tests.node.access.asking import request
+from tests.node.as_proxy import request_for
+from tests.node.built import built_node
 from tests.simple.fixture_index import wheel
+from tests.stand_ins import async_returning, returning
 from tests.store.homes import add_to_cache
 
+from dpip.base.http.connection_settings import ConnectionSettings
+from dpip.compose import CompleteNode
 from dpip.node.index.deleted_files import kept_files, restorable_files
-from dpip.node.index.index import Index
 from dpip.node.relay.errors import NotForPackages
 from dpip.node.relay.files import direct_urls
 from dpip.node.relay.pages import PageAddress, ToolClient
-from dpip.node.relay.relay import Relay
 from dpip.node.relay.tool_request import ToolRequest
+from dpip.simple.page import PageResponse, Validators
 from dpip.simple.repository import (
     AccessDenied,
     CredentialsRequired,
@@ -31,8 +36,25 @@ from dpip.simple.repository import (
     UpstreamInvalid,
     UpstreamUnavailable,
 )
-from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, TEAM, Routes
+from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, TEAM
 from dpip.store.archives.content_store import opened
+from dpip.store.catalog.url_contents import UrlContent
+
+ROUTES = {"routed": EXTRA, "elsewhere": "https://other.example/", "acme": PRIVATE}
+ADDRESS = PageAddress(EXTRA, "lamp")
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[CompleteNode]:
+    with built_node(tmp_path_factory.mktemp("node"), ROUTES) as node:
+        yield node
+
+
+def client_for(node: CompleteNode, asked: ToolRequest) -> ToolClient:
+    relay = node._http.relay
+    return ToolClient(
+        node.settings, relay.defaults, relay.connections, asked, ADDRESS, nearest=None
+    )
 
 
 @pytest.mark.parametrize(
@@ -50,19 +72,26 @@ from dpip.store.archives.content_store import opened
     ],
 )
 def test_a_copy_does_not_get_around_a_refusal_of_its_host(
+    node: CompleteNode,
     monkeypatch: pytest.MonkeyPatch,
+    *,
     error: Exception,
     is_public: bool,
     had_credentials: bool,
     is_used: bool,
 ) -> None:
-    monkeypatch.setattr(direct_urls, "last_content", Mock(return_value=Mock(sha256=OLD.sha256)))
+    async def ask_host(*_: object) -> bool:
+        raise error
+
+    monkeypatch.setattr(
+        direct_urls, "last_content", returning(UrlContent(OLD.sha256, Validators()))
+    )
     monkeypatch.setattr(direct_urls, "has_had_credentials", lambda *_: had_credentials)
-    connections = Mock(sends_credentials=lambda _: False, is_down=lambda _: False)
-    connections.health().wait_for = AsyncMock(side_effect=error)
-    urls, copy = direct_urls.DirectUrls(Mock(), Mock(), Mock(), connections), None
+    monkeypatch.setattr(direct_urls.DirectUrls, "_is_unchanged", ask_host)
+    monkeypatch.setattr(node.pages.deleted, "require_kept", returning(None))
+    urls, copy = node._http.relay.direct_urls, None
     with contextlib.suppress(NotForPackages):
-        copy = asyncio.run(urls.usable_copy(Mock(url=EXTRA + OLD.filename), is_public=is_public))
+        copy = asyncio.run(urls.usable_copy(request_for(EXTRA + OLD.filename), is_public=is_public))
     assert (copy is not None) == is_used
 
 
@@ -88,50 +117,46 @@ def test_a_deleted_file_returns_only_to_the_index_that_had_it(
 
 
 def test_a_client_certificate_counts_as_credentials() -> None:
-    asked = request(path="/at/index.example/simple/", raw_path=b"/at/index.example/simple/")
     for certificate in ("", "client.pem"):
-        context = Mock(scheme="https", connection=Mock(client_certificate=certificate))
-        assert ToolRequest(asked, context).has_credentials == bool(certificate)
+        asked = request_for(EXTRA, connection=ConnectionSettings(client_certificate=certificate))
+        assert asked.has_credentials == bool(certificate)
 
 
 @pytest.mark.parametrize("has_password", [False, True])
-def test_a_page_whose_links_have_a_password_is_not_stored(has_password: bool) -> None:
-    address = PageAddress(EXTRA, "lamp")
-    asked = MagicMock(url=address.url, has_password_in=lambda _: has_password)
+def test_a_page_whose_links_have_a_password_is_not_stored(
+    node: CompleteNode, has_password: bool
+) -> None:
+    link = f"https://{'me:secret@' * has_password}files.example/{OLD.filename}"
+    page = PageResponse(ADDRESS.url, 200, {}, f'<a href="{link}">'.encode())
     assert (
-        ToolClient(MagicMock(), MagicMock(), MagicMock(), asked, address, nearest=None).may_store(
-            MagicMock()
-        )
-        != has_password
+        client_for(node, request_for(ADDRESS.url, "Bearer secret")).may_store(page) != has_password
     )
 
 
 @pytest.mark.parametrize(
     "change",
-    [{}, {"url": "https://other.example/"}, {"has_credentials": True}, {"accepts_json": False}],
+    [{}, {"url": "https://other.example/"}, {"has_credentials": True}, {"accepts_json": True}],
 )
-def test_a_stored_page_answers_only_the_same_request(change: dict[str, Any]) -> None:
-    address = PageAddress(EXTRA, "lamp")
-    same = {"url": address.url, "accepts_json": True, "has_credentials": False}
-    client = ToolClient(
-        MagicMock(),
-        MagicMock(),
-        MagicMock(sends_credentials=lambda _: False),
-        MagicMock(url=address.url, accepts_json=True),
-        address,
-        nearest=None,
+def test_a_stored_page_answers_only_the_same_request(
+    node: CompleteNode, change: dict[str, Any]
+) -> None:
+    stored = msgspec.structs.replace(
+        PageResponse(ADDRESS.url, 200, {}, accepts_json=False), **change
     )
-    assert client.can_use(MagicMock(head=SimpleNamespace(**same | change))) == (not change)
+    assert client_for(node, request_for(ADDRESS.url)).can_use(SentPage(stored)) == (not change)
 
 
-def test_a_member_passes_the_pages_of_its_team_to_readers_only() -> None:
-    parts: dict[str, Any] = {field.name: Mock() for field in dataclasses.fields(Relay)}
-    parts["index"].named_sources = {"team": Mock(path_at=lambda _: "/private/acme/")}
+def test_a_member_passes_the_pages_of_its_team_to_readers_only(
+    node: CompleteNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    relay, sources = node._http.relay, node.index.named_sources
+    monkeypatch.setitem(
+        sources, TEAM, dataclasses.replace(sources[TEAM], url="https://team.example/simple/")
+    )
+    monkeypatch.setattr(relay.own_index, "is_reader", False)
     with pytest.raises(CredentialsRequired):
         asyncio.run(
-            Relay(**parts).answer_without_proxy(
-                Mock(is_reader=False), request(), "team.example/private/acme/"
-            )
+            relay.answer_without_proxy(relay.own_index, request(), "team.example/private/acme/")
         )
 
 
@@ -166,26 +191,16 @@ def test_a_deleted_file_returns_only_if_the_user_has_asked_to_keep_it(
 def test_the_credentials_for_a_file_fetch_no_page_from_another_host(
     host: str, is_sent: bool
 ) -> None:
-    asked = Mock(
-        url=f"https://{host}/simple/lamp/",
-        _target="https://files.example/a.whl",
-        http=request({"cookie": "secret"}),
-    )
-    assert bool(ToolRequest._for_host(asked, b"cookie")) == is_sent
+    asked = request_for("https://files.example/a.whl", "Bearer secret")
+    assert bool(asked.for_page(f"https://{host}/simple/lamp/").authorization) == is_sent
 
 
 @pytest.mark.parametrize(
     ("name", "is_asked"),
     [("lamp", True), ("routed", True), ("elsewhere", False), ("acme", False), ("closed", False)],
 )
-def test_an_index_is_asked_only_for_names_that_may_come_from_it(name: str, is_asked: bool) -> None:
-    routes = Routes.from_patterns(
-        {"routed": EXTRA, "elsewhere": "https://other.example/", "acme": PRIVATE}
-    )
-    layers = [
-        Mock(has_closed=AsyncMock(return_value=closed)) for closed in (False, name == "closed")
-    ]
-    assert (
-        asyncio.run(Index.may_ask(Mock(routes=lambda: routes, layers=layers), name, EXTRA))
-        == is_asked
-    )
+def test_an_index_is_asked_only_for_names_that_may_come_from_it(
+    node: CompleteNode, monkeypatch: pytest.MonkeyPatch, name: str, is_asked: bool
+) -> None:
+    monkeypatch.setattr(node.index.layers[-1], "has_closed", async_returning(name == "closed"))
+    assert asyncio.run(node.index.may_ask(name, EXTRA)) == is_asked

@@ -5,12 +5,12 @@ from __future__ import annotations
 import asyncio
 from pathlib import Path
 from typing import Any
-from unittest.mock import AsyncMock
 
 import pytest
 from starlette.requests import Request
 from starlette.responses import Response
 from tests.node.access.asking import STRANGER, request, with_token
+from tests.stand_ins import async_returning
 
 from dpip.node.access.access_control import AccessControl, CrossSiteRequest, HostNotAllowed, Readers
 from dpip.settings import Settings
@@ -19,7 +19,7 @@ from dpip.settings import Settings
 def is_answered(asked: Request, **settings: Any) -> bool:
     control = AccessControl(Settings(home=Path(), **settings))
     try:
-        asyncio.run(control.answer(AsyncMock(return_value=Response()), asked))
+        asyncio.run(control.answer(async_returning(Response()), asked))
     except (HostNotAllowed, CrossSiteRequest):
         return False
     return True

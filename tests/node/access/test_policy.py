@@ -1,34 +1,38 @@
-"""Who gets which view on each kind of route. The index and the rules are stand-ins."""
+"""Who gets which view on each kind of route."""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
 import functools
-from collections.abc import Callable
+import hashlib
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
-from unittest.mock import AsyncMock, Mock
 
 import pytest
 from starlette.requests import Request
 from starlette.responses import Response
+from tests.ipfs.conformance.blockstore import fill
 from tests.node.access.asking import STRANGER, request, with_token
+from tests.node.built import built_node
+from tests.stand_ins import async_returning, raising, recorded_calls
 
 from dpip.base.errors import DpipError
 from dpip.base.handlers.requests import CROSS_SITE
-from dpip.ipc.owner import Owner
+from dpip.compose import CompleteNode
 from dpip.ipc.process import this_process
 from dpip.ipc.relay_protocol import PUBLIC_ONLY
 from dpip.node.access.policy import Access, Policy, Route, View
 from dpip.node.access.private_packages import PackageAccess
 from dpip.node.access.tokens import TokenSource
 from dpip.node.interfaces.rules import ReleaseRules
-from dpip.settings import Settings
 from dpip.simple.repository import FileNotFound
+from dpip.simple.server.file_responses import RequestedFile
 from dpip.simple.upload import TokenPermissions, token_digest
 
 PUBLIC, PRIVATE, OWNERS = "a" * 64, "b" * 64, "c" * 64
+SERVE = async_returning(Response())
 
 
 class OneToken(TokenSource):
@@ -39,22 +43,21 @@ class OneToken(TokenSource):
 
 
 class Gate:
-    def __init__(self, home: Path) -> None:
-        owner = Owner(home)
-        files = Mock(owner_files={OWNERS}, is_private=lambda key: key != PUBLIC)
-        files.public_listing = files.any_listing = lambda _: None
-        self.index = Mock(private_files=files, is_restricted=lambda: False)
+    def __init__(self, node: CompleteNode) -> None:
+        self.node, self.index, owner = node, node.index, node.core.owner
+        self.index.private_files.add([PRIVATE])
+        self.index.private_files.owner_files.add(OWNERS)
         self.access = PackageAccess(
-            Settings(home=home), Mock(), self.index, owner=owner, tokens=[OneToken()]
+            node.settings, node.stored, self.index, owner=owner, tokens=[OneToken()]
         )
-        self.load_rules, self.pages, self.rules = AsyncMock(), AsyncMock(), ReleaseRules()
+        self.load_rules, self.rules = async_returning(None), ReleaseRules()
         self.policy = Policy(
             self.access,
             owner,
-            self.pages,
+            node.pages,
             rules=self.rules,
             require_open=lambda _: None,
-            before_packages=[self.load_rules],
+            before_packages=[lambda: self.load_rules()],  # noqa: PLW0108 - a test replaces it
         )
 
         def session(secret: str) -> dict[str, str]:
@@ -99,8 +102,9 @@ READERS = {"token", "session", "local", "peer", "owner", "admin"}
 
 
 @pytest.fixture
-def gate(tmp_path: Path) -> Gate:
-    return Gate(tmp_path)
+def gate(tmp_path: Path) -> Iterator[Gate]:
+    with built_node(tmp_path, offline=True) as node:
+        yield Gate(node)
 
 
 @pytest.mark.parametrize(
@@ -150,7 +154,7 @@ def test_which_files_are_visible_by_url(gate: Gate, is_reader: bool, visible: se
 )
 def test_a_restricted_index_is_for_readers_only(gate: Gate, access: Access) -> None:
     assert gate.answers(access).keys() == gate.callers.keys()
-    gate.index.is_restricted = lambda: True
+    gate.index.upstream.sharing.note_credentials()
     answers = gate.answers(access)
     assert answers.keys() == READERS
     assert answers["token"].headers["cache-control"].startswith("private")
@@ -161,7 +165,7 @@ def test_a_restricted_index_is_for_readers_only(gate: Gate, access: Access) -> N
 
 def test_an_index_that_turns_out_to_be_restricted_ends_a_strangers_request(gate: Gate) -> None:
     gate.callers = {"stranger": request(client=STRANGER)}
-    gate.index.is_restricted = Mock(side_effect=[False, True])
+    gate.index.is_restricted = iter([False, True]).__next__
     assert not gate.answers(Access.PROJECTS)
 
 
@@ -170,14 +174,14 @@ def test_packages_wait_for_the_rules_and_stay_out_of_shared_caches(
     gate: Gate, access: Access
 ) -> None:
     assert gate.answers(access)["token"].headers["cache-control"].startswith("private")
-    gate.load_rules.side_effect = DpipError("the rules of the team are missing")
+    gate.load_rules = raising(DpipError("the rules of the team are missing"))
     assert not gate.answers(access)
 
 
 def test_wrong_credentials_are_refused_instead_of_getting_public_packages(gate: Gate) -> None:
     cookie = gate.callers["session"].headers["cookie"]
     gate.callers["malformed"] = request({"authorization": "Other x", "cookie": cookie})
-    answers = asyncio.run(gate.ask_all(gate.policy.with_valid_credentials(AsyncMock())))
+    answers = asyncio.run(gate.ask_all(gate.policy.with_valid_credentials(SERVE)))
     assert gate.callers.keys() - answers.keys() == {"revoked token", "malformed"}
 
 
@@ -186,30 +190,36 @@ def test_upstream_is_asked_about_a_quarantine_unless_the_name_is_private(
     gate: Gate, monkeypatch: pytest.MonkeyPatch, is_private: bool
 ) -> None:
     monkeypatch.setattr(gate.rules, "has_quarantine", lambda _: True)
-    gate.index.is_private = lambda _: is_private
-    gate.answers(Access.FILES)
-    assert gate.pages.update.called != is_private
+    monkeypatch.setattr(gate.index, "is_private", lambda _: is_private)
+    with recorded_calls(gate.node.pages, "update") as updates:
+        gate.answers(Access.FILES)
+    assert bool(updates) != is_private
 
 
-def test_another_site_starts_no_download(gate: Gate) -> None:
+def test_another_site_starts_no_download(gate: Gate, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def serve(_request: Request, file: RequestedFile) -> Response:
+        return Response("stored" if file.only_stored else "downloaded")
+
     scope: dict[str, Any] = {CROSS_SITE: True}
-    serve = AsyncMock()
-    asyncio.run(gate.access.file(serve, request(**scope), PUBLIC, "acme-1.tar.gz"))
-    assert serve.call_args.args[1].only_stored
-    gate.index.private_files.public_listing = Mock(side_effect=AssertionError)
+    served = asyncio.run(gate.access.file(serve, request(**scope), PUBLIC, "acme-1.tar.gz"))
+    assert served.body == b"stored"
+    monkeypatch.setattr(gate.index.private_files, "public_listing", raising(AssertionError()))
     with pytest.raises(FileNotFound):
         asyncio.run(gate.access.file(serve, request(**scope), PRIVATE, "acme-1.tar.gz"))
 
 
-def test_no_block_is_served_before_the_private_ones_are_known(gate: Gate) -> None:
-    gate.index.private_files.scan_blocks.side_effect = DpipError("the store is damaged")
+def test_no_block_is_served_before_the_private_ones_are_known(
+    gate: Gate, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(gate.index.private_files, "scan_blocks", raising(DpipError("damaged")))
     assert not gate.answers(Access.BLOCKS)
 
 
 @pytest.mark.parametrize("is_public", [False, True])
 def test_private_blocks_stay_out_of_shared_caches(gate: Gate, is_public: bool) -> None:
-    gate.access.public_blocks = Mock(has=lambda _: is_public)
-    gate.callers = {"local": request(path=f"/ipfs/f01551220{PRIVATE}")}
+    public, private = fill(gate.node.stored.blocks, [b"public", b"private"])
+    gate.index.private_files.add([hashlib.sha256(b"private").hexdigest()])
+    gate.callers = {"local": request(path=f"/ipfs/{public if is_public else private}")}
     assert (
         gate.answers(Access.BLOCKS)["local"].headers["cache-control"].startswith("public")
         == is_public
@@ -218,20 +228,17 @@ def test_private_blocks_stay_out_of_shared_caches(gate: Gate, is_public: bool) -
 
 def test_only_a_route_that_answers_wrong_credentials_itself_gets_them(gate: Gate) -> None:
     routes = [
-        Route("/own", ["GET"], Access.OWN_CREDENTIALS, Mock(), refuses_credentials=True),
-        Route("/simple/", ["GET"], Access.PROJECTS, Mock()),
+        Route("/own", ["GET"], Access.OWN_CREDENTIALS, lambda _: SERVE, refuses_credentials=True),
+        Route("/simple/", ["GET"], Access.PROJECTS, lambda _: SERVE),
     ]
     gate.callers = {route.path: request(with_token("revoked"), path=route.path) for route in routes}
-    assert list(
-        asyncio.run(gate.ask_all(gate.policy.with_valid_credentials(AsyncMock(), routes)))
-    ) == ["/own"]
+    assert list(asyncio.run(gate.ask_all(gate.policy.with_valid_credentials(SERVE, routes)))) == [
+        "/own"
+    ]
 
 
 @pytest.mark.parametrize("caller", ["token", "session"])
-def test_a_token_is_looked_up_again_for_each_request(
-    gate: Gate, monkeypatch: pytest.MonkeyPatch, caller: str
-) -> None:
-    refresh = AsyncMock()
-    monkeypatch.setattr(OneToken, "refresh", refresh)
-    asyncio.run(gate.access.check_credentials(gate.callers[caller]))
-    refresh.assert_awaited_once_with(token_digest("valid"))
+def test_a_token_is_looked_up_again_for_each_request(gate: Gate, caller: str) -> None:
+    with recorded_calls(OneToken, "refresh") as calls:
+        asyncio.run(gate.access.check_credentials(gate.callers[caller]))
+    assert [digest for _, digest in calls] == [token_digest("valid")]

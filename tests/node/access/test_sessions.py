@@ -7,7 +7,6 @@ import os
 from contextlib import closing
 from pathlib import Path
 from typing import Any
-from unittest.mock import Mock
 
 import pytest
 from tests.node.access.asking import request, with_token
@@ -61,10 +60,13 @@ def test_a_link_works_once_for_a_minute_and_its_session_for_twelve_hours(tmp_pat
     assert not owner.is_session(cookie)
 
 
-def test_a_link_works_once_on_all_servers_of_a_team(tmp_path: Path) -> None:
+def test_a_link_works_once_on_all_servers_of_a_team(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     with closing(State(tmp_path)) as state:
-        shared = Mock(wraps=state, is_in_postgres=True)
-        first, second = owner_of(tmp_path, shared), owner_of(tmp_path, shared)
+        state.is_in_postgres = True
+        monkeypatch.setattr(state, "transaction_for_notes", state.local_transaction)
+        first, second = owner_of(tmp_path, state), owner_of(tmp_path, state)
         ticket = first.ticket()
         assert first.redeem(ticket)
         assert second.redeem(ticket) is None
