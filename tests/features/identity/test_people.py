@@ -8,22 +8,26 @@ import os
 import shutil
 import time
 from contextlib import closing
-from unittest.mock import Mock, patch
+from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 from tests.features.identity.company import ALICE, HOST, LAMP, TOOL, Company, may_read, post
 from tests.features.identity.issuer import Fields
 from tests.node.uploading import upload
 from tests.servers.teams import download, get, versions
+from tests.stand_ins import raising, returning
 from tests.timeouts import expiring
 
 from dpip.base.errors import PortTaken
 from dpip.base.invitation import Invitation
 from dpip.base.system.files import is_private
 from dpip.features.published.remotes import TeamGatewayHttp
+from dpip.features.team.client import TeamClient
 from dpip.home import Home
 from dpip.ipfs.errors import Unavailable
 from dpip.ipfs.remote import HttpRequest
+from dpip.settings import Settings
 
 pytestmark = pytest.mark.process
 EAGER = expiring(renewal=0, renewal_retry=0, renewal_after_refusal=0)
@@ -73,10 +77,14 @@ def test_a_url_without_the_path_of_a_reverse_proxy_is_corrected(company: Company
 
 def test_the_device_flow_slows_down_when_it_is_told_to_or_fails(company: Company) -> None:
     company.issuer.device_errors = ["slow_down", "authorization_pending", "temporarily_unavailable"]
-    clock = Mock(wraps=time, sleep=Mock())
-    with patch("dpip.features.identity.client.flows.time", clock):
+    pauses: list[float] = []
+
+    class Time:
+        monotonic, sleep = time.monotonic, pauses.append
+
+    with patch("dpip.features.identity.client.flows.time", Time):
         company.join("laptop", "--no-browser")
-    assert [call.args[0] for call in clock.sleep.call_args_list] == [0.1, 5.1, 5.1, 10.1]
+    assert pauses == [0.1, 5.1, 5.1, 10.1]
 
 
 def test_without_a_refresh_token_access_lasts_one_day(company: Company) -> None:
@@ -152,9 +160,7 @@ def test_signing_in_again_needs_no_url_and_ends_the_earlier_token(company: Compa
 def test_the_earlier_sign_in_stays_if_the_node_does_not_restart(company: Company) -> None:
     company.join()
     laptop = company.start("laptop")
-    with patch(
-        "dpip.client.setup.service.stop_for_restart", return_value=Mock(side_effect=PortTaken(""))
-    ):
+    with patch("dpip.client.setup.service.stop_for_restart", returning(raising(PortTaken("")))):
         assert "team is unchanged" in company.refusal("laptop", "join", "--no-setup")
     company.let_tokens_expire()
     assert versions(laptop, "acme-tool") == ["1.0"]
@@ -418,8 +424,9 @@ def test_a_token_from_a_sign_in_is_sent_only_over_verified_https(company: Compan
 
 
 def test_blocks_are_fetched_from_the_team_only_over_verified_https(company: Company) -> None:
-    team = Mock(invitation=Invitation(company.url, "0" * 64, company.join()), is_connected=True)
+    team = TeamClient(Invitation(company.url, "0" * 64, company.join()), Settings(home=Path()))
     with (
+        patch.object(TeamClient, "is_connected", True),
         patch.dict(os.environ, UNVERIFIED),
         closing(TeamGatewayHttp(team)) as gateway,
         pytest.raises(Unavailable, match="CERTIFICATE_VERIFY_FAILED"),

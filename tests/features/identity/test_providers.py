@@ -15,6 +15,7 @@ import pytest
 from tests.features.identity.company import ALICE, HOST, Company, may_read, post
 from tests.features.identity.issuer import ACCESS_TOKEN, CLIENT_ID
 from tests.ports import free_port
+from tests.stand_ins import raising, returning
 from tests.timeouts import expiring
 
 from dpip.features.identity.client.callback import CallbackServer
@@ -184,7 +185,7 @@ def test_a_full_disk_does_not_hide_a_refusal(company: Company) -> None:
     company.join()
     laptop = company.start("laptop", **EAGER)
     company.issuer.is_person_disabled = True
-    with patch.object(Path, "touch", side_effect=OSError(errno.ENOSPC, "No space left on device")):
+    with patch.object(Path, "touch", raising(OSError(errno.ENOSPC, "No space left on device"))):
         laptop.run_tasks(RENEWAL)
     assert "is not active" in company.run("laptop", "status")
 
@@ -194,5 +195,5 @@ def test_a_key_that_was_withdrawn_during_sleep_is_refused(company: Company) -> N
     request = {"token": company.job_token(exp=int(time.time()) + 86400)}
     assert post(company.server, MINT, request)[0] == 200
     company.issuer.replace_key()
-    with patch("time.time", return_value=time.time() + 3600):
+    with patch("time.time", returning(time.time() + 3600)):
         assert "unknown key" in post(company.server, MINT, request)[1]["message"]

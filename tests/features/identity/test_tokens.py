@@ -7,19 +7,16 @@ import contextlib
 import time
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
-from unittest.mock import AsyncMock, Mock
 
 import msgspec
 import pytest
-from starlette.requests import Request
 from tests.node.access.asking import request
+from tests.node.built import built_node
+from tests.stand_ins import async_returning, raising, recorded_calls
 
 from dpip.base.errors import DpipError, UsageError
-from dpip.features.identity import protocol
 from dpip.features.identity.protocol import IdentityRefused
 from dpip.features.identity.rules import VerifiedIdentity
-from dpip.features.identity.server.service import IdentityService
 from dpip.features.identity.server.tokens import LIFETIME, IdentityTokens
 from dpip.features.identity.server.trust import (
     NoSuchTrustRule,
@@ -35,7 +32,10 @@ from dpip.settings import Settings
 from dpip.simple.upload import token_digest
 from dpip.store.databases import Databases
 from dpip.store.state.owner_log import Step
+from dpip.store.state.postgres.database import TeamDatabase
 from dpip.store.state.postgres.model import LEASE, DatabaseUnavailable
+from dpip.store.state.sql import SqlConnection
+from dpip.store.state.state import State
 
 ISSUER = "https://login.example"
 ALICE = VerifiedIdentity(ISSUER, "1", "Alice@acme.example")
@@ -222,29 +222,32 @@ def test_a_rule_holds_for_its_own_issuer_only(
     server: Server, monkeypatch: pytest.MonkeyPatch, issuer: str
 ) -> None:
     claims = {"iss": issuer, "sub": "1", "aud": "dpip", "groups": "staff"}
-    monkeypatch.setattr(IdTokenVerifier, "verify", AsyncMock(return_value=claims))
-    service = IdentityService(
-        Mock(stored=server, settings=Settings(home=server.home.root)),
-        IdentityTokens(server.state),
-        AsyncMock(),
-    )
-    mint: Any = next(route for route in service.routes if route.path == protocol.MINT_PATH).build(
-        Mock()
-    )
-    asked = Request(
-        request().scope,
-        AsyncMock(return_value={"type": "http.request", "body": b'{"token": "signed"}'}),
-    )
-    with contextlib.suppress(IdentityRefused):
-        asyncio.run(mint(asked))
+    monkeypatch.setattr(IdTokenVerifier, "verify", async_returning(claims))
+    with built_node(server.home.root) as node, contextlib.suppress(IdentityRefused):
+        asked = request(body=b'{"token": "signed"}')
+        asyncio.run(node.features.identity._exchange(asked, may_upload=True))
     assert bool(People(server.state).known()) == (issuer == ISSUER)
 
 
+@pytest.fixture
+def shared(server: Server) -> State:
+    """Return the server's state as if it were in PostgreSQL. Its notes stay in SQLite."""
+
+    class SharedState(State):
+        def transaction_for_notes(self) -> contextlib.AbstractContextManager[SqlConnection]:
+            return self.local_transaction()
+
+    state = server.enter_context(contextlib.closing(SharedState(server.home.root)))
+    settings = Settings(home=server.home.root, database_url="postgresql://never-asked")
+    state.database = TeamDatabase(settings, server.home, state.local_transaction, for_node=False)
+    state.is_in_postgres = True
+    return state
+
+
 def test_a_token_that_is_burnt_on_one_server_ends_on_all(
-    server: Server, monkeypatch: pytest.MonkeyPatch
+    server: Server, shared: State, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("dpip.features.identity.server.tokens.LEASE", 0)
-    shared = Mock(wraps=server.state, is_in_postgres=True, database=Mock(failure=None))
     burning, asked, idle = (IdentityTokens(shared) for _ in range(3))
     secret = server.issue(JOB)
     digest = token_digest(secret)
@@ -255,21 +258,21 @@ def test_a_token_that_is_burnt_on_one_server_ends_on_all(
         return [each for each in (burning, asked, idle) if each.permissions(digest)]
 
     assert accepting() == [asked, idle]
-    shared.transaction_for_notes.side_effect = DatabaseUnavailable("down")
-    assert accepting() == [asked, idle]
-    with pytest.raises(DatabaseUnavailable):
-        asyncio.run(burning.refresh(digest))
-    shared.transaction_for_notes.side_effect = None
+    with monkeypatch.context() as outage:
+        outage.setattr(shared, "transaction_for_notes", raising(DatabaseUnavailable("down")))
+        assert accepting() == [asked, idle]
+        with pytest.raises(DatabaseUnavailable):
+            asyncio.run(burning.refresh(digest))
     asyncio.run(burning.burn(secret))
     assert accepting() == []
 
 
 def test_burning_returns_only_when_no_server_trusts_its_copy_any_more(
-    server: Server, monkeypatch: pytest.MonkeyPatch
+    server: Server, shared: State, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(asyncio, "sleep", sleep := AsyncMock())
-    shared = Mock(wraps=server.state, is_in_postgres=True, database=Mock(failure=None))
-    asyncio.run(IdentityTokens(shared).burn("a stranger's guess"))
-    sleep.assert_not_awaited()
-    asyncio.run(IdentityTokens(shared).burn(server.issue(JOB)))
-    sleep.assert_awaited_once_with(LEASE)
+    monkeypatch.setattr(asyncio, "sleep", async_returning(None))
+    with recorded_calls(asyncio, "sleep") as pauses:
+        asyncio.run(IdentityTokens(shared).burn("a stranger's guess"))
+        assert not pauses
+        asyncio.run(IdentityTokens(shared).burn(server.issue(JOB)))
+    assert pauses == [(LEASE,)]

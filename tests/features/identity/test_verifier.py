@@ -7,7 +7,6 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
-from unittest.mock import Mock
 
 import msgspec
 import pytest
@@ -18,7 +17,7 @@ from tests.timeouts import patient
 from dpip.base.invitation import Invitation
 from dpip.features.identity.client.callback import CallbackServer
 from dpip.features.identity.client.stored import SignInFile, StoredSignIn
-from dpip.features.identity.json_client import MAX_RESPONSE
+from dpip.features.identity.json_client import MAX_RESPONSE, JsonClient, JsonResponse
 from dpip.features.identity.protocol import (
     IdentityRefused,
     ProviderChoice,
@@ -97,12 +96,11 @@ def test_each_endpoint_is_as_secure_as_its_issuer(
     monkeypatch: pytest.MonkeyPatch, field: str, url: str
 ) -> None:
     name = "https://login.example"
-    response = Mock()
+    metadata = ProviderMetadata(name, f"{name}/keys")
     monkeypatch.setattr(
-        "dpip.features.identity.provider.JsonClient", lambda _: Mock(get=lambda _: response)
+        JsonClient, "get", lambda _, at: JsonResponse(at, 200, msgspec.json.encode(metadata))
     )
-    response.decode.return_value = ProviderMetadata(name, f"{name}/keys")
-    response.decode.return_value = msgspec.structs.replace(discover(name), **{field: url})
+    metadata = msgspec.structs.replace(discover(name), **{field: url})
     with pytest.raises(SignInUnavailable):
         discover(name)
 

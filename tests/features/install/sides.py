@@ -27,10 +27,13 @@ from types import SimpleNamespace
 from typing import NamedTuple, Self
 from unittest.mock import patch
 
+import certifi
 import pytest
+from packaging.markers import default_environment
 from packaging.requirements import Requirement
 from tests import programs
 from tests.client.proxy.routings import node_access
+from tests.stand_ins import recorded_calls, returning
 
 from dpip import command_table
 from dpip.base.http.connection_settings import from_environment
@@ -41,9 +44,16 @@ from dpip.client.proxy.routing import Routing
 from dpip.client.run.node_session import NodeSession
 from dpip.client.run.tool_environment import open_node_session
 from dpip.features.install import commands
-from dpip.features.install.environment import PipCommand, PythonFacts, PythonProbe
+from dpip.features.install.environment import (
+    CompilerFacts,
+    ExaminedCommand,
+    PipCommand,
+    PipFacts,
+    PythonFacts,
+    PythonProbe,
+)
 from dpip.features.install.option_names import FOR_TAGS
-from dpip.features.install.options import PipOptions
+from dpip.features.install.options import PipOptions, parse_arguments
 from dpip.features.install.workers import Workers
 from dpip.installer import wheel_install
 from dpip.store.archives.install_cache import InstallCache
@@ -160,6 +170,20 @@ def mounted(place: Path, *arguments: str) -> Iterator[None]:
         yield
     finally:
         subprocess.run(["umount", "--lazy", place], check=True)
+
+
+MARKERS = {name: str(value) for name, value in default_environment().items()}
+PIP = PipFacts("26.3", "", "https://index.invalid/", ["py3-none-any"], MARKERS, [], [], "", {})
+COMPILER = CompilerFacts(".cpython-311.pyc", "")
+PYTHON = PythonFacts(sys.executable, (3, 11, 0), "", [], {}, True, False, COMPILER, PIP, "26.3")
+
+
+def examined(*arguments: str) -> ExaminedCommand:
+    """Return a `pip install` with made-up facts, so that no Python has to be asked."""
+    environ = {**os.environ, "REQUESTS_CA_BUNDLE": certifi.where()}
+    argv = [sys.executable, "-m", "pip", "install", *arguments]
+    command = PipCommand(argv, past_the_node(environ))
+    return ExaminedCommand(command, parse_arguments(command.arguments), PYTHON, PIP)
 
 
 class Sides:
@@ -285,18 +309,16 @@ class Sides:
             contextlib.chdir(self.folder),
             contextlib.redirect_stdout(io.StringIO()) as output,
             contextlib.redirect_stderr(output),
-            patch.object(commands, "run_pip", return_value=0),
+            patch.object(commands, "run_pip", returning(0)),
             patch.object(commands, "PythonProbe", self._probe),
-            patch.object(Workers, "compile", autospec=True, side_effect=Workers.compile) as asked,
-            patch.object(
-                PreparedWheel, "extract", autospec=True, side_effect=PreparedWheel.extract
-            ) as extract,
+            recorded_calls(Workers, "compile") as compilations,
+            recorded_calls(PreparedWheel, "extract") as extractions,
             _with_umask(self.umask),
             self._session(command, environ) as session,
         ):
             code = commands.run(command, session)
-        self.reused += extract.call_count
-        self.compilations += asked.call_count
+        self.reused += len(extractions)
+        self.compilations += len(compilations)
         reason = output.getvalue().partition("using pip: ")[2].strip()
         is_linked = environ.get("DPIP_LINK_MODE") == "hardlink"
         return Outcome(code, output.getvalue(), self.files(), reason, is_linked)

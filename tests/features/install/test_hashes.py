@@ -3,47 +3,46 @@
 from __future__ import annotations
 
 import contextlib
+import io
 import os
-import sys
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path
-from types import SimpleNamespace
-from unittest.mock import Mock
 
-import certifi
 import msgspec
 import pytest
-from packaging.markers import default_environment
-from tests.features.install.sides import past_the_node
+from tests.features.install.sides import MARKERS, PIP, examined
 from tests.simple.fixture_index import FixtureIndex, wheel
+from tests.stand_ins import returning
+from urllib3 import HTTPResponse
 
 from dpip.base.errors import DpipError
 from dpip.base.hashes import InvalidHash
-from dpip.features.install import preparing
+from dpip.base.http.transport import Response
 from dpip.features.install.decision import check_sources
+from dpip.features.install.destination import Destination
 from dpip.features.install.environment import (
-    ExaminedCommand,
-    PipCommand,
     PipFacts,
-    PythonFacts,
     Scheme,
 )
 from dpip.features.install.fetching import PipFetcher
 from dpip.features.install.option_names import Option
 from dpip.features.install.options import FallbackToPip, parse_arguments
+from dpip.features.install.preparing import Preparation
 from dpip.features.install.requirements import WantedPackages
 from dpip.features.install.reuse import WheelReuse
 from dpip.features.install.wheels import read_wheel
 from dpip.installer.wheel_install import FLAT, make_plan, opened
+from dpip.resolver.installing import PipChoice
 from dpip.resolver.search.facts import CandidateFile
 from dpip.resolver.search.pip_candidates import PipMayDiffer, PipRequest
 
 LAMP = wheel("lamp", "1.0")
 RIGHT, WRONG, OTHER = (f"--hash=sha256:{each}" for each in (LAMP.sha256, "0" * 64, "1" * 64))
-MARKERS = {name: str(value) for name, value in default_environment().items()}
-PIP = PipFacts("26.3", "", "https://index.invalid/", ["py3-none-any"], MARKERS, [], [], "", {})
-PYTHON = PythonFacts(sys.executable, (3, 11, 0), "", [], {}, True, False, None, PIP, PIP.version)
+FILE, SCHEME = (
+    CandidateFile(LAMP.filename, "", "wheel", LAMP.sha256),
+    Scheme("", "lib", "lib", "bin"),
+)
 
 
 @pytest.fixture
@@ -53,11 +52,23 @@ def index() -> Iterator[FixtureIndex]:
         yield index
 
 
-def examined(*arguments: str) -> ExaminedCommand:
-    environ = {**os.environ, "REQUESTS_CA_BUNDLE": certifi.where()}
-    argv = [sys.executable, "-m", "pip", "install", *arguments]
-    command = PipCommand(argv, past_the_node(environ))
-    return ExaminedCommand(command, parse_arguments(command.arguments), PYTHON, PIP)
+def prepare(folder: Path) -> Path:
+    """Keep one file of lamp as a prepared wheel; return where that file is linked to."""
+    Path(os.environ["DPIP_HOME"]).mkdir()
+    (archive := folder / LAMP.filename).write_bytes(LAMP.content)
+    with opened(str(archive)) as files:
+        plan = make_plan(files, FLAT, trusts_modes=True)
+    plan = plan._replace(files=[plan.files[0]._replace(size=4)])
+    reuse = WheelReuse(examined(), SCHEME, staging_in(folder))
+    with reuse.new_entry(FILE, read_wheel(archive, to_install=True), plan) as entry:
+        assert entry
+        entry.write(plan.files[0], str(folder / "linked"), [b"good"])
+    return folder / "linked"
+
+
+def staging_in(folder: Path) -> Path:
+    (staging := Path(tempfile.mkdtemp(dir=folder), "staging")).mkdir()
+    return staging
 
 
 def download(index: FixtureIndex, folder: Path, text: str, name: str = "wanted.txt") -> bytes:
@@ -262,26 +273,13 @@ def test_a_prepared_wheel_is_reused_only_if_the_same_file_is_still_served(
 def test_when_a_prepared_wheel_with_a_hidden_edit_is_found(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, option: str, filename: str, is_found: bool
 ) -> None:
-    Path(os.environ["DPIP_HOME"]).mkdir()
     monkeypatch.setenv("DPIP_LINK_MODE", "hardlink")
-
-    def reuse(*options: str) -> WheelReuse:
-        (folder := Path(tempfile.mkdtemp(dir=tmp_path), "staging")).mkdir()
-        return WheelReuse(examined(*options), Scheme("", "lib", "lib", "bin"), folder)
-
-    (archive := tmp_path / LAMP.filename).write_bytes(LAMP.content)
-    file, path = CandidateFile(LAMP.filename, "", "wheel", LAMP.sha256), tmp_path / "linked"
-    with opened(str(archive)) as files:
-        plan = make_plan(files, FLAT, trusts_modes=True)
-    plan = plan._replace(files=[plan.files[0]._replace(size=4)])
-    with reuse().new_entry(file, read_wheel(archive, to_install=True), plan) as entry:
-        assert entry
-        entry.write(plan.files[0], str(path), [b"good"])
+    path = prepare(tmp_path)
     modified = path.stat().st_mtime
     path.write_bytes(b"evil")
     os.utime(path, (modified, modified))
-    found = reuse(option).find(msgspec.structs.replace(file, filename=filename))
-    assert (found is not None) == is_found
+    reuse = WheelReuse(examined(option), SCHEME, staging_in(tmp_path))
+    assert (reuse.find(msgspec.structs.replace(FILE, filename=filename)) is not None) == is_found
 
 
 @pytest.mark.parametrize("option", ["--index-url", "--extra-index-url", "--find-links"])
@@ -304,10 +302,9 @@ def test_a_folder_whose_name_begins_with_http_needs_no_trusted_host() -> None:
 def test_half_a_confirmation_is_none(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, status: int, etag: str, body: bytes
 ) -> None:
-    response = Mock(status=status, headers={"etag": f'"{etag}"'}, read=lambda _: body)
+    raw = HTTPResponse(io.BytesIO(body), {"etag": f'"{etag}"'}, status, preload_content=False)
     monkeypatch.setattr(
-        "dpip.features.install.fetching._PipTransport.send",
-        lambda *_: contextlib.nullcontext(response),
+        "dpip.features.install.fetching._PipTransport.send", returning(Response("", raw))
     )
     with contextlib.closing(PipFetcher(examined(), tmp_path)) as fetcher:
         assert not fetcher.node_would_serve(
@@ -316,22 +313,27 @@ def test_half_a_confirmation_is_none(
 
 
 @pytest.mark.parametrize(
-    ("is_confirmed", "record", "is_reused"),
-    [(True, "same", True), (False, "same", False), (True, "other", False)],
+    ("is_confirmed", "version", "is_reused"),
+    [(True, "1.0", True), (False, "1.0", False), (True, "2.0", False)],
 )
 def test_a_prepared_wheel_needs_a_confirmation_and_the_metadata_that_was_resolved(
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
     is_confirmed: bool,
-    record: str,
+    version: str,
     is_reused: bool,
 ) -> None:
-    for name in ("WheelReuse", "Workers", "TreeWriter", "read_wheel"):
-        monkeypatch.setattr(preparing, name, Mock())
-    monkeypatch.setattr(
-        preparing, "read_prepared", lambda _: Mock(parsed=SimpleNamespace(name=record))
-    )
-    fetcher = Mock(node_would_serve=lambda _: is_confirmed)
-    with preparing.Preparation(examined(), Mock(root=tmp_path), tmp_path, fetcher) as preparation:
-        preparation.fetch(Mock(metadata=SimpleNamespace(name="same")), Mock())
-    assert fetcher.download.called != is_reused
+    prepare(tmp_path)
+    monkeypatch.setattr(PipFetcher, "node_would_serve", returning(is_confirmed))
+    monkeypatch.setattr(PipFetcher, "download", returning(archive := tmp_path / LAMP.filename))
+    # Nothing is installed, so pip's source is not needed.
+    monkeypatch.setattr(Preparation, "add", returning(None))
+    monkeypatch.setattr("dpip.features.install.scripts.script_template", returning(""))
+    resolved = msgspec.structs.replace(read_wheel(archive, to_install=True).parsed, version=version)
+    destination = Destination("environment", tmp_path, SCHEME)
+    with (
+        contextlib.closing(PipFetcher(examined(), tmp_path)) as fetcher,
+        Preparation(examined(), destination, staging_in(tmp_path), fetcher) as preparation,
+    ):
+        package = preparation.fetch(PipChoice(resolved, FILE, frozenset(), (), ()), FILE)
+    assert (package.path != archive) == is_reused

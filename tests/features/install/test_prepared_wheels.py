@@ -21,6 +21,7 @@ from tests.features.install.test_commands import Installs
 from tests.features.install.test_like_pip import FILES, with_modes
 from tests.node.nodes import dpip, node
 from tests.simple.fixture_index import FixtureIndex, IndexHandler, noise, wheel
+from tests.stand_ins import recorded_calls
 from tests.waiting import PATIENCE, until
 
 from dpip import settings
@@ -99,11 +100,11 @@ def test_the_first_install_unzips_once_and_the_second_needs_no_archive_and_no_wo
 ) -> None:
     """lamp has a script in Python, whose first line differs between the environments."""
     first, second = (environment(tmp_path, index, link_mode, name) for name in ("a", "b"))
-    with patch.object(ZippedWheel, "pieces", autospec=True, side_effect=ZippedWheel.pieces) as read:
+    with recorded_calls(ZippedWheel, "pieces") as reads:
         assert (install(first, "lamp"), len(entries(first))) == (0, 1)
-        names = [call.args[1] for call in read.call_args_list]
+        names = [call[1] for call in reads]
         assert names.count("bulb/wire.py") == 1
-        assert (install(second, "lamp"), read.call_count) == (2, len(names))
+        assert (install(second, "lamp"), len(reads)) == (2, len(names))
     assert (first.compilations, second.compilations) == (2, 0)
     assert list(second.prefix.glob("bin/__pycache__/shipped.*.pyc"))
     assert len(list(first.cache.prepared_folder.iterdir())) == 2
@@ -405,9 +406,10 @@ def test_entries_give_way_if_little_of_the_disk_is_left_in_the_end(
         monkeypatch.setattr(reuse, "MIN_FREE_BYTES", 2**62)
         return finish(*arguments)
 
-    with patch.object(EntryWriter, "finish", autospec=True, side_effect=fill_the_disk) as finished:
-        assert (install(sides, "bulb"), finished.call_count, entries(sides)) == (0, 1, [])
-        assert (install(sides, "bulb"), finished.call_count) == (0, 1)
+    monkeypatch.setattr(EntryWriter, "finish", fill_the_disk)
+    with recorded_calls(EntryWriter, "finish") as finished:
+        assert (install(sides, "bulb"), len(finished), entries(sides)) == (0, 1, [])
+        assert (install(sides, "bulb"), len(finished)) == (0, 1)
 
 
 def test_clones_share_their_space_from_the_first_install_on(

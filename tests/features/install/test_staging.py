@@ -12,15 +12,17 @@ import signal
 import subprocess
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from unittest.mock import Mock
 
 import pytest
+from msgspec.structs import replace
+from tests.features.install.sides import PIP, PYTHON, examined
 from tests.systems import needs_symlinks, not_on_windows
 
 from dpip.client.environments.target_environment import STAGING_FOLDER
 from dpip.features.install.destination import Destination, destination_of
-from dpip.features.install.environment import ExaminedCommand, Scheme
-from dpip.features.install.options import FallbackToPip, parse_arguments
+from dpip.features.install.distributions import PackageMetadata
+from dpip.features.install.environment import Scheme
+from dpip.features.install.options import FallbackToPip
 from dpip.features.install.order import InstallationOrder
 from dpip.features.install.placing import place_in_environment, place_in_target
 from dpip.features.install.signals import Stopped, stopping_on_signals
@@ -448,7 +450,8 @@ def test_only_a_package_in_the_destination_is_uninstalled(
     answer = None
     with contextlib.suppress(FallbackToPip):
         answer = Destination("environment", root, SCHEME).uninstalls(
-            Mock(path=root / info), Mock(is_virtual=True, prefix=str(root))
+            PackageMetadata.parse(b"Metadata-Version: 2.1\nName: lamp\nVersion: 1\n", root / info),
+            replace(PYTHON, prefix=str(root)),
         )
     assert answer == is_removed
 
@@ -470,12 +473,11 @@ def test_a_python_of_the_system_is_left_to_pip(
     root: Path, monkeypatch: pytest.MonkeyPatch, options: str, is_virtual: bool, kind: str | None
 ) -> None:
     monkeypatch.chdir(root)
-    pip = Mock(schemes=dict.fromkeys(["environment", "user", "target", "prefix"], SCHEME))
-    command = ExaminedCommand(
-        Mock(),
-        parse_arguments(["install", *options.split()]),
-        Mock(is_managed=True, is_virtual=is_virtual),
-        pip,
+    command = examined(*options.split())._replace(
+        python=replace(PYTHON, is_managed=True, is_virtual=is_virtual),
+        pip=replace(
+            PIP, schemes=dict.fromkeys(["environment", "user", "target", "prefix"], SCHEME)
+        ),
     )
     chosen = None
     with contextlib.suppress(FallbackToPip):

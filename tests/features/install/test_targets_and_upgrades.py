@@ -7,13 +7,13 @@ import dataclasses
 import shutil
 from collections.abc import Iterator
 from pathlib import Path
-from unittest.mock import patch
 
 import pytest
 from tests import programs
 from tests.features.install.sides import PIPS, Sides, past_the_node
 from tests.features.install.test_like_pip import FILES, project_files, source_archive, with_modes
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
+from tests.stand_ins import recorded_calls
 
 from dpip.cli.output import Progress
 from dpip.features.install import commands
@@ -257,9 +257,9 @@ def test_groups_and_upload_times_which_also_hold_in_builds(
 
 
 def test_the_progress_line_names_what_is_awaited(tmp_path: Path, index: FixtureIndex) -> None:
-    with patch.object(Progress, "show", autospec=True) as show:
+    with recorded_calls(Progress, "show") as calls:
         Sides(tmp_path, "pip").by_dpip("install", "bulb", "-i", index.url)
-    shown = [(call.args[0]._label, *call.args[2:]) for call in show.call_args_list]
+    shown = [(call[0]._label, *call[2:]) for call in calls]
     for label in ("resolving", "downloading", "installing"):
         assert (label, 0, "bulb") in shown
     assert shown[-1] == ("installing", 1, "")

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import io
+from contextlib import closing
+from pathlib import Path
 from typing import Any
-from unittest.mock import Mock
 
 import msgspec
 import pytest
@@ -12,7 +13,11 @@ import pytest
 from dpip.base.http.public_hosts import PublicHosts
 from dpip.features.pack.wheels import WheelReader
 from dpip.installer.download import AnonymousClient
-from dpip.resolver.search.facts import CandidateFile
+from dpip.resolver import Resolver
+from dpip.resolver.config import IndexConfig
+from dpip.resolver.fetch.cache import ResolveCache
+from dpip.resolver.search.facts import CandidateFile, Dependencies
+from dpip.resolver.search.result import Pin
 
 PUBLIC = CandidateFile(
     "lamp-1-py3-none-any.whl",
@@ -37,17 +42,18 @@ PUBLIC = CandidateFile(
         {"url": "http://localhost:4747/a"},
     ],
 )
-def test_which_wheels_get_a_link(monkeypatch: pytest.MonkeyPatch, change: dict[str, Any]) -> None:
+def test_which_wheels_get_a_link(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, change: dict[str, Any]
+) -> None:
     def answer(_client: object, url: str, *_: object) -> io.BytesIO:
         return io.BytesIO(b"<html>" if url.endswith("login") else b"PK")
 
     monkeypatch.setattr(AnonymousClient, "open", answer)
-    reader = WheelReader(
-        Mock(config=Mock(offline=False)),
-        PublicHosts([]),
-        include=False,
-        local_url="http://localhost:4747",
-    )
-    assert reader._link(Mock(url="", file=msgspec.structs.replace(PUBLIC, **change))) == (
-        "" if change else PUBLIC.url
-    )
+    file = msgspec.structs.replace(PUBLIC, **change)
+    pin = Pin("lamp", "1", file, (file,), Dependencies("lamp", "1"), file)
+    with closing(ResolveCache(None)) as cache:
+        resolver = Resolver(IndexConfig(()), cache, tmp_path, now=0)
+        reader = WheelReader(
+            resolver, PublicHosts([]), include=False, local_url="http://localhost:4747"
+        )
+        assert reader._link(pin) == ("" if change else PUBLIC.url)

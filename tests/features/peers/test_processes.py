@@ -3,12 +3,12 @@ from __future__ import annotations
 import json
 import random
 from pathlib import Path
-from unittest.mock import patch
 
 import pytest
 from tests.features.peers.processes import fetch, filenames, page, rid
 from tests.node.nodes import dpip, node, node_process
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
+from tests.stand_ins import recorded_calls
 from tests.waiting import until
 
 from dpip.base.units import format_size
@@ -41,9 +41,8 @@ def test_node_without_upstream_serves_events_of_a_trusted_node(tmp_path: Path) -
 
 
 def test_untrusted_node_changes_nothing(tmp_path: Path) -> None:
-    real = EventHandlers._pass_hint
     with (
-        patch.object(EventHandlers, "_pass_hint", autospec=True, side_effect=real) as passed_on,
+        recorded_calls(EventHandlers, "_pass_hint") as passed_on,
         FixtureIndex() as index,
         node(tmp_path / "a", "--index-url", index.url) as a,
         node(tmp_path / "b", "--offline", "--first-contact", a.url) as b,
@@ -56,7 +55,7 @@ def test_untrusted_node_changes_nothing(tmp_path: Path) -> None:
         until(lambda: filenames(c.url, "demo"))
         # Only `b` takes the events for hints. Those of the files came before that of the project.
         project = PypiProject("demo")
-        until(lambda: any(call.args[1].rid == project for call in list(passed_on.call_args_list)))
+        until(lambda: any(call[1].rid == project for call in passed_on))
         assert filenames(b.url, "demo") == []
 
 

@@ -3,9 +3,9 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterable, Iterator
 from pathlib import Path
-from unittest import mock
 
 import pytest
+from tests.stand_ins import recorded_calls
 from tests.waiting import until_async
 
 from dpip.features.peers.events import publisher
@@ -115,14 +115,15 @@ def test_nothing_is_published_without_peers(
 ) -> None:
     change(catalog, "a")
     teller, heard = telling(catalog, database, tmp_path)
-    has_peers, contacted = mock.Mock(return_value=False), asyncio.Event()
+    has_peers, contacted = asyncio.Event(), asyncio.Event()
     contacted.set()
 
     async def life() -> None:
-        running = asyncio.create_task(teller.run(has_peers, contacted))
-        await until_async(lambda: has_peers.call_count >= 2)  # so a whole round has passed
+        with recorded_calls(has_peers, "is_set") as looks:
+            running = asyncio.create_task(teller.run(has_peers.is_set, contacted))
+            await until_async(lambda: len(looks) >= 2)  # so a whole round has passed
         assert heard.projects == []
-        has_peers.return_value = True
+        has_peers.set()
         await until_async(lambda: heard.projects)
         running.cancel()
 

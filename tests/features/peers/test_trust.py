@@ -5,14 +5,16 @@ import contextlib
 import dataclasses
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
-from unittest.mock import Mock
 
 import pytest
 from tests.features.peers.own_index import PrivateNames
+from tests.node.built import built_node
+from tests.stand_ins import recorded_calls
 from tests.timeouts import patient
 
 from dpip.compose import build
 from dpip.features.peers.blocked_nodes import BlockedNodes
+from dpip.features.peers.events import records
 from dpip.features.peers.events.database import PeerDatabase
 from dpip.features.peers.events.handlers import EventHandlers
 from dpip.features.peers.events.importer import EventImporter
@@ -22,10 +24,11 @@ from dpip.features.peers.events.rids import IpnsName, PypiFile, PypiProject, Pyp
 from dpip.features.peers.events.trust import Trust, TrustDecision, TrustPolicy, key_hashes
 from dpip.ipfs import ipns
 from dpip.settings import Settings
+from dpip.simple.model import Project
 from dpip.store.catalog.records import PageRecord
 from dpip.store.state.state import State
 from koinode import RID, Bundle, Cache, EventType, KnowledgeObject, KnowledgeSource, KoiNetNode
-from koinode.cache import Record
+from koinode.cache import Cache, Record
 from koinode.processor.policy import Facts
 from koinode.testing import Ring
 
@@ -159,14 +162,22 @@ def test_a_blocked_node_is_not_heard_through_others(tmp_path: Path) -> None:
     ],
     ids=["rule", "project", "file", "index"],
 )
-def test_a_message_with_a_wrong_hash_or_shape_goes_no_further(rid: RID, is_verified: bool) -> None:
-    handlers = EventHandlers(TRUST, IndexHeads(Mock(), list, int), on_event=Mock(), on_hint=Mock())
-    assert handlers.validate(Mock(), Mock(rid=rid, verified=is_verified, contents={})) is not None
+def test_a_message_with_a_wrong_hash_or_shape_goes_no_further(
+    tmp_path: Path, rid: RID, is_verified: bool
+) -> None:
+    heads = IndexHeads(ipns.DiskRecords(tmp_path / "records"), list, int)
+    handlers = EventHandlers(TRUST, heads, on_event=print, on_hint=print)
+    message = KnowledgeObject(rid, contents={}, verified=is_verified)
+    with Ring(1, tmp_path) as ring:
+        assert handlers.validate(ring[0].processor, message) is not None
 
 
 def test_the_rules_of_the_network_hold_for_trusted_nodes_too() -> None:
-    message = Mock(rid=STRANGER, sender=FRIEND, source=KnowledgeSource.External)
-    assert not TrustPolicy(TRUST, others=Mock(admits=lambda *_: False)).admits(message, facts(None))
+    for stamp in (NOW, NOW + timedelta(days=1)):
+        profile = Bundle.generate(STRANGER, {}, now=stamp)
+        message = KnowledgeObject.from_bundle(profile, EventType.NEW, KnowledgeSource.External)
+        message.sender = FRIEND
+        assert TrustPolicy(TRUST).admits(message, facts(None)) == (stamp == NOW)
 
 
 @pytest.mark.parametrize(
@@ -178,16 +189,26 @@ def test_the_rules_of_the_network_hold_for_trusted_nodes_too() -> None:
     ],
 )
 def test_stored_events_change_no_page_that_has_got_another_source(
-    monkeypatch: pytest.MonkeyPatch, name: str, source: str, is_read: bool
+    tmp_path: Path, name: str, source: str, is_read: bool
 ) -> None:
-    records = Mock(project=Mock(return_value=None), forgotten_at=lambda *_: None)
-    monkeypatch.setattr("dpip.features.peers.events.importer.records", records)
-    catalog = Mock(page_record=lambda _: PageRecord(name, 1.0, source=source))
-    importer = EventImporter(
-        catalog=catalog, database=Mock(), cache=Mock(), pages=Mock(), trust=TRUST, loop=Mock()
-    )
-    asyncio.run(importer._import(name))
-    assert records.project.called == is_read
+    async def import_events() -> None:
+        await EventImporter(
+            catalog=node.stored.catalog,
+            database=database,
+            cache=Cache(tmp_path, store=ring[0].store),
+            pages=node.pages.upstream,
+            trust=TRUST,
+        )._import(name)
+
+    with (
+        built_node(tmp_path / "home") as node,
+        contextlib.closing(PeerDatabase(tmp_path / "peers.db")) as database,
+        Ring(1, tmp_path) as ring,
+        recorded_calls(records, "project") as reads,
+    ):
+        node.stored.catalog.put_page(PageRecord(name, 1.0, source=source), Project(name)).result()
+        asyncio.run(import_events())
+    assert bool(reads) == is_read
 
 
 @pytest.mark.parametrize(

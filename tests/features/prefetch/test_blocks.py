@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 from pathlib import Path
-from types import SimpleNamespace
-from unittest.mock import Mock
 
 import pytest
 from tests.features.guard.guarded_home import GuardedHome, entry
 from tests.features.guard.records import record
 
 from dpip.features.prefetch.fetching.check import checked
+from dpip.features.prefetch.planning.plan import Plan, PlannedPackage
+from dpip.features.prefetch.stored.packages import StoredPackages
+from dpip.store.archives.content_store import opened
 
 
 @pytest.mark.parametrize(
@@ -20,10 +21,10 @@ from dpip.features.prefetch.fetching.check import checked
 def test_a_release_that_is_or_may_be_blocked_is_a_concern(
     tmp_path: Path, name: str, version: str, count: int
 ) -> None:
-    plan = Mock(files=[], packages=[SimpleNamespace(name=name, version=version, files=[])])
-    with GuardedHome(tmp_path) as home:
+    plan = Plan((PlannedPackage(name, version, frozenset()),))
+    with GuardedHome(tmp_path) as home, opened(tmp_path) as archives:
         home.join_team(
             rule_entries=[entry("lamp==1.0")], malicious={"wick": [record("MAL-1", "wick", "1.0")]}
         )
-        checked(plan, Mock(guards=home.guards))
-    assert len(plan.with_concerns.call_args.args[0]) == count
+        stored = StoredPackages(home.catalog, archives, home.routes(), (), (), guards=home.guards)
+        assert len(checked(plan, stored).concerns) == count

@@ -2,17 +2,23 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator, Sequence
 from pathlib import Path
-from unittest.mock import Mock
 
 import pytest
 
 from dpip.features.prefetch.concerns import ConcernKind
 from dpip.features.prefetch.planning.locked import plan_lock
 from dpip.features.prefetch.planning.plan import Plan
+from dpip.features.prefetch.planning.repositories import GitDependencies
+from dpip.features.prefetch.planning.view import IndexView
 from dpip.features.prefetch.reading.tasks import PrefetchRequest, read_projects
-from dpip.resolver.search.facts import UnavailableFact
+from dpip.features.prefetch.stored.offered import IndexOrder
+from dpip.features.prefetch.stored.packages import stored_packages
+from dpip.features.prefetch.stored.repositories import StoredRepositories
+from dpip.resolver.search.facts import ProjectPage, UnavailableFact
 from dpip.resolver.stored import linked_project
+from dpip.settings import Settings
 from dpip.simple.model import File
 
 
@@ -24,15 +30,23 @@ def for_glibc(minor: int, sha256: str) -> File:
 OLD, NEW = for_glibc(17, "a" * 64), for_glibc(34, "b" * 64)
 
 
-def node_with(*files: File) -> Mock:
-    view = Mock(is_offline=False, why_withheld=lambda _: "")
-    view.page.return_value = linked_project("rug", files)
-    view.with_locked_hashes = lambda page, *_: page
-    view.stored.own.in_snapshots.return_value = False
-    return view
+class View(IndexView):
+    """Lists `files` on every page."""
+
+    is_offline = False
+    files: Sequence[File] = (OLD, NEW)
+
+    def page(self, name: str, order: IndexOrder) -> ProjectPage | UnavailableFact:
+        return linked_project(name, self.files) or UnavailableFact("refused", "no such page")
 
 
-def plan(folder: Path, view: Mock, *, all_versions: bool = True, glibc: int = 17) -> Plan:
+@pytest.fixture
+def view(tmp_path: Path) -> Iterator[View]:
+    with stored_packages(Settings(home=tmp_path / "home"), (), None) as stored:
+        yield View(stored)
+
+
+def plan(folder: Path, view: View, *, all_versions: bool = True, glibc: int = 17) -> Plan:
     wheels = [f"{{url = '{x.url}', hash = 'sha256:{x.hashes['sha256']}'}}" for x in (OLD, NEW)]
     (folder / "uv.lock").write_text(f"""
         version = 1
@@ -45,20 +59,23 @@ def plan(folder: Path, view: Mock, *, all_versions: bool = True, glibc: int = 17
     """)
     request = PrefetchRequest([folder], ["3.12"], [f"manylinux_2_{glibc}_x86_64"], all_versions)
     [task] = read_projects(request, {}).tasks
-    return plan_lock(view, Mock(), task)
+    with StoredRepositories(Settings(home=folder / "home")) as repositories:
+        return plan_lock(view, GitDependencies(repositories, task), task)
 
 
 @pytest.mark.parametrize(("all_versions", "files"), [(True, [OLD, NEW]), (False, [OLD])])
 def test_newer_systems_get_their_wheel_if_asked(
-    tmp_path: Path, all_versions: bool, files: list[File]
+    tmp_path: Path, view: View, all_versions: bool, files: list[File]
 ) -> None:
-    planned = plan(tmp_path, node_with(OLD, NEW), all_versions=all_versions)
+    planned = plan(tmp_path, view, all_versions=all_versions)
     assert {file.url for file in planned.files} == {file.url for file in files}
     assert not planned.concerns
 
 
-def test_wheels_for_newer_systems_do_not_make_up_for_the_named_one(tmp_path: Path) -> None:
-    [concern] = plan(tmp_path, node_with(OLD, NEW), glibc=12).concerns
+def test_wheels_for_newer_systems_do_not_make_up_for_the_named_one(
+    tmp_path: Path, view: View
+) -> None:
+    [concern] = plan(tmp_path, view, glibc=12).concerns
     assert concern.kind is ConcernKind.MISSING
 
 
@@ -72,23 +89,25 @@ def test_wheels_for_newer_systems_do_not_make_up_for_the_named_one(tmp_path: Pat
     ids=["deleted", "replaced", "deleted for newer systems"],
 )
 def test_a_locked_file_that_is_not_offered_is_named(
-    tmp_path: Path, offered: list[File], kind: ConcernKind
+    tmp_path: Path, view: View, offered: list[File], kind: ConcernKind
 ) -> None:
-    planned = plan(tmp_path, node_with(*offered))
+    view.files = offered
+    planned = plan(tmp_path, view)
     assert [concern.kind for concern in planned.concerns] == [kind]
     assert [file.url for file in planned.files] == [offered[-1].url]
 
 
-def test_offline_no_file_is_excused_as_deleted(tmp_path: Path) -> None:
-    view = node_with(OLD)
+def test_offline_no_file_is_excused_as_deleted(tmp_path: Path, view: View) -> None:
+    view.files = [OLD]
     view.is_offline = True
     [concern] = plan(tmp_path, view).concerns
     assert concern.is_problem
 
 
-def test_without_its_page_a_file_must_be_in_a_snapshot(tmp_path: Path) -> None:
-    view = node_with()
-    view.page.return_value = UnavailableFact("refused", "no such page")
+def test_without_its_page_a_file_must_be_in_a_snapshot(
+    tmp_path: Path, view: View, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    view.files = []
     assert [each.reason for each in plan(tmp_path, view).concerns] == ["rug 1.0: no such page"]
-    view.stored.own.in_snapshots.return_value = True
+    monkeypatch.setattr(view.stored.own, "in_snapshots", lambda _: [OLD])
     assert not plan(tmp_path, view).concerns

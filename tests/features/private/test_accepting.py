@@ -1,4 +1,4 @@
-"""Which uploads and imports may take a name. The node around the databases is a stand-in."""
+"""Which uploads and imports may take a name."""
 
 from __future__ import annotations
 
@@ -6,14 +6,17 @@ import asyncio
 import hashlib
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from unittest.mock import AsyncMock, Mock
 
 import pytest
-from tests.features.guard.guarded_home import ACME, EXTRA, OLD, YOUNG, GuardedHome, project_with
+from tests.features.guard.guarded_home import ACME, EXTRA, OLD, YOUNG, GuardedHome
+from tests.node.built import built_node
 from tests.simple.fixture_index import Archive, wheel
+from tests.stand_ins import raising, recorded_calls
 
 from dpip.base.errors import DpipError
-from dpip.cache.files.restricted_files import PrivateFiles
+from dpip.cache.configured import ConfiguredIndex
+from dpip.cache.pages.cache import PageCache
+from dpip.compose import CompleteNode
 from dpip.features.private import importing
 from dpip.features.private.packages import ImportedFile, PrivatePackages
 from dpip.features.private.public_names import has_project
@@ -22,23 +25,23 @@ from dpip.features.team.stored_rules import Teams
 from dpip.simple.archive_metadata import describe
 from dpip.simple.model import File
 from dpip.simple.repository import UpstreamInvalid
-from dpip.simple.routing import PRIVATE, TEAM, Routes, uploads_of
+from dpip.simple.routing import PRIVATE, TEAM, uploads_of
 from dpip.simple.upload import FileExists, Upload, UploadForbidden
-from dpip.store.archives.content_store import open_uploads
 from dpip.store.archives.owner_files import OwnerFiles, ReaderFiles
 from dpip.store.archives.uploads import NewFile
 from dpip.store.catalog.records import PageRecord
-from dpip.store.state.routing_table import RoutingTable
 
 
 class Server(GuardedHome):
-    def __init__(self, home: Path) -> None:
-        super().__init__(home)
-        self.uploads = open_uploads(home)
-        core = Mock(stored=self, pages=Mock(of_source=lambda _: AsyncMock()))
-        core.index.routes = self.table = RoutingTable(self.state, Routes.from_patterns)
-        core.index.private_files = PrivateFiles.of(self, Mock())
-        self.receiver = PrivateUploads(core, PrivatePackages(self.state))
+    def __init__(self, node: CompleteNode) -> None:
+        super().__init__(node.settings.home)
+        self.catalog, self.uploads, self.table = (
+            node.stored.catalog,
+            node.stored.uploads,
+            node.index.routes,
+        )
+        self.table.reload()
+        self.receiver = PrivateUploads(node.core, PrivatePackages(node.stored.state))
 
     def write(self, archive: Archive) -> Path:
         path = self.home.root.parent / archive.filename
@@ -66,7 +69,7 @@ class Server(GuardedHome):
 
 @pytest.fixture
 def server(tmp_path: Path) -> Iterator[Server]:
-    with Server(tmp_path / "home") as server:
+    with built_node(tmp_path / "home", offline=True) as node, Server(node) as server:
         yield server
 
 
@@ -112,18 +115,18 @@ def test_a_refused_upload_takes_nothing_from_a_listed_one(server: Server) -> Non
     assert server.catalog.is_stored(ACME.sha256)
 
 
-def test_upstream_is_not_asked_whether_it_has_a_private_name(server: Server) -> None:
-    upstream = Mock(
-        is_offline=False,
-        projects=Mock(side_effect=DpipError("no list")),
-        fetch=AsyncMock(side_effect=DpipError("down")),
-    )
+def test_upstream_is_not_asked_whether_it_has_a_private_name(
+    server: Server, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    upstream = ConfiguredIndex(server.policy.settings)
+    monkeypatch.setattr(upstream, "client", raising(DpipError("down")))
     server.catalog.put_absence(PageRecord("gone", 1.0, absent=True)).result()
-    answers = [
-        asyncio.run(has_project(upstream, server, name)) for name in ("acme", "lamp", "gone")
-    ]
+    with recorded_calls(upstream, "fetch") as asked:
+        answers = [
+            asyncio.run(has_project(upstream, server, name)) for name in ("acme", "lamp", "gone")
+        ]
     assert answers == [None, True, None]
-    assert [call.args for call in upstream.fetch.call_args_list] == [("lamp",), ("gone",)]
+    assert asked == [("lamp",), ("gone",)]
 
 
 @pytest.mark.parametrize("algorithm", ["sha256", "sha512", "sha384", "sha224", "sha1", "md5"])
@@ -171,17 +174,13 @@ def test_readers_get_an_upload_that_only_the_owner_could_download_before(
     assert ACME.sha256 not in OwnerFiles(server.home.root)
 
 
-def test_an_import_neither_tells_upstream_a_name_nor_replaces_its_files(
-    server: Server, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    source = AsyncMock()
-    pages = Mock(of_source=lambda _: source, upstream=AsyncMock())
-    monkeypatch.setattr(server.receiver, "_pages", pages)
-    server.import_files(wheel("secret", "1.0"))
-    source.get.assert_not_called()
-    source.refresh.assert_called_once_with("secret")
+def test_an_import_neither_tells_upstream_a_name_nor_replaces_its_files(server: Server) -> None:
+    with recorded_calls(PageCache, "get") as asked:
+        server.import_files(wheel("secret", "1.0"))
+    assert not asked
+    assert server.catalog.files("secret")
 
-    pages.upstream.get.return_value.decode.return_value = project_with(OLD)
+    server.put_page(OLD)
     server.state.set_route(uploads_of("lamp"), PRIVATE)
     server.table.reload()
     server.import_files(OLD, YOUNG)

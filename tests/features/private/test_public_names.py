@@ -14,6 +14,7 @@ from tests.features.team.office import BAD, GOOD, JSON, Member, Office, dpip, in
 from tests.node import nodes
 from tests.node.operations import operation
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
+from tests.stand_ins import async_returning
 
 from dpip.base.errors import UsageError
 from dpip.features.guard.copies.copies import Copy, Fault
@@ -243,7 +244,7 @@ async def test_only_a_name_that_upstream_has_can_be_extended(office: Office) -> 
     await upload(office, TOOL)
     code, output = await dpip(office, "server", "private", "extend", "acme-tool")
     assert (code, "upstream has no project" in output) == (2, True), output
-    with patch("dpip.features.private.public_names.listed_by", return_value=None):
+    with patch("dpip.features.private.public_names.listed_by", async_returning(None)):
         code, output = await dpip(office, "server", "private", "extend", "acme-tool")
         assert (code, "cannot check" in output) == (2, True), output
         # Without a list, the page of a name that is public anyway will do.

@@ -27,11 +27,13 @@ from tests.ipfs.swarms import pair
 from tests.node.nodes import AnyNode, dpip, node
 from tests.ports import free_port
 from tests.simple.fixture_index import FixtureIndex, wheel
+from tests.stand_ins import recorded_calls, returning
 from tests.waiting import until
 
 from dpip.features.published.kubo import FULL_INTERVAL, KuboConnection
 from dpip.home import Home
 from dpip.ipfs.cid import CID
+from dpip.ipfs.kubo.engine import KuboEngine
 from dpip.ipfs.kubo.rpc import Kubo
 from dpip.settings import Settings
 from dpip.store.archives.content_store import opened
@@ -264,12 +266,14 @@ def test_the_daemon_is_checked_in_full_after_a_sleep(tmp_path: Path) -> None:
     with (
         Databases(tmp_path) as databases,
         opened(tmp_path) as archives,
-        patch("dpip.features.published.kubo.KuboEngine") as engine,
+        patch.object(KuboEngine, "is_known", returning(True)),
+        patch.object(KuboEngine, "sync", returning(None)),
+        recorded_calls(KuboEngine, "forget") as full_checks,
         patch("dpip.features.published.kubo.REST", 0),
     ):
         connection = KuboConnection(settings, databases, archives)
         for slept, checks in ((0, 1), (1, 1), (FULL_INTERVAL + 1, 2)):
-            with patch("time.time", return_value=time.time() + slept):
+            with patch("time.time", returning(time.time() + slept)):
                 connection.sync(if_due=True)
-            assert engine.return_value.forget.call_count == checks
+            assert len(full_checks) == checks
         connection.close()

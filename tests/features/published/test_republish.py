@@ -133,5 +133,5 @@ def test_a_node_renews_as_soon_as_it_wakes_up(tmp_path: Path) -> None:
         running.schedule_tasks("IPNS renewal")
         until(lambda: records.get(key.name).expires >= now + 47 * HOUR)
         later = now + 100 * HOUR
-        with patch("time.time_ns", return_value=later), patch("time.time", lambda: later / 1e9):
+        with patch("time.time_ns", lambda: later), patch("time.time", lambda: later / 1e9):
             until(lambda: records.get(key.name).expires > later)

@@ -7,18 +7,19 @@ import hashlib
 import io
 import json
 import os
+import shutil
 import sys
 import tracemalloc
 from collections.abc import Callable, Sequence
 from contextlib import aclosing
 from pathlib import Path
 from typing import Any
-from unittest.mock import Mock
 
 import pytest
 from tests.ipfs.stores import multihashes
 from tests.ipfs.trees import add_tree, write_tree
 from tests.simple.fixture_index import Archive, noise, sdist, wheel
+from tests.stand_ins import returning
 from tests.timeouts import patient
 
 from dpip import settings
@@ -548,7 +549,9 @@ def test_a_snapshot_that_would_fill_the_disk_is_not_unpacked(
     use: Use, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     export(tmp_path / "a.car", [LAMP])
-    monkeypatch.setattr(importing, "shutil", Mock(disk_usage=lambda _: Mock(free=1)))
+    monkeypatch.setattr(
+        shutil, "disk_usage", returning(shutil.disk_usage(tmp_path)._replace(free=1))
+    )
     assert "no space left" in use(tmp_path / "a.car", code=DiskFull.exit_code)
 
 

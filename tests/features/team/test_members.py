@@ -15,6 +15,7 @@ from tests.features.guard.records import aged, command, record
 from tests.features.team.office import BAD, GOOD, Office, dpip, in_office
 from tests.node.operations import operation
 from tests.simple.fixture_index import FixtureIndex, wheel
+from tests.stand_ins import raising
 from tests.waiting import until_async
 
 from dpip.base.errors import DiskFull
@@ -336,7 +337,7 @@ async def test_new_malware_raises_an_alarm_and_is_blocked_away_too(office: Offic
     guard = alice.node.features.guard
     # The first review after the news fails, so the next one has to make up for it.
     with (
-        patch.object(guard.inventory.history, "set_alarms", side_effect=DiskFull("no room")),
+        patch.object(guard.inventory.history, "set_alarms", raising(DiskFull("no room"))),
         pytest.raises(DiskFull),
     ):
         await guard.review()

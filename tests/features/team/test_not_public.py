@@ -10,6 +10,7 @@ from tests.features.private.test_import import NEW, old_index, run_import
 from tests.features.team.office import GOOD, Member, Office, in_office
 from tests.features.team.test_members import IMPOSTOR, TOOL, company_index
 from tests.simple.fixture_index import Archive, FixtureIndex
+from tests.stand_ins import raising, returning
 
 from dpip.__main__ import main
 from dpip.base.errors import DiskFull
@@ -78,9 +79,9 @@ async def test_files_stay_private_when_their_route_is_removed(office: Office) ->
 @in_office()
 async def test_an_interrupted_import_leaves_nothing_public(office: Office) -> None:
     with (
-        patch.object(PrivatePackages, "add_project", side_effect=DiskFull("full")),
+        patch.object(PrivatePackages, "add_project", raising(DiskFull("full"))),
         # A node that is killed cannot remove the files that it has stored.
-        patch("dpip.ipfs.archive.LocalArchives.delete"),
+        patch("dpip.ipfs.archive.LocalArchives.delete", returning(None)),
         pytest.raises(DiskFull),
     ):
         await run_import(office.server, old_index(office).url)
@@ -103,7 +104,7 @@ def test_a_snapshot_of_what_needed_credentials_comes_with_a_warning(
     car = tmp_path / "shop.car"
     argv = ["snapshot", "create", str(tmp_path), "-o", str(car), "--home", str(tmp_path / "home")]
     nothing = creating._Contents()
-    with patch.object(creating, "_gather", return_value=nothing):
+    with patch.object(creating, "_gather", returning(nothing)):
         assert (main(argv), "warning" in capsys.readouterr().err) == (0, False)
         UpstreamSharing(Settings(home=tmp_path / "home")).note_credentials()
         assert main(argv) == 0

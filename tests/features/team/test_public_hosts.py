@@ -187,7 +187,7 @@ async def test_made_up_hashes_do_not_repeat_a_download(office: Office) -> None:
     index = listed_index(office)
     urls = [f"{file_at(index)}?sha256={number:064x}" for number in range(20)]
     # The back-off is longer after each failure. This clock keeps it from ending.
-    with mock.patch.object(office.server.core.downloader, "_now", return_value=1.0):
+    with mock.patch.object(office.server.core.downloader, "_now", lambda: 1.0):
         answers = await asyncio.gather(*(ask(office, url) for url in urls[:10]))
         answers += [await ask(office, url) for url in urls[10:]]
         assert all(isinstance(answer, int) for answer in answers)

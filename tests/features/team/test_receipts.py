@@ -5,13 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
-from unittest.mock import Mock
 
 import msgspec
 import pytest
 from tests.features.guard.guarded_home import EXTRA, OLD, YOUNG, GuardedHome, entry
+from tests.node.built import built_node
 
-from dpip.base.http.public_hosts import PublicHosts
 from dpip.base.invitation import Invitation
 from dpip.features.guard.policy.store import team_rules, team_serial
 from dpip.features.guard.rules import Action
@@ -264,10 +263,8 @@ def test_what_a_server_passes_on_to_its_members(tmp_path: Path) -> None:
             entry("oil", Action.UNBLOCK),
         ):
             home.policy.log.add(each)
-        core = Mock(
-            stored=home, settings=home.policy.settings, defaults=Mock(public_hosts=PublicHosts([]))
-        )
-        issue = RulesIssuer(core, Mock(guard=home.guard, policy=home.policy))._build((), None)
+    with built_node(tmp_path, trusted_nodes=(friend,)) as node:
+        issue = RulesIssuer(node.core, node.features.guard)._build((), None)
     assert issue is not None
     assert issue.rules.routes == {"acme": TEAM, "wick": TEAM}
     assert {(str(each.subject), each.why, each.by) for each in issue.rules.rule_entries} == {

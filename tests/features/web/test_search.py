@@ -7,16 +7,16 @@ from collections.abc import Iterator
 from contextlib import closing
 from functools import partial
 from pathlib import Path
-from unittest import mock
 
 import pytest
+from tests.node.built import built_node
 
+from dpip.compose import CompleteNode
 from dpip.features.web.releases import ReleaseReader
 from dpip.features.web.search import Query, SearchIndex
 from dpip.features.web.visitors import Visitor, may_describe
 from dpip.simple.model import File, Project
 from dpip.simple.routing import Routes
-from dpip.store.catalog.catalog import Catalog
 from dpip.store.catalog.records import PageRecord
 
 READER = Visitor(is_reader=True, is_owner=False)
@@ -24,16 +24,15 @@ STRANGER = Visitor(is_reader=False, is_owner=False)
 
 
 class Site:
-    """A real catalog and its search index, with routes and private files that a test can change."""
+    """A node's catalog and its search index, with routes that a test can change."""
 
-    def __init__(self, catalog: Catalog) -> None:
-        self.catalog = catalog
+    def __init__(self, node: CompleteNode, monkeypatch: pytest.MonkeyPatch) -> None:
+        self.catalog, self.index = node.stored.catalog, node.index
         self.routes = {"acme-*": "private"}
-        self.private_keys: set[str] = set()
-        files = mock.Mock(owner_files=set(), is_private=self.private_keys.__contains__)
-        index = mock.Mock(routes=lambda: Routes.from_patterns(self.routes), private_files=files)
-        releases = ReleaseReader(mock.Mock(catalog=catalog), partial(may_describe, index))
-        self.search = SearchIndex(catalog, index, releases)
+        # A real route would also make the files private, and so hide whether routes are checked.
+        monkeypatch.setattr(node.index, "routes", lambda: Routes.from_patterns(self.routes))
+        releases = ReleaseReader(node.stored, partial(may_describe, node.index))
+        self.search = SearchIndex(self.catalog, node.index, releases)
 
     def add(self, *names: str, summary: str = "A core library") -> None:
         """Store projects that require six."""
@@ -62,9 +61,9 @@ def key_of(name: str) -> str:
 
 
 @pytest.fixture
-def site(tmp_path: Path) -> Iterator[Site]:
-    with closing(Catalog(tmp_path / "cache.db")) as catalog:
-        site = Site(catalog)
+def site(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Site]:
+    with built_node(tmp_path) as node:
+        site = Site(node, monkeypatch)
         with closing(site.search):
             yield site
 
@@ -99,7 +98,7 @@ def test_what_becomes_private_is_hidden_before_the_next_update(site: Site) -> No
     site.update()
     assert site.find(STRANGER, "core") == site.required_by(STRANGER) == ["desk", "lamp"]
     site.routes["desk"] = "private"
-    site.private_keys.add(key_of("lamp"))
+    site.index.private_files.add([key_of("lamp")])
     assert site.find(STRANGER, "core") == site.required_by(STRANGER) == []
     [result], _ = site.search.find(STRANGER, Query(""), 10)
     assert (result.name, result.summary) == ("lamp", "")

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import itertools
 from pathlib import Path
-from unittest.mock import Mock
 
 import pytest
 from tests.node.access.asking import request, with_token
+from tests.node.built import built_node
 
+from dpip.base.handlers.requests import CROSS_SITE
 from dpip.features.guard.rules import NoticeKind
 from dpip.features.web.visitors import Visitor, identify, may_describe
-from dpip.ipc.owner import Owner
 from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, Routes
 
 
@@ -36,18 +36,20 @@ def test_which_stored_pages_and_notices_are_shown(
 @pytest.mark.parametrize(
     ("source", "keys"), [(DEFAULT_SOURCE, ["public"]), (PRIVATE, ["public", "private"])]
 )
-def test_a_page_that_lists_a_hash_does_not_reveal_its_file(source: str, keys: list[str]) -> None:
-    index = Mock(
-        private_files=Mock(owner_files={"owner's"}, is_private=lambda key: key != "public")
-    )
-    assert [
-        key for key in ("public", "private", "owner's") if may_describe(index, source, key)
-    ] == keys
+def test_a_page_that_lists_a_hash_does_not_reveal_its_file(
+    tmp_path: Path, source: str, keys: list[str]
+) -> None:
+    with built_node(tmp_path) as node:
+        node.index.private_files.add(["private"])
+        node.index.private_files.owner_files.add(owners := "0" * 64)
+        assert [
+            key for key in ("public", "private", owners) if may_describe(node.index, source, key)
+        ] == keys
 
 
-@pytest.mark.parametrize("is_reader", [False, True])
-def test_the_owner_is_a_reader_with_the_owners_token(tmp_path: Path, is_reader: bool) -> None:
-    core = Mock(owner=Owner(tmp_path))
-    core.access.readers.is_allowed.return_value = is_reader
-    assert not identify(core, request()).is_owner
-    assert identify(core, request(with_token(core.owner.token()))).is_owner == is_reader
+def test_the_owner_is_a_reader_with_the_owners_token(tmp_path: Path) -> None:
+    with built_node(tmp_path) as node:
+        token = with_token(node.core.owner.token())
+        assert not identify(node.core, request()).is_owner
+        assert identify(node.core, request(token)).is_owner
+        assert not identify(node.core, request(token, b"", **{CROSS_SITE: True})).is_owner

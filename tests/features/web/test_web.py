@@ -11,7 +11,6 @@ import sys
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
-from unittest import mock
 
 import pytest
 from packaging.metadata import parse_email
@@ -22,6 +21,7 @@ from tests.node.nodes import LocalNode, dpip, node
 from tests.node.seeded import download, release
 from tests.node.uploading import token, upload
 from tests.simple.fixture_index import FixtureIndex
+from tests.stand_ins import recorded_calls
 from tests.timeouts import expiring
 
 from dpip.cache.files.traffic import HOUR, Traffic
@@ -30,6 +30,7 @@ from dpip.features.web.display import plot_week
 from dpip.features.web.markup import to_html
 from dpip.features.web.readme import ReadmeRenderer
 from dpip.settings import Settings
+from dpip.simple import archive_metadata
 from dpip.simple.archive_metadata import parse_metadata
 
 PUBLIC = release(
@@ -299,10 +300,10 @@ def test_a_readme_that_takes_too_long_is_plain_text() -> None:
 def test_only_fields_of_core_metadata_are_parsed() -> None:
     body = "Author: Zoë Å\nClassifier: a\nLicense: b\n c\nProject-URL: d, e\n\nCafé\n".encode()
     unknown = b"".join(b"field-%d:\n" % number for number in range(1000))
-    with mock.patch("dpip.simple.archive_metadata.parse_email", wraps=parse_email) as parse:
+    with recorded_calls(archive_metadata, "parse_email") as parsed:
         assert parse_metadata(unknown + body) == parse_email(body)[0]
     # Its time grows with the square of the number of names.
-    parse.assert_called_once_with(body)
+    assert parsed == [(body,)]
 
 
 def test_traffic_is_counted_by_hour_and_survives_a_restart() -> None:

@@ -3,61 +3,87 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
-from unittest.mock import AsyncMock, Mock, PropertyMock
 
 import pytest
 from tests.features.guard.guarded_home import (
     ACME,
     EXTRA,
     OLD,
-    UPSTREAM,
     YOUNG,
     GuardedHome,
     entry,
     project_with,
     url_of,
 )
-from tests.simple.fixture_index import sdist, wheel
+from tests.node.built import built_node
+from tests.simple.fixture_index import Archive, sdist, wheel
+from tests.stand_ins import async_returning, raising, recorded_calls, returning
 
 from dpip.base.errors import DpipError
+from dpip.base.http.pip_config import public_index
+from dpip.cache.pages.cache import PageCache
 from dpip.client.command.command_files import ToolCommand
+from dpip.client.node_link import NodeLink
+from dpip.client.proxy.report import ProxyReport
+from dpip.client.run.tool_additions import ToolRun
+from dpip.compose import CompleteNode
 from dpip.features.guard.copies import checked_run, pip_cache, uv_cache
 from dpip.features.guard.copies.copies import Copy, Fault
 from dpip.features.guard.copies.judge import RulesJudge
 from dpip.features.guard.copies.uv_cache import UvCache
 from dpip.features.guard.rules import DAY
-from dpip.simple.page import Freshness, Validators
+from dpip.ipc.admin import Admin
+from dpip.ipc.process import RunningNode
+from dpip.node.core import NodeCore
+from dpip.simple.page import Freshness, Page, PageRequest, Validators
+from dpip.simple.routing import PRIVATE
+from dpip.store.catalog.page_values import DecodedPage
 from dpip.store.catalog.url_contents import UrlContent, note_content, record_at
 
 UNKNOWN = "0" * 64
+RUNNING = RunningNode(0, "", "", variables={})  # It is never asked: the tests call its judge.
 
 
-def core_of(home: GuardedHome) -> Mock:
-    """Return a node without snapshots, whose every page is that of acme."""
-    core = Mock(
-        defaults=Mock(load=AsyncMock()), index=Mock(routes=home.routes, has_snapshots=lambda: False)
+class JudgedHome(GuardedHome):
+    core: NodeCore
+
+
+def page_with(*archives: Archive) -> Page:
+    return Page("acme", DecodedPage(project_with(*archives), version=0))
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[CompleteNode]:
+    with built_node(tmp_path_factory.mktemp("node"), {"acme": PRIVATE}) as node:
+        yield node
+
+
+@pytest.fixture
+def guarded(
+    node: CompleteNode, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> Iterator[JudgedHome]:
+    """Yield a home with a node whose every page is that of acme."""
+    monkeypatch.setattr(PageCache, "get", async_returning(page_with(ACME)))
+    monkeypatch.setattr(
+        node.core.defaults, "is_at_public_index", lambda at: at.startswith("public.example/")
     )
-    core.defaults.is_at_public_index = lambda location: location.startswith("public.example/")
-    core.index.upstream.url = UPSTREAM
-    core.pages.writes = AsyncMock()
-    core.pages.of_source().get = AsyncMock(
-        return_value=Mock(content=Mock(project=project_with(ACME)))
-    )
-    return core
+    with JudgedHome(tmp_path) as home:
+        home.core = node.core
+        yield home
 
 
-def ask(home: GuardedHome, question: Callable[[RulesJudge], Any], core: Mock | None = None) -> Any:
+def ask(home: JudgedHome, question: Callable[[RulesJudge], Any]) -> Any:
     async def run() -> Any:
-        return await asyncio.to_thread(question, RulesJudge(home.guards, core or core_of(home)))
+        return await asyncio.to_thread(question, RulesJudge(home.guards, home.core))
 
     return asyncio.run(run())
 
 
-def faults(home: GuardedHome, release: str, are_new: bool = True, **fields: Any) -> list[Fault]:
+def faults(home: JudgedHome, release: str, are_new: bool = True, **fields: Any) -> list[Fault]:
     name, version = release.split()
     copies = [Copy(name, version, "", **fields)]
     return [
@@ -65,13 +91,13 @@ def faults(home: GuardedHome, release: str, are_new: bool = True, **fields: Any)
     ]
 
 
-def test_a_block_of_a_release_holds_for_each_copy(guarded: GuardedHome) -> None:
+def test_a_block_of_a_release_holds_for_each_copy(guarded: JudgedHome) -> None:
     guarded.policy.add(entry("lamp==1.0"))
     assert faults(guarded, "lamp 1.0", may_be_own_build=True) == [Fault.BLOCKED]
     assert faults(guarded, "lamp 2.0") == []
 
 
-def test_a_blocked_hash_holds_for_each_copy_that_may_be_of_that_file(guarded: GuardedHome) -> None:
+def test_a_blocked_hash_holds_for_each_copy_that_may_be_of_that_file(guarded: JudgedHome) -> None:
     source = sdist("lamp", "1.0")
     guarded.put_page(OLD, YOUNG, source)
     guarded.policy.add(entry(OLD.sha256))
@@ -85,7 +111,7 @@ def test_a_blocked_hash_holds_for_each_copy_that_may_be_of_that_file(guarded: Gu
     assert faults(guarded, "lamp 2.0", tags=["py3-none-any"]) == []
 
 
-def test_a_copy_without_a_known_hash_is_reported_as_unchecked(guarded: GuardedHome) -> None:
+def test_a_copy_without_a_known_hash_is_reported_as_unchecked(guarded: JudgedHome) -> None:
     assert faults(guarded, "wick 1.0") == []
     guarded.policy.add(entry(UNKNOWN))
     assert faults(guarded, "wick 1.0") == [Fault.UNCHECKED]
@@ -93,7 +119,7 @@ def test_a_copy_without_a_known_hash_is_reported_as_unchecked(guarded: GuardedHo
     assert faults(guarded, "lamp 1.0") == faults(guarded, "acme 1.0") == []
 
 
-def test_each_kind_of_block_makes_a_project_suspect(guarded: GuardedHome) -> None:
+def test_each_kind_of_block_makes_a_project_suspect(guarded: JudgedHome) -> None:
     for subject in (OLD.sha256, UNKNOWN, "wick==1"):
         guarded.policy.add(entry(subject))
     guarded.quarantine(wheel("oil", "1"), index=EXTRA)
@@ -101,7 +127,7 @@ def test_each_kind_of_block_makes_a_project_suspect(guarded: GuardedHome) -> Non
     assert (suspects.names, suspects.hashes) == (["lamp", "wick", "oil"], [UNKNOWN])
 
 
-def test_a_copy_with_a_private_name_must_be_on_its_page(guarded: GuardedHome) -> None:
+def test_a_copy_with_a_private_name_must_be_on_its_page(guarded: JudgedHome) -> None:
     elsewhere = url_of(ACME, EXTRA)
     assert faults(guarded, "acme 99") == [Fault.FOREIGN]
     assert faults(guarded, "acme 1.0", url=elsewhere) == [Fault.FOREIGN]
@@ -113,17 +139,22 @@ def test_a_copy_with_a_private_name_must_be_on_its_page(guarded: GuardedHome) ->
 
 @pytest.mark.parametrize("readable", [Freshness.STORED, Freshness.RECENT, None])
 def test_a_private_copy_passes_only_with_a_page_that_can_be_read(
-    guarded: GuardedHome, readable: Freshness | None
+    guarded: JudgedHome, monkeypatch: pytest.MonkeyPatch, readable: Freshness | None
 ) -> None:
-    core, damaged = core_of(guarded), Mock()
-    type(damaged).content = PropertyMock(side_effect=DpipError("it is damaged"))
-    pages = {readable: Mock(content=Mock(project=project_with(ACME, wheel("acme", "2.0"))))}
-    core.pages.of_source().get.side_effect = lambda asked: pages.get(asked.freshness, damaged)
-    found = ask(guarded, lambda judge: judge.forbidden([Copy("acme", "1.0", "")]), core)
+    class Damaged(DecodedPage):
+        project = property(raising(DpipError("it is damaged")))
+
+    async def get(_cache: PageCache, asked: PageRequest) -> Page:
+        if asked.freshness is readable:
+            return page_with(ACME, wheel("acme", "2.0"))
+        return Page("acme", Damaged(project_with(ACME), version=0))
+
+    monkeypatch.setattr(PageCache, "get", get)
+    found = ask(guarded, lambda judge: judge.forbidden([Copy("acme", "1.0", "")]))
     assert bool(found) == (readable is None)
 
 
-def test_only_a_name_that_is_known_to_be_public_is_looked_up(guarded: GuardedHome) -> None:
+def test_only_a_name_that_is_known_to_be_public_is_looked_up(guarded: JudgedHome) -> None:
     guarded.join_team(cooldown=DAY)
     urls = {
         "of-upstream": url_of(OLD),
@@ -134,38 +165,38 @@ def test_only_a_name_that_is_known_to_be_public_is_looked_up(guarded: GuardedHom
         "of-extra-index": url_of(OLD, EXTRA),
         "in-folder": "file:///wheels/a.whl",
     }
-    copies, core = [Copy(name, "1", "", url=url) for name, url in urls.items()], core_of(guarded)
+    copies = [Copy(name, "1", "", url=url) for name, url in urls.items()]
     copies.append(Copy("six", "1", "", may_be_own_build=True))
-    ask(guarded, lambda judge: judge.examine(copies, {"seen": url_of(OLD)}, are_new=True), core)
-    asked = {call.args[0].name for call in core.pages.of_source().get.call_args_list}
-    assert asked == {"of-upstream", "of-pypi", "seen", "requests"}
+    with recorded_calls(PageCache, "get") as calls:
+        ask(guarded, lambda judge: judge.examine(copies, {"seen": url_of(OLD)}, are_new=True))
+    assert {asked.name for _, asked in calls} == {"of-upstream", "of-pypi", "seen", "requests"}
 
 
 @pytest.mark.parametrize("has_hash", [True, False])
 def test_a_missing_page_is_fetched_to_learn_whose_a_blocked_hash_is(
-    guarded: GuardedHome, has_hash: bool
+    guarded: JudgedHome, monkeypatch: pytest.MonkeyPatch, has_hash: bool
 ) -> None:
-    bad, core = wheel("wick", "1.0"), core_of(guarded)
+    bad = wheel("wick", "1.0")
     guarded.policy.add(entry(bad.sha256))
-    core.pages.of_source().get.side_effect = lambda _: guarded.put_page(bad)
+    monkeypatch.setattr(PageCache, "get", lambda *_: asyncio.to_thread(guarded.put_page, bad))
     copies = [Copy("wick", "1.0", "", url=url_of(bad))]
     if has_hash:
         copies.append(Copy("wick", "1.0", "", url=url_of(bad), hashes=[bad.sha256]))
-        found = ask(guarded, lambda judge: judge.forbidden(copies), core)
+        found = ask(guarded, lambda judge: judge.forbidden(copies))
     else:
-        found = ask(guarded, lambda judge: judge.examine(copies, {}, are_new=False), core)
+        found = ask(guarded, lambda judge: judge.examine(copies, {}, are_new=False))
     assert [each.fault for each in found] == [Fault.BLOCKED] * len(copies)
 
 
 def test_a_snapshot_stands_in_only_for_a_url_that_has_sent_nothing_else(
-    guarded: GuardedHome,
+    guarded: JudgedHome, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    core, url = core_of(guarded), url_of(ACME, EXTRA)
-    core.index.has_snapshots = lambda: True
+    url = url_of(ACME, EXTRA)
+    monkeypatch.setattr(guarded.core.index, "has_snapshots", lambda: True)
 
     def is_foreign(url: str, *hashes: str) -> bool:
         copy = Copy("acme", "1.0", "", url=url, hashes=list(hashes))
-        return bool(ask(guarded, lambda judge: judge.forbidden([copy]), core))
+        return bool(ask(guarded, lambda judge: judge.forbidden([copy])))
 
     assert not is_foreign(url)
     assert is_foreign(url, UNKNOWN)
@@ -178,7 +209,7 @@ def test_a_snapshot_stands_in_only_for_a_url_that_has_sent_nothing_else(
         assert is_foreign(url) == (sent is OLD)
 
 
-def test_the_cooldown_holds_for_new_copies(guarded: GuardedHome) -> None:
+def test_the_cooldown_holds_for_new_copies(guarded: JudgedHome) -> None:
     guarded.join_team(cooldown=3 * DAY)
     assert faults(guarded, "lamp 2.0") == [Fault.COOLDOWN]
     assert faults(guarded, "lamp 3.0") == [Fault.UNCHECKED]
@@ -187,14 +218,14 @@ def test_the_cooldown_holds_for_new_copies(guarded: GuardedHome) -> None:
     assert faults(guarded, "lamp 2.0", may_be_own_build=True) == []
 
 
-def test_a_copy_of_unknown_age_does_not_pass_the_cooldown_silently(guarded: GuardedHome) -> None:
+def test_a_copy_of_unknown_age_does_not_pass_the_cooldown_silently(guarded: JudgedHome) -> None:
     guarded.join_team(cooldown=3 * DAY)
     guarded.put_page(replace(wheel("wick", "1.0"), upload_time=""))
     assert faults(guarded, "wick 1.0") == [Fault.UNCHECKED]
 
 
 def test_a_quarantine_holds_unless_the_copy_is_known_to_be_of_another_index(
-    guarded: GuardedHome,
+    guarded: JudgedHome,
 ) -> None:
     namesake = wheel("lamp", "1.0", size=9)
     guarded.put_page(namesake, index=EXTRA)
@@ -211,7 +242,7 @@ def test_a_quarantine_holds_unless_the_copy_is_known_to_be_of_another_index(
     assert faults(guarded, "lamp 1.0") == [Fault.BLOCKED]
 
 
-def test_after_a_quarantine_the_deleted_releases_stay_blocked(guarded: GuardedHome) -> None:
+def test_after_a_quarantine_the_deleted_releases_stay_blocked(guarded: JudgedHome) -> None:
     guarded.quarantine(OLD, wheel("lamp", "3.0"), ended_at=2)
     assert faults(guarded, "lamp 3.0") == [Fault.BLOCKED]
     assert faults(guarded, "lamp 1.0") == faults(guarded, "lamp 4.0") == []
@@ -229,7 +260,7 @@ def test_after_a_quarantine_the_deleted_releases_stay_blocked(guarded: GuardedHo
     ids=range(5),
 )
 def test_pip_gets_an_empty_cache_if_a_url_may_be_blocked(
-    guarded: GuardedHome,
+    guarded: JudgedHome,
     monkeypatch: pytest.MonkeyPatch,
     blocked: str,
     fragment: str,
@@ -237,11 +268,15 @@ def test_pip_gets_an_empty_cache_if_a_url_may_be_blocked(
 ) -> None:
     guarded.policy.add(entry(blocked))
     urls = [url_of(OLD) + fragment, f"{url_of(ACME)}#sha256={ACME.sha256}"]
-    run = Mock(command=ToolCommand(["pip", "install", *urls], guarded.home.root, {}), variables={})
-    monkeypatch.setattr(pip_cache, "NodeJudge", lambda judge: judge)
+    command, settings = (
+        ToolCommand(["pip", "install", *urls], guarded.home.root, {}),
+        guarded.policy.settings,
+    )
+    run = ToolRun(command, settings, NodeLink(settings, RUNNING, bool), True, (), {}, ProxyReport())
 
-    def start(judge: Any) -> bool:
-        with pip_cache.empty_cache_if_blocked(run, judge):
+    def start(judge: RulesJudge) -> bool:
+        monkeypatch.setattr(pip_cache, "NodeJudge", lambda _: judge)
+        with pip_cache.empty_cache_if_blocked(run, Admin(settings.home, RUNNING)):
             return "PIP_CACHE_DIR" in run.variables
 
     assert ask(guarded, start) == is_emptied
@@ -249,9 +284,11 @@ def test_pip_gets_an_empty_cache_if_a_url_may_be_blocked(
 
 @pytest.mark.parametrize("subject", ["lamp==1.0", OLD.sha256], ids=["release", "hash"])
 def test_uvs_cache_loses_what_the_rules_forbid_and_nothing_else(
-    guarded: GuardedHome, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, subject: str
+    guarded: JudgedHome, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, subject: str
 ) -> None:
-    monkeypatch.setattr(uv_cache, "public_index", lambda: Mock(files="public.example"))
+    monkeypatch.setattr(
+        uv_cache, "public_index", returning(public_index()._replace(files="public.example"))
+    )
     allowed = {
         "CACHEDIR.TAG": "Signature",
         "archive-v0/new/lamp-2.0.dist-info/METADATA": "",
@@ -286,7 +323,7 @@ def test_uvs_cache_loses_what_the_rules_forbid_and_nothing_else(
     ids=["new and blocked", "old and blocked", "new and young", "old and young"],
 )
 def test_a_command_fails_only_for_a_blocked_release_that_it_has_installed(
-    guarded: GuardedHome,
+    guarded: JudgedHome,
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
     capsys: pytest.CaptureFixture[str],
@@ -299,16 +336,17 @@ def test_a_command_fails_only_for_a_blocked_release_that_it_has_installed(
     guarded.join_team(cooldown=3 * DAY)
     guarded.policy.add(entry("lamp==1.0"))
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(checked_run, "NodeJudge", lambda judge: judge)
+    admin = Admin(tmp_path, RUNNING)
     info = tmp_path / "target" / f"lamp-{version}.dist-info"
     if not is_new:
         info.mkdir(parents=True)
     command = ToolCommand(["pip", "install", "--target", str(info.parent)], tmp_path, {})
-    run = checked_run.CheckedRun(command, [], Mock())
+    run = checked_run.CheckedRun(command, [], admin)
     info.mkdir(parents=True, exist_ok=True)
 
-    def judge_result(judge: Any) -> DpipError | None:
-        return run.judge_result(judge, tmp_path, [info.parent], (), ())
+    def judge_result(judge: RulesJudge) -> DpipError | None:
+        monkeypatch.setattr(checked_run, "NodeJudge", lambda _: judge)
+        return run.judge_result(admin, tmp_path, [info.parent], (), ())
 
     assert (ask(guarded, judge_result) is not None) == fails
     assert ("warning: installed in" in capsys.readouterr().err) == is_named

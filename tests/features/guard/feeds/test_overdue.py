@@ -12,11 +12,13 @@ from typing import Any
 from unittest.mock import patch
 
 import pytest
+from tests.cache.fakes import Clock
 from tests.clock import WallClock
 from tests.features.guard.records import record
 from tests.node.nodes import dpip, dpip_process, node, node_process
 from tests.servers.teams import versions
 from tests.simple.fixture_index import FixtureIndex, wheel
+from tests.stand_ins import returning
 
 from dpip.client import control
 from dpip.features.guard.copies.tool_runs import WARNINGS
@@ -36,7 +38,7 @@ def test_requests_wait_once_in_an_outage() -> None:
 
     async def waits_at(hour: float) -> int:
         fetches.clear()
-        with patch("time.time", return_value=hour * HOUR):
+        with patch("time.time", returning(hour * HOUR)):
             await asyncio.gather(feeds.wait(0), feeds.wait(0))
             feeds.note_attempt(was_awaited=False)
         return len(fetches)
@@ -50,18 +52,19 @@ def test_requests_wait_once_in_an_outage() -> None:
 
 @pytest.mark.parametrize("ending", ["succeeds", "fails", "hangs"])
 def test_a_fetch_begins_again_after_a_sleep(ending: str) -> None:
-    starts = []
+    starts, clock = [], Clock()
+    clock.time = HOUR
 
     async def fetch() -> None:
         starts.append(clock())
         if len(starts) == 1:
-            clock.return_value = 72 * HOUR
+            clock.time = 72 * HOUR
             if ending == "fails":
                 raise ConnectionResetError
             if ending == "hangs":
                 await asyncio.Event().wait()
 
-    with patch("time.time", return_value=HOUR) as clock:
+    with patch("time.time", clock):
         asyncio.run(restart_after_sleep(fetch))
     assert starts == [HOUR, 72 * HOUR]
 
@@ -70,7 +73,7 @@ def test_a_fetch_begins_again_after_a_sleep(ending: str) -> None:
 def test_an_offline_node_does_not_wait(tmp_path: Path) -> None:
     (tmp_path / "feed.json").write_text(json.dumps(record("MAL-1", "worm", "1.0")))
     variables: dict[str, Any] = {"DPIP_HOME": str(tmp_path), "DPIP_OSV_FEEDS": "feed.json"}
-    with patch("time.time", return_value=HOUR):
+    with patch("time.time", returning(HOUR)):
         assert dpip("rules", "osv", "update", **variables).returncode == 0
     with (
         patch.object(GuardService, "_load_feeds", lambda _: asyncio.Event().wait()),

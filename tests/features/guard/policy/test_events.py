@@ -2,20 +2,31 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from pathlib import Path
 from typing import Any
-from unittest.mock import Mock
 
 import pytest
 from msgspec.structs import replace
-from tests.features.guard.guarded_home import entry
+from tests.features.guard.guarded_home import GuardedHome, entry
+from tests.stand_ins import recorded_calls
 
 from dpip.features.guard.policy.events import SignedRuleEvents, rid_of, sign, verify
 from dpip.features.guard.rules import Action, RuleEntry, Subject
+from dpip.features.peers.events.rids import PypiSignedRule
+from koinode import Bundle, KnowledgeObject, NodeInterface
 from koinode.signing import PrivateKey, key_id
+from koinode.testing import Ring
 
 KEY, OTHER_KEY = PrivateKey.generate(), PrivateKey.generate()
 KEY_ID = key_id(KEY.public_text)
 BLOCK = entry("lamp", issuer=f"orn:koi-net.node:friend+{KEY_ID}", at=5)
+
+
+@pytest.fixture
+def node(tmp_path: Path) -> Iterator[NodeInterface]:
+    with Ring(1, tmp_path / "ring", rid_types=[PypiSignedRule]) as ring:
+        yield ring[0]
 
 
 @pytest.mark.parametrize(
@@ -43,27 +54,29 @@ def test_a_block_needs_the_signature_of_its_issuer_and_its_own_identifier() -> N
     ("at", "is_own", "is_taken"),
     [(6, False, True), (5, False, False), (4, False, False), (6, True, False)],
 )
-def test_a_replayed_message_lifts_no_block(at: float, is_own: bool, is_taken: bool) -> None:
-    policy, processor = Mock(), Mock()
-    processor.cache.read.return_value.contents = sign(BLOCK, KEY)
-    processor.identity.rid.id = KEY_ID if is_own else "other"
-    message = Mock(
-        rid=rid_of(BLOCK), contents=sign(replace(BLOCK, action=Action.UNBLOCK, at=at), KEY)
-    )
-    stop = SignedRuleEvents(policy, lambda _: False).receive(processor, message)
-    assert (policy.add.called, stop is None) == (is_taken, is_taken)
+def test_a_replayed_message_lifts_no_block(
+    guarded: GuardedHome, node: NodeInterface, at: float, is_own: bool, is_taken: bool
+) -> None:
+    key = node.identity.key if is_own else KEY
+    block = replace(BLOCK, issuer=str(key.node_rid("friend")))
+    node.cache.write(Bundle.generate(rid_of(block), sign(block, key)))
+    lifted = replace(block, action=Action.UNBLOCK, at=at)
+    message = KnowledgeObject(rid_of(block), contents=sign(lifted, key))
+    with recorded_calls(guarded.policy, "add") as added:
+        stop = SignedRuleEvents(guarded.policy, lambda _: False).receive(node.processor, message)
+    assert (bool(added), stop is None) == (is_taken, is_taken)
 
 
-def test_peers_hear_only_of_the_owners_blocks_of_public_names() -> None:
-    cache: dict[Any, Any] = {}
-    node = Mock(identity=Mock(rid=BLOCK.issuer, key=KEY), cache=Mock(read=cache.get))
-    node.processor.accept = lambda objects: cache.update({each.rid: each for each in objects})
-
+def test_peers_hear_only_of_the_owners_blocks_of_public_names(
+    guarded: GuardedHome, node: NodeInterface, monkeypatch: pytest.MonkeyPatch
+) -> None:
     def told(entries: list[RuleEntry], private: set[str]) -> list[RuleEntry | None]:
-        SignedRuleEvents(
-            Mock(rule_entries=entries), lambda subject: subject.name in private
-        ).publish(node)
-        return [verify(rid, each.contents) for rid, each in cache.items() if not rid.is_private]
+        monkeypatch.setattr(guarded.policy, "rule_entries", entries)
+        SignedRuleEvents(guarded.policy, lambda subject: subject.name in private).publish(node)
+        node.processor.flush_kobj_queue()
+        rids = [rid for rid in node.cache.list_rids() if isinstance(rid, PypiSignedRule)]
+        bundles = filter(None, (node.cache.read(rid) for rid in rids if not rid.is_private))
+        return [verify(bundle.rid, bundle.contents) for bundle in bundles]
 
     entries = [
         entry("lamp", at=5),
@@ -71,7 +84,7 @@ def test_peers_hear_only_of_the_owners_blocks_of_public_names() -> None:
         entry("wick", Action.ALLOW),
         entry("oil", issuer="team"),
     ]
-    public = replace(BLOCK, by="")
+    public = replace(BLOCK, by="", issuer=str(node.identity.rid))
     assert told(entries, {"acme"}) == [public]
     assert told(entries, set()) == [public], "the reason for a private name stays private"
     assert told([entry("lamp", at=6)], {"lamp"}) == [public]

@@ -9,7 +9,6 @@ from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
-from unittest.mock import Mock
 
 import pytest
 from tests.features.guard.guarded_home import (
@@ -25,6 +24,7 @@ from tests.features.guard.guarded_home import (
 from tests.features.guard.records import record
 from tests.simple.fixture_index import wheel
 
+from dpip.base.http.transport import Transport
 from dpip.features.guard.feeds import feeds
 from dpip.features.guard.feeds.advisories import copy_of, last_fetch
 from dpip.features.guard.policy.first_seen import first_seen
@@ -33,6 +33,7 @@ from dpip.features.guard.policy.policy import GuardPolicy
 from dpip.features.guard.rules import DAY, Action, ListedFile, NoticeKind, PackageBlocked
 from dpip.features.team.stored_rules import Teams
 from dpip.settings import Settings
+from dpip.simple.model import Project
 from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE
 from dpip.store.catalog.quarantine_keys import location_digest
 from dpip.store.catalog.records import PageRecord
@@ -268,10 +269,9 @@ def test_an_exception_for_upstream_is_none_for_a_routed_name(tmp_path: Path) -> 
         assert [home.guard.rules(name).cooldown for name in ("lamp", "wick")] == [0, 3 * DAY]
 
 
-def test_the_age_of_a_file_outlasts_the_catalog(tmp_path: Path) -> None:
-    emptied = Mock(
-        index_url="", arrivals=lambda _: {}, page_record=lambda name: PageRecord(name, 1.0)
-    )
+def test_the_age_of_a_file_outlasts_the_catalog(guarded: GuardedHome, tmp_path: Path) -> None:
+    emptied = guarded.catalog
+    emptied.put_page(PageRecord("lamp", 1.0), Project("lamp")).result()
     first = [ListedFile("old", OLD.sha256), ListedFile("hashed later", "url-1")]
     assert first_seen(tmp_path, emptied, "lamp", first) == {}
     later = [
@@ -323,7 +323,7 @@ def test_a_new_node_waits_until_it_has_each_feed(tmp_path: Path) -> None:
             with pytest.raises(TimeoutError):
                 asyncio.run(asyncio.wait_for(waiting, 0.01))
             path.write_text(json.dumps(record(f"MAL-{path.stem}", path.stem)))
-            feeds.update(home.home.root, str(path), Mock())
+            feeds.update(home.home.root, str(path), Transport())
             assert last_fetch(copy_of(home.home.root, str(path)))
         home.policy.reload()
         assert home.policy.with_malware() == {"desk", "lamp"}

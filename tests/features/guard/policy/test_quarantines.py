@@ -27,6 +27,7 @@ from tests.node.test_deleted_files import (
     uv_sync,
 )
 from tests.simple.fixture_index import FixtureIndex
+from tests.stand_ins import raising
 
 from dpip.base.errors import DiskFull
 from dpip.features.private.recovery import recover
@@ -242,7 +243,7 @@ def test_a_flood_neither_fills_the_state_nor_lifts_other_quarantines(tmp_path: P
 
 def test_it_applies_on_a_full_disk_and_is_saved_later(tmp_path: Path) -> None:
     with Databases(tmp_path) as databases:
-        with mock.patch.object(databases.state, "even_if_full", side_effect=DiskFull("full")):
+        with mock.patch.object(databases.state, "even_if_full", raising(DiskFull("full"))):
             add(databases, "upstream", "demo")
             databases.quarantines.reload()
         assert databases.quarantines.of_project("demo")

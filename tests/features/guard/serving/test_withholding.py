@@ -4,29 +4,43 @@ from __future__ import annotations
 
 import asyncio
 import time
+from collections.abc import Iterator
+from pathlib import Path
 from typing import Any
-from unittest.mock import AsyncMock, Mock
 
 import pytest
 from starlette.responses import Response
-from tests.features.guard.guarded_home import OLD, UPSTREAM, YOUNG, GuardedHome, entry, project_with
+from tests.features.guard.guarded_home import OLD, YOUNG, GuardedHome, entry, project_with
 from tests.features.guard.records import record
+from tests.ipfs.conformance.blockstore import fill
 from tests.node.access.asking import request
+from tests.node.built import built_node
+from tests.stand_ins import async_returning, raising
 
 from dpip.features.guard.rules import DAY, Action, ContentBlocked, PackageBlocked
 from dpip.features.guard.serving.files import BlockedContent, GuardedBlockstore, GuardedFiles
 from dpip.features.guard.serving.pages import WithheldFiles
 from dpip.features.guard.serving.release_rules import GuardRules
-from dpip.ipfs.blockstore import MemoryBlockstore
 from dpip.ipfs.cid import CID
+from dpip.ipfs.disk.archives import Archive, Archives
 from dpip.ipfs.errors import NotFound
 from dpip.ipfs.unixfs import children
 from dpip.ipfs.unixfs.importer import file_of
+from dpip.node.interfaces.rules import ReleaseRules
 from dpip.simple.page import Page, PageRequest
 from dpip.simple.server.file_responses import RequestedFile
+from dpip.store.archives.content_store import opened
 from dpip.store.catalog.digest_paths import DIGEST_KEY
 from dpip.store.catalog.file_records import to_records
 from dpip.store.catalog.records import ArchiveRecord
+
+SERVE = async_returning(Response())
+
+
+@pytest.fixture
+def archives(tmp_path: Path) -> Iterator[Archives]:
+    with opened(tmp_path) as archives:
+        yield archives
 
 
 def offered(home: GuardedHome, withheld: WithheldFiles) -> dict[str, bool]:
@@ -78,7 +92,7 @@ def test_a_block_stops_a_download_that_has_begun(guarded: GuardedHome) -> None:
         return Response(OLD.content)
 
     require_refusal(guarded, serve, OLD.sha256)
-    require_refusal(guarded, AsyncMock(return_value=Response()), OLD.sha256)
+    require_refusal(guarded, SERVE, OLD.sha256)
 
 
 @pytest.mark.parametrize("key", [f"url-{'0' * 60}", DIGEST_KEY + "0" * 64], ids=["url", "digest"])
@@ -95,15 +109,15 @@ def test_a_blocked_hash_stops_a_file_whose_hash_only_the_download_shows(
 
 @pytest.mark.parametrize("rule", ["hash", "release", "quarantine", "malware"])
 def test_the_gateway_withholds_a_blocked_file_by_each_of_its_addresses(
-    guarded: GuardedHome, rule: str
+    guarded: GuardedHome, archives: Archives, monkeypatch: pytest.MonkeyPatch, rule: str
 ) -> None:
-    whole, root, profile, recipe, other = (
-        CID.parse(f"f01551220{digest}")
-        for digest in (OLD.sha256, "1" * 64, "2" * 64, "3" * 64, YOUNG.sha256)
+    whole, root, profile, recipe, other = fill(
+        archives.store, [OLD.content, b"root", b"profile", b"recipe", YOUNG.content]
     )
-    archives = Mock(find={OLD.sha256: Mock(root=root, profile=profile, recipe=recipe)}.get)
+    archive = Archive(1, OLD.sha256, OLD.filename, 1, root, profile, recipe, used=0)
+    monkeypatch.setattr(archives, "find", {OLD.sha256: archive}.get)
     blocked = BlockedContent(guarded.guard, archives, lambda _: False)
-    blocks, gateway = GuardedBlockstore(Mock(), blocked), blocked.wrap(AsyncMock())
+    blocks, gateway = GuardedBlockstore(archives.store, blocked), blocked.wrap(SERVE)
 
     async def get(cid: CID) -> None:
         await gateway(request(path=f"/ipfs/{cid}"))
@@ -127,10 +141,10 @@ def test_the_gateway_withholds_a_blocked_file_by_each_of_its_addresses(
 
 
 def test_nothing_is_served_before_the_feeds_have_been_tried(
-    guarded: GuardedHome, monkeypatch: pytest.MonkeyPatch
+    guarded: GuardedHome, archives: Archives, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(guarded.policy, "wait_for_feeds", AsyncMock(side_effect=TimeoutError))
-    gateway: Any = BlockedContent(guarded.guard, Mock(), bool).wrap(AsyncMock())
+    monkeypatch.setattr(guarded.policy, "wait_for_feeds", raising(TimeoutError()))
+    gateway: Any = BlockedContent(guarded.guard, archives, bool).wrap(SERVE)
     with pytest.raises(TimeoutError):
         offered(guarded, WithheldFiles(guarded.guards))
     with pytest.raises(TimeoutError):
@@ -140,9 +154,9 @@ def test_nothing_is_served_before_the_feeds_have_been_tried(
 
 
 def test_a_chunk_of_a_blocked_file_is_served_only_as_part_of_a_good_one(
-    guarded: GuardedHome,
+    guarded: GuardedHome, archives: Archives
 ) -> None:
-    store = MemoryBlockstore()
+    store = archives.store
     bad, good = (
         file_of([b"shared", end], lambda x: store.put([x])).cid for end in (b"bad", b"good")
     )
@@ -151,8 +165,8 @@ def test_a_chunk_of_a_blocked_file_is_served_only_as_part_of_a_good_one(
         ArchiveRecord(OLD.sha256, OLD.filename, 1, str(bad), "", 1)
     ).result()
     guarded.policy.add(entry(OLD.sha256))
-    blocked = BlockedContent(guarded.guard, Mock(store=store, find=lambda _: None), lambda _: True)
-    gateway: Any = blocked.wrap(AsyncMock())
+    blocked = BlockedContent(guarded.guard, archives, lambda _: True)
+    gateway: Any = blocked.wrap(SERVE)
     asyncio.run(gateway(request()))
     blocks = GuardedBlockstore(store, blocked)
     assert list(filter(blocks.has, (bad, shared, own))) == []
@@ -176,18 +190,21 @@ def test_whoever_gets_a_file_in_cooldown_is_recorded_and_warned(
 ) -> None:
     guarded.join_team(cooldown=3 * DAY)
     guard, asking = guarded.guard, request(method=method)
-    files = GuardedFiles(AsyncMock(return_value=Response(b"", status)), guard, guard, by_url=False)
+    files = GuardedFiles(async_returning(Response(b"", status)), guard, guard, by_url=False)
     file = RequestedFile.of(asking, YOUNG.sha256, YOUNG.filename + suffix)
     response = asyncio.run(files.answer(asking, file))
     assert bool(guard.activity.downloads) == bool(guard.warnings) == is_recorded
     assert ("warning" in response.headers) == (is_recorded or method == "HEAD")
 
 
-def test_the_core_of_a_node_hears_of_a_block_in_each_way_that_it_asks(guarded: GuardedHome) -> None:
-    guarded.policy.add(entry("lamp==1.0"))
-    stored = Mock(state=guarded.state, quarantines=guarded.quarantines, catalog=guarded.catalog)
-    index = Mock(routes=guarded.routes, upstream=Mock(url=UPSTREAM))
-    rules = GuardRules(Mock(stored=stored, settings=guarded.policy.settings), index)
+@pytest.fixture
+def rules(guarded: GuardedHome) -> Iterator[ReleaseRules]:
+    with built_node(guarded.home.root) as node:
+        yield node.core.rules
+
+
+def test_the_core_of_a_node_hears_of_a_block_in_each_way_that_it_asks(rules: GuardRules) -> None:
+    rules.guards.main.policy.add(entry("lamp==1.0"))
     with pytest.raises(PackageBlocked):
         asyncio.run(rules.check_file(OLD.sha256, OLD.filename))
     with pytest.raises(PackageBlocked):

@@ -3,25 +3,36 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable
-from contextlib import nullcontext
+from collections.abc import Iterable, Iterator
 from typing import Any
-from unittest.mock import AsyncMock, Mock
 
 import pytest
+from tests.cache.fakes import FakeIndex
+from tests.cache.homes import Mirror, mirror
+from tests.node.built import built_node
+from tests.timeouts import patient
 
+from dpip.compose import CompleteNode
+from dpip.features.mirror.layer import MirrorLayer
 from dpip.features.published.following import snapshot_rules as rules
 from dpip.features.published.following.comparison import IndexComparison
 from dpip.features.published.following.fallback_files import fallback_files
-from dpip.features.published.following.layer import SnapshotFilter
+from dpip.features.published.following.followed import FollowedIndex
+from dpip.features.published.following.layer import FollowedLayer, SnapshotFilter
 from dpip.features.published.following.snapshot_pages import SnapshotPages
-from dpip.simple.client import Fetched
+from dpip.features.published.indexes import Subscription
+from dpip.features.published.keep import Replicator
+from dpip.ipfs.cid import CID
+from dpip.ipfs.disk import ArchiveBlockstore
+from dpip.settings import Settings
+from dpip.simple.client import Fetched, Range
 from dpip.simple.model import File, Project
 from dpip.simple.page import Page, PageRequest, Validators
 from dpip.simple.repository import ProjectNotFound, UpstreamUnavailable
 from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE
 from dpip.store.catalog.page_values import DecodedPage
 
+__all__ = ["mirror"]
 TRUE, FORGED = "a" * 64, "f" * 64
 
 
@@ -81,18 +92,46 @@ def test_the_files_of_a_removed_snapshot_leave_the_page() -> None:
     assert rules.without_removed(page, ()).files == LAMP.files
 
 
+class Snapshot(FollowedIndex):
+    """Offers `OFFERED` for every name, without reading a block."""
+
+    def __init__(self, mirror: Mirror) -> None:
+        self.catalog, blocks = mirror.catalog, ArchiveBlockstore(mirror.contents)
+        replicator = Replicator("", blocks, blocks, None, add_archives=False)
+        subscription = Subscription("", root=str(CID.of(b"root")))
+        super().__init__(
+            subscription, Settings(home=mirror.home, timeouts=patient()), blocks, replicator
+        )
+
+    async def fetch(self, name: str, known: Validators | None = None) -> Fetched:
+        return Fetched(Project("lamp", files=OFFERED), Validators())
+
+    async def read_range(self, url: str, offset: int, length: int) -> Range:
+        return Range(b"", 0, 0)
+
+
 @pytest.fixture
-def snapshot() -> Mock:
-    index = Mock(timeout=nullcontext, is_closed_for=AsyncMock(return_value=False))
-    index.fetch = AsyncMock(return_value=Fetched(Project("lamp", files=OFFERED), Validators()))
-    index.confirmed_copies.return_value = None
-    return index
+def snapshot(mirror: Mirror) -> Snapshot:
+    return Snapshot(mirror)
 
 
-def pages_with(snapshot: Mock, *answers: Fetched | Exception) -> SnapshotPages:
+@pytest.fixture(scope="module")
+def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[CompleteNode]:
+    with built_node(tmp_path_factory.mktemp("node")) as node:
+        yield node
+
+
+def pages_with(snapshot: Snapshot, *answers: Fetched | Exception) -> SnapshotPages:
     """Return the pages of a home that has stored nothing, and whose upstream gives `answers`."""
-    catalog = Mock(page_record=lambda _: None, stored_keys=lambda _: set())
-    return SnapshotPages([snapshot], Mock(fetch=AsyncMock(side_effect=answers)), catalog)
+    left = iter(answers)
+
+    class Upstream(FakeIndex):
+        async def fetch(self, name: str, known: Validators | None = None) -> Fetched:
+            if isinstance(answer := next(left), Exception):
+                raise answer
+            return answer
+
+    return SnapshotPages([snapshot], Upstream(), snapshot.catalog)
 
 
 def fetched_files(pages: SnapshotPages) -> list[str]:
@@ -111,20 +150,18 @@ def fetched_files(pages: SnapshotPages) -> list[str]:
     ],
 )
 def test_a_snapshot_only_fills_gaps(
-    snapshot: Mock, answer: Fetched | Exception, listed: list[str]
+    snapshot: Snapshot, answer: Fetched | Exception, listed: list[str]
 ) -> None:
     assert fetched_files(pages_with(snapshot, answer)) == listed
 
 
-def test_what_upstream_has_kept_out_stays_out_when_its_page_is_lost(snapshot: Mock) -> None:
+def test_what_upstream_has_kept_out_stays_out_when_its_page_is_lost(snapshot: Snapshot) -> None:
     pages = pages_with(snapshot, Fetched(LAMP, Validators()), UpstreamUnavailable("no network"))
     fetched_files(pages)
-    _, copies = snapshot.note_copies.call_args.args
-    snapshot.confirmed_copies.return_value = copies
     assert fetched_files(pages) == ["(lamp-3)", "(lamp-3+cpu)"]
 
 
-def test_an_outage_leaves_a_confirmed_page_as_it_is(snapshot: Mock) -> None:
+def test_an_outage_leaves_a_confirmed_page_as_it_is(snapshot: Snapshot) -> None:
     pages = pages_with(snapshot, Fetched(LAMP, Validators()), UpstreamUnavailable("no network"))
     first = asyncio.run(pages.fetch("lamp"))
     assert wheel("lamp-2-1").filename in first.left_out
@@ -140,26 +177,34 @@ def test_an_outage_leaves_a_confirmed_page_as_it_is(snapshot: Mock) -> None:
         *((case, []) for case in ("uv", "private", "extra index", "mirror", "rule", "quarantined")),
     ],
 )
-def test_single_requests_get_more(snapshot: Mock, case: str, added: list[str]) -> None:
-    layers = [Mock(hides_files=False), Mock(hides_files=case == "mirror")]
-    index = Mock(layers=layers, is_private=lambda _: case == "private")
-    in_force = AsyncMock(concern=lambda *_: case == "rule")
+def test_single_requests_get_more(
+    node: CompleteNode,
+    snapshot: Snapshot,
+    monkeypatch: pytest.MonkeyPatch,
+    case: str,
+    added: list[str],
+) -> None:
+    [followed] = [layer for layer in node.index.layers if isinstance(layer, FollowedLayer)]
+    monkeypatch.setattr(followed, "snapshots", pages_with(snapshot))
+    monkeypatch.setattr(MirrorLayer, "hides_files", case == "mirror")
+    monkeypatch.setattr(node.index, "is_private", lambda _: case == "private")
+    monkeypatch.setattr(node.core.rules, "concern", lambda *_: case == "rule")
     project = Project("lamp", files=LAMP.files, status=case if case == "quarantined" else "active")
     url = "https://extra.test/" if case == "extra index" else ""
     page = Page("lamp", DecodedPage(project, version=0), url, is_outage=case == "outage")
-    adding = SnapshotFilter(Mock(snapshots=pages_with(snapshot)), index, in_force)
+    adding = SnapshotFilter(followed, node.index, node.core.rules)
     page = asyncio.run(adding.apply(page, PageRequest("lamp", prefers_unyanked=case != "uv")))
     assert shown(page.content.project.files) == ["lamp-2", *added]
 
 
 @pytest.mark.parametrize(
     ("label", "source", "counts"),
-    [("root", DEFAULT_SOURCE, True), ("a name", DEFAULT_SOURCE, False), ("root", PRIVATE, False)],
+    [("", DEFAULT_SOURCE, True), ("a name", DEFAULT_SOURCE, False), ("", PRIVATE, False)],
 )
 def test_only_a_snapshot_stands_in_and_only_for_a_public_name(
-    snapshot: Mock, label: str, source: str, counts: bool
+    snapshot: Snapshot, label: str, source: str, counts: bool
 ) -> None:
-    snapshot.configure_mock(label=label, root=lambda: "root", read_range=AsyncMock())
+    snapshot.label = label or snapshot.label
     assert bool(asyncio.run(fallback_files([snapshot], source, {}, "lamp"))) == counts
 
 
