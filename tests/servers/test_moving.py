@@ -16,6 +16,7 @@ from tests.node.uploading import upload
 from tests.ports import free_port
 from tests.servers.postgres import PASSWORD, Postgres, sql
 from tests.servers.teams import ACME, ALONE, BAD_LAMP, LAMP, Team, download, get, versions
+from tests.stand_ins import raising
 
 from dpip.base.errors import DiskFull
 from dpip.store.archives.content_store import Limit, opened
@@ -164,7 +165,7 @@ def test_no_server_follows_a_database_made_from_an_old_copy(team: Team, postgres
 def test_a_migration_that_failed_after_its_commit_is_finished(
     blank: Team, postgres: Postgres
 ) -> None:
-    with patch("dpip.store.move_to_postgres._save_settings", side_effect=DiskFull("full")):
+    with patch("dpip.store.move_to_postgres._save_settings", raising(DiskFull("full"))):
         assert blank.attempt("first", "node", "migrate").returncode
     blank.run("first", "node", "migrate")
     assert blank.run("first", "config", "get", "archive_url", **ALONE) == blank.archive_url

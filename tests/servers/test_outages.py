@@ -15,6 +15,7 @@ from tests.node.uploading import upload
 from tests.servers.postgres import PASSWORD, Postgres, sql
 from tests.servers.teams import ACME, ALONE, BAD_LAMP, LAMP, Team, download, get, versions
 from tests.simple.fixture_index import wheel
+from tests.stand_ins import raising
 from tests.timeouts import expiring
 from tests.waiting import until
 
@@ -198,5 +199,5 @@ def test_without_the_bucket_the_metadata_of_an_upload_gets_503_too(team: Team) -
     """pip asks for it first, and nginx tries another server only after this status."""
     server = team.start("one")
     team.publish(server)
-    with patch.object(BucketArchives, "_errors", side_effect=RemoteStoreError(0, "timed out")):
+    with patch.object(BucketArchives, "_errors", raising(RemoteStoreError(0, "timed out"))):
         assert get(server, f"/files/{ACME.sha256}/{ACME.filename}.metadata")[0] == 503

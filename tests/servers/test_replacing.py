@@ -16,6 +16,7 @@ from tests.node.nodes import AnyNode, LocalNode, dpip, node
 from tests.servers.postgres import dump, restore
 from tests.servers.teams import ALONE, BAD_LAMP, LAMP, Team, download, get, versions
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
+from tests.stand_ins import returning
 from tests.timeouts import expiring
 from tests.waiting import until
 
@@ -492,8 +493,8 @@ def test_what_stays_with_one_server_says_so(team: Team) -> None:
 def test_a_new_container_with_the_same_volume_is_the_same_server(team: Team) -> None:
     # The first cannot take itself off the list, as when it is killed.
     with (
-        patch("socket.gethostname", return_value="3f9c1a"),
-        patch("dpip.store.state.postgres.servers.remove"),
+        patch("socket.gethostname", lambda: "3f9c1a"),
+        patch("dpip.store.state.postgres.servers.remove", returning(None)),
     ):
         earlier = team.start("one")
         earlier.run_tasks("watermark")

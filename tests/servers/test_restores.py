@@ -31,6 +31,7 @@ from tests.servers.postgres import (
 )
 from tests.servers.teams import ACME, ALONE, BAD_LAMP, Team, download, get, versions
 from tests.simple.fixture_index import wheel
+from tests.stand_ins import raising, recorded_calls, returning
 from tests.timeouts import expiring
 from tests.waiting import until
 
@@ -399,11 +400,11 @@ def test_names_that_were_given_back(team: Team, dumped: str) -> None:
 def test_a_start_reads_no_names_unless_the_database_is_behind(team: Team) -> None:
     with_rules(team).stop()
     with (
-        patch.object(Markers, "find", autospec=True, side_effect=Markers.find) as find,
-        patch.object(Markers, "read", side_effect=AssertionError),
+        recorded_calls(Markers, "find") as searches,
+        patch.object(Markers, "read", raising(AssertionError())),
     ):
         assert keeps_the_rules(team.start("new"))
-    assert find.call_count == len(markers(team)) == 1
+    assert len(searches) == len(markers(team)) == 1
 
 
 # The marker
@@ -413,7 +414,7 @@ def test_a_start_reads_no_names_unless_the_database_is_behind(team: Team) -> Non
 @pytest.mark.parametrize("cause", ["an earlier release", "a crash after the commit"])
 def test_a_missing_marker_is_written(team: Team, cause: str) -> None:
     path, other = dump_of(team), team.start("other")
-    with patch.object(RestoreDetector, "update", return_value=True):
+    with patch.object(RestoreDetector, "update", returning(True)):
         with_rules(team).stop()
     if cause == "an earlier release":
         other.stop()
@@ -428,7 +429,7 @@ def test_a_missing_marker_is_written(team: Team, cause: str) -> None:
 def test_an_upload_is_acknowledged_only_with_its_marker(team: Team) -> None:
     secret = team.run("first", "private", "token", "add", "ci", "--project=acme")
     path, server = dump_of(team), team.start("one")
-    with patch.object(Markers, "write", side_effect=RemoteStoreError(0, "timed out")):
+    with patch.object(Markers, "write", raising(RemoteStoreError(0, "timed out"))):
         assert upload(server, secret, ACME)[0] == 503
     assert upload(server, secret, ACME)[0] == 200
     server.stop()
@@ -504,7 +505,7 @@ def test_a_restore_is_noticed_when_the_bucket_is_back(team: Team) -> None:
     path = dump_of(team)
     with_rules(team).stop()
     restore(team.database_url, path, "--clean")
-    with patch.object(Markers, "find", side_effect=RemoteStoreError(0, "timed out")):
+    with patch.object(Markers, "find", raising(RemoteStoreError(0, "timed out"))):
         new = team.start("new")
         assert team.json("new", "status")["status"] == "degraded"
     new.run_tasks("marker")

@@ -5,13 +5,13 @@ from __future__ import annotations
 import asyncio
 import json
 from collections.abc import Iterator
-from unittest.mock import patch
 
 import psycopg
 import pytest
 from tests.features.identity.company import ALICE, TOOL, Company, may_read, post
 from tests.servers.postgres import Postgres, dump, restore
 from tests.servers.teams import Team, download, get, versions
+from tests.stand_ins import recorded_calls
 
 from dpip.features.identity.server.tokens import IdentityTokens
 from dpip.simple.upload import token_digest
@@ -60,9 +60,9 @@ def test_hundreds_of_made_up_tokens_take_one_query(company: Company) -> None:
     async def check_all() -> None:
         await asyncio.gather(*map(tokens.refresh, digests))
 
-    with patch.object(tokens, "_read", wraps=tokens._read) as query:
+    with recorded_calls(tokens, "_read") as queries:
         asyncio.run(check_all())
-    assert query.call_count == 2
+    assert len(queries) == 2
     assert list(filter(tokens.permissions, digests)) == [real]
 
 

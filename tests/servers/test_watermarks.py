@@ -5,6 +5,7 @@ The idle server of these tests fetches changes only for a request, or when the t
 
 from __future__ import annotations
 
+import sys
 import threading
 import time
 from collections.abc import Callable
@@ -20,12 +21,13 @@ from tests.node.uploading import upload
 from tests.servers.postgres import Postgres, sql
 from tests.servers.teams import ACME, BAD_LAMP, Team, download, versions
 from tests.simple.fixture_index import FixtureIndex, wheel
+from tests.stand_ins import recorded_calls
 from tests.timeouts import expiring
 from tests.waiting import until
 
 from dpip.node.shared_state.team_database import QUICK_ATTEMPTS, SLOW_ATTEMPT_ROUNDS
 from dpip.store.state.postgres import watermarks
-from dpip.store.state.postgres.database import POLL_INTERVAL
+from dpip.store.state.postgres.database import POLL_INTERVAL, TeamDatabase
 from dpip.store.state.state import State
 
 pytestmark = pytest.mark.process
@@ -168,11 +170,12 @@ def test_a_change_fails_if_a_failover_loses_it_while_the_writer_waits(
     real_sleep = time.sleep
 
     def fail_over_meanwhile(seconds: float) -> None:
-        if seconds == POLL_INTERVAL and replicas:
+        is_writer = sys._getframe(1).f_globals["__name__"] == TeamDatabase.__module__
+        if is_writer and seconds == POLL_INTERVAL and replicas:
             postgres.replace(team.database_url, replicas.pop())
         real_sleep(seconds)
 
-    with patch("dpip.store.state.postgres.database.time", wraps=time, sleep=fail_over_meanwhile):
+    with patch("time.sleep", fail_over_meanwhile):
         argv = ("block", "lamp==2.0", "--why", "steals keys")
         done = team.attempt("admin", *argv, **expiring(silent_server=0.5))
     assert "has lost this change" in done.stderr
@@ -228,10 +231,10 @@ def test_a_server_that_cannot_write_says_so_once_and_tries_rarely(
     name = team.database_url.rpartition("/")[2]
     sql(team.database_url, f"ALTER DATABASE {name} SET default_transaction_read_only = on")
     idle = idle_server(team)
-    with patch.object(watermarks, "write", wraps=watermarks.write) as write:
+    with recorded_calls(watermarks, "write") as writes:
         for _ in range(SLOW_ATTEMPT_ROUNDS + 1):
             idle.run_tasks("watermark")
-    assert write.call_count == QUICK_ATTEMPTS + 1
+    assert len(writes) == QUICK_ATTEMPTS + 1
     assert caplog.text.count("cannot write to the database") == 1
 
 

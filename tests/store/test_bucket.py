@@ -6,13 +6,13 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from pathlib import Path
-from unittest import mock
 
 import pytest
 from tests.ipfs.archive.made import wheel
 from tests.ipfs.conformance.archive_store import DATA, NAME, SHA256, ArchiveStoreConformance, put
 from tests.ipfs.s3 import S3Server, s3_server
 from tests.ipfs.stores import leaf_cids
+from tests.stand_ins import recorded_calls
 
 from dpip.ipfs.archive.store import ArchiveStore, RemoteStoreError
 from dpip.ipfs.disk import leaves
@@ -73,9 +73,9 @@ def test_leaves_of_an_archive_share_requests(
     with closing(DiskBlockstore(tmp_path / "blocks")) as store:
         archives = Archives(store, files)
         cids = list(leaf_cids(archives, archives.add(put(files, content).sha256)))
-        monkeypatch.setattr(files, "_bucket", bucket := mock.Mock(wraps=connect(url)))
-        assert b"".join(map(leaves.ArchiveBlockstore(archives).get, cids)) == content
-    assert bucket.get.call_count < 10 < len(cids)
+        with recorded_calls(type(files._bucket), "get") as requests:
+            assert b"".join(map(leaves.ArchiveBlockstore(archives).get, cids)) == content
+    assert 0 < len(requests) < 10 < len(cids)
 
 
 def test_missing_bucket_is_an_outage(server: S3Server, tmp_path: Path) -> None:

@@ -6,16 +6,18 @@ import dataclasses
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
-from unittest.mock import Mock
 
 import pytest
 from msgspec.structs import replace
 from tests.features.guard.guarded_home import EXTRA, OLD, UPSTREAM, YOUNG, GuardedHome, project_with
 from tests.simple.fixture_index import wheel
+from tests.stand_ins import raising
 
 from dpip.base.errors import DiskFull
 from dpip.cache.pages.quarantines import update_quarantine
+from dpip.simple.client import Fetched
 from dpip.simple.model import Project
+from dpip.simple.page import Validators
 from dpip.store.catalog.records import PageRecord
 from dpip.store.catalog.tombstones import YANK_REASON
 from dpip.store.quarantine import Quarantine, QuarantinedFile, with_report_of_team
@@ -88,14 +90,14 @@ def test_which_page_ends_a_quarantine(
             home.catalog,
             PageRecord("lamp", 10, status="quarantined", origin=UPSTREAM),
             closed,
-            Mock(decoded=closed, stale=False),
+            Fetched(closed, Validators(), decoded=closed),
         )
         later = dataclasses.replace(project_with(OLD), **{"last_serial": 6, **page})
         update_quarantine(
             home.catalog,
             PageRecord("lamp", 20, origin=UPSTREAM)._replace(**record),
             later,
-            Mock(decoded=later, stale=is_stale),
+            Fetched(later, Validators(), decoded=later, stale=is_stale),
         )
         (saved,) = Quarantines(home.state).in_force
         assert saved.is_active == (still_refused is None)
@@ -112,7 +114,7 @@ def test_a_quarantine_holds_on_a_full_disk_and_is_saved_later(
         home.quarantine(wheel("wick", "1"))
         home.quarantine(OLD, index=EXTRA)
         with monkeypatch.context() as patch:
-            patch.setattr(home.state, "even_if_full", Mock(side_effect=DiskFull("no space")))
+            patch.setattr(home.state, "even_if_full", raising(DiskFull("no space")))
             home.quarantine(OLD)
             home.quarantines.reload()
             assert home.refuses(OLD)
@@ -138,7 +140,7 @@ def is_active_after(
 ) -> bool:
     """Receive a page. It differs from that `of_index` where a followed index has changed it."""
     record = PageRecord("lamp", 10, status=page.status, origin=UPSTREAM, sender=sender)
-    update_quarantine(home.catalog, record, page, Mock(decoded=of_index, stale=False))
+    update_quarantine(home.catalog, record, page, Fetched(page, Validators(), decoded=of_index))
     return any(each.is_active for each in home.quarantines.of_project("lamp"))
 
 

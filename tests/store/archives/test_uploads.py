@@ -9,7 +9,6 @@ import shutil
 import urllib.request
 from collections.abc import Callable
 from pathlib import Path
-from unittest.mock import patch
 
 import pytest
 from tests.contract.make_home import fetch
@@ -17,6 +16,7 @@ from tests.ipfs.s3 import s3_server
 from tests.node.nodes import dpip, node
 from tests.node.uploading import token, upload
 from tests.simple.fixture_index import wheel
+from tests.stand_ins import recorded_calls
 from tests.store.homes import ACME, add_to_cache, add_uploads, erase_page_with, file_of, flip_a_bit
 
 from dpip.ipfs import disk
@@ -75,11 +75,11 @@ def test_unlisted_uploads_are_found_without_opening_the_listed_ones(home: Path) 
     (home / "state.db").write_bytes(older)
     with (
         Databases(home) as databases,
-        patch.object(LocalArchives, "find", autospec=True, side_effect=LocalArchives.find) as find,
+        recorded_calls(LocalArchives, "find") as searches,
     ):
         unlisted = open_local_uploads(databases.home).unlisted(databases.state)
     assert [file.filename for file in unlisted] == [tool.filename]
-    assert find.call_count == 1
+    assert len(searches) == 1
 
 
 def test_a_refused_upload_leaves_no_file(home: Path) -> None:

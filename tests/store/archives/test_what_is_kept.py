@@ -5,7 +5,6 @@ from __future__ import annotations
 import shutil
 import time
 from pathlib import Path
-from unittest.mock import Mock
 
 import msgspec
 import pytest
@@ -16,6 +15,7 @@ from tests.store.homes import add_to_cache, add_uploads
 from tests.systems import needs_symlinks
 
 from dpip.home import Home
+from dpip.ipfs.disk import Archives
 from dpip.simple.model import File, Project
 from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store.archives.content_store import Limit, opened
@@ -27,8 +27,9 @@ from dpip.store.archives.pinned_content import (
     add_origin,
     origins_of,
 )
-from dpip.store.archives.team_bucket import TeamUploadStore
+from dpip.store.archives.team_bucket import PinnedObjects, TeamBucket, TeamUploadStore
 from dpip.store.archives.team_pins import TeamPins
+from dpip.store.bucket import BucketArchives
 from dpip.store.catalog.file_records import to_records
 from dpip.store.catalog.records import ArchiveRecord, PageRecord
 from dpip.store.catalog.tombstones import FORMER_SOURCE, NEVER_LISTED, Reason, vouched_mark
@@ -36,6 +37,15 @@ from dpip.store.databases import Databases
 from dpip.store.state.prefetched import keep_prefetched, prefetched_names
 from dpip.store.state.restores import note_restore
 from dpip.store.state.sql import insert_into
+
+
+def team_pins(databases: Databases, archives: Archives, hidden: list[str]) -> TeamPins:
+    """Return pins whose bucket is never asked. They add the hashes of private files to `hidden`."""
+    home, bucket = databases.home, (databases.home.archives, "s3://bucket")
+    uploads = TeamUploadStore(
+        home, TeamBucket(*bucket), BucketArchives(*bucket), PinnedObjects(*bucket)
+    )
+    return TeamPins(databases, archives, uploads, OwnerFiles(home.root), hidden.extend)
 
 
 @pytest.mark.parametrize(
@@ -91,8 +101,9 @@ def test_the_record_of_an_upload_is_never_forgotten(tmp_path: Path) -> None:
 def test_a_bucket_keeps_the_files_of_a_removed_pin_for_a_week(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_restored: bool
 ) -> None:
-    uploads = Mock(TeamUploadStore, pinned=Mock(), cache=Mock())
-    with Databases(tmp_path) as databases:
+    spared: list[set[str]] = []
+    monkeypatch.setattr(PinnedObjects, "remove_unused", lambda _, used, _time: spared.append(used))
+    with Databases(tmp_path) as databases, opened(tmp_path) as archives:
         monkeypatch.setattr(databases.state, "require_database", lambda: None)
         for name, days, is_withdrawn in (("held", 8, 0), ("recent", 6, 1), ("old", 8, 1)):
             body = msgspec.json.encode(
@@ -103,8 +114,7 @@ def test_a_bucket_keeps_the_files_of_a_removed_pin_for_a_week(
                 statement, name, name, time.time() - days * 86400, is_withdrawn, body
             )
         note_restore(databases.state, None, had_members=is_restored)
-        TeamPins(databases, Mock(), uploads, OwnerFiles(tmp_path)).remove_unused()
-    spared = [call.args[0] for call in uploads.pinned.remove_unused.call_args_list]
+        team_pins(databases, archives, []).remove_unused()
     assert spared == ([] if is_restored else [{"held", "held blocks", "recent", "recent blocks"}])
 
 
@@ -160,16 +170,9 @@ def test_pinned_files_have_the_same_audience_on_each_server(
         PinnedFile("readers", "", 1, is_for_readers=True),
     )
     hidden_at_once: list[str] = []
-    with Databases(tmp_path) as databases, opened(tmp_path):
+    with Databases(tmp_path) as databases, opened(tmp_path) as archives:
         databases.home.archives.mkdir(exist_ok=True)
-        uploads = Mock(TeamUploadStore, pinned=Mock(), cache=Mock())
-        pins = TeamPins(
-            databases,
-            Mock(has=lambda *_: False),
-            uploads,
-            OwnerFiles(tmp_path),
-            hidden_at_once.extend,
-        )
+        pins = team_pins(databases, archives, hidden_at_once)
         pins._mark_audience(PinnedContent(files, has_needed_credentials=has_needed_credentials))
     assert (list(OwnerFiles(tmp_path)), list(ReaderFiles(tmp_path)), hidden_at_once) == (
         ["owner"],

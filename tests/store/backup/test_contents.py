@@ -5,9 +5,9 @@ from __future__ import annotations
 from contextlib import closing, nullcontext
 from pathlib import Path
 from typing import Any
-from unittest.mock import Mock
 
 import pytest
+from tests.stand_ins import raising, returning
 from tests.store.backup.packing import pack_with_manifest
 from tests.store.homes import ACME, LAMP, add_to_cache, add_uploads, file_of
 from tests.systems import needs_symlinks, not_on_windows
@@ -15,7 +15,9 @@ from tests.systems import needs_symlinks, not_on_windows
 from dpip.base.errors import DpipError
 from dpip.base.system.locks import try_lock
 from dpip.home import Home
+from dpip.ipfs.archive import StoredArchive
 from dpip.store.archives.content_store import open_archives
+from dpip.store.archives.team_pins import PinFailure, TeamPins
 from dpip.store.backup import (
     BackupDamaged,
     BackupFailed,
@@ -76,7 +78,7 @@ def test_an_unreadable_file_is_left_out_only_if_it_can_be_fetched_again(
 ) -> None:
     home = home_with(tmp_path, folder / "file")
     (home / "notes").unlink()
-    monkeypatch.setattr(writing, "open_shared", Mock(side_effect=PermissionError(13, "denied")))
+    monkeypatch.setattr(writing, "open_shared", raising(PermissionError(13, "denied")))
     if folder == Home.keys:
         with pytest.raises(BackupFailed, match="cannot read"):
             backup(home, tmp_path / "backup.tar")
@@ -225,14 +227,20 @@ def test_a_backup_is_read_again_before_it_gets_its_name(
 def test_the_backup_of_a_server_has_the_teams_pins_or_replaces_nothing(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    add_to_cache(tmp_path / "bucket", LAMP)
-    pins = Mock(files=lambda: list(open_archives(tmp_path / "bucket")))
-    pins.fetch.return_value = ["the bucket has lost another pin"]
+    class Pins(TeamPins):
+        def __init__(self) -> None:
+            add_to_cache(tmp_path / "bucket", LAMP)
+
+        def files(self) -> list[StoredArchive]:
+            return list(open_archives(tmp_path / "bucket"))
+
+        def fetch(self, *_: object, **__: object) -> list[PinFailure]:
+            return [PinFailure(None, DpipError("the bucket has lost another pin"))]
+
+    pins, checks = Pins(), iter([returning(None)] * 2 + [raising(DpipError("outdated"))])
     monkeypatch.setattr("dpip.store.archives.team_pins.open_team_pins", lambda _: nullcontext(pins))
     monkeypatch.setattr(writing, "role_of", lambda _: Role.SERVER)
-    monkeypatch.setattr(
-        State, "require_good_copy", Mock(side_effect=[None, None, DpipError("outdated")])
-    )
+    monkeypatch.setattr(State, "require_good_copy", lambda _: next(checks)())
     home, target = home_with(tmp_path), tmp_path / "backup.tar"
     target.touch()  # as by mktemp
     assert any(name.endswith(LAMP.filename) for name in backup(home, target).files)

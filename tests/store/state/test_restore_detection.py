@@ -6,12 +6,12 @@ import contextlib
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
-from unittest.mock import Mock
 
 import msgspec
 import pytest
 from tests.features.guard.guarded_home import EXTRA, OLD, GuardedHome, entry
 from tests.features.private.test_packages import upload
+from tests.stand_ins import raising, recorded_calls
 
 from dpip.base.errors import DpipError
 from dpip.features.private.packages import PrivatePackages
@@ -21,7 +21,8 @@ from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store.state import owner_log
 from dpip.store.state.owner_log import Step
 from dpip.store.state.postgres import restore_detection
-from dpip.store.state.postgres.markers import Marker
+from dpip.store.state.postgres.markers import Marker, Markers
+from dpip.store.state.postgres.model import Position
 from dpip.store.state.postgres.restore_detection import (
     RestoreDetector,
     is_waiting_since,
@@ -29,21 +30,35 @@ from dpip.store.state.postgres.restore_detection import (
 )
 
 
-def marker(number: int, **fields: Any) -> Mock:
-    usual = {
-        "change_number": number,
-        "change_id": f"change {number}",
-        "database_id": "ours",
-        "created": 5,
-        "rows": 10,
-    }
-    return Mock(Marker, **usual | fields)
+def marker(number: int, **fields: Any) -> Marker:
+    return Marker(5000, "ours", number, f"change {number}", rows=10)._replace(**fields)
+
+
+def position(number: int) -> Position:
+    return Position("ours", created=5, change_number=number, change_id=f"change {number}")
+
+
+class Bucket(Markers):
+    def __init__(self) -> None:
+        self.contents: dict[Marker, bytes] = {}
+
+    def find(self) -> list[Marker]:
+        return list(self.contents)
+
+    def read(self, marker: Marker) -> bytes | None:
+        return self.contents.get(marker)
+
+    def write(self, marker: Marker, content: bytes) -> None:
+        self.contents[marker] = content
+
+    def delete(self, marker: Marker) -> None:
+        del self.contents[marker]
 
 
 class Server(GuardedHome):
     def __init__(self, home: Path) -> None:
         super().__init__(home)
-        self.bucket, self.position = Mock(), marker(2)
+        self.bucket, self.position = Bucket(), position(2)
         self.detector = RestoreDetector(self.bucket, self.snapshot, self.state.transaction)
         self.state.write(
             "CREATE TABLE dpip_changes AS SELECT 2 AS change_number, 'change 2' AS change_id"
@@ -58,16 +73,15 @@ class Server(GuardedHome):
             yield database, self.position
 
     def compare_with(
-        self, found: Mock, summary: bytes = b'{"issued_at": 9, "routes": {}, "made_public": {}}'
+        self, found: Marker, summary: bytes = b'{"issued_at": 9, "routes": {}, "made_public": {}}'
     ) -> recovery.Recovery | None:
-        self.bucket.configure_mock(find=Mock(side_effect=[[found]] * 2), read=lambda _: summary)
+        self.bucket.contents = {found: summary}
         assert self.detector.update()
         return recovery.pending(self.state)
 
 
 @pytest.fixture
 def server(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Server]:
-    monkeypatch.setattr(Marker, "of", lambda position, _: position)
     monkeypatch.setattr(restore_detection, "count_rows", lambda _: 10)
     with Server(tmp_path / "restored") as server:
         yield server
@@ -82,14 +96,16 @@ def server(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Server]:
         pytest.param(marker(7, database_id="former"), False, id="copied"),
         pytest.param(marker(8, database_id="former"), True, id="after the copy"),
         pytest.param(marker(1, database_id="unknown"), True, id="an earlier database"),
-        pytest.param(marker(8, database_id="drill", created=6), False, id="a later database"),
+        pytest.param(marker(8, database_id="drill", created=6000), False, id="a later database"),
     ],
 )
-def test_which_markers_prove_a_loss(server: Server, found: Mock, is_loss: bool) -> None:
+def test_which_markers_prove_a_loss(server: Server, found: Marker, is_loss: bool) -> None:
     pending = server.compare_with(found)
     assert bool(pending and pending.is_waiting) == is_loss
-    assert server.bucket.write.called
-    assert server.bucket.delete.called == (found.database_id != "drill")
+    assert set(server.bucket.find()) == {
+        marker(2),
+        found if found.database_id == "drill" else marker(2),
+    }
 
 
 def test_a_database_that_lacks_rows_is_refused(server: Server) -> None:
@@ -106,9 +122,9 @@ def test_a_damaged_marker_still_stops_the_server(server: Server, summary: bytes)
     assert "is damaged" in pending.to_repeat[0]
 
 
-@pytest.mark.parametrize("found", [marker(3), marker(3, database_id="drill", created=6)])
+@pytest.mark.parametrize("found", [marker(3), marker(3, database_id="drill", created=6000)])
 def test_lost_names_and_quarantines_come_back_and_the_rest_is_listed(
-    server: Server, tmp_path: Path, found: Mock
+    server: Server, tmp_path: Path, found: Marker
 ) -> None:
     token, _ = PrivatePackages(server.state).add_token("leaked", None, "")
     with GuardedHome(tmp_path / "lost") as lost:
@@ -139,42 +155,43 @@ def test_each_further_restore_is_noticed(server: Server) -> None:
 
 
 def test_the_current_marker_stays_until_the_next_change(server: Server) -> None:
-    first = server.position
-    server.compare_with(first)
-    assert not server.bucket.delete.called
-    server.position = marker(3)
-    server.compare_with(first)
-    assert [call.args[0] for call in server.bucket.write.call_args_list] == [server.position]
-    server.bucket.delete.assert_called_once_with(first)
+    server.compare_with(marker(2), b"as it was")
+    assert server.bucket.contents == {marker(2): b"as it was"}
+    server.position = position(3)
+    server.compare_with(marker(2))
+    assert server.bucket.find() == [marker(3)]
 
 
-def test_a_thorough_check_counts_the_rows_again(server: Server) -> None:
-    counted = server.position
-    server.bucket.find.return_value = [counted]
-    server.detector.update()
-    server.position = marker(2, rows=9)
+def test_a_thorough_check_counts_the_rows_again(
+    server: Server, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    server.compare_with(marker(2))
+    monkeypatch.setattr(restore_detection, "count_rows", lambda _: 9)
     assert server.detector.update()
     with pytest.raises(DpipError, match="fewer rows"):
         server.detector.update(is_thorough=True)
 
 
 def test_one_marker_of_several_shows_that_rows_are_missing(server: Server) -> None:
-    server.bucket.find.return_value = [marker(1), marker(2, rows=11)]
+    server.bucket.contents = {marker(1): b"", marker(2, rows=11): b""}
     assert server.detector.knows_of_more_rows(marker(2))
 
 
-def test_a_bucket_that_is_down_delays_one_change_and_condemns_no_copy(server: Server) -> None:
-    server.bucket.find.side_effect = RemoteStoreError("down")
-    server.detector.update_unless_down()
-    server.detector.update_unless_down()
-    assert server.bucket.find.call_count == 1
+def test_a_bucket_that_is_down_delays_one_change_and_condemns_no_copy(
+    server: Server, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(server.bucket, "find", raising(RemoteStoreError("down")))
+    with recorded_calls(server.bucket, "find") as searches:
+        server.detector.update_unless_down()
+        server.detector.update_unless_down()
+    assert len(searches) == 1
     assert not server.detector.update()
     assert not server.detector.knows_of_more_rows(marker(2))
 
 
 def test_a_loss_is_recorded_once_and_only_in_the_database_that_was_compared(server: Server) -> None:
     for compared, lost in ((2, 3), (2, 3), (1, 4)):
-        assert server.detector.merge(marker(compared), marker(lost), None, is_loss=True)
+        assert server.detector.merge(position(compared), marker(lost), None, is_loss=True)
     assert [each.subject for each in server.state.logged(Step.RESTORE)] == ["change 3"]
 
 

@@ -3,20 +3,25 @@
 from __future__ import annotations
 
 import asyncio
+import io
 from contextlib import closing
 from pathlib import Path
-from unittest.mock import Mock
 
 import pytest
 from tests.features.guard.guarded_home import EXTRA, GuardedHome
 from tests.simple.fixture_index import wheel
+from tests.stand_ins import returning
 from tests.store.homes import ACME, add_uploads
 
 from dpip.features.private.recovery import recover, reserve_unlisted_names
 from dpip.home import Home
+from dpip.ipfs.archive import StoredArchive
 from dpip.node.health.forgotten_database import ForgottenDatabase
 from dpip.settings import Settings
 from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE
+from dpip.store.archives.content_store import open_uploads
+from dpip.store.archives.team_bucket import TeamBucket
+from dpip.store.archives.uploads import UploadStore
 from dpip.store.state.notes import Note, Notes
 from dpip.store.state.postgres import watermarks
 from dpip.store.state.postgres.model import WrongDatabase
@@ -33,15 +38,18 @@ from dpip.store.state.state import State, StateLost
     ],
 )
 def test_an_unlisted_upload_reserves_its_name_unless_the_owner_has_decided_since(
-    tmp_path: Path, route: str, is_upload_later: bool, source: str
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, route: str, is_upload_later: bool, source: str
 ) -> None:
     files = [
-        Mock(filename=name, modified=2**40 if is_upload_later else 1)
+        StoredArchive(
+            ACME.sha256, name, 1, modified=2**40 if is_upload_later else 1, open=io.BytesIO
+        )
         for name in (ACME.filename, "notes")
     ]
+    monkeypatch.setattr(UploadStore, "unlisted", returning(files))
     with closing(State(tmp_path)) as state:
         state.set_route("acme", route)
-        assert reserve_unlisted_names(state, Mock(unlisted=lambda _: files)) == (source == PRIVATE)
+        assert reserve_unlisted_names(state, open_uploads(tmp_path)) == (source == PRIVATE)
         assert state.routes() == {"acme": source}
 
 
@@ -73,11 +81,10 @@ def test_half_a_restore_or_a_copy_of_a_database_is_not_recovered(
 def test_a_node_with_the_bucket_of_a_team_needs_its_database(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    bucket = Mock(team_id=lambda: None)
-    monkeypatch.setattr("dpip.node.health.forgotten_database.open_team_bucket", lambda _: bucket)
+    monkeypatch.setattr(TeamBucket, "team_id", lambda _: None)
     settings = Settings(home=tmp_path, archive_url="s3://bucket")
     running = ForgottenDatabase(settings)
-    bucket.team_id = lambda: "team"
+    monkeypatch.setattr(TeamBucket, "team_id", lambda _: "team")
     running.check()
     with pytest.raises(WrongDatabase):
         asyncio.run(running.refuse_packages())

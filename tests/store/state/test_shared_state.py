@@ -17,6 +17,7 @@ from unittest.mock import patch
 
 import pytest
 from tests.contract.test_upgrades import old_home
+from tests.stand_ins import raising, recorded_calls
 
 from dpip.base import output
 from dpip.base.errors import HomeNotWritable, OnAnotherMachine
@@ -96,9 +97,9 @@ def test_a_secondary_keeps_its_prefetched_files_beside_those_of_the_primary(prim
 
 def test_a_secondary_opens_no_database_of_a_primary_with_an_older_format(tmp_path: Path) -> None:
     primary = old_home(7, tmp_path / "primary")
-    with patch("sqlite3.connect", wraps=sqlite3.connect) as connect:
+    with recorded_calls(sqlite3, "connect") as connections:
         assert routes(secondary_of(primary, "secondary"))["acme-tool"] == "private"
-    opened = [str(call.args[0]) for call in connect.call_args_list]
+    opened = [str(call[0]) for call in connections]
     # With `immutable`, SQLite takes no lock and writes nothing.
     assert not [name for name in opened if str(primary) in name and "immutable" not in name]
 
@@ -126,7 +127,7 @@ def has_rule_entries(home: Path) -> bool:
 def test_a_rule_entry_that_cannot_be_passed_on_holds_nowhere(primary: Path) -> None:
     secondary = secondary_of(primary, "secondary")
     with (
-        patch("dpip.base.output.write", side_effect=HomeNotWritable("read-only")),
+        patch("dpip.base.output.write", raising(HomeNotWritable("read-only"))),
         pytest.raises(HomeNotWritable),
     ):
         changes.change(secondary, add_ruling)
