@@ -7,7 +7,6 @@ from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
 from typing import Any
-from unittest.mock import Mock
 
 import pytest
 from cryptography.hazmat.primitives.asymmetric import ed25519
@@ -18,6 +17,8 @@ from koinode import RID, Bundle, EventType, KnowledgeObject, KnowledgeSource, No
 from koinode.errors import Refused, UnreadableKey
 from koinode.processor.default_handlers import edge_negotiation_handler, secure_profile_handler
 from koinode.processor.handler import STOP_CHAIN
+from koinode.protocol.api_models import PollEvents
+from koinode.protocol.wire import Opened
 from koinode.responder import polling_node
 from koinode.rid import KoiNetEdge, KoiNetNode
 from koinode.signing import PrivateKey, verifies
@@ -83,7 +84,7 @@ def test_a_node_subscribes_only_for_itself_and_to_what_is_provided(
 
 
 def test_a_copy_of_a_poll_gets_no_events(node: NodeInterface) -> None:
-    poll = Mock(sender=PEER, token=b"of its signature")
+    poll = Opened(PollEvents(), sender=PEER, token=b"of its signature")
     assert polling_node(node, poll) == PEER
     with pytest.raises(Refused, match="replay"):
         polling_node(node, poll)

@@ -24,6 +24,7 @@ from tests.node.nodes import Done, dpip, node
 from tests.programs import require
 from tests.simple.fixture_index import FixtureIndex, wheel
 from tests.simple.public_index import PublicIndex
+from tests.stand_ins import returning
 from tests.timeouts import patient
 
 from dpip.base.http.connection_settings import ConnectionSettings
@@ -122,7 +123,7 @@ async def test_a_tool_gets_no_unverified_byte_from_the_network(office: Office) -
 @in_office()
 async def test_nor_does_it_while_the_disk_is_full(office: Office) -> None:
     alice = await member_behind_forger(office, has_metadata_hash=True)
-    with patch.object(Downloader, "has_room", return_value=False):
+    with patch.object(Downloader, "has_room", returning(False)):
         status, body = await alice.get(FILE)
     assert status == 404
     assert b"not passed on before it is verified" in body

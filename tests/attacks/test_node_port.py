@@ -17,6 +17,7 @@ from tests.features.guard.records import ask
 from tests.node.nodes import AnyNode, node
 from tests.node.uploading import token, upload
 from tests.simple.fixture_index import wheel
+from tests.stand_ins import raising
 
 from dpip.base.errors import DpipError, NotRunning
 from dpip.base.http.connection_settings import ConnectionSettings
@@ -78,7 +79,7 @@ def access_of_command(home: Path, url: str) -> NodeAccess:
     link.node = RunningNode(real.pid, real.started, url)
 
     def connect() -> socket.socket | None:
-        with patch.object(control, "ensure_running", side_effect=NotRunning("no node starts")):
+        with patch.object(control, "ensure_running", raising(NotRunning("no node starts"))):
             return link.connect()
 
     return NodeAccess(url, link.token, connect)

@@ -14,6 +14,7 @@ from msgspec import structs
 from tests.attacks.test_page_senders import FORGED, forge_page
 from tests.features.team.office import BAD, GOOD, JSON, Member, Office, in_office
 from tests.simple.fixture_index import FixtureIndex
+from tests.stand_ins import raising
 
 from dpip.cache.pages.storing import store_page
 from dpip.ipc.owner import Owner
@@ -100,7 +101,7 @@ def as_tool(member: Member, index: FixtureIndex) -> tuple[str, dict[str, str]]:
 
 
 def disk_is_full() -> Any:
-    return patch.object(page_rows, "write_page", side_effect=OSError("no space"))
+    return patch.object(page_rows, "write_page", raising(OSError("no space")))
 
 
 @in_office()

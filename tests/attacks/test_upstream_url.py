@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 import json
-from contextlib import aclosing
+from contextlib import aclosing, closing
 from functools import partial
 from typing import Any
-from unittest.mock import Mock
 
 import pytest
 from tests.attacks.test_every_route import paths_to
@@ -19,6 +18,7 @@ from dpip.compose import CompleteNode
 from dpip.features.mirror.sync.due import SyncItem
 from dpip.features.mirror.sync.queue import SyncQueue
 from dpip.features.peers.configuration import is_secret_url
+from dpip.features.peers.events.database import PeerDatabase
 from dpip.features.peers.events.publisher import EventPublisher
 from dpip.features.private.packages import PrivatePackages
 from dpip.features.team.client import TeamClient, TeamError
@@ -27,7 +27,8 @@ from dpip.ipc.owner import Owner
 from dpip.ipc.process import this_process
 from dpip.ipc.relay_protocol import RELAY, RelayContext
 from dpip.settings import Settings
-from koinode import Cache
+from koinode.cache import Cache
+from koinode.testing import Ring
 
 SECRET = "s3cr3t"
 ROUTED = wheel("acme", "1.0")
@@ -137,19 +138,20 @@ async def test_a_member_is_not_told_the_url_of_a_route_that_fails(office: Office
 @in_office()
 async def test_no_event_has_the_token_of_upstream(office: Office) -> None:
     def events(**changes: Any) -> str:
-        node, unused = callers.node, Mock()
+        node = callers.node
         settings = node.settings._replace(**changes)
         publisher = EventPublisher(
             node.stored.catalog,
-            unused,
-            unused,
+            office.enter_context(closing(PeerDatabase(office.folder / "peers.db"))),
+            koi.processor,
             cache,
             is_secret=partial(is_secret_url, settings, node.index),
             is_private=node.index.is_private,
         )
         return repr(publisher.events("demo"))
 
-    callers, cache = Callers(office), Cache(office.folder / "events")
+    callers, koi = Callers(office), office.enter_context(Ring(1, office.folder / "events"))[0]
+    cache = Cache(office.folder / "cache")
     await callers.start()
     await callers.ask("/simple/demo/", {})
     assert SECRET not in events()

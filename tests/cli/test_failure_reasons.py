@@ -6,12 +6,12 @@ import os
 import sys
 from collections.abc import Iterator
 from pathlib import Path
-from unittest.mock import Mock
 
 import pytest
 from tests.node.nodes import dpip, node
 from tests.programs import require
 from tests.simple.fixture_index import FixtureIndex, wheel
+from tests.stand_ins import raising
 
 from dpip.base.errors import UsageError
 from dpip.client import control
@@ -126,7 +126,7 @@ def test_no_reason_is_made_up(environ: dict[str, str]) -> None:
 
 
 def test_a_failed_search_for_the_reason_is_no_error(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(control, "running", Mock(side_effect=UsageError("invalid arguments")))
+    monkeypatch.setattr(control, "running", raising(UsageError("invalid arguments")))
     assert failure_reason(0.0) == ""
 
 

@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Any
-from unittest.mock import Mock
+from typing import Any, NamedTuple, NoReturn
 
 import pytest
 
 from dpip import command_table
 from dpip.base.errors import DpipError, HomeNotWritable, PortTaken
+from dpip.base.http.connection_settings import ConnectionSettings
 from dpip.base.http.pip_config import public_index_url
 from dpip.client.command.command_files import ToolCommand
+from dpip.client.command.pip_bypasses import PipOption
+from dpip.client.command.tool_settings import ToolSettings
 from dpip.client.control import NodeInUse, SettingsDiffer, StartFailed
 from dpip.client.run import without_node
 from dpip.client.run.without_node import (
@@ -24,13 +26,22 @@ from dpip.settings import Settings
 from dpip.store.state.rules_in_force import RulesInForce
 
 
-def additions(rules: RulesInForce) -> Mock:
-    return Mock(rules_in_force=lambda _: rules)
+class Additions(NamedTuple):
+    rules: RulesInForce
+
+    def rules_in_force(self, settings: Settings) -> RulesInForce:
+        return self.rules
+
+    def node_checks(self, settings: Settings) -> NoReturn:
+        raise AssertionError("there is no node")
+
+    def steps_around_tool(self) -> NoReturn:
+        raise AssertionError("no tool runs")
 
 
 @pytest.mark.parametrize("rules", [RulesInForce.NONE, *RulesInForce])
 def test_a_missing_node_stops_a_command_that_has_rules(tmp_path: Path, rules: RulesInForce) -> None:
-    arguments = (Settings(home=tmp_path), additions(rules), DpipError("no node"), "running pip")
+    arguments = (Settings(home=tmp_path), Additions(rules), DpipError("no node"), "running pip")
     if rules in {RulesInForce.NONE, RulesInForce.OPEN_INDEX}:
         go_without_node_or_raise(*arguments)
     else:
@@ -62,7 +73,7 @@ def test_a_command_does_not_go_on_without_its_settings(
 
 @pytest.mark.parametrize(
     ("argv", "proxy"),
-    [("pip install --proxy http://proxy.example lamp", ""), ("pip install lamp", "socks5")],
+    [("pip install --proxy http://proxy.example lamp", ""), ("pip install lamp", "socks5://a")],
 )
 def test_a_certain_bypass_is_reported_also_without_rules(
     tmp_path: Path, argv: str, proxy: str
@@ -70,9 +81,9 @@ def test_a_certain_bypass_is_reported_also_without_rules(
     with pytest.raises(BypassesNode):
         check_bypasses(
             ToolCommand(argv.split(), tmp_path, {}),
-            Mock(unsupported_proxy=proxy),
+            ToolSettings(ConnectionSettings(https_proxy=proxy)),
             Settings(home=tmp_path),
-            additions(RulesInForce.NONE),
+            Additions(RulesInForce.NONE),
         )
 
 
@@ -81,7 +92,7 @@ def test_a_certain_bypass_is_reported_also_without_rules(
     [
         ("own_proxy", ("uv", "uv.toml")),
         ("unknown_settings", "a file cannot be read"),
-        ("first_real_pip_option", Mock(shown="--new")),
+        ("first_real_pip_option", PipOption("new", "--new")),
     ],
 )
 def test_a_possible_bypass_is_refused_only_with_rules(
@@ -89,9 +100,9 @@ def test_a_possible_bypass_is_refused_only_with_rules(
 ) -> None:
     monkeypatch.setattr(without_node, "first_real_pip_option", lambda *_: None)
     command = ToolCommand(["pip", "install", "--new", "lamp"], tmp_path, {})
-    arguments = (command, Mock(unsupported_proxy=""), Settings(home=tmp_path))
-    check_bypasses(*arguments, additions(RulesInForce.ROUTES))
+    arguments = (command, ToolSettings(ConnectionSettings()), Settings(home=tmp_path))
+    check_bypasses(*arguments, Additions(RulesInForce.ROUTES))
     monkeypatch.setattr(without_node, finding, lambda *_: found)
-    check_bypasses(*arguments, additions(RulesInForce.NONE))
+    check_bypasses(*arguments, Additions(RulesInForce.NONE))
     with pytest.raises(BypassesNode):
-        check_bypasses(*arguments, additions(RulesInForce.ROUTES))
+        check_bypasses(*arguments, Additions(RulesInForce.ROUTES))

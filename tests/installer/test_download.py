@@ -5,10 +5,10 @@ from __future__ import annotations
 import json
 from collections.abc import Iterator
 from pathlib import Path
-from unittest.mock import Mock
 
 import pytest
 from tests.simple.fixture_index import FixtureIndex, IndexHandler, wheel, zip_bytes
+from tests.stand_ins import raising
 
 from dpip.installer import download
 from dpip.installer.download import CannotStart, WheelSources
@@ -83,7 +83,7 @@ def test_a_node_that_was_slow_once_is_still_asked_about_blocks(
     node.reply = (403, b'{"error": "blocked", "message": "it steals"}')
     sources = WheelSources("program", tmp_path)
     with monkeypatch.context() as patch:
-        patch.setattr(sources._direct, "open", Mock(side_effect=TimeoutError))
+        patch.setattr(sources._direct, "open", raising(TimeoutError()))
         sources._check_not_blocked(f"{node.origin}/first")
     with pytest.raises(CannotStart, match="it steals"):
         sources._check_not_blocked(f"{node.origin}/second")

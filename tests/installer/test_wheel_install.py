@@ -5,7 +5,6 @@ import shutil
 import sys
 from importlib.metadata import PathDistribution
 from pathlib import Path, PureWindowsPath
-from types import SimpleNamespace
 
 import pytest
 from hypothesis import given
@@ -102,7 +101,8 @@ def test_a_link_is_replaced_not_followed(tmp_path: Path) -> None:
 
 
 def test_a_wheel_that_would_fill_the_disk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(free=50_000))
+    usage = shutil.disk_usage(tmp_path)._replace(free=50_000)
+    monkeypatch.setattr(shutil, "disk_usage", lambda _: usage)
     with pytest.raises(BadWheel, match="more than the disk has free"):
         install(tmp_path, {"a/zeros": bytes(100_000)})
 

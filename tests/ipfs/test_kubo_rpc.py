@@ -59,10 +59,15 @@ def test_incomplete_car_is_rejected(kubo: scratch.Kubo, rpc: KuboClient) -> None
 
 
 def test_a_block_may_contain_an_earlier_request(rpc: KuboClient) -> None:
-    kind = http.MultipartFile
-    with patch.object(kind, "__iter__", autospec=True, side_effect=kind.__iter__) as sent:
+    sent, real = list[http.MultipartFile](), http.MultipartFile.__iter__
+
+    def send(file: http.MultipartFile) -> object:
+        sent.append(file)
+        return real(file)
+
+    with patch.object(http.MultipartFile, "__iter__", send):
         rpc.block_put(b"first")
-    block = b"".join(sent.call_args.args[0]) + b"after its last boundary"
+    block = b"".join(sent[-1]) + b"after its last boundary"
     assert rpc.block_get(rpc.block_put(block)) == block
 
 

@@ -3,25 +3,30 @@
 from __future__ import annotations
 
 import hashlib
+from contextlib import closing
 from pathlib import Path
-from types import SimpleNamespace
 from typing import Any
-from unittest.mock import Mock
 
 import msgspec
 import pytest
+from tests.resolver.indexes import LINUX, given
 from tests.simple.fixture_index import wheel
+from tests.stand_ins import raising
 
 from dpip.base.errors import DpipError
 from dpip.base.http.errors import HttpFailure
+from dpip.base.http.transport import Transport
+from dpip.resolver import Resolver
+from dpip.resolver.config import IndexConfig
 from dpip.resolver.download_pins import download
 from dpip.resolver.errors import HashMismatch, MetadataDiffers
+from dpip.resolver.fetch.cache import ResolveCache
 from dpip.resolver.fetch.downloads import Downloads
 from dpip.resolver.formats.earlier_lock import EarlierLock, EarlierPin
 from dpip.resolver.kept_hashes import with_kept_hashes
-from dpip.resolver.metadata.direct_url import DirectUrlReader
 from dpip.resolver.missing_hashes import with_hashes
-from dpip.resolver.search.facts import CandidateFile
+from dpip.resolver.search.facts import CandidateFile, Dependencies, Requirement
+from dpip.resolver.search.request import ResolveRequest
 from dpip.resolver.search.result import Pin, Solution
 
 LAMP, OLD, NEW = wheel("lamp", "1.0"), "a" * 64, "b" * 64
@@ -29,16 +34,15 @@ FILE = CandidateFile(LAMP.filename, "https://files.example/lamp.whl", "wheel", N
 LOCKED = EarlierPin("lamp", "1", files=(("", OLD),), has_hashes=True)
 
 
-def solution(*files: CandidateFile, record: Any = None) -> Solution:
+def solution(*files: CandidateFile, requires: tuple[Requirement, ...] = ()) -> Solution:
+    record = Dependencies("lamp", "1.0", requires)
     return Solution((Pin("lamp", "1.0", files[0], files, record, files[0]),))
 
 
 def is_accepted(
     files: list[CandidateFile], *earlier: EarlierPin, hashes: tuple[str, ...] = ()
 ) -> bool:
-    given = Mock(requirement=SimpleNamespace(name="lamp", url=""), hashes=hashes)
-    request = Mock(requirements=[given], constraints=[], overrides=[], universal=False)
-    request.target.rank = {LAMP.filename: 0}.get
+    request = ResolveRequest((msgspec.structs.replace(given("lamp")[0], hashes=hashes),), LINUX)
     try:
         with_kept_hashes(solution(*files), EarlierLock(earlier), request)
     except DpipError:
@@ -80,11 +84,12 @@ def test_a_new_file_is_an_error_if_no_locked_one_can_be_installed(
     [(403, False, True), (410, False, True), (503, False, False), (404, True, False)],
 )
 def test_a_file_is_left_out_of_a_lock_only_if_it_is_gone_and_not_needed(
-    status: int, is_chosen: bool, is_left_out: bool
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, status: int, is_chosen: bool, is_left_out: bool
 ) -> None:
     unhashed = CandidateFile("lamp-1.0.tar.gz", "", "sdist")
     solved = solution(unhashed, FILE) if is_chosen else solution(FILE, unhashed)
-    downloads = Mock(hashed=Mock(side_effect=HttpFailure("failed", status=status)))
+    downloads = Downloads(tmp_path, Transport())
+    monkeypatch.setattr(downloads, "hashed", raising(HttpFailure("failed", status=status)))
     if is_left_out:
         assert with_hashes(solved, downloads).pins[0].files == (FILE,)
     else:
@@ -100,22 +105,22 @@ def url(tmp_path: Path) -> str:
 
 def test_a_local_file_is_checked(tmp_path: Path, url: str) -> None:
     with pytest.raises(HashMismatch):
-        Downloads(tmp_path, Mock()).get(url, LAMP.filename, OLD)
+        Downloads(tmp_path, Transport()).get(url, LAMP.filename, OLD)
 
 
 def test_each_hash_in_a_url_is_checked(tmp_path: Path, url: str) -> None:
-    reader = DirectUrlReader(Mock(), Downloads(tmp_path, Mock()), Mock(), Mock(), Mock())
-    reader._from_archive(f"{url}#md5={hashlib.md5(LAMP.content).hexdigest().upper()}")
-    with pytest.raises(HashMismatch):
-        reader._from_archive(f"{url}#sha256={LAMP.sha256}&md5={'0' * 32}")
+    with closing(ResolveCache(None)) as cache:
+        reader = Resolver(IndexConfig(()), cache, tmp_path, now=0).readers.direct_urls
+        reader._from_archive(f"{url}#md5={hashlib.md5(LAMP.content).hexdigest().upper()}")
+        with pytest.raises(HashMismatch):
+            reader._from_archive(f"{url}#sha256={LAMP.sha256}&md5={'0' * 32}")
 
 
 def test_a_wheel_with_other_dependencies_than_announced_is_not_kept(
     tmp_path: Path, url: str
 ) -> None:
-    solved = solution(
-        CandidateFile(LAMP.filename, url, "wheel", LAMP.sha256), record=Mock(requires=["wick"])
-    )
+    file = CandidateFile(LAMP.filename, url, "wheel", LAMP.sha256)
+    solved = solution(file, requires=(given("wick")[0].requirement,))
     with pytest.raises(MetadataDiffers):
-        download(solved.pins, tmp_path / "out", Downloads(tmp_path, Mock()))
+        download(solved.pins, tmp_path / "out", Downloads(tmp_path, Transport()))
     assert not list((tmp_path / "out").iterdir())

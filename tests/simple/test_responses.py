@@ -7,8 +7,6 @@ import contextlib
 import io
 from collections.abc import AsyncIterator
 from pathlib import Path
-from types import SimpleNamespace
-from typing import Any
 
 import pytest
 from starlette.requests import Request
@@ -18,6 +16,7 @@ from tests.simple.fakes import FakeFiles
 
 from dpip.base.handlers.responses import checked_throughout
 from dpip.features.guard.rules import PackageBlocked
+from dpip.ipfs.archive import StoredArchive
 from dpip.simple.repository import ArrivingFile, FileNotFound, WholeFile
 from dpip.simple.server import LargeMetadata
 from dpip.simple.server.file_responses import READ_SIZE, RequestedFile, file_response
@@ -35,8 +34,7 @@ class OneFile(FakeFiles):
 
     async def open(self, sha256: str, filename: str) -> WholeFile | ArrivingFile:
         if self.is_stored:
-            archive: Any = SimpleNamespace(path="p", size=SIZE, sha256=KEY, open=lambda: self.file)
-            return WholeFile(archive)
+            return WholeFile(StoredArchive(KEY, filename, SIZE, 0, lambda: self.file, Path("p")))
         self.chunks = self._from_the_host()
         await anext(self.chunks)
         return ArrivingFile(self.chunks, SIZE, KEY, resumable=False)

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-from unittest.mock import AsyncMock, Mock
+from typing import NamedTuple
 
 import pytest
+from tests.stand_ins import async_returning, recorded_calls
 
 from dpip.base.http.addresses import is_loopback, is_reader_address
 from dpip.base.http.async_transport import AsyncTransport, is_public
@@ -47,18 +48,29 @@ def test_private_addresses_in_disguise(host: str) -> None:
     assert is_public(host) is False
 
 
+class Answer(NamedTuple):
+    """What the transport reads of a response of aiohttp."""
+
+    status: int
+    headers: dict[str, str]
+
+    def release(self) -> None:
+        pass
+
+
 def test_a_redirect_leads_to_no_plain_http_and_takes_no_body_along(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    send = AsyncMock(return_value=Mock(status=307, headers={"Location": "http://index.example/"}))
-    monkeypatch.setattr(AsyncTransport, "_send", send)
+    answer = Answer(307, {"Location": "http://index.example/"})
+    monkeypatch.setattr(AsyncTransport, "_send", async_returning(answer))
     url = "https://index.example/"
     transport = AsyncTransport(url)
-    assert asyncio.run(transport.request(url, {}, data=b"secret")).status == 307
-    assert asyncio.run(transport.request(url, {}, follow=False)).status == 307
-    with pytest.raises(BadAnswer, match="plain http"):
-        asyncio.run(transport.request(url, {}))
-    assert send.call_count == 3
+    with recorded_calls(transport, "_send") as sent:
+        assert asyncio.run(transport.request(url, {}, data=b"secret")).status == 307
+        assert asyncio.run(transport.request(url, {}, follow=False)).status == 307
+        with pytest.raises(BadAnswer, match="plain http"):
+            asyncio.run(transport.request(url, {}))
+    assert len(sent) == 3
 
 
 @pytest.mark.parametrize("target", ["file://host/etc/passwd", "ftp://host/a", "http:///a"])
@@ -74,21 +86,17 @@ def test_a_redirect_leads_to_the_web_only(target: str) -> None:
 def test_only_the_index_can_make_a_node_open_its_keyring(
     monkeypatch: pytest.MonkeyPatch, host: str, status: int, is_asked: bool
 ) -> None:
-    monkeypatch.setattr(AsyncTransport, "_send", AsyncMock(return_value=Mock(status=status)))
-    credentials = Mock()
-    asyncio.run(
-        AsyncTransport("https://index.example/", credentials=credentials).request(
-            f"https://{host}.example/", {}
-        )
-    )
-    assert credentials.ask_keyring.called == is_asked
+    monkeypatch.setattr(AsyncTransport, "_send", async_returning(Answer(status, {})))
+    url = "https://index.example/"
+    transport = AsyncTransport(url, credentials=FixedCredentials(url, None))
+    with recorded_calls(FixedCredentials, "ask_keyring") as asked:
+        asyncio.run(transport.request(f"https://{host}.example/", {}))
+    assert bool(asked) == is_asked
 
 
 def test_the_node_learns_that_its_index_gets_credentials() -> None:
-    url, on_use = "https://me:secret@index.example/", Mock()
-    credentials = RenewedCredentials(url, lambda: url, on_use)
-    assert (credentials.find("https://other.example/"), on_use.called) == (None, False)
-    assert (credentials.find("https://index.example/"), on_use.called) == (
-        basic("me", "secret"),
-        True,
-    )
+    url, used = "https://me:secret@index.example/", asyncio.Event()
+    credentials = RenewedCredentials(url, lambda: url, used.set)
+    assert (credentials.find("https://other.example/"), used.is_set()) == (None, False)
+    assert credentials.find("https://index.example/") == basic("me", "secret")
+    assert used.is_set()

@@ -6,9 +6,9 @@ import sys
 import sysconfig
 import venv
 from pathlib import Path
-from unittest.mock import patch
 
 import pytest
+from tests.stand_ins import recorded_calls
 
 from dpip.base.config_lines import add
 from dpip.base.http import pip_config
@@ -219,12 +219,12 @@ def test_a_python_is_asked_for_pip_once_and_only_if_its_files_cannot_tell(
     monkeypatch.delenv("PYTHONPATH", raising=False)
     venv.create(tmp_path, symlinks=True)
     python = environment_program(tmp_path)
-    with patch.object(subprocess, "run", autospec=True, side_effect=subprocess.run) as run:
+    with recorded_calls(subprocess, "run") as runs:
         assert not pip_config.has_pip(python)
-        assert run.call_count == 0
+        assert len(runs) == 0
 
         site = next(tmp_path.glob("**/site-packages"))
         (site / "shared.pth").write_text(sysconfig.get_path("purelib"))
         assert pip_config.has_pip(python)
         assert pip_config.has_pip(python)
-        assert run.call_count == 1
+        assert len(runs) == 1

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import os
 from pathlib import Path
-from unittest.mock import Mock
 
 import pytest
+from tests.stand_ins import recorded_calls
 
 from dpip.client.command import lock_files
 from dpip.client.command.command_files import ToolCommand
@@ -98,18 +98,14 @@ def test_a_bad_lock_file_is_left_to_its_tool(name: str, tmp_path: Path) -> None:
     assert extra_indexes(command) == []
 
 
-def test_a_lock_file_is_parsed_again_only_after_a_change_or_damage(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    parser = Mock(wraps=lock_files.packages_in)
-    monkeypatch.setattr(lock_files, "packages_in", parser)
-
+def test_a_lock_file_is_parsed_again_only_after_a_change_or_damage(tmp_path: Path) -> None:
     def files_for_a_new_command(text: str) -> list[tuple[str, str]]:
         summary_of.cache_clear()
         return summary_of(LockText("uv.lock", text), tmp_path).files
 
-    assert files_for_a_new_command(USUAL) == files_for_a_new_command(USUAL) == [(URL, HASH)]
-    assert parser.call_count == 1
+    with recorded_calls(lock_files, "packages_in") as parsed:
+        assert files_for_a_new_command(USUAL) == files_for_a_new_command(USUAL) == [(URL, HASH)]
+    assert len(parsed) == 1
     [cached] = tmp_path.iterdir()
     cached.write_bytes(cached.read_bytes().replace(HASH.encode(), OTHER.encode()))
     assert files_for_a_new_command(USUAL) == [(URL, HASH)]

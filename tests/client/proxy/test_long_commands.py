@@ -19,6 +19,7 @@ from tests.node.nodes import dpip_process, node
 from tests.programs import require
 from tests.simple.fixture_index import wheel
 from tests.simple.public_index import PublicIndex
+from tests.stand_ins import returning
 
 from dpip.base.http.credentials import basic
 from dpip.client.proxy.process import in_threads
@@ -45,7 +46,7 @@ def test_a_command_keeps_its_index_for_weeks(tmp_path: Path) -> None:
 
 
 def test_a_command_that_cannot_renew_is_told_to_restart(tmp_path: Path) -> None:
-    with patch("time.time", return_value=time.time() - 15 * DAY):
+    with patch("time.time", returning(time.time() - 15 * DAY)):
         certificates = ProxyCertificates([HOST], tmp_path, tmp_path / "cache")
     context = ssl.create_default_context(cafile=certificates.path)
     with in_threads(Proxy(routing_for("https://index.invalid")), certificates) as proxy:
@@ -58,6 +59,6 @@ def test_a_command_that_cannot_renew_is_told_to_restart(tmp_path: Path) -> None:
 
 
 def test_an_old_certificate_in_a_new_file_is_not_reused(tmp_path: Path) -> None:
-    with patch("time.time", return_value=time.time() - 15 * DAY):
+    with patch("time.time", returning(time.time() - 15 * DAY)):
         old = keep_certificate([HOST], tmp_path)
     assert keep_certificate([HOST], tmp_path) != old

@@ -5,7 +5,6 @@ import shutil
 import threading
 from contextlib import closing
 from pathlib import Path
-from unittest.mock import Mock
 
 import pytest
 from tests.ipfs.conformance.blockstore import fill
@@ -123,7 +122,8 @@ def test_a_compaction_needs_room_and_touches_only_its_own_pack(
         for cid in cids:
             Pins(store).add(cid, "mine")
         collect(Archives(store), grace=-10)
-        monkeypatch.setattr(shutil, "disk_usage", lambda _: Mock(free=free))
+        usage = shutil.disk_usage(tmp_path)._replace(free=free)
+        monkeypatch.setattr(shutil, "disk_usage", lambda _: usage)
         assert compact(store).packs == packs
         assert not store.stray_packs()
     with closing(DiskBlockstore(tmp_path)) as store:
