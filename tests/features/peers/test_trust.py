@@ -28,7 +28,7 @@ from dpip.simple.model import Project
 from dpip.store.catalog.records import PageRecord
 from dpip.store.state.state import State
 from koinode import RID, Bundle, Cache, EventType, KnowledgeObject, KnowledgeSource, KoiNetNode
-from koinode.cache import Cache, Record
+from koinode.cache import Record
 from koinode.processor.policy import Facts
 from koinode.testing import Ring
 
@@ -262,7 +262,7 @@ def test_a_strangers_event_does_not_end_a_known_absence(tmp_path: Path) -> None:
             build(Settings(home=tmp_path, offline=True, timeouts=patient()))
         ) as node:
             catalog = node.stored.catalog
-            catalog.put_page(PageRecord("demo", 1.0, absent=True), None).result()
+            catalog.put_absence(PageRecord("demo", 1.0, absent=True)).result()
             with contextlib.closing(PeerDatabase(tmp_path / "peers.db")) as database:
                 importer = EventImporter(
                     catalog=catalog,

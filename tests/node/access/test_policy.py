@@ -35,6 +35,12 @@ PUBLIC, PRIVATE, OWNERS = "a" * 64, "b" * 64, "c" * 64
 SERVE = async_returning(Response())
 
 
+def require_known(file: RequestedFile) -> None:
+    """Whoever may not have a file is served its decoy, which no page lists."""
+    if file.key not in {PUBLIC, PRIVATE, OWNERS}:
+        raise FileNotFound("no page lists it")
+
+
 class OneToken(TokenSource):
     def permissions(self, digest: str) -> TokenPermissions | None:
         if digest == token_digest("valid"):
@@ -79,7 +85,9 @@ class Gate:
         """Return the responses by caller, without those that are refused. A body names its view."""
 
         def build(view: View) -> Any:
-            async def endpoint(*_: object) -> Response:
+            async def endpoint(_request: Request, file: RequestedFile | None = None) -> Response:
+                if file is not None:
+                    require_known(file)
                 headers = {"cache-control": "public, max-age=1", "access-control-allow-origin": "*"}
                 return Response("full" if view.is_reader else "public", headers=headers)
 
@@ -198,6 +206,7 @@ def test_upstream_is_asked_about_a_quarantine_unless_the_name_is_private(
 
 def test_another_site_starts_no_download(gate: Gate, monkeypatch: pytest.MonkeyPatch) -> None:
     async def serve(_request: Request, file: RequestedFile) -> Response:
+        require_known(file)
         return Response("stored" if file.only_stored else "downloaded")
 
     scope: dict[str, Any] = {CROSS_SITE: True}
