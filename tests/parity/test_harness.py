@@ -104,7 +104,7 @@ def test_a_misspelled_value_is_an_error() -> None:
 
 
 def test_dpip_is_a_black_box() -> None:
-    allowed = ("isolation", "parity", "ports", "programs", "waiting")
+    allowed = ("costs", "isolation", "parity", "ports", "programs", "waiting")
     for path in Path(__file__).parent.glob("*.py"):
         for node in ast.walk(ast.parse(path.read_text("utf-8"))):
             if isinstance(node, ast.Import | ast.ImportFrom):
