@@ -403,8 +403,10 @@ def go_through_days(examples: int, steps: int, days: type[BadDays] = BadDays) ->
 
 @pytest.mark.process
 @pytest.mark.timeout(600)
-def test_nothing_is_lost_on_a_few_bad_days() -> None:
-    go_through_days(examples=8, steps=25)
+@pytest.mark.full_except("3")
+@pytest.mark.parametrize("examples", [3, 8])
+def test_nothing_is_lost_on_a_few_bad_days(examples: int) -> None:
+    go_through_days(examples, steps=25)
 
 
 @pytest.mark.long

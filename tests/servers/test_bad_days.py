@@ -140,6 +140,7 @@ def days(postgres: Postgres, s3: S3Server) -> type[BadDays]:
     return BadDaysWithPostgres
 
 
+@pytest.mark.full
 @pytest.mark.process
 @pytest.mark.timeout(600)
 def test_nothing_is_lost_on_a_few_bad_days(days: type[BadDays]) -> None:

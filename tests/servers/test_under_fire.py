@@ -156,6 +156,7 @@ def work_under_fire(folder: Path, seconds: float) -> None:
         sys.stdout.write(f"successful jobs: {dict(users.successes)}\n")
 
 
+@pytest.mark.full
 @pytest.mark.process
 @pytest.mark.timeout(600)
 def test_one_round(tmp_path: Path) -> None:
