@@ -32,6 +32,7 @@ def advised(output: str) -> str:
     return "\n".join(re.findall("`(dpip [^`]*)`", line)).replace("FILE", "../../a.car")
 
 
+@pytest.mark.full
 def test_tox_runs_after_the_advice_about_its_file_and_one_snapshot(world: World) -> None:
     connected = with_tox(world.connected("connected"), "lamp")
     said = connected.run("dpip prefetch")

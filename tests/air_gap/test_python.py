@@ -75,6 +75,7 @@ def serve(world: World, download: Download, *machines: Machine) -> None:
         machine.environ["UV_MANAGED_PYTHON"] = "1"
 
 
+@pytest.mark.full
 def test_a_missing_python_comes_with_the_advised_snapshot(world: World, download: Download) -> None:
     connected, closed = world.connected("connected"), world.closed("closed")
     connected.write(project("uv", SOURCES["PyPI"]))

@@ -75,6 +75,7 @@ def test_an_install_shows_requests_files_and_caches(index: FixtureIndex) -> None
     assert "used the fast path" in warm
 
 
+@pytest.mark.full
 @pytest.mark.usefixtures("with_node")
 def test_a_fallback_to_pip_shows_where_it_came_from(index: FixtureIndex) -> None:
     argv = [sys.executable, "-c", WITH_PLANTED_FAULT, "install", "-vv", "--target", "a"]

@@ -281,6 +281,7 @@ def test_plain_uv_gets_a_listed_index_from_the_node(user: Path) -> None:
         assert second.count(f"/packages/{lamp.filename}") == 2  # the wheel and its metadata
 
 
+@pytest.mark.full
 def test_the_configuration_of_a_venv_counts_without_activating_it(user: Path) -> None:
     venv.create(".venv", symlinks=True)
     [packages] = Path(".venv").glob("lib/*/site-packages")
@@ -697,6 +698,7 @@ def test_undoing_leaves_the_settings_that_the_user_has_made(
 # Another network
 
 
+@pytest.mark.full
 @pytest.mark.usefixtures("user")
 def test_after_a_restart_the_node_has_the_proxy_of_the_new_network() -> None:
     """This shell's proxy leads to the index. That of the office is out of reach."""

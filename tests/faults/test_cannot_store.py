@@ -105,6 +105,7 @@ def test_a_statement_that_sqlite_does_not_know_is_no_damage_of_the_store(tmp_pat
         database.execute("SELECT 1 RETURNING 2")
 
 
+@pytest.mark.full
 def test_a_node_that_crashes_at_its_start_shows_why(tmp_path: Path) -> None:
     (tmp_path / "sitecustomize.py").write_text(
         "import sys\n"

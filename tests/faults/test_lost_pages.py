@@ -44,6 +44,7 @@ def test_a_file_is_served_whose_page_is_older_after_a_power_cut(tmp_path: Path) 
             assert client.retries > 0
 
 
+@pytest.mark.full
 def test_a_file_whose_page_is_lost_is_served(tmp_path: Path) -> None:
     archive = wheel("demo", "1.0", size=5000)
     home = tmp_path / "home"

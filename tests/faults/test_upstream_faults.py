@@ -182,6 +182,7 @@ def both_ways(tmp_path: Path, faults: Sequence[str]) -> tuple[set[str], set[str]
     return found[0], found[1]
 
 
+@pytest.mark.full
 def test_pip_succeeds_through_a_node_where_it_does_alone(tmp_path: Path) -> None:
     direct, through = both_ways(tmp_path, ("500", "503"))
     assert direct == through == {"500", "503"}

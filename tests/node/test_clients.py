@@ -218,6 +218,7 @@ def test_plain_uv_and_a_mirror_with_paths_of_its_own(place: Place) -> None:
             assert f'registry = "{mirror.url}"' in (place.folder / "uv.lock").read_text()
 
 
+@pytest.mark.full
 @pytest.mark.timeout(300)
 def test_hatch_creates_its_environment_without_the_index(place: Place) -> None:
     (place.folder / "hatch.toml").write_text(

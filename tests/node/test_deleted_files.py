@@ -106,6 +106,7 @@ def peer_of(other: LocalNode, home: Path, **environ: str) -> Iterator[LocalNode]
 # With pip, uv and `dpip resolve`
 
 
+@pytest.mark.full
 def test_the_error_names_the_pin_after_which_an_exact_version_installs(
     index: FixtureIndex, home: Path
 ) -> None:

@@ -70,6 +70,7 @@ def test_a_file_that_verify_has_found_damaged_is_fetched_again(laptop: LocalNode
     assert parts(laptop) == []
 
 
+@pytest.mark.full
 def test_a_file_that_has_failed_an_install_is_fetched_again(
     laptop: LocalNode, index: FixtureIndex, tmp_path: Path
 ) -> None:

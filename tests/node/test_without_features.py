@@ -70,6 +70,7 @@ def installed(target: Path) -> list[str]:
     return sorted(path.name for path in target.glob("*.dist-info"))
 
 
+@pytest.mark.full
 def test_pip_installs_through_it_also_when_the_index_is_down(tmp_path: Path) -> None:
     with FixtureIndex() as index, bare_node(tmp_path / "home", index) as url:
         index.add("lamp", wheel("lamp", "1.0"))

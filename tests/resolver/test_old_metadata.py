@@ -84,6 +84,7 @@ def test_malformed_requirement_does_not_discredit_metadata_files(
     assert all(not seen.path.endswith(".whl") for seen in index.requests)
 
 
+@pytest.mark.full
 @pytest.mark.process
 def test_the_same_lines_are_read_as_by_an_older_uv(index: FixtureIndex, tmp_path: Path) -> None:
     """uv 0.14 no longer repairs them."""

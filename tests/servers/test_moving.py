@@ -245,6 +245,7 @@ def test_a_block_on_a_stopped_server_does_not_ask_to_start_it(team: Team) -> Non
     assert "applies on all servers" in team.run("first", "block", "lamp", "--why", "steals keys")
 
 
+@pytest.mark.full
 def test_a_cached_file_that_is_gone_is_forgotten_completely(blank: Team) -> None:
     """As after a restore, because a backup lacks the cached files of the bucket."""
     server = blank.start("one", **ALONE)

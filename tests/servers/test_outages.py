@@ -144,6 +144,7 @@ def test_a_running_server_follows_no_database_that_would_lose_its_rules(
     assert accident in team.run("one", "status")
 
 
+@pytest.mark.full
 def test_requests_that_wait_for_the_bucket_delay_no_page(team: Team) -> None:
     one, two = team.start("one"), team.start("two")
     secret = team.publish(one)

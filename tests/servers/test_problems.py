@@ -120,6 +120,7 @@ def test_each_change_names_the_server_that_it_has_missed(
     assert len(team.json("one", "team")["servers"]) == 1
 
 
+@pytest.mark.full
 def test_a_server_that_is_gone_can_be_forgotten(team: Team, postgres: Postgres) -> None:
     server = team.start("one")
     server.run_tasks("watermark")
@@ -152,6 +153,7 @@ def test_servers_are_listed_after_an_earlier_dump(team: Team) -> None:
     assert [each["is_ahead"] for each in team.json("one", "team")["servers"]] == [False]
 
 
+@pytest.mark.full
 def test_no_server_is_blamed_for_a_read_only_database(team: Team) -> None:
     team.start("one").run_tasks("watermark")
     sql(team.database_url, "UPDATE notes SET at=at-60")

@@ -91,6 +91,7 @@ def test_a_running_server_gains_the_files_of_the_others(team: Team) -> None:
     assert download(two, newest) == (200, newest.content)
 
 
+@pytest.mark.full
 def test_a_new_member_installs_through_a_new_server(team: Team, tmp_path: Path) -> None:
     team.index.switches.etag = False
     download_through(team.start("old"), LAMP)
@@ -340,6 +341,7 @@ def has_desk(server: AnyNode) -> bool:
     return get(server, "/simple/desk/")[0] == 200 and download(server, DESK) == (200, DESK.content)
 
 
+@pytest.mark.full
 def test_a_snapshot_is_imported_once_for_all_servers_and_members(
     team: Team, snapshot: Path, tmp_path: Path
 ) -> None:

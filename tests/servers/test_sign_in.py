@@ -75,6 +75,7 @@ def test_a_renewal_reaches_every_server(team: Team, company: Company) -> None:
     assert may_read(other, secret)
 
 
+@pytest.mark.full
 def test_tokens_outlast_an_outage_but_none_is_issued(
     team: Team, company: Company, postgres: Postgres
 ) -> None:
@@ -104,6 +105,7 @@ def test_an_earlier_dump_lists_the_lost_removals(team: Team, company: Company) -
     assert f"still missing: revoking the access of {ALICE}" in lost
 
 
+@pytest.mark.full
 def test_a_callback_port_reaches_every_server(team: Team) -> None:
     other = team.start("two")
     add = ("private", "trust", "add", "--issuer=http://127.0.0.1:9", "--client-id=dpip")

@@ -222,6 +222,7 @@ def test_a_server_counts_again_after_a_failover_has_lost_its_watermark(
         assert download(idle, BAD_LAMP)[0] == 403
 
 
+@pytest.mark.full
 def test_a_server_that_cannot_write_says_so_once_and_tries_rarely(
     team: Team, caplog: pytest.LogCaptureFixture
 ) -> None:

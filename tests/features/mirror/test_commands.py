@@ -167,6 +167,7 @@ def test_a_running_node_applies_new_rules(tmp_path: Path) -> None:
         becomes("2.0", "3.0", "3.1", "3.1.tar.gz")
 
 
+@pytest.mark.full
 @pytest.mark.process
 def test_a_killed_sync_is_resumed(tmp_path: Path) -> None:
     # The index pauses in the middle of the large file, in whatever order the files are requested.

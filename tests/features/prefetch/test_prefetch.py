@@ -303,6 +303,7 @@ def test_build_keeps_what_only_the_tool_finds(index: FixtureIndex, tmp_path: Pat
         assert status() == "missing"
 
 
+@pytest.mark.full
 def test_build_finds_a_download_that_the_node_does_not_keep(
     index: FixtureIndex, tmp_path: Path
 ) -> None:

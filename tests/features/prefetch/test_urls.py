@@ -170,6 +170,7 @@ def test_the_links_of_a_workspace_install_offline_in_any_folder(
             shutil.rmtree(root / ".venv")
 
 
+@pytest.mark.full
 def test_a_page_of_links_that_redirects_is_kept(index: FixtureIndex, tmp_path: Path) -> None:
     home = tmp_path / "home"
     with node(home, "--index-url", index.url):

@@ -174,6 +174,7 @@ def test_a_lock_with_other_indexes_and_a_cutoff(index: FixtureIndex, tmp_path: P
         assert installers.imported(project, name) == "1.0"
 
 
+@pytest.mark.full
 def test_a_project_with_other_indexes_urls_and_links(index: FixtureIndex, tmp_path: Path) -> None:
     """The forge and the index of CPU builds are public; the index of CUDA builds is not listed."""
     home, file = tmp_path / "home", tmp_path / "project.car"

@@ -297,6 +297,7 @@ def test_an_archive_at_a_url_with_hidden_dependencies_gets_the_advice_to_build(
     assert "finds the dependencies, by running their code" in create(code=1)
 
 
+@pytest.mark.full
 def test_a_wheelhouse_needs_its_python_only_on_the_closed_machine() -> None:
     Path("pyproject.toml").write_text("[project]\nname = 'a'\ndependencies = ['lamp']\n[tool.uv]")
     Path(".python-version").write_text("3.98")
@@ -377,6 +378,7 @@ def test_the_verdict_is_the_last_line_on_the_screen(output: str) -> None:
     assert last_line() == "It may be incomplete; see the warnings above"
 
 
+@pytest.mark.full
 def test_a_note_says_if_projects_are_covered_for_different_pythons() -> None:
     for folder, python in (("new", "3.13"), ("old", "3.9")):
         Path(folder).mkdir()

@@ -306,6 +306,7 @@ def test_no_node_starts_after_a_killed_restore(tmp_path: Path, nightly: Path) ->
     assert dpip("store", "verify", "--home", str(again)).returncode == 0
 
 
+@pytest.mark.full
 @pytest.mark.process
 @pytest.mark.skipif(sys.platform != "linux", reason="mounts a disk")
 def test_restore_into_a_mount_point(

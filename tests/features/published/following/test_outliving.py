@@ -123,6 +123,7 @@ def test_whole_index_is_kept_and_followed(tmp_path: Path) -> None:
     assert pins() == {}
 
 
+@pytest.mark.full
 def test_lock_file_works_for_a_colleague_who_follows_the_index(tmp_path: Path) -> None:
     name = publish(tmp_path / "a")["name"]
     project = '[project]\nname = "app"\nversion = "1"\ndependencies = ["demo"]\n'
