@@ -46,7 +46,7 @@ _MOST_FILES = 250
 _warm_pid = 0
 
 
-def start() -> "Callable[[], Any]":
+def start() -> "Callable[[], None]":
     """Start the warm process, and return what stops it. It imports dpip at the first command."""
     import subprocess
 
@@ -64,7 +64,12 @@ def start() -> "Callable[[], Any]":
             cwd="/", process_group=0,
         )  # fmt: skip
     _warm_pid = process.pid
-    return process.communicate
+
+    def stop() -> None:
+        process.kill()  # A fork of pytest may still keep the input open.
+        process.communicate()
+
+    return stop
 
 
 def processor_seconds() -> float:
