@@ -38,10 +38,16 @@ def test_a_fork_has_the_surroundings_of_its_stand_in(tmp_path: Path) -> None:
     assert (tmp_path / "file").read_text() == "3\n"
 
 
-@pytest.mark.parametrize("change", ["export PYTHONPATH=/nowhere", "ulimit -n 200", "trap '' HUP"])
+@pytest.mark.parametrize("change", ["export PYTHONPATH=/none", "ulimit -n 200", "trap '' USR1"])
 def test_what_a_fork_cannot_take_over_gets_a_new_python(change: str) -> None:
     shown = subprocess.check_output(["bash", "-c", f'{change}; "$@"', "bash", *RUN, SHOW_DPIP])
     assert shown.startswith(os.fsencode(sys.executable) + b"\0-P\0-m\0dpip\0")
+
+
+def test_a_fork_takes_over_a_raised_limit_of_open_files() -> None:
+    script = f"{SHOW_DPIP}; test $(ulimit -Sn) = $(ulimit -Hn)"
+    raising = ["bash", "-c", 'ulimit -Sn hard; "$@"', "bash"]
+    assert WARM.encode() in subprocess.check_output([*raising, *RUN, script])
 
 
 @pytest.mark.parametrize(("name", "code"), [("SIGTERM", 143), ("SIGKILL", -9)])

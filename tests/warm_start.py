@@ -167,6 +167,7 @@ if sys.platform == "linux":
     def _supervise(connection: socket.socket) -> "tuple[Any, list[int]]":
         """Fork once more, and return the request there. This process reports how the fork ends."""
         import contextlib
+        import resource
         import struct
         import threading
 
@@ -181,7 +182,11 @@ if sys.platform == "linux":
         # An OSError means that the stand-in is gone, or that it belongs to another user.
         with contextlib.suppress(OSError, EOFError):
             peer = connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12)
-            if _conditions(struct.unpack("3i", peer)[0]) == _conditions(os.getpid()):
+            pid, open_files = struct.unpack("3i", peer)[0], resource.RLIMIT_NOFILE
+            # A node inside the test's process raises this limit, for all later commands too.
+            limits = resource.prlimit(pid, open_files), resource.getrlimit(open_files)
+            resource.prlimit(0, open_files, max(limits))
+            if _conditions(pid) == _conditions(os.getpid()):
                 connection.sendall(b"!")
                 files = socket.recv_fds(connection, 1, _MOST_FILES)[1]
                 reader = connection.makefile("rb")
