@@ -75,6 +75,7 @@ def serve(world: AirGap, download: Download, *machines: AirGapMachine) -> None:
         machine.environ["UV_MANAGED_PYTHON"] = "1"
 
 
+@pytest.mark.full
 def test_a_missing_python_comes_with_the_advised_snapshot(
     world: AirGap, download: Download
 ) -> None:

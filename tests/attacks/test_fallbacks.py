@@ -24,6 +24,7 @@ from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import Done, dpip, node
 from tests.lib.programs import require
 from tests.lib.public_index import PublicIndex
+from tests.lib.stand_ins import returning
 from tests.lib.timeouts import patient
 from tests.lib.wheels import wheel
 
@@ -123,7 +124,7 @@ async def test_a_tool_gets_no_unverified_byte_from_the_network(office: Office) -
 @in_office()
 async def test_nor_does_it_while_the_disk_is_full(office: Office) -> None:
     alice = await member_behind_forger(office, has_metadata_hash=True)
-    with patch.object(Downloader, "has_room", return_value=False):
+    with patch.object(Downloader, "has_room", returning(False)):
         status, body = await alice.get(FILE)
     assert status == 404
     assert b"not passed on before it is verified" in body

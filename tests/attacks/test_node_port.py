@@ -15,6 +15,7 @@ from urllib.parse import urlsplit
 import pytest
 from tests.features.guard.records import ask
 from tests.lib.nodes import AnyNode, node
+from tests.lib.stand_ins import raising
 from tests.lib.uploading import token, upload
 from tests.lib.wheels import wheel
 
@@ -78,7 +79,7 @@ def access_of_command(home: Path, url: str) -> NodeAccess:
     link.node = RunningNode(real.pid, real.started, url)
 
     def connect() -> socket.socket | None:
-        with patch.object(control, "ensure_running", side_effect=NotRunning("no node starts")):
+        with patch.object(control, "ensure_running", raising(NotRunning("no node starts"))):
             return link.connect()
 
     return NodeAccess(url, link.token, connect)

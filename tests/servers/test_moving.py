@@ -13,6 +13,7 @@ import pytest
 from tests.ipfs.s3 import S3Server
 from tests.lib.nodes import dpip_process
 from tests.lib.ports import free_port
+from tests.lib.stand_ins import raising
 from tests.lib.uploading import upload
 from tests.servers.postgres import PASSWORD, Postgres, sql
 from tests.servers.teams import ACME, ALONE, BAD_LAMP, LAMP, PostgresTeam, download, get, versions
@@ -170,7 +171,7 @@ def test_no_server_follows_a_database_made_from_an_old_copy(
 def test_a_migration_that_failed_after_its_commit_is_finished(
     blank: PostgresTeam, postgres: Postgres
 ) -> None:
-    with patch("dpip.store.move_to_postgres._save_settings", side_effect=DiskFull("full")):
+    with patch("dpip.store.move_to_postgres._save_settings", raising(DiskFull("full"))):
         assert blank.attempt("first", "node", "migrate").returncode
     blank.run("first", "node", "migrate")
     assert blank.run("first", "config", "get", "archive_url", **ALONE) == blank.archive_url
@@ -251,6 +252,7 @@ def test_a_block_on_a_stopped_server_does_not_ask_to_start_it(team: PostgresTeam
     assert "applies on all servers" in team.run("first", "block", "lamp", "--why", "steals keys")
 
 
+@pytest.mark.full
 def test_a_cached_file_that_is_gone_is_forgotten_completely(blank: PostgresTeam) -> None:
     """As after a restore, because a backup lacks the cached files of the bucket."""
     server = blank.start("one", **ALONE)

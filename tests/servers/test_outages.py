@@ -11,6 +11,7 @@ import psutil
 import pytest
 from tests.ipfs.s3 import S3Server
 from tests.lib.nodes import dpip_process
+from tests.lib.stand_ins import raising
 from tests.lib.timeouts import expiring
 from tests.lib.uploading import upload
 from tests.lib.waiting import until
@@ -146,6 +147,7 @@ def test_a_running_server_follows_no_database_that_would_lose_its_rules(
     assert accident in team.run("one", "status")
 
 
+@pytest.mark.full
 def test_requests_that_wait_for_the_bucket_delay_no_page(team: PostgresTeam) -> None:
     one, two = team.start("one"), team.start("two")
     secret = team.publish(one)
@@ -200,5 +202,5 @@ def test_without_the_bucket_the_metadata_of_an_upload_gets_503_too(team: Postgre
     """pip asks for it first, and nginx tries another server only after this status."""
     server = team.start("one")
     team.publish(server)
-    with patch.object(BucketArchives, "_errors", side_effect=RemoteStoreError(0, "timed out")):
+    with patch.object(BucketArchives, "_errors", raising(RemoteStoreError(0, "timed out"))):
         assert get(server, f"/files/{ACME.sha256}/{ACME.filename}.metadata")[0] == 503

@@ -14,6 +14,7 @@ import pytest
 from tests.lib import programs
 from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import AnyNode, LocalNode, dpip, node
+from tests.lib.stand_ins import returning
 from tests.lib.timeouts import expiring
 from tests.lib.waiting import until
 from tests.lib.wheels import Archive, wheel
@@ -92,6 +93,7 @@ def test_a_running_server_gains_the_files_of_the_others(team: PostgresTeam) -> N
     assert download(two, newest) == (200, newest.content)
 
 
+@pytest.mark.full
 def test_a_new_member_installs_through_a_new_server(team: PostgresTeam, tmp_path: Path) -> None:
     team.index.switches.etag = False
     download_through(team.start("old"), LAMP)
@@ -345,6 +347,7 @@ def has_desk(server: AnyNode) -> bool:
     return get(server, "/simple/desk/")[0] == 200 and download(server, DESK) == (200, DESK.content)
 
 
+@pytest.mark.full
 def test_a_snapshot_is_imported_once_for_all_servers_and_members(
     team: PostgresTeam, snapshot: Path, tmp_path: Path
 ) -> None:
@@ -501,8 +504,8 @@ def test_what_stays_with_one_server_says_so(team: PostgresTeam) -> None:
 def test_a_new_container_with_the_same_volume_is_the_same_server(team: PostgresTeam) -> None:
     # The first cannot take itself off the list, as when it is killed.
     with (
-        patch("socket.gethostname", return_value="3f9c1a"),
-        patch("dpip.store.state.postgres.servers.remove"),
+        patch("socket.gethostname", lambda: "3f9c1a"),
+        patch("dpip.store.state.postgres.servers.remove", returning(None)),
     ):
         earlier = team.start("one")
         earlier.run_tasks("watermark")

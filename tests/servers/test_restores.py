@@ -18,6 +18,7 @@ import pytest
 from tests.ipfs.s3 import S3Server
 from tests.lib.nodes import LocalNode
 from tests.lib.ports import free_port
+from tests.lib.stand_ins import raising, recorded_calls, returning
 from tests.lib.timeouts import expiring
 from tests.lib.uploading import upload
 from tests.lib.waiting import until
@@ -403,11 +404,11 @@ def test_names_that_were_given_back(team: PostgresTeam, dumped: str) -> None:
 def test_a_start_reads_no_names_unless_the_database_is_behind(team: PostgresTeam) -> None:
     with_rules(team).stop()
     with (
-        patch.object(Markers, "find", autospec=True, side_effect=Markers.find) as find,
-        patch.object(Markers, "read", side_effect=AssertionError),
+        recorded_calls(Markers, "find") as searches,
+        patch.object(Markers, "read", raising(AssertionError())),
     ):
         assert keeps_the_rules(team.start("new"))
-    assert find.call_count == len(markers(team)) == 1
+    assert len(searches) == len(markers(team)) == 1
 
 
 # The marker
@@ -417,7 +418,7 @@ def test_a_start_reads_no_names_unless_the_database_is_behind(team: PostgresTeam
 @pytest.mark.parametrize("cause", ["an earlier release", "a crash after the commit"])
 def test_a_missing_marker_is_written(team: PostgresTeam, cause: str) -> None:
     path, other = dump_of(team), team.start("other")
-    with patch.object(RestoreDetector, "update", return_value=True):
+    with patch.object(RestoreDetector, "update", returning(True)):
         with_rules(team).stop()
     if cause == "an earlier release":
         other.stop()
@@ -432,7 +433,7 @@ def test_a_missing_marker_is_written(team: PostgresTeam, cause: str) -> None:
 def test_an_upload_is_acknowledged_only_with_its_marker(team: PostgresTeam) -> None:
     secret = team.run("first", "private", "token", "add", "ci", "--project=acme")
     path, server = dump_of(team), team.start("one")
-    with patch.object(Markers, "write", side_effect=RemoteStoreError(0, "timed out")):
+    with patch.object(Markers, "write", raising(RemoteStoreError(0, "timed out"))):
         assert upload(server, secret, ACME)[0] == 503
     assert upload(server, secret, ACME)[0] == 200
     server.stop()
@@ -508,7 +509,7 @@ def test_a_restore_is_noticed_when_the_bucket_is_back(team: PostgresTeam) -> Non
     path = dump_of(team)
     with_rules(team).stop()
     restore(team.database_url, path, "--clean")
-    with patch.object(Markers, "find", side_effect=RemoteStoreError(0, "timed out")):
+    with patch.object(Markers, "find", raising(RemoteStoreError(0, "timed out"))):
         new = team.start("new")
         assert team.json("new", "status")["status"] == "degraded"
     new.run_tasks("marker")

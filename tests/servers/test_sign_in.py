@@ -5,11 +5,11 @@ from __future__ import annotations
 import asyncio
 import json
 from collections.abc import Iterator
-from unittest.mock import patch
 
 import psycopg
 import pytest
 from tests.features.identity.company import ALICE, TOOL, Company, may_read, post
+from tests.lib.stand_ins import recorded_calls
 from tests.servers.postgres import Postgres, dump, restore
 from tests.servers.teams import PostgresTeam, download, get, versions
 
@@ -62,9 +62,9 @@ def test_hundreds_of_made_up_tokens_take_one_query(company: Company) -> None:
     async def check_all() -> None:
         await asyncio.gather(*map(tokens.refresh, digests))
 
-    with patch.object(tokens, "_read", wraps=tokens._read) as query:
+    with recorded_calls(tokens, "_read") as queries:
         asyncio.run(check_all())
-    assert query.call_count == 2
+    assert len(queries) == 2
     assert list(filter(tokens.permissions, digests)) == [real]
 
 
@@ -77,6 +77,7 @@ def test_a_renewal_reaches_every_server(team: PostgresTeam, company: Company) ->
     assert may_read(other, secret)
 
 
+@pytest.mark.full
 def test_tokens_outlast_an_outage_but_none_is_issued(
     team: PostgresTeam, company: Company, postgres: Postgres
 ) -> None:
@@ -106,6 +107,7 @@ def test_an_earlier_dump_lists_the_lost_removals(team: PostgresTeam, company: Co
     assert f"still missing: revoking the access of {ALICE}" in lost
 
 
+@pytest.mark.full
 def test_a_callback_port_reaches_every_server(team: PostgresTeam) -> None:
     other = team.start("two")
     add = ("private", "trust", "add", "--issuer=http://127.0.0.1:9", "--client-id=dpip")

@@ -5,6 +5,7 @@ The idle server of these tests fetches changes only for a request, or when the t
 
 from __future__ import annotations
 
+import sys
 import threading
 import time
 from collections.abc import Callable
@@ -17,6 +18,7 @@ import psycopg
 import pytest
 from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import LocalNode, dpip_process
+from tests.lib.stand_ins import recorded_calls
 from tests.lib.timeouts import expiring
 from tests.lib.uploading import upload
 from tests.lib.waiting import until
@@ -26,7 +28,7 @@ from tests.servers.teams import ACME, BAD_LAMP, PostgresTeam, download, versions
 
 from dpip.node.shared_state.team_database import QUICK_ATTEMPTS, SLOW_ATTEMPT_ROUNDS
 from dpip.store.state.postgres import watermarks
-from dpip.store.state.postgres.database import POLL_INTERVAL
+from dpip.store.state.postgres.database import POLL_INTERVAL, TeamDatabase
 from dpip.store.state.state import State
 
 pytestmark = pytest.mark.process
@@ -169,11 +171,12 @@ def test_a_change_fails_if_a_failover_loses_it_while_the_writer_waits(
     real_sleep = time.sleep
 
     def fail_over_meanwhile(seconds: float) -> None:
-        if seconds == POLL_INTERVAL and replicas:
+        is_writer = sys._getframe(1).f_globals["__name__"] == TeamDatabase.__module__
+        if is_writer and seconds == POLL_INTERVAL and replicas:
             postgres.replace(team.database_url, replicas.pop())
         real_sleep(seconds)
 
-    with patch("dpip.store.state.postgres.database.time", wraps=time, sleep=fail_over_meanwhile):
+    with patch("time.sleep", fail_over_meanwhile):
         argv = ("block", "lamp==2.0", "--why", "steals keys")
         done = team.attempt("admin", *argv, **expiring(silent_server=0.5))
     assert "has lost this change" in done.stderr
@@ -223,16 +226,17 @@ def test_a_server_counts_again_after_a_failover_has_lost_its_watermark(
         assert download(idle, BAD_LAMP)[0] == 403
 
 
+@pytest.mark.full
 def test_a_server_that_cannot_write_says_so_once_and_tries_rarely(
     team: PostgresTeam, caplog: pytest.LogCaptureFixture
 ) -> None:
     name = team.database_url.rpartition("/")[2]
     sql(team.database_url, f"ALTER DATABASE {name} SET default_transaction_read_only = on")
     idle = idle_server(team)
-    with patch.object(watermarks, "write", wraps=watermarks.write) as write:
+    with recorded_calls(watermarks, "write") as writes:
         for _ in range(SLOW_ATTEMPT_ROUNDS + 1):
             idle.run_tasks("watermark")
-    assert write.call_count == QUICK_ATTEMPTS + 1
+    assert len(writes) == QUICK_ATTEMPTS + 1
     assert caplog.text.count("cannot write to the database") == 1
 
 

@@ -6,12 +6,12 @@ import os
 import sys
 from collections.abc import Iterator
 from pathlib import Path
-from unittest.mock import Mock
 
 import pytest
 from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import dpip, node
 from tests.lib.programs import require
+from tests.lib.stand_ins import raising
 from tests.lib.wheels import wheel
 
 from dpip.base.errors import UsageError
@@ -127,7 +127,7 @@ def test_no_reason_is_made_up(environ: dict[str, str]) -> None:
 
 
 def test_a_failed_search_for_the_reason_is_no_error(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(control, "running", Mock(side_effect=UsageError("invalid arguments")))
+    monkeypatch.setattr(control, "running", raising(UsageError("invalid arguments")))
     assert failure_reason(0.0) == ""
 
 

@@ -13,6 +13,7 @@ from tests.features.private.in_office import PATCH, TOOL, change, upload
 from tests.features.team.office import BAD, GOOD, JSON, Member, Office, dpip, in_office
 from tests.lib import nodes
 from tests.lib.fixture_index import FixtureIndex
+from tests.lib.stand_ins import async_returning
 from tests.lib.wheels import wheel
 from tests.node.operations import operation
 
@@ -228,7 +229,7 @@ async def test_only_a_name_that_upstream_has_can_be_extended(office: Office) -> 
     await upload(office, TOOL)
     code, output = await dpip(office, "server", "private", "extend", "acme-tool")
     assert (code, "upstream has no project" in output) == (2, True), output
-    with patch("dpip.features.private.public_names.listed_by", return_value=None):
+    with patch("dpip.features.private.public_names.listed_by", async_returning(None)):
         code, output = await dpip(office, "server", "private", "extend", "acme-tool")
         assert (code, "cannot check" in output) == (2, True), output
         # Without a list, the page of a name that is public anyway will do.

@@ -15,6 +15,7 @@ from tests.features.guard.records import aged, command, record
 from tests.features.team.company_index import TOOL, company_index
 from tests.features.team.office import BAD, GOOD, Office, dpip, in_office
 from tests.lib.fixture_index import FixtureIndex
+from tests.lib.stand_ins import raising
 from tests.lib.waiting import until_async
 from tests.lib.wheels import wheel
 from tests.node.operations import operation
@@ -326,7 +327,7 @@ async def test_new_malware_raises_an_alarm_and_is_blocked_away_too(office: Offic
     guard = alice.node.features.guard
     # The first review after the news fails, so the next one has to make up for it.
     with (
-        patch.object(guard.inventory.history, "set_alarms", side_effect=DiskFull("no room")),
+        patch.object(guard.inventory.history, "set_alarms", raising(DiskFull("no room"))),
         pytest.raises(DiskFull),
     ):
         await guard.review()

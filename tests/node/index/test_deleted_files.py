@@ -9,7 +9,6 @@ import time
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
-from unittest import mock
 
 import pytest
 from tests.features.guard.records import ask, command, path_of, record, wait_for_feeds
@@ -19,6 +18,7 @@ from tests.lib.fixture_index import FixtureIndex
 from tests.lib.network import COMPANY, Certificates, Network, Response
 from tests.lib.network_index import JSON, Index
 from tests.lib.nodes import LocalNode, dpip, node
+from tests.lib.stand_ins import recorded_calls
 from tests.lib.timeouts import expiring
 from tests.lib.waiting import until
 from tests.lib.wheels import Archive, wheel
@@ -77,6 +77,7 @@ def peer_of(other: LocalNode, home: Path, **environ: str) -> Iterator[LocalNode]
 # With pip, uv and `dpip resolve`
 
 
+@pytest.mark.full
 def test_the_error_names_the_pin_after_which_an_exact_version_installs(
     index: FixtureIndex, home: Path
 ) -> None:
@@ -164,11 +165,11 @@ def test_a_command_waits_for_no_page_if_its_files_are_known_to_be_there(
     monkeypatch.setenv("DPIP_PUBLIC_HOSTS", index.origin)
     monkeypatch.delenv("DPIP_PAGE_MAX_AGE")
     argv = uv_sync(index, tmp_path)
-    with node(home) as running, mock.patch.object(PageWrites, "fetch_now") as fetch_now:
+    with node(home) as running, recorded_calls(PageWrites, "fetch_now") as awaited:
         for _ in ("the host sends the file", "a current page lists it"):
             assert dpip(*argv).returncode == 0
             until(lambda: running.node.stored.catalog.lists("demo", GONE.sha256))
-        fetch_now.assert_not_called()
+        assert not awaited
 
 
 @pytest.mark.full_except("pip")

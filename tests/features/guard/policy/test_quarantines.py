@@ -16,6 +16,7 @@ from tests.features.prefetch.prefetching import requirements
 from tests.features.team.office import BAD, Office, in_office
 from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import LocalNode, dpip, node
+from tests.lib.stand_ins import raising
 from tests.node.index.deleted_release import (
     FORGED,
     GONE,
@@ -241,7 +242,7 @@ def test_a_flood_neither_fills_the_state_nor_lifts_other_quarantines(tmp_path: P
 
 def test_it_applies_on_a_full_disk_and_is_saved_later(tmp_path: Path) -> None:
     with Databases(tmp_path) as databases:
-        with mock.patch.object(databases.state, "even_if_full", side_effect=DiskFull("full")):
+        with mock.patch.object(databases.state, "even_if_full", raising(DiskFull("full"))):
             add(databases, "upstream", "demo")
             databases.quarantines.reload()
         assert databases.quarantines.of_project("demo")

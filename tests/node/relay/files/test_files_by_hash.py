@@ -8,7 +8,6 @@ import hashlib
 import http.client
 import os
 from pathlib import Path
-from unittest import mock
 
 import pytest
 from tests.lib import installers
@@ -17,6 +16,7 @@ from tests.lib.network import COMPANY, STORE, Certificates, Network
 from tests.lib.network_index import Index
 from tests.lib.nodes import dpip, node
 from tests.lib.programs import require
+from tests.lib.stand_ins import raising
 from tests.lib.timeouts import expiring
 from tests.lib.waiting import until
 from tests.lib.wheels import wheel
@@ -105,7 +105,7 @@ def test_dpip_run_waits_until_its_files_are_stored(
         with node(Path(os.environ["DPIP_HOME"]), **never) as running:
             stored = running.node.stored
             if is_disk_full:
-                full = mock.Mock(side_effect=OSError(errno.ENOSPC, "No space left on device"))
+                full = raising(OSError(errno.ENOSPC, "No space left on device"))
                 monkeypatch.setattr(stored.contents.files, "put", full)
             done = dpip(
                 "run", "--", str(require("uv")), "sync", "--frozen", "--no-cache", "--reinstall"
