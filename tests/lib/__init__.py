@@ -20,6 +20,7 @@ To build more than they give:
     public_index.py   the fixture index under the host names of the public one
     network.py        several hosts with TLS behind a proxy; network_index.py has an index for it
     lan.py            machines in network namespaces of their own
+    stand_ins.py      a replacement for one method of a real object, in place of a mock
 
 To be independent of the computer that runs the tests:
 

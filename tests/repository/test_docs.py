@@ -105,6 +105,7 @@ def test_every_promise_of_a_page_has_its_test(filename: str) -> None:
     page = (ROOT / "docs" / filename).read_text("utf-8")
     named = set(re.findall(r"`(test_\w+)`", page))
     paths = [*(ROOT / "tests").rglob("test_*.py"), *(ROOT / "koinode/tests").rglob("test_*.py")]
+    paths.append(ROOT / "tests/features/private/packages_in_any_database.py")
     tests = "".join(path.read_text("utf-8") for path in paths)
     assert named
     assert not [name for name in sorted(named) if f"def {name}(" not in tests]
