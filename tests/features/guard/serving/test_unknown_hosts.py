@@ -114,12 +114,11 @@ def test_a_command_names_the_block_that_has_broken_off_a_large_file(network: Net
     blocked = f"sha256:{hashlib.sha256(large.content).hexdigest()}"
     try:
         assert dpip("block", blocked, "--why", "mines coins").returncode == 0
-        done = script(
-            f"{require('uv')} pip install --target here https://{COMPANY}/{large.filename}"
-        )
+        url = f"https://{COMPANY}/{large.filename}"
+        done = script(f"UV_HTTP_RETRIES=0 {require('uv')} pip install --target here {url}")
     finally:
         network.hosts[COMPANY] = Index([OURS])
-        dpip("unblock", blocked)
+        assert dpip("block", "--undo", blocked, "--why", "a test").returncode == 0
     assert (done.returncode != 0, "mines coins" in done.stderr) == (True, True), done.stderr
 
 
