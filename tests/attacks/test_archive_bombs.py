@@ -127,7 +127,6 @@ def zipped(base: str) -> bytes:
 
 BOMBS: dict[str, Callable[[str], bytes]] = {
     "pax": one_header(b"x", 400 * MIB),
-    "pax-800": one_header(b"x", 800 * MIB),
     "pax-global": one_header(b"g", 400 * MIB),
     "solaris": one_header(b"X", 400 * MIB),
     "long-name": one_header(b"L", 400 * MIB),

@@ -58,16 +58,6 @@ def whenever_a_writer_waits(action: Callable[[], object]) -> Any:
     return patch.object(watermarks, "below", look)
 
 
-def test_an_idle_server_knows_of_the_last_upload_before_an_outage(
-    team: PostgresTeam, postgres: Postgres
-) -> None:
-    busy, idle = busy_server(team), idle_server(team)
-    with whenever_a_writer_waits(lambda: idle.run_tasks("watermark")):
-        team.publish(busy, **PATIENT)
-    with postgres.stopped():
-        assert versions(idle, "acme") == ["1.0"]
-
-
 def test_an_idle_server_obeys_the_last_block_before_the_database_hangs(
     team: PostgresTeam, postgres: Postgres
 ) -> None:

@@ -87,7 +87,9 @@ def test_plain_pip_and_uv_use_the_node_until_it_is_undone(user: Path, index: Pub
     assert pip("lock", "demo", "-o", "pylock.plain.toml").returncode == 0
     assert Path("pylock.plain.toml").read_text() == Path("pylock.toml").read_text()
     assert dpip("resolve", "demo", "--emit-index-url").stdout.startswith("--index-url https://")
-    assert dpip("run", str(require("pipenv")), "lock").returncode == 0
+    # In a new home, virtualenv would download newer versions of pip in the background.
+    locked = dpip("run", str(require("pipenv")), "lock", VIRTUALENV_NO_PERIODIC_UPDATE="1")
+    assert locked.returncode == 0
     assert "127.0.0.1" not in Path("Pipfile").read_text()
     index.add("acme", wheel("acme", "99"))
     assert dpip("rules", "route", "set", "acme", "private").returncode == 0

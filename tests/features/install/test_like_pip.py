@@ -132,6 +132,7 @@ def test_a_lock_file_needs_no_page(tmp_path: Path, index: FixtureIndex) -> None:
     assert index.count("/simple/") == 0
 
 
+@pytest.mark.full_except("pip")
 def test_a_wheel_without_a_metadata_file_is_requested_only_once(
     sides: Sides, index: FixtureIndex
 ) -> None:

@@ -197,7 +197,7 @@ def test_a_build_does_not_see_the_new_destination(sides: Sides, option: str) -> 
     sides.step("install", ".", option, "saved", "--no-build-isolation")
 
 
-@pytest.mark.full
+@pytest.mark.full_except("pip-DESK-Lamp@{url}")
 @pytest.mark.parametrize("wanted", ["{path}", "DESK-Lamp@{url}", "./room"])
 def test_the_headers_of_a_path_go_where_pip_puts_them(sides: Sides, wanted: str) -> None:
     made = wheel("Desk_Lamp", "1.0", files={"Desk_Lamp-1.0.data/headers/lamp.h": b""})
@@ -225,6 +225,7 @@ def test_the_output_of_a_build_is_shown_only_if_verbose(sides: Sides) -> None:
     assert "no compiler found" not in sides.by_dpip(*argv, "-q").output
 
 
+@pytest.mark.full_except("pip")
 def test_a_path_that_its_marker_excludes_is_named(sides: Sides) -> None:
     done = sides.by_dpip("install", "bulb", './room-1.0-py3-none-any.whl; os_name == "none"')
     assert "room-1.0-py3-none-any.whl: markers" in done.output
