@@ -68,7 +68,7 @@ demo: $(STAMP) ## first: Show the whole system, in about a minute
 
 # The lower bounds in pyproject.toml are a promise, but the locks have only the newest releases.
 LOWEST := build/lowest
-demo-lowest: $(STAMP) ## checks: The same with the lowest versions of the dependencies that dpip allows
+demo-lowest: $(STAMP) ## checks: Run the demo with the lowest versions of the dependencies that dpip allows
 	mkdir -p $(LOWEST)
 	VIRTUAL_ENV=$(VENV) DPIP_HOME=$(LOWEST)/home $(BIN)/dpip resolve --quiet --upgrade \
 		--resolution lowest-direct --only-binary :all: --generate-hashes \
@@ -223,10 +223,10 @@ COUNT ?= 1000
 test-parity: installation ## first: Compare everyday commands with and without dpip
 	$(WITH_INSTALLED) $(BIN)/python -m tests.parity scenario=everyday
 
-test-parity-pairs: installation ## long: The same for each pair of conditions
+test-parity-pairs: installation ## long: Compare commands with and without dpip, for each pair of conditions
 	$(WITH_INSTALLED) $(BIN)/python -m tests.parity scenario=none
 
-parity: installation ## long: The same for bug reports and COUNT=1000 random combinations
+parity: installation ## long: Compare them for bug reports, and for COUNT=1000 random combinations
 	$(WITH_INSTALLED) $(BIN)/python -m tests.parity scenario=reports
 	$(WITH_INSTALLED) $(BIN)/python -m tests.parity --count $(COUNT) --seed $(SEED)
 
