@@ -23,7 +23,7 @@ from dpip.features.published.kubo import _PublicContent
 from dpip.features.snapshots import creating
 from dpip.features.team.stored_rules import leave_team
 from dpip.settings import Settings
-from dpip.simple.page import Freshness, PageRequest
+from dpip.simple.page import PageRequest
 
 
 async def ways_out(office: Office, node: CompleteNode, archive: Archive) -> set[str]:
@@ -70,7 +70,7 @@ async def test_files_stay_private_when_their_route_is_removed(office: Office) ->
     office.route("acme-tool", "upstream")
     assert await ways_out(office, office.server, TOOL) == set()
     office.index.add("acme-tool", IMPOSTOR)
-    await office.server.pages.get(PageRequest("acme-tool", Freshness.CONFIRMED))
+    await office.server.pages.upstream.refresh("acme-tool")
     assert await ways_out(office, office.server, TOOL) == set()
     office.index.add("acme-tool", TOOL)
     await office.server.pages.upstream.refresh("acme-tool")

@@ -19,6 +19,7 @@ from koinode.store import Store
 
 NOW = datetime(2026, 1, 1, tzinfo=UTC)
 ME, FRIEND, STRANGER = (KoiNetNode(name, name[0] * 64) for name in ("a-me", "b-friend", "c-other"))
+COLLEAGUE = KoiNetNode("colleague", "d" * 64)
 NOTE = RID.from_string("orn:test.note:1")
 
 
@@ -29,7 +30,7 @@ class Home:
         monkeypatch.setattr(quota, "MAX_TOTAL", room * 2000)
         self.cache = Cache(store=Store(":memory:"))
         self.now = 0.0
-        trust = Trust(key_hashes([str(FRIEND)]), PrivateNames())
+        trust = Trust(key_hashes([str(FRIEND), str(COLLEAGUE)]), PrivateNames())
         self.policy = TrustPolicy(trust, UnlistedNodeQuota(self.cache.store, lambda: self.now))
 
     def hears(
@@ -66,7 +67,10 @@ def test_full_quota_only_affects_new_nodes(monkeypatch: pytest.MonkeyPatch) -> N
     assert [home.meets(number) for number in range(12)].count(True) in {10, 11}
     assert not home.meets(100)
     assert home.meets(1, event="UPDATE"), "it is known"
-    assert home.hears(KoiNetNode("new", "f" * 64), {"x": "x" * 1000}, FRIEND)
+    profile = {"x": "x" * 1000}
+    assert home.hears(FRIEND, profile, FRIEND)
+    assert home.hears(COLLEAGUE, profile, FRIEND), "a listed node may introduce another one"
+    assert not home.hears(KoiNetNode("new", "f" * 64), profile, FRIEND), "but not a stranger"
     for number in range(5):
         assert home.meets(number, event="FORGET")
     home.now += quota.RECOUNT_INTERVAL

@@ -158,9 +158,7 @@ class TrustPolicy:
         if not isinstance(kobj.rid, PypiProject | PypiFile):
             if not self.others.admits(kobj, facts):
                 return False
-            # A trusted node forwards the profiles and edges of all strangers that it meets.
-            is_trusted = self.trust.trusts(kobj.sender) and not is_forwarded(kobj, facts.me)
-            if self.quota is None or is_trusted:
+            if self.quota is None or self._is_exempt_from_quota(kobj, facts):
                 return True
             return self.quota.may_store(kobj, facts)
         if (
@@ -169,6 +167,14 @@ class TrustPolicy:
         ):
             return False
         return SourcePolicy(frozenset({kobj.sender})).admits(kobj, facts)
+
+    def _is_exempt_from_quota(self, kobj: KnowledgeObject, facts: Facts) -> bool:
+        if not self.trust.trusts(kobj.sender):
+            return False
+        # A trusted node forwards the profiles and edges of all strangers that it meets, and those
+        # count. But it must be able to introduce another trusted node when the quota is full.
+        is_about_trusted_node = isinstance(kobj.rid, KoiNetNode) and self.trust.trusts(kobj.rid)
+        return is_about_trusted_node or not is_forwarded(kobj, facts.me)
 
     def _is_forbidden_change_of_profile(self, kobj: KnowledgeObject, facts: Facts) -> bool:
         """Return whether a stranger does more with a trusted node's profile than to introduce it.
