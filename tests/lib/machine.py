@@ -63,9 +63,9 @@ class Machine:
         return []
 
     def dpip(
-        self, *argv: str | Path, code: int = 0, **variables: str
+        self, *argv: str | Path, code: int | None = 0, **variables: str
     ) -> subprocess.CompletedProcess[str]:
-        """Run dpip, which has to exit with `code`."""
+        """Run dpip, which has to exit with `code`, unless that is None."""
         return self.call(*self.dpip_command, *argv, code=code, **variables)
 
     def json(self, *argv: str | Path) -> Any:
@@ -73,15 +73,15 @@ class Machine:
         return json.loads(self.dpip(*argv, "--json").stdout)
 
     def call(
-        self, *command: str | Path, code: int = 0, **variables: str
+        self, *command: str | Path, code: int | None = 0, **variables: str
     ) -> subprocess.CompletedProcess[str]:
-        """Run a program without a shell. It has to exit with `code`."""
+        """Run a program without a shell. It has to exit with `code`, unless that is None."""
         done = subprocess.run(
             [*self.launcher, *map(str, command)], cwd=self.project, env=self.environ | variables,
             stdin=subprocess.DEVNULL, capture_output=True, encoding="utf-8", errors="replace",
             check=False, timeout=PATIENCE,
         )  # fmt: skip
-        assert done.returncode == code, f"{command}\n{done.stdout}{done.stderr}{self.log()}"
+        assert code in {None, done.returncode}, f"{command}\n{done.stdout}{done.stderr}{self.log()}"
         return done
 
     def run(self, commands: str, *, fails: bool = False) -> str:
