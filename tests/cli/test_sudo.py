@@ -17,6 +17,7 @@ from pathlib import Path
 import pytest
 from tests.lib import programs
 from tests.lib.fixture_index import FixtureIndex
+from tests.lib.machine import Machine
 from tests.lib.nodes import Done, node
 from tests.lib.nodes import dpip as in_process
 from tests.lib.public_index import PublicIndex
@@ -41,30 +42,27 @@ pytestmark = [
 
 
 @dataclass
-class UserAndRoot:
+class UserAndRoot(Machine):
     """A machine with the user `nobody`, who has `home`, and with root, who works in `folder`."""
 
-    folder: Path
-    home: Path
-    environ: dict[str, str]
     mounts: str
     """Commands after which all users can read this Python, even if it is in root's home."""
+
+    @property
+    def folder(self) -> Path:
+        return self.project
 
     @property
     def data(self) -> Path:
         return self.home / ".local/share/dpip"
 
+    @property
+    def launcher(self) -> list[str]:
+        return ["unshare", "--mount", "sh", "-ec", f'{self.mounts} exec "$@"', "sh"]
+
     def sudo(self, *argv: str, **environ: str) -> Done:
-        """Run a command as root with the user's variables, as `sudo -E` does."""
-        command = ["unshare", "--mount", "sh", "-ec", f'{self.mounts} exec "$@"', "sh", *argv]
-        return subprocess.run(
-            command,
-            capture_output=True,
-            text=True,
-            check=False,
-            cwd=self.folder,
-            env=self.environ | environ,
-        )
+        """Run a command as root with the user's variables, as `sudo -E` does. It may fail."""
+        return self.call(*argv, code=None, **environ)
 
     def user(self, *argv: str) -> Done:
         """Run a command as the user, in their home."""
@@ -127,7 +125,7 @@ def laptop() -> Iterator[UserAndRoot]:
         # No service manager: `dpip setup` must not change this machine.
         shutil.copy("/bin/false", folder / "systemctl")
         needed = [Path(sys.base_prefix), Path(sys.prefix), Path(dpip.__file__).parents[2], uv]
-        machine = UserAndRoot(folder, home, environ, _mounts_that_open(needed))
+        machine = UserAndRoot(home, folder, environ, _mounts_that_open(needed))
         yield machine
         for record in folder.rglob("node.json"):
             machine.sudo(*DPIP, "node", "stop", "--home", str(record.parent))
