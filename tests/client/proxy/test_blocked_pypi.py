@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import re
 import shlex
 import sys
@@ -14,7 +13,7 @@ from pathlib import Path
 import pytest
 from pip._internal.models.index import PyPI
 from tests.lib.fixture_index import FixtureIndex, IndexHandler
-from tests.lib.nodes import dpip_process
+from tests.lib.machine import Machine
 from tests.lib.ports import free_port
 from tests.lib.programs import require
 from tests.lib.public_index import PublicIndex
@@ -53,53 +52,54 @@ class Firewall(PublicIndex):
 class BehindFirewall:
     pypi: Firewall
     mirror: FixtureIndex
-    environ: dict[str, str]
+    machine: Machine
 
     def configure_pip(self, setting: str) -> None:
-        path = Path(self.environ["XDG_CONFIG_HOME"], "pip", "pip.conf")
+        path = self.machine.home / "pip" / "pip.conf"
         path.parent.mkdir(exist_ok=True)
         path.write_text(f"[global]\n{setting}")
 
     def block_pypi(self, way: str) -> None:
-        proxies = [name for name in self.environ if name.lower() in {"http_proxy", "https_proxy"}]
+        environ = self.machine.environ
+        proxies = [name for name in environ if name.lower() in {"http_proxy", "https_proxy"}]
         match way:
             case "refused":
-                self.environ |= dict.fromkeys(proxies, f"http://127.0.0.1:{free_port()}")
+                environ |= dict.fromkeys(proxies, f"http://127.0.0.1:{free_port()}")
             case "no DNS":
-                self.environ |= dict.fromkeys(proxies, "http://proxy.invalid:3128")
+                environ |= dict.fromkeys(proxies, "http://proxy.invalid:3128")
             case "time-out":
                 self.pypi.connect_status = 0
                 # uv's time includes connecting to the proxy. What is left must exceed `LONG_WAIT`.
-                self.environ |= {"UV_HTTP_TIMEOUT": "4", "DPIP_UPSTREAM_TIMEOUT": "4"}
+                environ |= {"UV_HTTP_TIMEOUT": "4", "DPIP_UPSTREAM_TIMEOUT": "4"}
             case "proxy 403" | "proxy 407":
                 self.pypi.connect_status = int(way.removeprefix("proxy "))
             case "403 page":
                 self.pypi.switches.status = 403
             case "intercepted":
-                del self.environ["SSL_CERT_FILE"], self.environ["REQUESTS_CA_BUNDLE"]
+                del environ["SSL_CERT_FILE"], environ["REQUESTS_CA_BUNDLE"]
 
     def run(self, command: str, *, fails: bool = False) -> str:
-        done = dpip_process(*shlex.split(command), **self.environ)
+        done = self.machine.dpip(*shlex.split(command), code=None)
         assert bool(done.returncode) == fails, done.stdout + done.stderr
         return done.stderr
 
     def command(self, name: str) -> str:
         """Write the files for one of the `COMMANDS`, and return its arguments."""
-        url = self.pypi._file_url(LAMP)
+        url, project = self.pypi._file_url(LAMP), self.machine.project
         if name in {"install URL", "resolve URL"}:
-            Path("requirements.txt").write_text(f"lamp @ {url}#sha256={LAMP.sha256}")
+            (project / "requirements.txt").write_text(f"lamp @ {url}#sha256={LAMP.sha256}")
         elif name == "install pylock":
-            Path("pylock.toml").write_text(
+            (project / "pylock.toml").write_text(
                 'lock-version = "1.0"\ncreated-by = "uv"\n'
                 '[[packages]]\nname = "lamp"\nversion = "1.0"\n'
                 f'wheels = [{{url = "{url}", hashes = {{sha256 = "{LAMP.sha256}"}}}}]'
             )
         else:
-            Path("pyproject.toml").write_text(
+            (project / "pyproject.toml").write_text(
                 '[project]\nname = "room"\nversion = "1"\ndependencies = ["lamp"]\n'
                 'requires-python = ">=3.11"'
             )
-            Path("uv.lock").write_text(
+            (project / "uv.lock").write_text(
                 'version = 1\nrequires-python = ">=3.11"\n'
                 '[[package]]\nname = "lamp"\nversion = "1.0"\n'
                 f'source = {{registry = "{PyPI.simple_url}"}}\n'
@@ -125,28 +125,24 @@ WAYS = ["refused", "no DNS", "time-out", "proxy 403", "proxy 407", "403 page", "
 
 
 @pytest.fixture
-def laptop(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[BehindFirewall]:
-    (tmp_path / "room").mkdir()
-    monkeypatch.chdir(tmp_path / "room")
-    for name in ("VIRTUAL_ENV", "PIP_CONFIG_FILE"):
-        monkeypatch.delenv(name, raising=False)
+def laptop(tmp_path: Path) -> Iterator[BehindFirewall]:
     with Firewall(folder=tmp_path) as pypi, FixtureIndex() as mirror:
         pypi.add("lamp", LAMP)
         mirror.add("lamp", LAMP)
         environ = {
             **pypi.variables,
             **dict.fromkeys(("NO_PROXY", "no_proxy"), "127.0.0.1"),
-            "XDG_CONFIG_HOME": os.fspath(tmp_path),
+            "XDG_CONFIG_HOME": str(tmp_path),
             "PIP_RETRIES": "0",
-            "DPIP_PORT": "0",
             "UV_HTTP_RETRIES": "0",
             "UV_NO_CACHE": "1",
         }
-        laptop = BehindFirewall(pypi, mirror, environ)
+        laptop = BehindFirewall(pypi, mirror, Machine.create(tmp_path, **environ))
+        del laptop.machine.environ["PIP_CONFIG_FILE"]  # It would turn off pip.conf.
         laptop.configure_pip(f"index-url = {mirror.url}")
         yield laptop
         pypi.ended.set()
-        laptop.run("node stop")
+        laptop.machine.stop_node()
 
 
 @pytest.mark.parametrize(
@@ -157,7 +153,7 @@ def laptop(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[BehindFi
 )
 def test_the_advice_makes_the_command_succeed(laptop: BehindFirewall, name: str, way: str) -> None:
     command = laptop.command(name)
-    files = {path: path.read_text() for path in Path().iterdir()}
+    files = {path: path.read_text() for path in laptop.machine.project.iterdir()}
     laptop.block_pypi(way)
     if name == "resolve URL":
         laptop.run("node start")  # With an empty store, this command starts none.
@@ -175,7 +171,7 @@ def test_the_advice_makes_the_command_succeed(laptop: BehindFirewall, name: str,
 def test_the_advice_for_a_variable_of_pip_has_no_password(laptop: BehindFirewall) -> None:
     laptop.mirror.switches.credentials = "me", "secret"
     laptop.configure_pip("")
-    laptop.environ["PIP_INDEX_URL"] = laptop.mirror.url
+    laptop.machine.environ["PIP_INDEX_URL"] = laptop.mirror.url
     laptop.block_pypi("refused")
     command = laptop.command("uv sync")
     said = laptop.run(command, fails=True)
