@@ -8,7 +8,6 @@ import json
 import os
 import platform
 import shutil
-import subprocess
 import sys
 import tarfile
 from collections.abc import Iterator
@@ -17,7 +16,8 @@ from pathlib import Path
 
 import pytest
 from tests.lib.fixture_index import FixtureIndex, IndexHandler
-from tests.lib.nodes import dpip, node
+from tests.lib.machine import Machine
+from tests.lib.nodes import Done, dpip, node
 from tests.lib.programs import require
 from tests.lib.public_index import PublicIndex
 from tests.lib.uploading import token, upload
@@ -83,21 +83,18 @@ class WithChannel(PublicIndex):
 
 @dataclass
 class Workspace:
-    folder: Path
+    machine: Machine
     index: PublicIndex
 
-    def run(self, *arguments: str, with_dpip: bool = True) -> subprocess.CompletedProcess[str]:
-        through = (sys.executable, "-m", "dpip", "run", "--") if with_dpip else ()
-        environ = {**os.environ, **self.index.variables, "HOME": str(self.folder.parent)}
-        environ |= {"PIXI_CACHE_DIR": str(self.folder.parent / "cache"), "DPIP_PORT": "0"}
-        return subprocess.run(
-            [*through, str(require("pixi")), *arguments],
-            cwd=self.folder, env=environ, capture_output=True, text=True, check=False,
-        )  # fmt: skip
+    @property
+    def folder(self) -> Path:
+        return self.machine.project
+
+    def run(self, *arguments: str, code: int | None = None) -> Done:
+        return self.machine.dpip("run", "--", require("pixi"), *arguments, code=code)
 
     def installs(self, *arguments: str) -> set[str]:
-        done = self.run("install", *arguments)
-        assert done.returncode == 0, done.stderr
+        self.run("install", *arguments, code=0)
         infos = self.folder.glob(".pixi/envs/default/lib/*/site-packages/*.dist-info")
         return {path.stem for path in infos}
 
@@ -109,12 +106,12 @@ class Workspace:
 
 @pytest.fixture
 def workspace(tmp_path: Path) -> Iterator[Workspace]:
-    (folder := tmp_path / "workspace").mkdir()
-    (folder / "pixi.toml").write_text(MANIFEST)
     with WithChannel(folder=tmp_path, hosts=(*PublicIndex.hosts, CHANNEL, MAPPING)) as index:
         index.add("demo", wheel("demo", "1.0"), wheel("demo", "2.0"))
-        yield Workspace(folder, index)
-    dpip("node", "stop")
+        machine = Machine.create(tmp_path, **index.variables, PIXI_CACHE_DIR=f"{tmp_path}/cache")
+        machine.write({"pixi.toml": MANIFEST})
+        yield Workspace(machine, index)
+    machine.stop_node()
 
 
 @pytest.mark.full
@@ -124,7 +121,7 @@ def test_the_lock_stays_as_it_is_and_installs_offline(workspace: Workspace) -> N
         company.add("lamp", wheel("lamp", "1.0"))
         extra = f'lamp = {{ version = "*", index = "{company.url}" }}\n'
         (workspace.folder / "pixi.toml").write_text(MANIFEST + extra)
-        assert workspace.run("lock", with_dpip=False).returncode == 0
+        workspace.machine.call(require("pixi"), "lock")
         expected = lock.read_text()
         # As for a colleague's lock, the node has seen no page before the files are requested.
         workspace.forget()
