@@ -27,9 +27,9 @@ from hypothesis.stateful import (
     rule,
     run_state_machine_as_test,
 )
-from tests.lib.fixture_index import FixtureIndex
-from tests.lib.nodes import Done, LocalNode, dpip, node
+from tests.lib.nodes import Done, LocalNode, dpip
 from tests.lib.ports import free_port
+from tests.lib.team import Team
 from tests.lib.uploading import upload
 from tests.lib.wheels import Archive, wheel
 
@@ -75,21 +75,21 @@ class Promises:
 
 
 class TeamHome:
-    """A home, and its node while that runs."""
+    """A home of a team, what it has promised, and its node while that runs."""
 
-    def __init__(self, home: Path, index: FixtureIndex) -> None:
-        self.home = home
+    def __init__(self, team: Team, name: str) -> None:
+        self._team, self._name, self._port = team, name, free_port()
+        self.home = team.folder / name
         self.promises = Promises()
         self.node: LocalNode | None = None
-        self.variables = {"DPIP_HOME": str(home), "DPIP_INDEX_URL": index.url}
-        self._port = free_port()
-        self._running = contextlib.ExitStack()
+        self.variables: dict[str, str] = {}
 
     def start(self) -> None:
-        self.node = self._running.enter_context(node(self.home, port=self._port, **self.variables))
+        self.node = self._team.start(self._name, self._port, **self.variables)
 
     def stop(self) -> None:
-        self._running.close()
+        if self.node is not None:
+            self.node.stop()
         self.node = None
 
     @contextlib.contextmanager
@@ -101,12 +101,10 @@ class TeamHome:
             self.start()
 
     def attempt(self, *argv: str) -> Done:
-        return dpip(*argv, **self.variables)
+        return self._team.attempt(self._name, *argv, **self.variables)
 
     def run(self, *argv: str) -> str:
-        done = self.attempt(*argv)
-        assert done.returncode == 0, done.stderr
-        return done.stdout
+        return self._team.run(self._name, *argv, **self.variables)
 
     def get(self, path: str) -> bytes | None:
         """Return the body of a response, or None for an error."""
@@ -126,11 +124,9 @@ class BadDays(RuleBasedStateMachine):
         super().__init__()
         self.cleanup = contextlib.ExitStack()
         self.folder = Path(self.cleanup.enter_context(tempfile.TemporaryDirectory()))
-        self.index = self.cleanup.enter_context(FixtureIndex())
-        self.server = TeamHome(self.folder / "server", self.index)
-        self.member = TeamHome(self.folder / "member", self.index)
-        self.cleanup.callback(self.server.stop)
-        self.cleanup.callback(self.member.stop)
+        team = self.cleanup.enter_context(Team(self.folder))
+        self.index = team.index
+        self.server, self.member = TeamHome(team, "server"), TeamHome(team, "member")
         self.counter = itertools.count(1)
         self.backups: dict[Path, Promises] = {}
         self.nightly = self.folder / "nightly.tar"
@@ -151,7 +147,7 @@ class BadDays(RuleBasedStateMachine):
             self.index.add(name, wheel(name, "99.0"))
         self.server.start()
         projects = [f"--project={name}" for name in PRIVATE_NAMES]
-        self.secret = self.server.run("private", "token", "add", "ci", *projects).strip()
+        self.secret = self.server.run("private", "token", "add", "ci", *projects)
         invited = json.loads(self.server.run("invite", "alice", "--json"))
         self.member.variables["DPIP_TEAM"] = invited["invitation"]
         self.member.start()
@@ -205,7 +201,7 @@ class BadDays(RuleBasedStateMachine):
     @rule()
     def add_token(self) -> None:
         name = f"employee-{next(self.counter)}"
-        self.server.promises.tokens[name] = self.server.run("private", "token", "add", name).strip()
+        self.server.promises.tokens[name] = self.server.run("private", "token", "add", name)
 
     @precondition(lambda self: self.server.promises.tokens)
     @rule(number=numbers)
