@@ -7,13 +7,12 @@ Python imports what was installed, from there.
 from __future__ import annotations
 
 import os
-import subprocess
 import sys
-import venv
 from collections.abc import Sequence
 from pathlib import Path
 
 from tests.lib import programs
+from tests.lib.machine import Machine
 
 INSTALLERS = ("pip", "uv", "poetry", "pdm")
 LOCKERS = ("uv", "poetry", "pdm")
@@ -61,20 +60,11 @@ def prepare(simple_url: str, folder: Path, requirement: str) -> None:
     python = f"{sys.version_info.major}.{sys.version_info.minor}"
     text = PYPROJECT.format(url=simple_url, requirement=requirement, python=python)
     (folder / "pyproject.toml").write_text(text)
-    venv.create(folder / ".venv", symlinks=os.name != "nt")
+    Machine(folder, folder, {}).create_environment()
 
 
 def run(argv: Sequence[str | Path], simple_url: str, folder: Path) -> None:
-    done = subprocess.run(
-        [str(arg) for arg in argv],
-        cwd=folder,
-        env=environment(folder, simple_url),
-        capture_output=True,
-        text=True,
-        check=False,
-        timeout=300,
-    )
-    assert done.returncode == 0, f"{argv[0]}: {done.stdout}{done.stderr}"
+    Machine(folder, folder, environment(folder, simple_url)).call(*argv)
 
 
 def command(installer: str, url: str, folder: Path, requirement: str) -> Sequence[str | Path]:
@@ -112,10 +102,7 @@ def imported(folder: Path, name: str) -> str:
         "print(importlib.import_module(name).__file__); print(m.version(name))"
     )
     python = folder / ".venv" / "bin" / "python"
-    done = subprocess.run(
-        [str(python), "-I", "-c", asking, name], capture_output=True, text=True, check=False
-    )
-    assert done.returncode == 0, done.stderr
+    done = Machine(folder, folder, dict(os.environ)).call(python, "-I", "-c", asking, name)
     place, version = done.stdout.split()
     assert Path(place).is_relative_to(folder / ".venv"), place
     return version
