@@ -18,7 +18,9 @@ To build more than they give:
     asking.py         HTTP requests; uploading.py has uploads and their tokens
     installers.py     installs with real pip, uv, poetry and pdm
     public_index.py   the fixture index under the host names of the public one
-    network.py        several hosts with TLS behind a proxy; network_index.py has an index for it
+    network.py        several hosts with TLS behind a proxy
+    network_index.py  an index for such a host. Choose it for the ways in which healthy indexes
+                      differ, such as signed URLs, and the fixture index for all else
     lan.py            machines in network namespaces of their own
     stand_ins.py      a replacement for one method of a real object, in place of a mock
 

@@ -6,6 +6,9 @@
         ... index.url, index.requests ...
 
 It runs in a thread, so that synchronous tests, event loops and real clients can use it.
+
+Choose it by default. It is about what happens to an index: outages, cut transfers, wrong bytes,
+yanked files. `network_index.py` is about the ways in which healthy indexes differ.
 """
 
 from __future__ import annotations

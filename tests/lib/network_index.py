@@ -1,4 +1,9 @@
-"""A host for `network.py` that imitates what the indexes of companies do."""
+"""A host for `network.py` that imitates what the indexes of companies do.
+
+Choose it if the test is about the ways in which healthy indexes differ (encodings, kinds of hashes,
+signed URLs, a second host for files), or needs several host names. It is a function from a request
+to a whole response, and has no server. So it cannot cut a transfer, as `fixture_index.py` can.
+"""
 
 from __future__ import annotations
 
