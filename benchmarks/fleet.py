@@ -25,8 +25,9 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from tests.features.peers.transfer.lab import CLUSTER, SWITCH, CountingIndex, Lab, LabNode
+from tests.features.peers.transfer.lab import CLUSTER, CountingIndex, Lab, LabNode
 from tests.lib import programs
+from tests.lib.namespaces import SWITCH
 from tests.lib.wheels import Archive, wheel
 
 MODES = {

@@ -21,7 +21,7 @@ To build more than they give:
     network.py        several hosts with TLS behind a proxy
     network_index.py  an index for such a host. Choose it for the ways in which healthy indexes
                       differ, such as signed URLs, and the fixture index for all else
-    lan.py            machines in network namespaces of their own
+    lan.py            machines with a network of their own, by namespaces.py
     stand_ins.py      a replacement for one method of a real object, in place of a mock
 
 To be independent of the computer that runs the tests:

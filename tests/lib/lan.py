@@ -18,8 +18,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Self
 
-from tests.features.peers.transfer.lab import SWITCH, inside, ip
 from tests.lib.machine import Machine
+from tests.lib.namespaces import SWITCH, inside, ip
 from tests.lib.public_index import PublicIndex
 
 TEAM_HOST = "packages.example"

@@ -15,9 +15,9 @@ import tomllib
 from pathlib import Path
 
 import pytest
-from tests.features.peers.transfer.lab import inside, is_supported
 from tests.features.team.guides import TEAM, code_in
 from tests.lib.lan import TEAM_HOST, LanMachine, Network
+from tests.lib.namespaces import inside, is_supported
 from tests.lib.network_index import COMPANY_WHEELS
 from tests.lib.programs import INSTALLED_DPIP, absent, require
 from tests.lib.waiting import until

@@ -10,8 +10,8 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 import pytest
-from tests.features.peers.transfer.lab import is_supported
 from tests.lib.lan import Network
+from tests.lib.namespaces import is_supported
 from tests.lib.nodes import node
 from tests.lib.programs import absent, require
 from tests.lib.waiting import until

@@ -7,12 +7,10 @@ behind. The calling thread is moved into the namespace of the switch. Needs Linu
 from __future__ import annotations
 
 import contextlib
-import ctypes
 import hashlib
 import http.client
 import json
 import os
-import shutil
 import subprocess
 import sys
 import threading
@@ -25,10 +23,10 @@ from pathlib import Path
 from typing import Any
 
 from tests.lib.fixture_index import FixtureIndex, IndexHandler
+from tests.lib.namespaces import SWITCH, inside, ip
 from tests.lib.waiting import until
 from tests.lib.wheels import Archive
 
-SWITCH = "10.47.0.254"
 CLUSTER = "nodes.test"
 PIECE = 2**16
 LIAR = """
@@ -77,31 +75,6 @@ class _CountingHandler(IndexHandler):
                 index.file_bytes += len(piece)
                 index.by_address[self.client_address[0]] += len(piece)
             yield piece
-
-
-def is_supported() -> bool:
-    if not all(map(shutil.which, ("ip", "tc", "unshare", "nsenter"))):
-        return False
-    return subprocess.run(["unshare", "-nm", "true"], check=False).returncode == 0
-
-
-@contextlib.contextmanager
-def inside(pid: int) -> Iterator[None]:
-    """Move this thread into the network of a process."""
-    setns = ctypes.CDLL(None).setns
-    with (
-        Path("/proc/thread-self/ns/net").open("rb") as own,
-        Path(f"/proc/{pid}/ns/net").open("rb") as other,
-    ):
-        assert setns(other.fileno(), 0) == 0
-        try:
-            yield
-        finally:
-            assert setns(own.fileno(), 0) == 0
-
-
-def ip(*commands: str) -> None:
-    subprocess.run(["ip", "-batch", "-"], input="\n".join(commands), text=True, check=True)
 
 
 @dataclass

@@ -6,15 +6,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from tests.features.peers.transfer.lab import (
-    CLUSTER,
-    SWITCH,
-    CountingIndex,
-    Lab,
-    LabNode,
-    inside,
-    is_supported,
-)
+from tests.features.peers.transfer.lab import CLUSTER, CountingIndex, Lab, LabNode
+from tests.lib.namespaces import SWITCH, inside, is_supported
 from tests.lib.nodes import dpip
 from tests.lib.programs import absent
 from tests.lib.waiting import until
