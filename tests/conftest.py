@@ -106,15 +106,17 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
     if item.get_closest_marker("outside") and not _is_outside_run(item.config):
         pytest.skip("needs the real index: run it with `-m outside`")
     _may_start_processes = any(map(item.get_closest_marker, ("process", "full", "outside")))
+    if _may_start_processes:
+        warm_start.start()
 
 
 def pytest_sessionstart(session: pytest.Session) -> None:
-    """Start the warm process, and put pip's default index into dpip's cache for every test.
+    """Put pip's default index into dpip's cache for every test.
 
     Otherwise the first test that needs it would start pip, and fail unless it is marked `process`.
     Which test is the first depends on the order, and on what the machine has cached before.
     """
-    session.config.add_cleanup(warm_start.start())
+    session.config.add_cleanup(warm_start.stop)
     # The tests of `ipfs/` also run without the rest of dpip.
     with contextlib.suppress(ModuleNotFoundError):
         from dpip.base.http.pip_config import public_index

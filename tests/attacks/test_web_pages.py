@@ -90,8 +90,12 @@ def test_names_that_the_owner_has_set_are_answered(tmp_path: Path) -> None:
     ids=str,
 )
 def test_cross_site_requests_are_anonymous(running: AnyNode, headers: dict[str, Any]) -> None:
-    for path in PATHS:
-        assert ask(running.url, path, **headers).status == 404
+    page, file = PATHS
+    assert ask(running.url, page, **headers).status == 404
+    # Another site cannot start a download, so its answer for a file that is not stored is 504.
+    expected = 404 if "X_Forwarded_For" in headers else 504
+    for path in (file, file.replace(PRIVATE.sha256, "0" * 64)):
+        assert ask(running.url, path, **headers).status == expected
     assert b"acme" not in ask(running.url, "/simple/", **headers).body
     assert ask(running.url, "/simple/demo/", **headers).status == 200
 

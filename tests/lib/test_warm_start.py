@@ -9,6 +9,7 @@ import sys
 from pathlib import Path
 
 import pytest
+from tests.lib import warm_start
 from tests.lib.nodes import dpip
 from tests.lib.waiting import until
 from tests.lib.warm_start import DPIP
@@ -42,6 +43,15 @@ def test_a_fork_has_the_surroundings_of_its_stand_in(tmp_path: Path) -> None:
 def test_what_a_fork_cannot_take_over_gets_a_new_python(change: str) -> None:
     shown = subprocess.check_output(["bash", "-c", f'{change}; "$@"', "bash", *RUN, SHOW_DPIP])
     assert shown.startswith(os.fsencode(sys.executable) + b"\0-P\0-m\0dpip\0")
+
+
+def test_the_warm_process_is_replaced_after_a_change_to_this_one() -> None:
+    before = signal.signal(signal.SIGUSR2, signal.SIG_IGN)
+    try:
+        warm_start.start()  # as before each test
+        assert WARM.encode() in subprocess.check_output([*RUN, SHOW_DPIP])
+    finally:
+        signal.signal(signal.SIGUSR2, before)
 
 
 def test_a_fork_takes_over_a_raised_limit_of_open_files() -> None:

@@ -28,7 +28,7 @@ import sys
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from subprocess import Popen
     from typing import Any, NoReturn
 
 _ADDRESS = sys.argv[1] if __name__ == "__main__" else f"dpip-tests-{os.urandom(8).hex()}"
@@ -43,40 +43,53 @@ NODE_ARGUMENTS = [*DPIP[1:], "node", "run", "--json"]
 
 _SERVE = "--be-the-warm-process"
 _MOST_FILES = 250
-_warm_pid = 0
+_warm: "Popen[bytes] | None" = None
+_started_under: list[object] = []
+"""The `_conditions` of pytest's process when it started the warm one."""
 
 
-def start() -> "Callable[[], None]":
-    """Start the warm process, and return what stops it. It imports dpip at the first command."""
+def start() -> None:
+    """Make sure that there is a warm process that can serve. It imports dpip at the first command.
+
+    A test can change the conditions of pytest's process for good: a library only has to handle a
+    signal that was ignored so far. The old warm process would then decline all later commands.
+    """
     import subprocess
 
-    global _warm_pid
+    global _warm, _started_under
     if sys.platform != "linux" or not os.path.exists("/proc/self/ns"):
-        return lambda: None
+        return
+    conditions = _conditions(os.getpid())
+    if _warm is not None and _warm.poll() is None and conditions == _started_under:
+        return
+    stop()
     with socket.socket(socket.AF_UNIX) as listener:
         listener.bind(f"\0{_ADDRESS}")
         listener.listen(128)
         # It ends with its input, also if pytest is killed. In its own group, it gets no Ctrl-C.
-        process = subprocess.Popen(
+        _warm = subprocess.Popen(
             [sys.executable, "-P", __file__, _ADDRESS, _SERVE, str(listener.fileno())],
             stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, pass_fds=[listener.fileno()],
             env={name: text for name, text in os.environ.items() if not _changes_python(name)},
             cwd="/", process_group=0,
         )  # fmt: skip
-    _warm_pid = process.pid
+    _started_under = conditions
 
-    def stop() -> None:
-        process.kill()  # A fork of pytest may still keep the input open.
-        process.communicate()
 
-    return stop
+def stop() -> None:
+    """Stop the warm process, if there is one. Its forks go on."""
+    global _warm
+    if _warm is not None:
+        _warm.kill()  # A fork of pytest may still keep the input open.
+        _warm.communicate()
+        _warm = None
 
 
 def processor_seconds() -> float:
     """Return the processor time of the warm process, and of its forks that have ended."""
-    if sys.platform != "linux" or not _warm_pid:
+    if sys.platform != "linux" or _warm is None:
         return 0
-    with open(f"/proc/{_warm_pid}/stat", "rb") as file:
+    with open(f"/proc/{_warm.pid}/stat", "rb") as file:
         ticks = file.read().rpartition(b")")[2].split()[11:15]
     return sum(map(int, ticks)) / os.sysconf("SC_CLK_TCK")
 
