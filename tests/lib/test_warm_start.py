@@ -32,7 +32,8 @@ def test_a_fork_has_the_surroundings_of_its_stand_in(tmp_path: Path) -> None:
         script = f"cat; pwd; umask; echo $ADDED; echo 3 >&{file.fileno()}; {SHOW_DPIP} >&2; exit 7"
         done = subprocess.run(
             [*RUN, script], input="input\n", cwd=tmp_path, umask=0o027, pass_fds=[file.fileno()],
-            env=os.environ | {"ADDED": "ä"}, capture_output=True, encoding="utf-8", check=False,
+            env=os.environ | {"ADDED": "ä", "PYTHON": "as make exports it"},
+            capture_output=True, encoding="utf-8", check=False,
         )  # fmt: skip
     assert WARM in done.stderr
     assert (done.returncode, done.stdout) == (7, f"input\n{tmp_path}\n0027\nä\n")

@@ -96,7 +96,8 @@ def processor_seconds() -> float:
 
 def _changes_python(variable: str) -> bool:
     """Return whether a variable is read while Python starts, and so is too late for a fork."""
-    return variable.startswith(("PYTHON", "LD_")) and variable != "PYTHONUNBUFFERED"
+    # `make PYTHON=…` exports the first one, and `_take_over` applies the second one.
+    return variable.startswith(("PYTHON", "LD_")) and variable not in {"PYTHON", "PYTHONUNBUFFERED"}
 
 
 if sys.platform == "linux":

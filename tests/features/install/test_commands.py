@@ -150,7 +150,7 @@ def test_a_pip_that_is_too_new_is_mentioned_once(tmp_path: Path) -> None:
         assert install_with("28.0") == ("pip\n", False)
 
 
-@pytest.mark.full
+@pytest.mark.full_except("venv")
 @pytest.mark.process
 @pytest.mark.parametrize("target", TARGETS)
 def test_blocks_and_private_names_hold_for_each_target(tmp_path: Path, target: str) -> None:

@@ -276,7 +276,7 @@ def test_a_forged_archive_brings_no_other_code_and_no_hook(site: Site, tmp_path:
             unpack(commit, {"tags": line.encode()})
 
 
-@pytest.mark.full
+@pytest.mark.process
 def test_a_forged_archive_does_not_hide_the_real_one(site: Site, tmp_path: Path) -> None:
     def use(number: int, content: bytes) -> None:
         filename = filename_for(GitSource(URL, site.commit).project, str(number))
