@@ -51,8 +51,8 @@ from benchmarks.runs import (
     recorded,
 )
 
-from dpip.base.http.pip_config import public_index
 from dpip.base.http.urls import index_root
+from dpip.base.pip.indexes import public_index
 
 
 class Part(NamedTuple):

@@ -25,7 +25,7 @@ from pathlib import Path
 from aiohttp import web
 from msgspec.structs import replace
 
-from dpip.base.http.pip_config import pip_indexes
+from dpip.base.pip.indexes import pip_indexes
 from dpip.settings import load
 from dpip.simple.client import IndexClient
 from dpip.simple.codecs.json_codec import decode_json_page, encode_json_page

@@ -24,7 +24,7 @@ from benchmarks.projects import APPLICATIONS, PROJECTS, write_requirements
 from benchmarks.solver import PEERS
 from tests.features.install.sides import whole_python
 
-from dpip.base.http.pip_config import pip_indexes
+from dpip.base.pip.indexes import pip_indexes
 from dpip.client.setup.setup import uv_values, uv_variables
 from dpip.ipc.certificates import certificate_for, trusted
 from dpip.settings import load

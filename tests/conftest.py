@@ -119,7 +119,7 @@ def pytest_sessionstart(session: pytest.Session) -> None:
     session.config.add_cleanup(warm_start.stop)
     # The tests of `ipfs/` also run without the rest of dpip.
     with contextlib.suppress(ModuleNotFoundError):
-        from dpip.base.http.pip_config import public_index
+        from dpip.base.pip.indexes import public_index
 
         public_index()
 
@@ -146,7 +146,7 @@ def forked_nodes(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch
     if _may_start_processes and not request.node.get_closest_marker("unforked"):
         # The tests of `ipfs/` also run without the rest of dpip.
         with contextlib.suppress(ModuleNotFoundError):
-            from dpip.client import control
+            from dpip.client.node import control
 
             monkeypatch.setattr(control, "_RUN_ARGUMENTS", warm_start.NODE_ARGUMENTS)
 

@@ -21,7 +21,7 @@ import dpip
 from dpip import api, settings
 from dpip.__main__ import main
 from dpip.base.system.processes import start_time
-from dpip.client import control
+from dpip.client.node import on_demand, queries
 from dpip.home import Home
 from dpip.ipc.process import read_record
 
@@ -154,7 +154,7 @@ def test_the_examples_run(index: FixtureIndex, capsys: pytest.CaptureFixture[str
 def test_the_rules_of_the_home_apply(index: FixtureIndex) -> None:
     home = settings.find_home()
     assert main(["block", "click==8.0", "--why", "steals keys"]) == 0
-    with control.stopping_if_unused(home):
+    with on_demand.stopping_if_unused(home):
         found = dpip.resolve(["click"])
         assert pins(found) == ["click==7.0"]
         assert found.packages[0].url.startswith(index.url.removesuffix("simple/"))
@@ -162,7 +162,7 @@ def test_the_rules_of_the_home_apply(index: FixtureIndex) -> None:
         with pytest.raises(dpip.ResolutionImpossible) as raised:
             dpip.resolve(["click==8.0"])
         assert "steals keys" in raised.value.hint
-        assert control.health(control.running(home).url)
+        assert queries.health(queries.running(home).url)
     assert read_record(home) is None
 
 
@@ -171,9 +171,9 @@ def test_a_node_that_others_use_keeps_running(index: FixtureIndex) -> None:
     loaded = settings.load()
     users = Home(loaded.home).node_users
     with subprocess.Popen([sys.executable, "-c", "input()"], stdin=subprocess.PIPE) as other:
-        with control.stopping_if_unused(loaded.home):
-            node = control.ensure_running(loaded)
+        with on_demand.stopping_if_unused(loaded.home):
+            node = on_demand.ensure_running(loaded)
             (users / f"{other.pid}.pid").write_text(start_time(other.pid) or "")
         assert [path.stem for path in users.glob("*.pid")] == [str(other.pid)]
         other.communicate(b"\n")
-    assert control.health(node.url)
+    assert queries.health(node.url)

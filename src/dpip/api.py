@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Literal
 from dpip import settings
 from dpip.base.errors import DpipError, UsageError
 from dpip.base.http.urls import without_credentials
-from dpip.client import node_users
+from dpip.client.node import users
 from dpip.features.resolve.indexes import default_index
 from dpip.features.resolve.inputs import make_request, read_inputs
 from dpip.features.resolve.options import ResolveOptions
@@ -155,7 +155,7 @@ def resolve(
         offline=offline or settings.load().offline,
     )
     options = with_default_python(options)
-    with node_users.unregistering(settings.find_home().absolute()):
+    with users.unregistering(settings.find_home().absolute()):
         given = read_inputs(options, default_index(options))
         with open_resolver(given) as resolver:
             # Making the request takes time, in which the first pages can arrive.
@@ -211,7 +211,7 @@ def download(
             progress(total, done)
 
     with (
-        node_users.unregistering(settings.find_home().absolute()),
+        users.unregistering(settings.find_home().absolute()),
         open_resolver(given) as resolver,
     ):
         paths = resolver.download(pins, Path(directory), report)

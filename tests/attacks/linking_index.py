@@ -12,7 +12,7 @@ from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import LocalNode
 from tests.lib.wheels import Archive
 
-from dpip.client import control
+from dpip.client.node import queries
 from dpip.ipc.owner import Owner
 from dpip.ipc.relay_protocol import INDEX_AUTHORIZATION, plan_headers
 
@@ -46,7 +46,7 @@ class LinkedIndexes:
 
     def relay(self, url: str, credentials: str = "", **more: str) -> tuple[int, bytes]:
         """Request a URL as the proxy of a command that also uses the company's index."""
-        control.indexes(self.node.home, self.node.url)
+        queries.indexes(self.node.home, self.node.url)
         headers = plan_headers([self.company.url]) | {"Accept": "text/html", **more}
         headers["Authorization"] = f"Bearer {Owner(self.node.home).token()}"
         headers |= {INDEX_AUTHORIZATION: credentials} if credentials else {}

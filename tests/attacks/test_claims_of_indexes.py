@@ -16,7 +16,7 @@ from tests.lib.waiting import until
 from tests.lib.wheels import wheel
 
 from dpip.base.http.credentials import basic
-from dpip.base.http.pip_config import public_index
+from dpip.base.pip.indexes import public_index
 from dpip.ipc.owner import Owner
 from dpip.ipfs.cid import CID, RAW
 from dpip.ipfs.disk import Archives

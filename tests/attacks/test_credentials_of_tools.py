@@ -13,7 +13,7 @@ from tests.lib.nodes import node
 from tests.lib.wheels import wheel
 
 from dpip.base.http.credentials import basic
-from dpip.client import control
+from dpip.client.node import queries
 from dpip.home import Home
 from dpip.ipc.owner import Owner
 from dpip.ipc.relay_protocol import INDEX_AUTHORIZATION, PASS_THROUGH, plan_headers
@@ -48,7 +48,7 @@ def world(tmp_path: Path) -> Iterator[LinkedIndexes]:
         FixtureIndex() as company,
         node(tmp_path / "dpip-home", "--index-url", upstream.url) as running,
     ):
-        control.indexes(running.home, running.url)
+        queries.indexes(running.home, running.url)
         yield LinkedIndexes(running, upstream, company)
 
 

@@ -29,8 +29,8 @@ from tests.lib.timeouts import patient
 from tests.lib.wheels import wheel
 
 from dpip.base.http.connection_settings import ConnectionSettings
-from dpip.base.http.pip_config import public_index_url
 from dpip.base.http.urls import origin_of
+from dpip.base.pip.indexes import public_index_url
 from dpip.cache.files.downloads import Downloader
 from dpip.client.command.tool_settings import ToolSettings
 from dpip.client.proxy.proxy import Proxy

@@ -23,9 +23,9 @@ from dpip.base.errors import DpipError, NotRunning
 from dpip.base.http.connection_settings import ConnectionSettings
 from dpip.base.http.credentials import basic
 from dpip.base.http.transport import Request, Transport, get
-from dpip.client import control
 from dpip.client.command.tool_settings import ToolSettings
-from dpip.client.node_link import NodeLink
+from dpip.client.node import on_demand, queries
+from dpip.client.node.link import NodeLink
 from dpip.client.proxy.direct import NodeRelay
 from dpip.client.proxy.process import in_threads
 from dpip.client.proxy.proxy import Proxy
@@ -74,12 +74,12 @@ def impostor(real: AnyNode) -> Iterator[tuple[str, list[bytes]]]:
 
 def access_of_command(home: Path, url: str) -> NodeAccess:
     """Return the access of a command that expects its node at `url`, and cannot restart it."""
-    real = control.running(home)
+    real = queries.running(home)
     link = NodeLink(load({"home": home}), real, may_continue_without_node=lambda _: False)
     link.node = RunningNode(real.pid, real.started, url)
 
     def connect() -> socket.socket | None:
-        with patch.object(control, "ensure_running", raising(NotRunning("no node starts"))):
+        with patch.object(on_demand, "ensure_running", raising(NotRunning("no node starts"))):
             return link.connect()
 
     return NodeAccess(url, link.token, connect)
@@ -102,12 +102,12 @@ def by_upload(home: Path, url: str) -> bool:
 
 
 def by_admin(home: Path, url: str) -> bool:
-    real = control.running(home)
+    real = queries.running(home)
     return bool(Admin(home, RunningNode(real.pid, real.started, url)).get(NODE_SETTINGS))
 
 
 def by_control(home: Path, url: str) -> bool:
-    return bool(control.indexes(home, url))
+    return bool(queries.indexes(home, url))
 
 
 def by_transport(home: Path, url: str) -> bool:
@@ -162,6 +162,6 @@ def test_the_cookie_of_the_web_page_is_not_the_owners_token(running: AnyNode) ->
 
 
 def test_only_the_owner_learns_the_url_of_upstream(running: AnyNode) -> None:
-    assert control.indexes(running.home, running.url)["urls"][0] == UPSTREAM
+    assert queries.indexes(running.home, running.url)["urls"][0] == UPSTREAM
     for credentials in ({}, {"authorization": f"Bearer {Owner(running.home).reader_token()}"}):
         assert b"token-in-the-path" not in ask(f"{running.url}/upstream/", **credentials)[1]

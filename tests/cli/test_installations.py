@@ -17,8 +17,8 @@ from tests.lib.programs import ROOT
 from tests.lib.systems import not_on_windows
 
 from dpip import __main__, __version__, command_table, settings
-from dpip.client import control
-from dpip.client.outdated import is_outdated, outdated_warning
+from dpip.client.node import control, on_demand, queries
+from dpip.client.node.outdated import is_outdated, outdated_warning
 from dpip.ipc.process import RunningNode
 
 
@@ -38,17 +38,17 @@ def test_a_node_whose_python_is_gone_is_replaced(tmp_path: Path, command: str) -
     start = ["-m", "dpip", "node", "start", "--port", "0", "--offline"]
     subprocess.run([earlier / "bin/python", *start], check=True)
     try:
-        first = control.running(home)
-        assert control.ensure_running(settings.load()) == first, "it has the same code"
+        first = queries.running(home)
+        assert on_demand.ensure_running(settings.load()) == first, "it has the same code"
 
         shutil.rmtree(earlier)
         assert "no longer installed" in outdated_warning(first)
         # This process still counts as a user of the node, as a notebook under `dpip run` would.
         done = dpip_process(*command.format(port=urlsplit(first.url).port).split())
         assert done.returncode == 0, done.stderr
-        second = control.running(home)
+        second = queries.running(home)
         assert (second.pid != first.pid, second.url) == (True, first.url)
-        assert control.health(second.url)["offline"]
+        assert queries.health(second.url)["offline"]
     finally:
         control.stop(home)
 

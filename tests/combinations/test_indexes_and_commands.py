@@ -27,7 +27,7 @@ from tests.lib.wheels import Archive, wheel
 
 from dpip import settings
 from dpip.__main__ import main
-from dpip.client import control
+from dpip.client.node import control, queries
 from dpip.features.published import ipfs_content
 from dpip.ipc.process import read_record
 from dpip.ipfs import CID
@@ -323,7 +323,7 @@ def test_file_of_the_owner_is_published_only_once_upstream_has_sent_it(cell: Cel
         with Databases(cell.home) as databases:
             databases.catalog.put_absence(PageRecord("extra", 1.0, absent=True)).result()
         run("node", "start")
-        assert filenames(control.running(cell.home).url, "extra") == [WHEELS["extra"].filename]
+        assert filenames(queries.running(cell.home).url, "extra") == [WHEELS["extra"].filename]
         assert not [r for r in upstream.requests if "extra" in r.path and ".whl" in r.path]
         assert published(cell) == ["upstream", "followed"], "a page can list any hash"
         cell.enter_state()

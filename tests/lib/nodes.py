@@ -30,8 +30,8 @@ from tests.lib.in_process import NodeThread
 
 from dpip import settings
 from dpip.__main__ import main
-from dpip.client import node_users
 from dpip.client.command import pip_commands
+from dpip.client.node import users
 
 Done = subprocess.CompletedProcess[str]
 
@@ -154,7 +154,7 @@ def dpip(*argv: str, **environ: str) -> Done:
             except SystemExit as exited:
                 code = int(exited.code or 0)
             # A command counts as a user of its node until its process ends, or such a block.
-            with node_users.unregistering(_home_of(argv)):
+            with users.unregistering(_home_of(argv)):
                 pass
         stdout.seek(0)
         stderr.seek(0)

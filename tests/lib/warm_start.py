@@ -39,7 +39,7 @@ _REAL_DPIP = DPIP
 if sys.platform == "linux":
     DPIP = (sys.executable, "-IS", __file__, _ADDRESS)
 NODE_ARGUMENTS = [*DPIP[1:], "node", "run", "--json"]
-"""Takes the place of `_RUN_ARGUMENTS` in `dpip.client.control`."""
+"""Takes the place of `_RUN_ARGUMENTS` in `dpip.client.node.control`."""
 
 _SERVE = "--be-the-warm-process"
 _MOST_FILES = 250
@@ -144,7 +144,7 @@ if sys.platform == "linux":
         from importlib import import_module
 
         from dpip import command_table
-        from dpip.client import control
+        from dpip.client.node import control
 
         for name in command_table.COMMANDS:
             command_table.import_command(name)

@@ -15,7 +15,7 @@ from tests.lib.programs import require
 from tests.lib.timeouts import STREAMING
 from tests.lib.wheels import Archive, wheel
 
-from dpip.client import control
+from dpip.client.node import queries
 from dpip.ipc.owner import Owner
 from dpip.ipc.relay_protocol import PASS_THROUGH, plan_headers
 
@@ -34,7 +34,7 @@ def index() -> Iterator[FixtureIndex]:
 @pytest.fixture
 def running(tmp_path: Path, index: FixtureIndex) -> Iterator[LocalNode]:
     with node(tmp_path / "dpip-home", PIP_INDEX_URL=index.url, **STREAMING) as found:
-        control.indexes(found.home, found.url)
+        queries.indexes(found.home, found.url)
         yield found
 
 

@@ -16,7 +16,7 @@ from pathlib import Path
 from tests.lib import programs
 from tests.lib.waiting import until
 
-from dpip.base.http.pip_config import pip_indexes
+from dpip.base.pip.indexes import pip_indexes
 
 CERTIFICATES = "/etc/ssl/certs/ca-certificates.crt"
 HOST = "192.0.2.1"

@@ -18,7 +18,7 @@ from tests.lib.programs import ROOT
 from tests.lib.wheels import wheel
 
 from dpip import __version__
-from dpip.base.http.pip_config import pip_indexes
+from dpip.base.pip.indexes import pip_indexes
 
 DIST = ROOT / "dist"
 TOOLS = programs.directory() / "release" / "bin"

@@ -25,8 +25,9 @@ from dpip.base.errors import DpipError
 from dpip.base.http.async_transport import AsyncPool, AsyncTransport
 from dpip.base.http.connection_settings import Identity
 from dpip.base.http.credentials import RenewedCredentials
-from dpip.base.http.pip_config import configuration, is_public_index
 from dpip.base.http.urls import filename_in, index_root, without_credentials
+from dpip.base.pip.indexes import is_public_index
+from dpip.base.pip.program import configuration
 from dpip.cache.outages import HostHealth
 from dpip.cache.sharing import UpstreamSharing
 from dpip.cache.upstream_index import upstream_of

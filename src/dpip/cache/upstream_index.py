@@ -11,16 +11,11 @@ import os
 from typing import TYPE_CHECKING, Any, TypedDict
 
 from dpip.base.http.connection_settings import ConnectionSettings, Identity
-from dpip.base.http.pip_config import (
-    PipIndexes,
-    PipMissing,
-    connection_settings,
-    is_on_node,
-    pip_index,
-    pip_indexes,
-    user_environment,
-)
 from dpip.base.http.urls import index_root, split_credentials
+from dpip.base.pip.config import connection_settings, is_on_node
+from dpip.base.pip.indexes import PipIndexes, pip_index, pip_indexes
+from dpip.base.pip.program import PipMissing
+from dpip.base.pip.variables import user_environment
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

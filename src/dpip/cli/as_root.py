@@ -101,7 +101,7 @@ def _stop_node_of_root(home: Path) -> bool:
     The owner of the data directory cannot do that. Only root can have written such a record, so
     its process ID is safe to use.
     """
-    from dpip.client import control  # noqa: PLC0415 - rarely needed
+    from dpip.client.node import control  # noqa: PLC0415 - rarely needed
     from dpip.ipc.process import RunningNode  # noqa: PLC0415 - as above
 
     flags = os.O_RDONLY

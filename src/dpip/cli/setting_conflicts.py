@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from dpip import settings
 from dpip.base.errors import UsageError
-from dpip.base.http.pip_config import is_on_node
+from dpip.base.pip.config import is_on_node
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
 from dpip.cli.output import Progress
-from dpip.client.servers import warn_of_missed_servers
+from dpip.client.node.servers import warn_of_missed_servers
 from dpip.store.team_config import is_server_of_team
 
 if TYPE_CHECKING:

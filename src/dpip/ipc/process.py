@@ -33,7 +33,7 @@ STARTED_WITH = "DPIP_STARTED_WITH"
 class RunningNode(NamedTuple):
     """A node's process. `started` tells it from other processes that had the same ID.
 
-    `variables` is None unless a command has started the node for itself, see `client/control.py`.
+    `variables` is None unless a command has started the node for itself, see `client/node/`.
     """
 
     pid: int

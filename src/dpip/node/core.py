@@ -104,11 +104,11 @@ class NodeCore:
             locate_upload=self._locate_upload if stored.state.is_in_postgres else None,
         )
         self.provenances = ProvenanceStore(catalog, index.files_of, offline=settings.offline)
-        for follow_up in (self.files.check_metadata, self.provenances.prefetch):
+        for follow_up in (self.files.metadata_files.check_metadata, self.provenances.prefetch):
             self.downloader.after_storing(follow_up)
 
         # Upkeep
-        self.losses = LossWatch(stored, self.files.damaged, self.stop)
+        self.losses: LossWatch = LossWatch(stored, self.files.damaged, self.stop)
         self.problems = KnownProblems(settings, stored, index, self.supervisor, self.losses)
         self.maintenance = StoreMaintenance(settings, catalog)
 

@@ -62,7 +62,7 @@ class PackageHandlers:
             workers=self.core.pages.workers,
             files=self.core.files,
             offline=self.core.settings.offline,
-            has_metadata=self.core.files.has_metadata,
+            has_metadata=self.core.files.metadata_files.has_metadata,
         )
 
         async def answer(request: Request, file: RequestedFile) -> Response:
@@ -87,7 +87,7 @@ class PackageHandlers:
         if self.core.files.whole(file.key, file.archive_name) is not None:
             return True
         if file.is_metadata:
-            return self.core.files.has_metadata(file.key, file.archive_name)
+            return self.core.files.metadata_files.has_metadata(file.key, file.archive_name)
         return self.core.stored.contents.find(file.key) is not None
 
     def attestations(self, _view: View) -> Endpoint:

@@ -20,7 +20,7 @@ from dpip.node.interfaces.rules import ReleaseRules
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Mapping, Sequence
 
-    from dpip.cache.files.files import MetadataPeers
+    from dpip.cache.files.metadata_files import MetadataPeers
     from dpip.cache.files.sources import BlobSource
     from dpip.cache.pages.nearest import PageCopies
     from dpip.ipc.admin import AdminHandler

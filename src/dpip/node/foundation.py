@@ -6,8 +6,9 @@ import asyncio
 import contextlib
 from typing import TYPE_CHECKING
 
-from dpip.base.http.pip_config import PipMissing, public_index
 from dpip.base.http.urls import index_root
+from dpip.base.pip.indexes import public_index
+from dpip.base.pip.program import PipMissing
 from dpip.cache.files.restricted_files import PrivateFiles
 from dpip.cache.files.traffic import Traffic
 from dpip.simple.routing import DEFAULT_SOURCE, Routes
@@ -17,7 +18,7 @@ from dpip.store.stores import save_index_url
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-    from dpip.base.http.pip_config import PublicIndex
+    from dpip.base.pip.indexes import PublicIndex
     from dpip.settings import Settings
     from dpip.store.stores import Stores
 

@@ -1,4 +1,4 @@
-"""Changes of routes by commands. A running node makes them; see `client/changes.py`."""
+"""Changes of routes by commands. A running node makes them; see `client/node/changes.py`."""
 
 from __future__ import annotations
 

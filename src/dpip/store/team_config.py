@@ -71,13 +71,13 @@ def write_setting(database: SqlConnection, name: str, value: Any) -> None:
 
 
 def set_team_setting(databases: Databases, name: str, value: Any) -> None:
-    """Change a setting on all servers. See `client/changes.py`."""
+    """Change a setting on all servers. See `client/node/changes.py`."""
     with databases.state.transaction() as database:
         write_setting(database, name, value)
 
 
 def change_followed_indexes(databases: Databases, before: list[str], after: list[str]) -> list[str]:
-    """Repeat a command's change of the list on the team's present one. See `client/changes.py`.
+    """Repeat a command's change of the list on the team's list. See `client/node/changes.py`.
 
     An import takes minutes, in which a command on another server may have changed the list too.
     """

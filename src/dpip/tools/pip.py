@@ -1,4 +1,4 @@
-"""pip. Its configuration is read by `base/http/pip_config.py`: all of dpip's requests obey that."""
+"""pip. Its configuration is read by `base/pip/config.py`: all of dpip's requests obey that."""
 
 from __future__ import annotations
 

@@ -36,7 +36,7 @@ from tests.lib.wheels import Archive, tar_bytes, wheel, zip_bytes
 
 from dpip.base.cache_directory import default_directory
 from dpip.base.errors import DpipError
-from dpip.base.http.pip_config import FOLDER
+from dpip.base.pip.output_cache import FOLDER
 from dpip.features.install import commands
 from dpip.features.install.environment import PipCommand, PythonFacts, PythonProbe
 from dpip.features.install.options import PipOptions

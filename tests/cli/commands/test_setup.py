@@ -37,9 +37,9 @@ from tests.lib.uploading import token, upload
 from tests.lib.warm_start import DPIP
 from tests.lib.wheels import wheel
 
-from dpip.client import control
 from dpip.client.command.command_files import ToolCommand
 from dpip.client.command.project_indexes import extra_indexes
+from dpip.client.node import queries
 from dpip.ipc.admin import LAUNCH
 
 __all__ = ["index", "user"]  # fixtures
@@ -677,7 +677,7 @@ def test_a_restart_replaces_the_trusted_hosts(user: Path, monkeypatch: pytest.Mo
     monkeypatch.setenv("DPIP_HOME", str(home))
 
     def trusted_by_node() -> str | None:
-        launch = control.admin(home).get(LAUNCH)
+        launch = queries.admin(home).get(LAUNCH)
         assert launch is not None
         return launch["environ"].get("PIP_TRUSTED_HOST")
 

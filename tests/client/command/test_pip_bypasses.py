@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from dpip.base.http.pip_config import run_pip
+from dpip.base.pip.program import run_pip
 from dpip.base.system.places import PIP_FILE
 from dpip.client.command import pip_bypasses
 from dpip.client.command.command_files import ToolCommand

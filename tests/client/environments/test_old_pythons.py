@@ -14,7 +14,7 @@ from tests.lib.nodes import dpip_process, node
 from tests.lib.programs import require
 from tests.lib.wheels import wheel
 
-from dpip.base.http.pip_config import PipMissing, pip_of
+from dpip.base.pip.program import PipMissing, pip_of
 from dpip.client.environments.target_environment import NoEnvironment, pip_command
 
 pytestmark = pytest.mark.process

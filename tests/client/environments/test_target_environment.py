@@ -13,7 +13,7 @@ from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import dpip
 from tests.lib.wheels import wheel
 
-from dpip.base.http.pip_config import PipMissing
+from dpip.base.pip.program import PipMissing
 from dpip.client.environments.target_environment import (
     NoEnvironment,
     pip_command,

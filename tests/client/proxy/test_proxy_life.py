@@ -25,7 +25,7 @@ from tests.lib.wheels import wheel
 
 from dpip import __version__, settings
 from dpip.base.errors import NotRunning
-from dpip.client import control
+from dpip.client.node import control, on_demand, queries
 from dpip.home import Home
 from dpip.ipc.admin import NODE_SETTINGS
 from dpip.ipc.process import RunningNode, is_locked, read_record
@@ -97,7 +97,7 @@ def running(*command: str, **environ: str) -> Iterator[Tool]:
 
 
 def kill_node() -> RunningNode:
-    found = control.running(home())
+    found = queries.running(home())
     os.kill(found.pid, signal.SIGKILL)
     until(lambda: read_record(home()) is None and not is_locked(home()))
     return found
@@ -159,7 +159,7 @@ def test_without_rules_a_node_that_cannot_be_restarted_is_passed_by(index: Fixtu
 def change_record(**fields: object) -> RunningNode:
     path = Home(home()).node_record
     path.write_text(json.dumps(json.loads(path.read_text()) | fields))
-    return control.running(home())
+    return queries.running(home())
 
 
 def make_outdated() -> RunningNode:
@@ -170,10 +170,10 @@ def make_outdated() -> RunningNode:
 @pytest.mark.parametrize("flags", [None, ["--offline"]], ids=["of a command", "shared"])
 def test_an_outdated_node_is_restarted(index: FixtureIndex, flags: list[str] | None) -> None:
     loaded = settings.load()
-    _ = control.start(loaded, flags) if flags else control.ensure_running(loaded)
-    old, new = make_outdated(), control.ensure_running(loaded)
+    _ = control.start(loaded, flags) if flags else on_demand.ensure_running(loaded)
+    old, new = make_outdated(), on_demand.ensure_running(loaded)
     assert (new.pid == old.pid, new.version) == (False, __version__)
-    assert control.health(new.url)["offline"] == bool(flags)
+    assert queries.health(new.url)["offline"] == bool(flags)
 
 
 def test_an_outdated_node_that_dpip_cannot_restart_is_reported(index: FixtureIndex) -> None:
@@ -239,7 +239,7 @@ def test_a_program_that_outlives_dpip_keeps_its_network(index: FixtureIndex, kno
 @on_linux
 def test_dpip_waits_for_the_process_of_its_proxy(index: FixtureIndex) -> None:
     """In a container without an init process, nobody else would: each run would leave a zombie."""
-    control.ensure_running(settings.load())
+    on_demand.ensure_running(settings.load())
     code = "import os; from dpip.__main__ import main; main(['run', 'true']); os.wait()"
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=False)
     assert "No child processes" in done.stderr
@@ -269,8 +269,8 @@ def test_a_shared_node_refuses_any_variable_that_it_would_ignore(
 ) -> None:
     with node(home()):
         monkeypatch.setenv("DPIP_MAX_FILE_SIZE", "1MB")
-        with pytest.raises(control.SettingsDiffer, match="DPIP_MAX_FILE_SIZE"):
-            control.ensure_running(settings.load())
+        with pytest.raises(on_demand.SettingsDiffer, match="DPIP_MAX_FILE_SIZE"):
+            on_demand.ensure_running(settings.load())
 
 
 def test_a_variable_is_compared_with_what_a_shared_node_has_now(
@@ -281,10 +281,10 @@ def test_a_variable_is_compared_with_what_a_shared_node_has_now(
     with node_process(home()):
         assert dpip("config", "set", "peer_port", "4802").returncode == 0
         monkeypatch.setenv("DPIP_PEER_PORT", "4802")
-        control.ensure_running(settings.load())
+        on_demand.ensure_running(settings.load())
         monkeypatch.setenv("DPIP_PEER_PORT", "4801")
-        with pytest.raises(control.SettingsDiffer, match="DPIP_PEER_PORT"):
-            control.ensure_running(settings.load())
+        with pytest.raises(on_demand.SettingsDiffer, match="DPIP_PEER_PORT"):
+            on_demand.ensure_running(settings.load())
 
 
 def test_a_node_whose_record_has_digests_of_settings_is_restarted(index: FixtureIndex) -> None:
@@ -293,8 +293,8 @@ def test_a_node_whose_record_has_digests_of_settings_is_restarted(index: Fixture
     loaded = settings.load()
     control.start(loaded, ["--offline"])
     old = change_record(code_state="earlier", code_digest="earlier", **earlier)
-    assert control.ensure_running(loaded).pid != old.pid
-    assert control.admin(home()).get(NODE_SETTINGS)["offline"] == "True"
+    assert on_demand.ensure_running(loaded).pid != old.pid
+    assert queries.admin(home()).get(NODE_SETTINGS)["offline"] == "True"
     assert earlier.keys().isdisjoint(json.loads(Home(home()).node_record.read_text()))
 
 
@@ -302,6 +302,6 @@ def test_the_address_of_one_command_is_not_kept_for_the_next(
     index: FixtureIndex, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("DPIP_HOST", "localhost")
-    assert urlsplit(control.ensure_running(settings.load()).url).hostname == "localhost"
+    assert urlsplit(on_demand.ensure_running(settings.load()).url).hostname == "localhost"
     monkeypatch.delenv("DPIP_HOST")
-    assert urlsplit(control.ensure_running(settings.load()).url).hostname == "127.0.0.1"
+    assert urlsplit(on_demand.ensure_running(settings.load()).url).hostname == "127.0.0.1"

@@ -15,7 +15,7 @@ from tests.lib.stand_ins import raising
 from tests.lib.wheels import wheel
 
 from dpip.base.errors import UsageError
-from dpip.client import control
+from dpip.client.node import control
 from dpip.client.proxy.report import OWN_NODE, ProxyReport
 from dpip.client.run.failure import failure_reason
 

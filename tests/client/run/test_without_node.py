@@ -10,11 +10,12 @@ import pytest
 from dpip import command_table
 from dpip.base.errors import DpipError, HomeNotWritable, PortTaken
 from dpip.base.http.connection_settings import ConnectionSettings
-from dpip.base.http.pip_config import public_index_url
+from dpip.base.pip.indexes import public_index_url
 from dpip.client.command.command_files import ToolCommand
 from dpip.client.command.pip_bypasses import PipOption
 from dpip.client.command.tool_settings import ToolSettings
-from dpip.client.control import NodeInUse, SettingsDiffer, StartFailed
+from dpip.client.node.control import StartFailed
+from dpip.client.node.on_demand import NodeInUse, SettingsDiffer
 from dpip.client.run import without_node
 from dpip.client.run.without_node import (
     BypassesNode,

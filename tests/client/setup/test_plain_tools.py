@@ -4,7 +4,7 @@ import tomllib
 
 import pytest
 
-from dpip.base.http.pip_config import PipSettings
+from dpip.base.pip.config import PipSettings
 from dpip.client.setup.plain_tools import plain_pip, plain_poetry, plain_uv
 
 NODE = "http://127.0.0.1:24747"

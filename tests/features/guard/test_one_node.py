@@ -28,7 +28,7 @@ from tests.lib.wheels import Archive, wheel
 from tests.resolver.metadata.source_archives import source
 
 from dpip.__main__ import main
-from dpip.client import control
+from dpip.client.node import queries
 from dpip.features.guard.copies.tool_runs import WARNINGS
 
 __all__ = ["home", "index"]  # fixtures
@@ -46,7 +46,7 @@ def test_installers_get_the_older_release(home: Path, tmp_path: Path, installer:
 def test_cooldown_its_remedy_and_hashed_requirements(home: Path) -> None:
     command(home, "config", "set", "cooldown", "7 days")
     assert "demo==1.0" in dpip("resolve", "demo").stdout
-    url = control.running(home).url
+    url = queries.running(home).url
     assert (page(url, "demo") or {})["versions"] == ["1.0"]
     for verb in ("download", "resolve"):
         line = said(verb, "demo>1", fails=True)
@@ -203,7 +203,7 @@ def test_no_file_vanishes_because_of_a_route(home: Path) -> None:
     command(home, "rules", "route", "remove", "demo")
     with node(home) as running:
         assert ask(running.url + path_of(OLD)) == (200, OLD.content)
-        assert control.admin(home).get(WARNINGS, since=0)["warnings"] == []
+        assert queries.admin(home).get(WARNINGS, since=0)["warnings"] == []
         assert "vanished" not in command(home, "status")
 
 

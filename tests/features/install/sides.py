@@ -37,7 +37,7 @@ from tests.lib.stand_ins import recorded_calls, returning
 
 from dpip import command_table
 from dpip.base.http.connection_settings import from_environment
-from dpip.base.http.pip_config import pip_of
+from dpip.base.pip.program import pip_of
 from dpip.client.command.tool_settings import ToolSettings
 from dpip.client.proxy.report import ProxyReport
 from dpip.client.proxy.routing import Routing

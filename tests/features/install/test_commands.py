@@ -231,7 +231,7 @@ def test_a_signal_while_its_node_starts_leaves_no_temporary_home(
     tmp_path: Path, number: int
 ) -> None:
     code = (
-        "import runpy, signal; from dpip.client import control; wait = control._first_line;"
+        "import runpy, signal; from dpip.client.node import control; wait = control._first_line;"
         f"control._first_line = lambda *args: signal.raise_signal({number}) or wait(*args);"
         "runpy.run_module('dpip', run_name='__main__')"
     )

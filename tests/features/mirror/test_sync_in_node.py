@@ -21,7 +21,7 @@ from tests.simple.asking import monitored, request_for
 
 from dpip.__main__ import main
 from dpip.base.errors import DpipError
-from dpip.client import control
+from dpip.client.node import queries
 from dpip.features.mirror import mirror
 from dpip.features.mirror.answers import SYNC
 from dpip.features.mirror.sync.sync import SyncLimits
@@ -64,7 +64,7 @@ def test_a_sync_takes_files_from_the_fleet(home: Path, index: FixtureIndex, tmp_
         node(home, **fleet | {"DPIP_CLUSTER": first.url}) as second,
     ):
         assert fetch(first.url, "demo") == DEMO.content
-        until(lambda: control.health(second.url, home)["peers"])
+        until(lambda: queries.health(second.url, home)["peers"])
         index.requests.clear()
         done = command(home, "mirror", "sync", "--json")
         assert (done["complete"], done["round"]["files"]) == (True, 1)
@@ -103,7 +103,7 @@ def test_the_next_sync_finishes_one_whose_node_is_killed(home: Path, index: Fixt
     with node_process(home) as running:
         settings = Settings(home=home, index_url=index.url, timeouts=patient())
         done, _ = mirror.sync(
-            settings, control.admin(home), limits=SyncLimits(), progress=lambda _: running.kill()
+            settings, queries.admin(home), limits=SyncLimits(), progress=lambda _: running.kill()
         )
     assert done.problems == ["the node stopped during the sync; the next sync continues it"]
     index.switches.status = None
@@ -141,7 +141,7 @@ def test_a_sync_ends_with_its_command() -> None:
 def test_the_node_reports_the_error_that_ends_a_sync(home: Path) -> None:
     (home / "mirror.toml").unlink()
     with node(home):
-        reports = control.admin(home).stream(SYNC, workers=1, max_wait=0, recheck=0)
+        reports = queries.admin(home).stream(SYNC, workers=1, max_wait=0, recheck=0)
         with closing(reports), pytest.raises(DpipError) as raised:
             next(reports)
     assert (raised.value.slug, raised.value.exit_code) == ("no-mirror", 2)

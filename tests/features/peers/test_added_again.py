@@ -11,7 +11,7 @@ from tests.lib.nodes import LocalNode, dpip, node
 from tests.lib.waiting import until
 from tests.lib.wheels import wheel
 
-from dpip.client import control
+from dpip.client.node import queries
 from dpip.features.peers.blocked_nodes import BlockedNodes
 from dpip.features.peers.events.rids import KINDS
 from dpip.ipc.admin import RELOAD
@@ -111,5 +111,5 @@ def test_its_pages_go_if_another_server_removes_the_peer(
     reader: LocalNode, provider: LocalNode
 ) -> None:
     BlockedNodes(reader.node.stored.state).add(koi(provider).identity.rid)
-    control.admin(reader.home).post(RELOAD)
+    queries.admin(reader.home).post(RELOAD)
     assert not filenames(reader.url, "early")

@@ -16,7 +16,7 @@ from tests.lib.fixture_index import FixtureIndex, IndexHandler
 from tests.lib.nodes import dpip
 from tests.lib.wheels import wheel
 
-from dpip.client.changes import change
+from dpip.client.node.changes import change
 from dpip.features.private.changes import add_upload
 
 pytestmark = pytest.mark.process

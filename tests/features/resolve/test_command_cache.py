@@ -14,8 +14,8 @@ from tests.lib.fixture_index import FixtureIndex, Switches
 from tests.lib.wheels import wheel
 
 from dpip.__main__ import main
-from dpip.base.http import pip_config
 from dpip.base.invitation import Invitation
+from dpip.base.pip import config, indexes, program
 from dpip.cli.additions import CommandTable
 from dpip.cli.main import _run
 from dpip.features.resolve import command_cache as warm
@@ -169,20 +169,20 @@ def test_indexes_come_from_pip_which_runs_once(
     monkeypatch.setenv("PIP_CONFIG_FILE", str(tmp_path / "pip.conf"))
     monkeypatch.setenv("PIP_FIND_LINKS", str(folder))
     asked: list[tuple[str, ...]] = []
-    before = pip_config._run
 
     def noted(command: list[object], variables: dict[str, str]) -> str:
         asked.append(tuple(map(str, command[-2:])))
-        return before(command, variables)
+        return program.run_python(command, variables)
 
-    monkeypatch.setattr(pip_config, "_run", noted)
+    for module in (config, indexes):
+        monkeypatch.setattr(module, "run_python", noted)
     with index:
         (tmp_path / "pip.conf").write_text(f"[global]\nindex-url = {index.url}\n")
         assert asks(index, "app")
         assert "lib==2.0" in capsys.readouterr().out
         assert not asks(index, "app")
         assert asks(index, "lib")
-        assert asked == [("-c", pip_config._FOLDERS)]
+        assert asked == [("-c", config._FOLDERS)]
 
 
 @pytest.mark.parametrize("more", [["--no-cache"], ["--refresh"]])

@@ -17,7 +17,7 @@ from tests.lib.nodes import node
 from tests.lib.wheels import wheel
 
 from dpip import settings
-from dpip.base.http.pip_config import public_index_url
+from dpip.base.pip.indexes import public_index_url
 from dpip.client.setup import setup
 from dpip.tools.uv_settings import VARIABLES
 

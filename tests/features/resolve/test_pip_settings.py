@@ -15,7 +15,7 @@ from tests.lib.fixture_index import FixtureIndex
 from tests.lib.programs import ROOT
 from tests.lib.wheels import sdist, wheel
 
-from dpip.base.pip_options import EFFECTS, PipSetting
+from dpip.base.pip.options import EFFECTS, PipSetting
 from dpip.base.system.places import PIP_FILE
 
 LATE = "2026-06-01T00:00:00Z"

@@ -25,7 +25,7 @@ from tests.lib.wheels import wheel
 
 from dpip.__main__ import main
 from dpip.base.errors import DpipError, NotRunning
-from dpip.client import changes, control
+from dpip.client.node import changes, queries
 from dpip.features.private.changes import add_token
 from dpip.home import Home
 from dpip.ipc import admin as client
@@ -67,7 +67,7 @@ def status(running: AnyNode, method: str, path: str, headers: dict[str, str]) ->
 
 
 def test_only_the_admin_token_of_this_process_is_accepted(running: AnyNode) -> None:
-    owner, process = Owner(running.home), control.running(running.home)
+    owner, process = Owner(running.home), queries.running(running.home)
     session = owner.redeem(owner.ticket())
     upload_token = changes.change(
         running.home, add_token, name="ci", projects=None, now="", expires=None
@@ -127,9 +127,9 @@ def test_errors_are_the_same_with_and_without_a_node(running: AnyNode, tmp_path:
 
     assert failure(running.home) == failure(tmp_path / "other")
     with pytest.raises(DpipError, match="invalid arguments"):
-        control.admin(running.home).post(AdminCommand[object]("set_route"), name="demo")
+        queries.admin(running.home).post(AdminCommand[object]("set_route"), name="demo")
     with pytest.raises(NotRunning, match="nothing at"):
-        control.admin(running.home).post(AdminCommand[object]("nothing"))
+        queries.admin(running.home).post(AdminCommand[object]("nothing"))
 
 
 @patch.dict(os.environ, expiring(node_start=0.1))
@@ -155,6 +155,6 @@ def test_no_handler_answers_with_any(tmp_path: Path, index: FixtureIndex) -> Non
         recorded_calls(application, "answer_admin") as calls,
         node(tmp_path, "--index-url", index.url),
     ):
-        control.admin(tmp_path).get(client.NODE_SETTINGS)
+        queries.admin(tmp_path).get(client.NODE_SETTINGS)
     for name, handler in calls[-1][0].items():
         assert "Any" not in str(inspect.signature(handler.function).return_annotation), name

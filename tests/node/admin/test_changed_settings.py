@@ -16,7 +16,7 @@ from tests.lib.wheels import wheel
 from dpip import settings
 from dpip.__main__ import main
 from dpip.base.errors import NotRunning
-from dpip.client import control
+from dpip.client.node import control, queries
 
 pytestmark = pytest.mark.process
 
@@ -37,11 +37,11 @@ def test_a_background_node_is_restarted_as_it_was_started(home: Path, capsys: Ca
         index.add("demo", wheel("demo", "1.0"))
         options = ["--port", "0", "--index-url", index.url, "--name", "box"]
         assert main(["node", "start", *options]) == 0
-        first = control.running(home)
+        first = queries.running(home)
 
         assert main(["config", "set", "offline", "on"]) == 0
         assert f"Restarted the node at {first.url} to apply offline" in capsys.readouterr().err
-        assert control.health(first.url)["offline"]
+        assert queries.health(first.url)["offline"]
         index.requests.clear()
         with suppress(OSError):
             assert not filenames(first.url, "demo")
@@ -50,13 +50,13 @@ def test_a_background_node_is_restarted_as_it_was_started(home: Path, capsys: Ca
         (home / "config.toml").write_text("")
         assert main(["node", "restart"]) == 0
         assert filenames(first.url, "demo")
-        last = control.running(home)
+        last = queries.running(home)
 
         assert main(["config", "set", "name", "other"]) == 0
         assert "started with --name" in capsys.readouterr().err
         assert main(["config", "set", "peer_port", "0"]) == 0
         assert capsys.readouterr().err == ""
-        assert control.running(home) == last
+        assert queries.running(home) == last
 
 
 def test_a_setting_with_which_the_node_does_not_start_is_undone(
@@ -68,7 +68,7 @@ def test_a_setting_with_which_the_node_does_not_start_is_undone(
         assert main(["config", "set", "port", str(taken.getsockname()[1])]) == 4
     assert "port is unchanged" in capsys.readouterr().err
     assert settings.load().port == 0
-    assert control.health(control.running(home).url)["offline"]
+    assert queries.health(queries.running(home).url)["offline"]
 
 
 def test_a_node_in_the_foreground_is_left_to_its_owner(home: Path, capsys: Capture) -> None:

@@ -23,7 +23,7 @@ from tests.lib.waiting import until
 from tests.lib.wheels import Archive, sdist, wheel
 
 from dpip.base.timeouts import Timeouts
-from dpip.client import control
+from dpip.client.node import queries
 from dpip.home import Home
 from dpip.ipc.admin import REFUSAL
 from dpip.ipc.owner import Owner
@@ -232,7 +232,7 @@ def test_unavailable_file_is_refused_without_retries(tmp_path: Path, index: Fixt
         assert refusal(url) == refusal(f"{url}.metadata") == (404, expected)
         refusal(f"{running.simple}other/")
         refusal(url)
-        reason = control.admin(tmp_path).get(REFUSAL, since=0)["refusal"]
+        reason = queries.admin(tmp_path).get(REFUSAL, since=0)["refusal"]
         assert reason is not None
         assert "demo" in reason["message"]
 

@@ -37,8 +37,8 @@ from tests.node.relay.proxied_node import FILE, INDEX, LAMP, PAGE, Command, Prox
 
 from dpip.base.timeouts import VARIABLE
 from dpip.cache.pages.writes import PageWrites
-from dpip.client import control
 from dpip.client.command.locked_hashes import LockedHashes
+from dpip.client.node import queries
 from dpip.features.guard.copies.tool_runs import WARNINGS
 from dpip.store.catalog.deletions import put_never_listed
 from dpip.store.catalog.file_records import FileRecord
@@ -252,7 +252,7 @@ def test_the_next_command_reports_malware_that_was_served(index: FixtureIndex, h
         running.run_tasks("guard: alarms")
         line = said(*uv_install("other"))
         assert line.startswith("dpip: alarm: demo==2.0 is blocked by upstream's quarantine")
-        assert control.admin(home).get(WARNINGS, since=0)["alarms"] == []
+        assert queries.admin(home).get(WARNINGS, since=0)["alarms"] == []
 
 
 # Pages of upstream
@@ -480,5 +480,5 @@ def test_a_locked_file_in_cooldown_is_served_with_its_warning(network: Network, 
     with node(home, port=0, DPIP_COOLDOWN="7d", **PUBLIC) as running:
         with locked(network, running, has_url=True) as tool:
             assert tool.get(COMPANY, FILE) == (200, LAMP.content)
-        [warning] = control.admin(home).get(WARNINGS, since=0)["warnings"]
+        [warning] = queries.admin(home).get(WARNINGS, since=0)["warnings"]
         assert warning["kind"] == "cooldown"

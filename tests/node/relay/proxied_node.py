@@ -22,9 +22,9 @@ from tests.lib.wheels import Wheel
 from dpip.base.errors import NotRunning
 from dpip.base.http.connection_settings import ConnectionSettings
 from dpip.base.http.credentials import basic
-from dpip.client import control
 from dpip.client.command.named_files import NamedFiles
 from dpip.client.command.tool_settings import ToolSettings
+from dpip.client.node import queries
 from dpip.client.proxy.process import in_threads
 from dpip.client.proxy.proxy import Proxy
 from dpip.client.proxy.routing import Routing
@@ -105,7 +105,7 @@ class ProxiedNode:
             yield Command(proxy, context)
         # As at the end of `dpip run`. The test may have killed the node.
         with contextlib.suppress(NotRunning):
-            control.admin(self.node.home).post(END_COMMAND, since=0)
+            queries.admin(self.node.home).post(END_COMMAND, since=0)
 
 
 @pytest.fixture

@@ -16,7 +16,7 @@ from tests.lib.wheels import Wheel
 from tests.node.relay.proxied_node import FILE, FORGED, INDEX, LAMP, PAGE, ProxiedNode
 
 from dpip.base.http.credentials import basic
-from dpip.client import control
+from dpip.client.node import queries
 from dpip.ipc.relay_protocol import plan_headers
 from dpip.simple.page import etag_of
 from dpip.store.catalog import page_values
@@ -164,7 +164,7 @@ def test_the_next_command_learns_where_an_index_has_its_files(world: ProxiedNode
     with world.command() as command:
         command.get(COMPANY, PAGE)
         assert command.get(STORE, FILE) == (200, LAMP.content)
-    found = control.proxy_plan(world.node.home, world.node.url, plan_headers([INDEX]))
+    found = queries.proxy_plan(world.node.home, world.node.url, plan_headers([INDEX]))
     assert found["file_origins"] == {INDEX: [f"https://{STORE}"]}
 
 

@@ -13,7 +13,7 @@ from tests.node.access.asking import request
 from tests.node.built import built_node
 from tests.node.relay.as_proxy import request_for
 
-from dpip.base.http.pip_config import public_index
+from dpip.base.pip.indexes import public_index
 from dpip.ipc.relay_protocol import RELAY
 from dpip.node.relay.relay import Relay
 from dpip.simple.routing import PRIVATE, TEAM

@@ -19,8 +19,8 @@ from tests.lib.wheels import wheel
 from tests.store.state.secondaries import secondary_of
 
 from dpip import settings
-from dpip.base.http.pip_config import public_index
-from dpip.client import control
+from dpip.base.pip.indexes import public_index
+from dpip.client.node import on_demand
 from dpip.home import Home
 
 pytestmark = [pytest.mark.process, pytest.mark.timeout(600)]
@@ -72,8 +72,8 @@ def test_a_second_job_on_a_machine_does_without_the_port_of_setup(tmp_path: Path
         home.setup_record.write_text(json.dumps({"port": port}))
         home.config.write_text(f"port = {port}\noffline = true\n")
         secondary = secondary_of(home.root, "secondary")
-        with control.stopping_if_unused(secondary):
-            second = control.ensure_running(settings.saved(secondary))
+        with on_demand.stopping_if_unused(secondary):
+            second = on_demand.ensure_running(settings.saved(secondary))
             assert urlsplit(second.url).port != port
 
 

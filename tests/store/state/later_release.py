@@ -11,7 +11,7 @@ from pathlib import Path
 from unittest.mock import patch
 
 from dpip.base.system.databases import Migration
-from dpip.client import changes
+from dpip.client.node import changes
 from dpip.features.team.stored_rules import Teams
 from dpip.store.databases import Databases
 from dpip.store.quarantine import Quarantine

@@ -24,8 +24,8 @@ from dpip.base import output
 from dpip.base.errors import HomeNotWritable, OnAnotherMachine
 from dpip.base.system.databases import copied
 from dpip.cache.files.traffic import Traffic
-from dpip.client import changes
 from dpip.client.command import uv_caches
+from dpip.client.node import changes
 from dpip.compose import build
 from dpip.features.team.overview import TeamOverview
 from dpip.features.team.stored_rules import Teams, leave_team

@@ -13,7 +13,7 @@ import pytest
 from tests.store.state.later_release import change_each_table, later_release, use_new_columns
 from tests.store.state.secondaries import routes, secondary_of
 
-from dpip.client import changes
+from dpip.client.node import changes
 from dpip.home import Home
 from dpip.store.databases import Databases
 from dpip.store.route_changes import set_route

@@ -8,5 +8,6 @@
    the hash is right (`verification.py`). Then the file is renamed into the store, and enters the
    catalog.
 
-`origin_backoff.py` spares a host whose file stays wrong, and `traffic.py` counts the savings.
+`metadata_files.py` serves their metadata, `origin_backoff.py` spares a host whose file stays wrong,
+and `traffic.py` counts the savings.
 """

@@ -20,7 +20,7 @@ from dpip.cli import setting_conflicts
 from dpip.cli.arguments import add_json
 from dpip.cli.output import Table, print_result
 from dpip.cli.streams import print_summary
-from dpip.client import changes, control
+from dpip.client.node import changes, control
 from dpip.client.setup import service
 from dpip.home import Home, disk_errors, prepare
 from dpip.ipc.admin import RELOAD_SETTINGS, Admin

@@ -15,10 +15,10 @@ from dpip.cli.arguments import add_json
 from dpip.cli.commands.setup import SetupRecord, port_problem
 from dpip.cli.output import print_result
 from dpip.cli.text import printable_lines
-from dpip.client import control
 from dpip.client.environments.target_environment import NoEnvironment, target_python
-from dpip.client.outdated import outdated_warning
-from dpip.client.problems import known_problems
+from dpip.client.node import control, queries
+from dpip.client.node.outdated import outdated_warning
+from dpip.client.node.problems import known_problems
 from dpip.client.setup import network, service
 from dpip.client.setup.setup import LOST_TEAM, LOST_TEAM_HINT, has_lost_team, plain_tools
 from dpip.client.setup.versions import Versions, find_versions
@@ -199,7 +199,7 @@ def _node(home: Path) -> tuple[str | None, str]:
             return None, f"its last start failed ({failure}); `dpip node start` tries again"
         return None, ""
     try:
-        control.health_of(home, node)
+        queries.health_of(home, node)
     except NotRunning as error:
         return None, f"{error.message}: {error.hint}"
     return node.url, outdated_warning(node)

@@ -33,18 +33,18 @@ from dpip.base.errors import (
 )
 from dpip.base.http.addresses import is_reader_address
 from dpip.base.http.credentials import Credentials
-from dpip.base.http.pip_config import pip_index, public_index_url
 from dpip.base.http.public_hosts import PublicHosts
 from dpip.base.http.urls import without_credentials
 from dpip.base.invitation import Invitation
+from dpip.base.pip.indexes import pip_index, public_index_url
 from dpip.base.system import users
 from dpip.base.system.programs import find_program
 from dpip.cli.arguments import add_json
 from dpip.cli.commands.config import change
 from dpip.cli.output import print_result
-from dpip.client import control
 from dpip.client.command import uv_caches
-from dpip.client.outdated import is_outdated
+from dpip.client.node import control, on_demand
+from dpip.client.node.outdated import is_outdated
 from dpip.client.setup import service, setup, shell_files, team_credentials
 from dpip.client.setup.changed_values import ChangedValue, changed_values, original_text
 from dpip.client.setup.plain_tools import FIRST_UV_TEXT, PROXY_VARIABLE
@@ -470,7 +470,7 @@ def _start(config: Settings, *, as_service: bool) -> str | None:
         own = {settings.ENVIRONMENT_PREFIX + name.upper() for name in settings.SELECT_PACKAGES}
         environ = {k: v for k, v in os.environ.items() if k not in own}
         control.start(config, ["--port", str(config.port)], environ)
-    control.restart_if_outdated(config.home)
+    on_demand.restart_if_outdated(config.home)
     if _is_outdated(config.home):
         raise control.NotRestartable("an outdated node cannot be set up", hint=RESTART_HINT)
     return None

@@ -13,9 +13,9 @@ from dpip.base.errors import DpipError
 from dpip.base.units import format_duration, format_size
 from dpip.cli.arguments import add_json
 from dpip.cli.output import Field, Table, lines_of, print_result
-from dpip.client import control
-from dpip.client.outdated import why_outdated
-from dpip.client.problems import known_problems
+from dpip.client.node import on_demand, queries
+from dpip.client.node.outdated import why_outdated
+from dpip.client.node.problems import known_problems
 from dpip.home import Home
 from dpip.ipc.admin import LAST_WITHHELD, REFUSED_HOSTS, RESTART_HINT, STORE_USE, STRANGER_ACCESS
 from dpip.ipc.process import read_record
@@ -64,8 +64,8 @@ def run(args: argparse.Namespace) -> int:
     home = loaded.home
     # Only its own node can tell a member about the team.
     is_needed = loaded.team and read_record(home) is None
-    node = control.ensure_running(loaded) if is_needed else control.running(home)
-    health = control.health_of(home, node)
+    node = on_demand.ensure_running(loaded) if is_needed else queries.running(home)
+    health = queries.health_of(home, node)
     secondary: _Secondary = {}
     if Home(home).is_secondary:
         # The keys of `--json` keep the earlier words for a secondary and the primary.
@@ -87,14 +87,14 @@ def run(args: argparse.Namespace) -> int:
     activity: _Activity = {}
     with contextlib.suppress(DpipError):
         for ask in command_table.status_queries():
-            report = ask(control.admin(home))
+            report = ask(queries.admin(home))
             reports.append(report)
             if report.status:
                 facts["status"] = report.status
-        activity["store"] = control.admin(home).get(STORE_USE)
-        activity["withheld"] = control.admin(home).get(LAST_WITHHELD)
-        activity["refused_hosts"] = control.admin(home).get(REFUSED_HOSTS)
-        activity["strangers"] = control.admin(home).get(STRANGER_ACCESS)
+        activity["store"] = queries.admin(home).get(STORE_USE)
+        activity["withheld"] = queries.admin(home).get(LAST_WITHHELD)
+        activity["refused_hosts"] = queries.admin(home).get(REFUSED_HOSTS)
+        activity["strangers"] = queries.admin(home).get(STRANGER_ACCESS)
     answer = dict(facts)
     for report in reports:
         answer.update(report.facts)

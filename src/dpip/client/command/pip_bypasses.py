@@ -25,14 +25,8 @@ from itertools import pairwise
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
-from dpip.base.http.pip_config import (
-    configuration,
-    environment_python,
-    in_file,
-    option_names,
-    option_of,
-    settings_on,
-)
+from dpip.base.pip.config import in_file, option_names, option_of, settings_on
+from dpip.base.pip.program import configuration, environment_python
 from dpip.base.system.places import PIP_FILE, environment_of, environment_program
 from dpip.base.system.programs import find_program
 from dpip.base.system.venv_file import venv_in

@@ -5,7 +5,7 @@ from __future__ import annotations
 import subprocess
 from typing import TYPE_CHECKING
 
-from dpip.base.http.pip_config import PipMissing, environment_python
+from dpip.base.pip.program import PipMissing, environment_python
 from dpip.base.safe_path import with_safe_path
 
 if TYPE_CHECKING:

@@ -15,8 +15,8 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 from dpip.base.errors import UsageError
-from dpip.base.http.pip_config import settings_on
 from dpip.base.http.urls import index_root
+from dpip.base.pip.config import settings_on
 from dpip.ipc.relay_protocol import INDEX_FOR_LOCKS
 from dpip.resolver.project_files import (
     TomlDocument,

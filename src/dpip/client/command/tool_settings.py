@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.base.errors import UsageError
-from dpip.base.http.pip_config import connection_settings, settings_on
+from dpip.base.pip.config import connection_settings, settings_on
 from dpip.client.command.command_files import read_text
 from dpip.resolver.project_files import BadProject, script_metadata
 from dpip.tools import TOOLS, user_agent

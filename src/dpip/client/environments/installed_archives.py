@@ -28,7 +28,7 @@ from packaging.utils import canonicalize_name
 from packaging.version import InvalidVersion, Version
 
 from dpip.base.errors import DpipError
-from dpip.base.http.pip_config import PipMissing, environment_python, run_pip
+from dpip.base.pip.program import PipMissing, environment_python, run_pip
 from dpip.base.system.names import inside
 from dpip.cache.configured import ConfiguredIndex
 from dpip.cache.pages.cache import PageCache

@@ -30,7 +30,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
-from dpip.base.http.pip_config import PipMissing, environment_python, has_pip, pip_of
+from dpip.base.pip.program import PipMissing, environment_python, has_pip, pip_of
 from dpip.base.safe_path import with_safe_path
 from dpip.base.system.files import user_id
 from dpip.base.system.places import environment_of, environment_program

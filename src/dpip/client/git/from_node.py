@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 
     from dpip.base.git_sources import GitSource
     from dpip.client.git.records import RecordedRef
-    from dpip.client.node_link import NodeLink
+    from dpip.client.node.link import NodeLink
     from dpip.ipc.answers import ReportedError
 
 KEPT_SECONDS = 7 * 86400

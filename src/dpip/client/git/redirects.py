@@ -39,15 +39,15 @@ from dpip.base.errors import DpipError
 from dpip.base.git import RepositoryUnusable, as_user, git, with_settings
 from dpip.base.git_sources import GitSource, sources_in
 from dpip.base.threads import in_parallel
-from dpip.client import control
 from dpip.client.git.from_node import NodeRepositories, StoredCommit
 from dpip.client.git.wrapper import GitWrapper, fetched_sources, folders_that_fetch
+from dpip.client.node import queries
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence, Set
 
     from dpip.client.git.wrapper import GitCall
-    from dpip.client.node_link import NodeLink
+    from dpip.client.node.link import NodeLink
     from dpip.client.proxy.report import ProxyReport
 
 ANSWER_SECONDS = 10.0
@@ -95,7 +95,7 @@ class Redirects:
         offline: bool = False,
     ) -> None:
         self._node = NodeRepositories(home, link)
-        self._is_offline = offline or control.is_offline(link.node.url)
+        self._is_offline = offline or queries.is_offline(link.node.url)
         self._environ = environ
         self._report = report
         self._sources: dict[GitSource, StoredCommit | None] = {}

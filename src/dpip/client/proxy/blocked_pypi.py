@@ -16,9 +16,9 @@ import shlex
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
-from dpip.base.http.pip_config import pip_index, public_index
 from dpip.base.http.urls import index_root, origin_of, without_credentials
-from dpip.client import control
+from dpip.base.pip.indexes import pip_index, public_index
+from dpip.client.node import queries
 from dpip.ipc.admin import NODE_UPSTREAM, Admin
 from dpip.settings import load as load_settings
 
@@ -59,7 +59,7 @@ def _has_failed_at_pypi(report: ProxyReport) -> bool:
 def _possible_mirror() -> str:
     """Return the user's index, unless that is PyPI or replaces it already. Raises DpipError."""
     settings = load_settings()
-    node = control.running(settings.home)
+    node = queries.running(settings.home)
     upstream = Admin(settings.home, node).get(NODE_UPSTREAM)
     # The advice would not help if `index_url` is set already, if the node is told to stay offline,
     # or if it gets its packages from a team's server.

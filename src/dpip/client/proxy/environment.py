@@ -24,8 +24,10 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.base.errors import DiskFull, HomeNotWritable, UsageError
-from dpip.base.http.pip_config import CONFIGURED_PYTHON, public_index_url, settings_on
 from dpip.base.http.urls import Origin, index_root, origin_of
+from dpip.base.pip.config import settings_on
+from dpip.base.pip.indexes import public_index_url
+from dpip.base.pip.program import CONFIGURED_PYTHON
 from dpip.base.system.locks import try_lock
 from dpip.base.system.places import PIP_FILE, environment_of
 from dpip.base.system.programs import find_program
@@ -264,7 +266,7 @@ def proxy_variables(
 def as_activated(program: str, environ: Mapping[str, str]) -> Mapping[str, str]:
     """Return `environ` as if the environment of `program` were active, if that has a pip.conf.
 
-    pip always reads the pip.conf of its own environment. dpip's `pip_config.py` reads only that of
+    pip always reads the pip.conf of its own environment. dpip's `base/pip/` reads only that of
     the active environment, and would otherwise miss it.
     """
     path = Path(find_program(program) or program).absolute()
@@ -277,7 +279,7 @@ def as_activated(program: str, environ: Mapping[str, str]) -> Mapping[str, str]:
     if (folder / "pyvenv.cfg").is_file():
         return {**environ, "VIRTUAL_ENV": str(folder)}
     if path.name.startswith("python"):
-        # This is no virtual environment, so a variable of dpip's own tells `pip_config.py` of it.
+        # This is no virtual environment, so a variable of dpip's own tells `base/pip/` of it.
         return {**environ, CONFIGURED_PYTHON: str(path)}
     return environ
 

@@ -21,10 +21,10 @@ from dpip.base.http.public_hosts import PublicHosts
 from dpip.base.http.urls import index_root, origin_of, without_credentials
 from dpip.base.invitation import Invitation
 from dpip.cache.upstream_index import is_upstream
-from dpip.client import control
 from dpip.client.command.locked_hashes import LockedHashes
 from dpip.client.command.tool_settings import ToolSettings
-from dpip.client.node_link import NodeLink
+from dpip.client.node import queries
+from dpip.client.node.link import NodeLink
 from dpip.client.proxy.blocked_pypi import mirror_hint
 from dpip.client.proxy.direct import NodeRelay
 from dpip.client.proxy.environment import with_file_hosts
@@ -76,7 +76,7 @@ class HomeNode:
 
     def served_index_urls(self) -> set[str | None]:
         """Return the node's own indexes, such as upstream, each normalized by `index_root`."""
-        urls = control.indexes(self.settings.home, self.url)["urls"]
+        urls = queries.indexes(self.settings.home, self.url)["urls"]
         return set(map(index_root, (*urls, self.index_url)))
 
     def index_of(self, name: str, file: CandidateFile) -> str:
@@ -189,4 +189,4 @@ class OwnRelay(NodeRelay):
         """Ask the node for its *plan*: the origins of upstream, and of the files of `indexes`."""
         # The node may have been restarted on another port.
         url = self._node.link.node.url
-        return control.proxy_plan(self._node.settings.home, url, plan_headers(indexes))
+        return queries.proxy_plan(self._node.settings.home, url, plan_headers(indexes))

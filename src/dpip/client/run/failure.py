@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError, NotRunning
 from dpip.base.http.urls import without_secrets
-from dpip.client import control
+from dpip.client.node import queries
 from dpip.ipc.admin import MISSING, REFUSAL, WITHHELD, Admin
 from dpip.settings import load as load_settings
 from dpip.tools import environment_managers_in, named_packages
@@ -57,7 +57,7 @@ def offline_message(began: float, command: ToolCommand) -> str:
     # a placeholder, which is replaced in its answer.
     placeholder = _COMMAND_PLACEHOLDER if command_line else ""
     try:
-        admin = control.admin(load_settings().home)
+        admin = queries.admin(load_settings().home)
         # The node lists what it has lacked since `began`. It words its advice on `dpip prefetch`
         # from the requirements, the command line, or the name of a lock file that is still missing.
         line = admin.get(
@@ -117,7 +117,7 @@ def withheld_reason(home: Path, projects: Sequence[str]) -> str:
     `projects` are normalized names. Raises DpipError if the node cannot be asked.
     """
     # The names are sent in a URL, whose length is limited.
-    notice = control.admin(home).get(WITHHELD, names=",".join(projects[:100]))
+    notice = queries.admin(home).get(WITHHELD, names=",".join(projects[:100]))
     return f"{notice['message']}; {notice['hint']}" if notice else ""
 
 
@@ -125,10 +125,10 @@ def _reasons(began: float, *, should_mention_offline: bool) -> Iterator[str]:
     """Yield why a command may have failed; the most likely reason first."""
     home = load_settings().home
     try:
-        node = control.running(home)
+        node = queries.running(home)
         recent = Admin(home, node).get(REFUSAL, since=began)
         refusal = recent["refusal"]  # an error with which the node has answered a request, if any
-        is_offline = control.is_offline(node.url)
+        is_offline = queries.is_offline(node.url)
         has_error_besides_cache_miss = refusal and refusal["error"] not in _NOT_STORED
         if is_offline and not should_mention_offline and not has_error_besides_cache_miss:
             return  # `offline_message` has said all that there is to say.
@@ -140,7 +140,7 @@ def _reasons(began: float, *, should_mention_offline: bool) -> Iterator[str]:
         if not recent["requests"]:
             # The problems of the node do not explain a command that has not used it.
             return
-        for problem in control.readiness(home, node.url).get("problems", ()):
+        for problem in queries.readiness(home, node.url).get("problems", ()):
             if problem["part"] == "store":
                 continue  # A failure to store fails no tool, and `ProxyReport` has a line for it.
             detail: str = problem.get("detail", "")

@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING
 from dpip.base.errors import DpipError, NotRunning
 from dpip.base.system.children import Children
 from dpip.base.system.files import is_mount_point
-from dpip.client import control
+from dpip.client.node import control, on_demand
 from dpip.settings import find_home, load
 
 if TYPE_CHECKING:
@@ -62,7 +62,7 @@ def start_node() -> None:
     # `Children` collects the signals. An error is ignored here, because the command tries to start
     # the node again, and decides then what a failure means.
     with Children() as children, contextlib.suppress(DpipError):
-        control.ensure_running(load(for_node=True))
+        on_demand.ensure_running(load(for_node=True))
     if children.signals:
         raise SystemExit(128 + children.signals[0])
 

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from contextlib import AbstractContextManager
 
     from dpip.client.command.command_files import ToolCommand
-    from dpip.client.node_link import NodeLink
+    from dpip.client.node.link import NodeLink
     from dpip.client.proxy.report import ProxyReport
     from dpip.ipc.process import RunningNode
     from dpip.settings import Settings

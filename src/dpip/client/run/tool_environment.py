@@ -32,10 +32,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.base.errors import DpipError
-from dpip.base.http.pip_config import settings_on
 from dpip.base.http.public_hosts import PublicHosts
 from dpip.base.http.urls import index_root, origin_of
-from dpip.client import control
+from dpip.base.pip.config import settings_on
 from dpip.client.command.command_files import ToolCommand
 from dpip.client.command.locked_hashes import LockedHashes, allowed_hashes
 from dpip.client.command.named_files import NamedFiles, named_files
@@ -43,8 +42,9 @@ from dpip.client.command.pip_commands import INSTALLS, REMOTE
 from dpip.client.command.project_indexes import extra_indexes, find_links
 from dpip.client.command.tool_settings import ToolSettings, has_own_certificates, tool_settings
 from dpip.client.git.named import git_sources
-from dpip.client.node_link import NodeLink
-from dpip.client.outdated import outdated_warning
+from dpip.client.node import on_demand, queries
+from dpip.client.node.link import NodeLink
+from dpip.client.node.outdated import outdated_warning
 from dpip.client.proxy.environment import (
     ProxyOptions,
     as_activated,
@@ -205,7 +205,7 @@ def _ask_node(command: ToolCommand, settings: Settings, additions: ToolAdditions
     """Find or start the node, and ask it about a command. Raises DpipError."""
     link = _link_to_node(settings, additions)
     indexes = extra_indexes(command)
-    plan = control.proxy_plan(
+    plan = queries.proxy_plan(
         settings.home, link.node.url, plan_headers(index.url for index in indexes)
     )
     if warning := outdated_warning(link.node):
@@ -242,7 +242,7 @@ def _ask_what_was_prefetched(
 
 def _link_to_node(settings: Settings, additions: ToolAdditions) -> NodeLink:
     """Find or start the node, and let the features check it. Raises DpipError."""
-    node = control.ensure_running(settings)
+    node = on_demand.ensure_running(settings)
     for check in additions.node_checks(settings):
         check(settings, node)
     return NodeLink(settings, node, partial(may_go_without_node, settings, additions))
@@ -518,7 +518,7 @@ def _wait_until_stored(settings: Settings, report: ProxyReport, began: float) ->
     """Wait for the node to store what it has sent: a container may end with this command."""
     # A node that has ended, or is of an older version, has nothing left to store.
     with contextlib.suppress(DpipError):
-        report.storage_errors.update(control.admin(settings.home).post(END_COMMAND, since=began))
+        report.storage_errors.update(queries.admin(settings.home).post(END_COMMAND, since=began))
 
 
 def _store_files_from_pip_cache(
@@ -536,5 +536,5 @@ def _store_files_from_pip_cache(
         cache_dir = settings_on(["cache-dir"], command.environ).get("cache-dir")
         caches = [str(folder) for folder in cache_folders(command, cache_dir)]
         if caches:
-            admin = control.admin(settings.home)
+            admin = queries.admin(settings.home)
             admin.post(STORE_FROM_PIP_CACHE, projects=sorted(projects), caches=caches)

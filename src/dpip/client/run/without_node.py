@@ -25,16 +25,17 @@ from typing import TYPE_CHECKING
 
 from dpip.base import debug_log
 from dpip.base.errors import DpipError, HomeOfAnotherUser, PortTaken, UsageError
-from dpip.base.http.pip_config import is_on_node, is_public_index, pip_index
+from dpip.base.pip.config import is_on_node
+from dpip.base.pip.indexes import is_public_index, pip_index
 from dpip.base.system import users
-from dpip.client import control
 from dpip.client.command.pip_bypasses import BYPASSES, first_real_pip_option, unsafe_options
 from dpip.client.command.tool_settings import (
     ToolSettings,
     own_proxy,
     unknown_settings,
 )
-from dpip.client.node_settings import index_url_and_offline
+from dpip.client.node import control, on_demand
+from dpip.client.node.options import index_url_and_offline
 from dpip.home import Home
 from dpip.settings import saved
 from dpip.store.state.rules_in_force import RulesInForce, mark_for_shells
@@ -144,7 +145,7 @@ def may_go_without_node(settings: Settings, additions: ToolAdditions, error: Dpi
     # PortTaken: `dpip setup` has written the node's port into pip.conf, and another program now
     # listens there. SettingsDiffer: the user has asked for a setting, such as DPIP_OFFLINE=1, that
     # the tool would ignore without the node.
-    if isinstance(error, PortTaken | control.SettingsDiffer):
+    if isinstance(error, PortTaken | on_demand.SettingsDiffer):
         return False
     # A home of another user fails every command, and a warning would lack the hint that fixes it.
     if isinstance(error, HomeOfAnotherUser):

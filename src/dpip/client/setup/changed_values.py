@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from dpip.base import toml
 from dpip.base.config_lines import restore, without_marks
-from dpip.base.http.pip_config import option_of
+from dpip.base.pip.config import option_of
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, MutableMapping, Sequence

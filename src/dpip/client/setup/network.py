@@ -14,8 +14,9 @@ from typing import TYPE_CHECKING
 
 from dpip.base.config_lines import add_line, added_lines
 from dpip.base.errors import DpipError
-from dpip.base.http.pip_config import connection_settings, network_variables, user_environment
-from dpip.client import control
+from dpip.base.pip.config import connection_settings
+from dpip.base.pip.variables import network_variables, user_environment
+from dpip.client.node import control
 from dpip.client.setup import service, shell_files
 from dpip.client.setup.setup import read, write
 from dpip.client.setup.shell_check import exported_in, starts_node_of, with_network_variables

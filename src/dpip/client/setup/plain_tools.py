@@ -20,7 +20,7 @@ from dpip.tools.uv_settings import is_variable_on
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
-    from dpip.base.http.pip_config import PipSettings
+    from dpip.base.pip.config import PipSettings
 
 SETUP = "run `dpip setup`"
 FIRST_UV_WITH_PROXIES = (0, 13, 13)

@@ -21,12 +21,12 @@ from typing import TYPE_CHECKING
 
 from dpip.base import output
 from dpip.base.errors import DpipError, HomeOfAnotherUser, NotRunning
-from dpip.base.http.pip_config import is_network_variable, with_absolute_paths
+from dpip.base.pip.variables import is_network_variable, with_absolute_paths
 from dpip.base.system import services, users
 from dpip.base.system.places import PIP_FILE, default_home
-from dpip.client import control
 from dpip.client.command.uv_caches import caches_of_user, default_cache, known_caches
-from dpip.client.outdated import is_outdated
+from dpip.client.node import control
+from dpip.client.node.outdated import is_outdated
 from dpip.home import Home, prepare
 from dpip.ipc.process import read_record
 from dpip.settings import saved

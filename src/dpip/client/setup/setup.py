@@ -41,15 +41,11 @@ from urllib.parse import urlsplit
 from dpip.base import output, toml
 from dpip.base.config_lines import add, add_line, add_more, prepend, restore
 from dpip.base.errors import OutputNotWritable, UsageError
-from dpip.base.http.pip_config import (
-    in_file,
-    pip_files,
-    pip_of,
-    pip_settings,
-    public_index,
-)
 from dpip.base.http.public_hosts import PublicHosts
 from dpip.base.http.urls import index_root, location_of, without_credentials
+from dpip.base.pip.config import in_file, pip_files, pip_settings
+from dpip.base.pip.indexes import public_index
+from dpip.base.pip.program import pip_of
 from dpip.base.system import users
 from dpip.base.system.places import PIP_FILE, environment_program, uv_configuration
 from dpip.base.system.programs import find_program

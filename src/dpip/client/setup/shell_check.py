@@ -26,7 +26,7 @@ import shlex
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
-from dpip.base.http.pip_config import is_network_variable, network_variables
+from dpip.base.pip.variables import is_network_variable, network_variables
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence

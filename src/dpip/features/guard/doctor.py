@@ -9,7 +9,6 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.base.errors import DpipError
 from dpip.cli.additions import DoctorReport
-from dpip.client import control
 from dpip.client.command.command_files import ToolCommand
 from dpip.client.command.uv_caches import (
     caches_behind_links,
@@ -18,6 +17,7 @@ from dpip.client.command.uv_caches import (
     project_cache,
     remember_caches,
 )
+from dpip.client.node import on_demand
 from dpip.features.guard.copies.copies import Fault, NodeJudge
 from dpip.features.guard.copies.environments import remember_environments, used_environments
 from dpip.features.guard.copies.installs import copies_in
@@ -70,7 +70,7 @@ def list_gaps() -> DoctorReport:
 
 def _breaches(settings: Settings) -> Iterator[Breach]:
     home = settings.home
-    judge = NodeJudge(Admin(home, control.ensure_running(settings)))
+    judge = NodeJudge(Admin(home, on_demand.ensure_running(settings)))
     environments = remember_environments(home, used_environments((), os.environ))
     plain_uv = ToolCommand((), Path.cwd(), os.environ)
     yield from _unguarded_caches(plain_uv)

@@ -17,8 +17,12 @@ from dpip.base.errors import UsageError
 from dpip.cli.arguments import add_json
 from dpip.cli.output import Table, print_result
 from dpip.cli.streams import print_summary
-from dpip.client import changes, control
-from dpip.client.servers import note_on_member, on_the_server, warn_that_members_ignore_mirror_rules
+from dpip.client.node import changes, on_demand
+from dpip.client.node.servers import (
+    note_on_member,
+    on_the_server,
+    warn_that_members_ignore_mirror_rules,
+)
 from dpip.features.identity.protocol import SignInUnavailable
 from dpip.features.identity.provider import discover
 from dpip.features.identity.rules import TrustRule
@@ -74,7 +78,7 @@ def run(args: argparse.Namespace) -> int:
     """Run one command; returns the exit code. Raises NoSuchTrustRule and UsageError."""
     loaded = settings.load()
     # The server of another office is a member too, and may have rules of its own.
-    if loaded.team and not control.serves_others(loaded.home):
+    if loaded.team and not on_demand.serves_others(loaded.home):
         raise UsageError("only the team server has trust rules", hint=on_the_server(loaded))
     if args.trust_action == "add":
         _add(loaded, args)
@@ -100,7 +104,7 @@ def _add(loaded: Settings, args: argparse.Namespace) -> None:
         "projects": args.project,
         "callback_port": args.callback_port,
     }
-    control.prepare_to_serve(loaded)
+    on_demand.prepare_to_serve(loaded)
     added = changes.change(
         loaded.home,
         add_trust_rule,

@@ -12,7 +12,7 @@ import msgspec
 from dpip.base.errors import DpipError
 from dpip.base.http.async_transport import AsyncTransport
 from dpip.base.http.credentials import FixedCredentials
-from dpip.base.http.pip_config import connection_settings
+from dpip.base.pip.config import connection_settings
 from dpip.base.timeouts import Timeouts
 from dpip.cli.text import printable
 from dpip.features.identity.protocol import SignInFailed, SignInUnavailable

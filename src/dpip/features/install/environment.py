@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
 
-from dpip.base.http import pip_config
+from dpip.base.pip import config, program
 from dpip.base.safe_path import with_safe_path
 from dpip.client.environments.target_environment import named_python
 from dpip.features.install.option_names import Option
@@ -148,7 +148,7 @@ def _find_pip_package(python: str) -> Path | None:
         spec = find_spec("pip")
         if spec and spec.origin:
             return Path(spec.origin).parent
-    return pip_config.pip_of(Path(python))
+    return program.pip_of(Path(python))
 
 
 class ExaminedCommand(NamedTuple):
@@ -216,7 +216,7 @@ def read_settings(
     # pip skips the user's files if PIP_CONFIG_FILE names a file that exists.
     user_files = [] if config_file and Path(config_file).exists() else pip.user_files
     paths = map(Path, [*pip.global_files, *user_files, pip.site_file, config_file])
-    settings = pip_config.read_settings(paths, environ)
+    settings = config.read_settings(paths, environ)
     if settings.invalid_files:
         raise FallbackToPip(f"dpip cannot read {settings.invalid_files[0]}")
     return settings.sections(command)

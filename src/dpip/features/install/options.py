@@ -12,7 +12,7 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING, Literal, NamedTuple, Self
 
-from dpip.base.pip_options import ALIASES, NEGATIONS, combine, extra_indexes_in_force
+from dpip.base.pip.options import ALIASES, NEGATIONS, combine, extra_indexes_in_force
 from dpip.features.install.option_names import FLAGS, FOR_TAGS, HANDLED, KNOWN, Option
 from dpip.tools.pip import is_cache_off
 

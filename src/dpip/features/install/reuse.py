@@ -24,7 +24,7 @@ from dpip import __version__, settings
 from dpip.base import debug_log
 from dpip.base.errors import DpipError
 from dpip.base.system.files import inherited_ownership
-from dpip.client import control
+from dpip.client.node import queries
 from dpip.features.install.option_names import Option
 from dpip.features.install.wheels import encode_metadata
 from dpip.ipc.admin import STORE_USE
@@ -200,7 +200,7 @@ class WheelReuse:
         cache_size = self.cache.size()
         try:
             # Only the node knows the default limit, and the size of its archives.
-            usage = control.admin(self._settings.home).get(STORE_USE)
+            usage = queries.admin(self._settings.home).get(STORE_USE)
             limit = usage["limit"]
             other_bytes = usage["size"] - cache_size.prepared
         except DpipError:

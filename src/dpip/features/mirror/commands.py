@@ -27,7 +27,7 @@ from dpip.cli.arguments import add_json, seconds, size
 from dpip.cli.commands.config import apply, change
 from dpip.cli.output import Progress, print_result
 from dpip.cli.streams import print_summary
-from dpip.client.servers import note_only_here, warn_that_members_ignore_mirror_rules
+from dpip.client.node.servers import note_only_here, warn_that_members_ignore_mirror_rules
 from dpip.features.mirror import mirror
 from dpip.features.mirror.sync import queue
 from dpip.features.mirror.sync.sync import SyncLimits

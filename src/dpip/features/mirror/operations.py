@@ -7,7 +7,7 @@ import contextlib
 import time
 from typing import TYPE_CHECKING
 
-from dpip.base.http.pip_config import connection_settings
+from dpip.base.pip.config import connection_settings
 from dpip.features.mirror import mirror
 from dpip.features.mirror.answers import SYNC, SyncReport
 from dpip.features.mirror.sync.sync import Sync, SyncLimits

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from dpip.base.errors import UsageError
 from dpip.base.http.urls import without_credentials
 from dpip.cache.upstream_index import NodeUpstream, is_of_one_command, is_upstream, lacks_connection
-from dpip.client import control, node_users
+from dpip.client.node import on_demand, users
 from dpip.features.team.status import ensure_current
 from dpip.ipc.admin import NODE_UPSTREAM, Admin
 from dpip.ipc.process import read_record
@@ -33,7 +33,7 @@ def node_for_sync(settings: Settings) -> Iterator[Admin]:
         raise UsageError("a mirror cannot be synced offline", hint=hint)
     home = settings.home
     was_running = read_record(home) is not None
-    with node_users.unregistering(home) if was_running else control.stopping_if_unused(home):
+    with users.unregistering(home) if was_running else on_demand.stopping_if_unused(home):
         node = ensure_current(settings)
         upstream = Admin(home, node).get(NODE_UPSTREAM)
         if upstream["offline"]:
@@ -44,13 +44,13 @@ def node_for_sync(settings: Settings) -> Iterator[Admin]:
         if not _has_same_index(settings, node, upstream):
             if not node.is_automatic:
                 # The user has started it, so its settings are not ours to change.
-                raise control.SettingsDiffer(
+                raise on_demand.SettingsDiffer(
                     f"the node's upstream is {without_credentials(upstream['url'])}, but this"
                     " command has another index, credentials or connection",
                     hint="run `dpip node stop`, and sync again",
                 )
             # A node that has started by itself ignores variables such as PIP_INDEX_URL.
-            with control.node_with_full_environ(settings) as node:
+            with on_demand.node_with_full_environ(settings) as node:
                 yield Admin(home, node)
         else:
             yield Admin(home, node)

@@ -15,7 +15,7 @@ from dpip.base.errors import NotRunning
 from dpip.base.units import counted, format_size
 from dpip.cli.arguments import add_json
 from dpip.cli.output import print_result
-from dpip.client import control
+from dpip.client.node import queries
 from dpip.features.peers.answers import ADD_PEER, REMOVE_PEER, PeerJson, peer_health, peer_json
 from dpip.features.peers.events.trust import key_hash, key_hashes
 from dpip.features.peers.peer import PeerStatus
@@ -56,10 +56,10 @@ def run(args: argparse.Namespace) -> int:
     config = settings.load()
     match args.action:
         case "add":
-            rid = control.admin(config.home).post(ADD_PEER, argument=args.argument)
+            rid = queries.admin(config.home).post(ADD_PEER, argument=args.argument)
             print_result({"added": rid}, f"Added {rid}", as_json=args.json)
         case "remove":
-            rid = control.admin(config.home).post(REMOVE_PEER, argument=args.argument)
+            rid = queries.admin(config.home).post(REMOVE_PEER, argument=args.argument)
             print_result({"removed": rid}, f"Removed {rid}", as_json=args.json)
         case "status":
             _status(config, _state(config), args)
@@ -116,7 +116,7 @@ class _PeerRow(PeerJson, PeerEvents):
 def _peers(config: Settings, inspection: KoiState) -> list[_PeerRow]:
     """Return the nodes of the KOI network, and all others that the running node knows."""
     try:
-        health = control.health(control.running(config.home).url, config.home)
+        health = queries.health(queries.running(config.home).url, config.home)
         listed = peer_health(health).get("peer_list", [])
     except NotRunning:
         listed = []

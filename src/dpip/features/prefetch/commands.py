@@ -18,10 +18,10 @@ from dpip.base.units import counted, format_size
 from dpip.cli.arguments import add_json, add_targets, add_with
 from dpip.cli.output import Progress, print_result
 from dpip.cli.text import printable
-from dpip.client import control
 from dpip.client.environments.target_environment import users_path
+from dpip.client.node import on_demand, queries
+from dpip.client.node.servers import note_only_here
 from dpip.client.proxy.own_commands import HomeNode
-from dpip.client.servers import note_only_here
 from dpip.features.prefetch import report
 from dpip.features.prefetch.concerns import missing
 from dpip.features.prefetch.fetching.check import check, checked
@@ -158,7 +158,7 @@ def _prefetch(
 ) -> tuple[FetchedPlans, list[OfflineAnswer]]:
     """Fetch what tasks need. Whether that is enough is then decided as by --check."""
     _warn_if_only_here(loaded)
-    if control.is_offline(control.ensure_running(loaded).url):
+    if queries.is_offline(on_demand.ensure_running(loaded).url):
         command = "dpip config unset offline" if loaded.offline else "dpip node stop"
         raise UsageError(
             "the node works offline, so it downloads nothing",
@@ -290,10 +290,10 @@ def _with_team(
     tasks = [each.task for each in local]
     not_asked = "Only what is on this machine was counted, and not the snapshots of the team: {}"
     try:
-        node = control.ensure_running(loaded)
-        if control.is_offline(node.url):
+        node = on_demand.ensure_running(loaded)
+        if queries.is_offline(node.url):
             return local, [not_asked.format("the node works offline")]
-        team = control.admin(loaded.home).get(TEAM_STATUS)
+        team = queries.admin(loaded.home).get(TEAM_STATUS)
         if team and team["problem"]:
             return local, [not_asked.format(printable(team["problem"]["message"]))]
         plans = plan_without_wheels(tasks, loaded, quiet=args.quiet)

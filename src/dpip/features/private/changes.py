@@ -1,4 +1,4 @@
-"""Changes of uploads and tokens by commands; see `client/changes.py`."""
+"""Changes of uploads and tokens by commands; see `client/node/changes.py`."""
 
 from __future__ import annotations
 

@@ -13,8 +13,8 @@ import msgspec
 from dpip import __version__
 from dpip.base.errors import UsageError
 from dpip.base.http.async_transport import AsyncTransport
-from dpip.base.http.pip_config import connection_settings
 from dpip.base.http.urls import index_root
+from dpip.base.pip.config import connection_settings
 from dpip.base.system.files import create, sync
 from dpip.simple.client import IndexClient, ask, body
 from dpip.simple.model import File, is_valid_name

@@ -67,6 +67,6 @@ def yank(
 def yank_uploads(
     databases: Databases, subject: str, reason: str | None, user: str
 ) -> dict[str, object]:
-    """Do `yank` for a command here; return the fields of its result. See `client/changes.py`."""
+    """Do `yank` for a command; return the fields of its result. See `client/node/changes.py`."""
     result = yank(PrivatePackages(databases.state), YankRequest(subject, reason), user)
     return msgspec.structs.asdict(result)

@@ -11,9 +11,9 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
-from dpip.base.http.pip_config import connection_settings
 from dpip.base.http.transport import Request, Transport
 from dpip.base.http.urls import origin_of, without_credentials
+from dpip.base.pip.config import connection_settings
 from dpip.features.identity.protocol import connection_for
 from dpip.features.published import kubo
 from dpip.ipc.relay_protocol import PUBLIC_ONLY

@@ -21,13 +21,11 @@ from urllib.parse import urlsplit
 
 from dpip import settings
 from dpip.base.errors import DpipError, UsageError
-from dpip.base.http import pip_config
-from dpip.base.http.pip_config import (
-    connection_settings,
-    environment_python,
-)
 from dpip.base.http.urls import index_root, local_path, without_credentials
-from dpip.base.pip_options import PipSetting
+from dpip.base.pip import config, indexes, program
+from dpip.base.pip.config import connection_settings
+from dpip.base.pip.options import PipSetting
+from dpip.base.pip.program import environment_python
 from dpip.base.system.places import PIP_FILE, environment_of
 from dpip.cache.upstream_index import upstream_of
 from dpip.client.environments.target_environment import NoEnvironment, is_chosen, target_python
@@ -88,8 +86,8 @@ def default_index(options: ResolveOptions) -> DefaultIndex:
     loaded = settings.load()
     node = _optional_node(loaded, options, for_store=True)
     if environment is not None and not loaded.index_url:
-        index_url = pip_config.pip_index(loaded.url, os.environ, environment=environment)
-        if index_url and index_url != pip_config.pip_index(loaded.url, os.environ):
+        index_url = indexes.pip_index(loaded.url, os.environ, environment=environment)
+        if index_url and index_url != indexes.pip_index(loaded.url, os.environ):
             return DefaultIndex(index_url, connection, node)
     # A node that started by itself ignores pip's variables; any other has another shell's.
     if node is not None and node.upstream_is_default_index():
@@ -126,7 +124,7 @@ def _is_environment_only_found() -> bool:
 
 def _options_in(path: Path) -> set[str]:
     """Return the options in one of pip's files that a resolve would obey."""
-    sections = pip_config.read_settings([path], {}).values
+    sections = config.read_settings([path], {}).values
     keys = {key for section in sections.values() for key in section}
     return {key for key in keys if PipSetting(key, "").effect == "obeyed"}
 
@@ -290,7 +288,7 @@ def way_to_indexes(
 def _index_url_and_offline(loaded: Settings) -> tuple[str, bool]:
     if read_record(loaded.home) is None:
         return loaded.index_url or "", loaded.offline
-    from dpip.client.node_settings import index_url_and_offline  # noqa: PLC0415 - slow, and a resolve may need no node
+    from dpip.client.node.options import index_url_and_offline  # noqa: PLC0415 - slow, and a resolve may need no node
 
     return index_url_and_offline(loaded)
 
@@ -300,9 +298,7 @@ def _names_replaced_index(index_url: str, urls: Iterable[str]) -> bool:
     if not index_url:
         return False
     others = (url for url in urls if index_root(url) != index_root(index_url))
-    return any(map(pip_config.is_at_public_index, others)) and not pip_config.is_public_index(
-        index_url
-    )
+    return any(map(indexes.is_at_public_index, others)) and not indexes.is_public_index(index_url)
 
 
 def replacement_for_public_index() -> str:
@@ -345,9 +341,9 @@ def watched_files() -> list[str]:
     """
     home = settings.load().home
     python = None
-    with suppress(pip_config.PipMissing):
+    with suppress(program.PipMissing):
         python = environment_python()
-    pip_files = pip_config.configuration(python, os.environ)
+    pip_files = program.configuration(python, os.environ)
     if of_target := _pip_file_of_target():
         pip_files.append(of_target)
     names = [Home.config, Home.node_record, Home.mirror_config, Home.guard, Home.state]

@@ -23,9 +23,9 @@ import msgspec
 from dpip import settings
 from dpip.base.errors import UsageError
 from dpip.base.file_arguments import refuse_file
-from dpip.base.http.pip_config import install_settings
 from dpip.base.http.transport import Transport, get
 from dpip.base.http.urls import shown_location
+from dpip.base.pip.config import install_settings
 from dpip.features.resolve.indexes import (
     configured_environment,
     index_config,
@@ -53,7 +53,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
     from dpip.base.http.connection_settings import ConnectionSettings
-    from dpip.base.pip_options import PipSetting
+    from dpip.base.pip.options import PipSetting
     from dpip.client.proxy.own_commands import HomeNode
     from dpip.features.resolve.indexes import DefaultIndex
     from dpip.features.resolve.options import ResolveOptions

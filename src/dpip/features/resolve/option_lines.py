@@ -19,8 +19,10 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 
 from dpip import settings
-from dpip.base.http.pip_config import PipMissing, is_on_node, pip_index, public_index_url
 from dpip.base.http.urls import index_root, without_credentials
+from dpip.base.pip.config import is_on_node
+from dpip.base.pip.indexes import pip_index, public_index_url
+from dpip.base.pip.program import PipMissing
 from dpip.features.resolve.indexes import configured_environment
 from dpip.resolver.formats.requirements_txt import CHOICES
 from dpip.resolver.locking import option_lines

@@ -30,7 +30,7 @@ from dpip.cli.arguments import add_json, add_targets, add_with
 from dpip.cli.output import Progress, Table, print_result
 from dpip.cli.streams import print_summary
 from dpip.cli.text import printable
-from dpip.client import changes
+from dpip.client.node import changes
 from dpip.features.private.changes import add_upload
 from dpip.features.private.packages import PrivatePackages
 from dpip.features.published import ipfs_content, kubo

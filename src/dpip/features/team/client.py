@@ -21,7 +21,7 @@ import msgspec
 from dpip.base.errors import DpipError
 from dpip.base.http.async_transport import AsyncPool, AsyncTransport
 from dpip.base.http.credentials import FixedCredentials
-from dpip.base.http.pip_config import connection_settings
+from dpip.base.pip.config import connection_settings
 from dpip.base.system.clock import clock_offset, is_recent
 from dpip.features.identity.client.renewal import AccessRenewal
 from dpip.features.identity.protocol import SignInUnavailable, connection_for, is_from_sign_in

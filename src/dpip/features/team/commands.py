@@ -21,10 +21,11 @@ from urllib.parse import urlsplit
 from dpip import settings
 from dpip.base.errors import DpipError, HomeTooOld, PortTaken, UsageError
 from dpip.base.http.addresses import is_loopback
-from dpip.base.http.pip_config import PipMissing, public_index_url
 from dpip.base.http.public_hosts import PublicHosts
 from dpip.base.http.urls import index_root, without_credentials
 from dpip.base.invitation import Invitation, is_server_url
+from dpip.base.pip.indexes import public_index_url
+from dpip.base.pip.program import PipMissing
 from dpip.base.system.session import is_ci_job
 from dpip.base.units import format_days
 from dpip.cache.upstream_index import upstream_of
@@ -32,8 +33,8 @@ from dpip.cli.additions import DoctorReport
 from dpip.cli.arguments import add_json
 from dpip.cli.commands import config, setup
 from dpip.cli.output import print_result
-from dpip.client import changes, control
-from dpip.client.servers import note_on_member, warn_that_members_ignore_mirror_rules
+from dpip.client.node import changes, on_demand, queries
+from dpip.client.node.servers import note_on_member, warn_that_members_ignore_mirror_rules
 from dpip.client.setup.setup import SHELLS, UvConfigMethod, current_uv_method, plain_tools, write
 from dpip.features.guard.guarantees import GAPS_HINT
 from dpip.features.guard.rules import Action, short_line
@@ -108,8 +109,8 @@ def run(args: argparse.Namespace) -> int:
 
 def _invite(args: argparse.Namespace) -> Result:
     loaded = settings.load()
-    control.prepare_to_serve(loaded)
-    admin = control.admin(loaded.home)
+    on_demand.prepare_to_serve(loaded)
+    admin = queries.admin(loaded.home)
     # A service may have DPIP_PUBLIC_URL, which the administrator's shell lacks.
     public_url = loaded.public_url or admin.get(NODE_SETTINGS)["public_url"]
     url = (args.url or public_url or own_url(loaded, admin.node.url)).rstrip("/")
@@ -294,7 +295,7 @@ def examine_index(loaded: Settings) -> DoctorReport:
             answer = asyncio.run(_ask_rules(Invitation.parse(loaded.team), loaded))
             if has_other_index := _has_other_index(answer, own_index):
                 lines.append(_about_other_index(own_index, _index_with_id(answer.index, loaded)))
-    node_url = setup.SetupRecord.of(loaded.home).node or control.running(loaded.home).url
+    node_url = setup.SetupRecord.of(loaded.home).node or queries.running(loaded.home).url
     pip = next(each for each in plain_tools(Path.cwd(), os.environ, node_url) if each.tool == "pip")
     has_failed = has_other_index and not pip.uses_node
     if not pip.uses_node:

@@ -19,16 +19,16 @@ import msgspec
 
 from dpip import settings
 from dpip.base.errors import DpipError, UsageError
-from dpip.base.http.pip_config import connection_settings
 from dpip.base.invitation import Invitation, is_server_url
+from dpip.base.pip.config import connection_settings
 from dpip.base.system.session import has_browser
 from dpip.base.units import moment
 from dpip.cli.arguments import add_json
 from dpip.cli.output import print_result
 from dpip.cli.streams import print_summary
 from dpip.cli.text import printable
-from dpip.client import changes
-from dpip.client.servers import on_the_server
+from dpip.client.node import changes
+from dpip.client.node.servers import on_the_server
 from dpip.features.identity.client.sign_in import upload_token
 from dpip.features.identity.json_client import JsonClient
 from dpip.features.identity.protocol import (

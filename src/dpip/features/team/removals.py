@@ -1,6 +1,6 @@
 """The changes of `dpip team remove`, for people who were invited or have signed in.
 
-See `client/changes.py`.
+See `client/node/changes.py`.
 """
 
 from __future__ import annotations

@@ -19,8 +19,8 @@ from dpip.cli.arguments import add_json
 from dpip.cli.commands import config
 from dpip.cli.output import Table, lines_of, print_result
 from dpip.cli.text import printable
-from dpip.client import changes, control
-from dpip.client.servers import note_on_member
+from dpip.client.node import changes, on_demand
+from dpip.client.node.servers import note_on_member
 from dpip.features.private.commands import pointing_to_server
 from dpip.features.team.overview import TEAM_OVERVIEW, about_members
 from dpip.features.team.recovery import pending, resume_team
@@ -80,9 +80,9 @@ def run(args: argparse.Namespace) -> int:
         changes.change(loaded.home, forget_server, name=args.server)
         print_result({"forgotten": args.server}, f"Forgot {args.server}", as_json=args.json)
         return 0
-    if Home(loaded.home).is_secondary and control.serves_others(loaded.home):
+    if Home(loaded.home).is_secondary and on_demand.serves_others(loaded.home):
         Home(loaded.home).require_primary("the list of members")
-    admin = Admin(loaded.home, control.ensure_running(loaded))
+    admin = Admin(loaded.home, on_demand.ensure_running(loaded))
     if args.json:
         # Not decoded: a node of another version may have other keys.
         print_result(admin.get(AdminQuery[object](TEAM_OVERVIEW.name)), as_json=True)

@@ -15,7 +15,7 @@ from dpip.base.errors import DpipError
 from dpip.base.units import moment
 from dpip.cli.additions import DoctorReport, StatusReport
 from dpip.cli.output import Field, lines_of
-from dpip.client import control
+from dpip.client.node import on_demand
 from dpip.features.team.stored_rules import SETTING_LOST, SETTING_LOST_HINT
 from dpip.home import Home
 from dpip.ipc.admin import Admin, AdminQuery
@@ -46,11 +46,11 @@ class NoTeamRules(DpipError):
 
 
 def ensure_current(settings: Settings) -> RunningNode:
-    """Return the node as `control.ensure_running` does; on a member, after it has asked for rules.
+    """Return the node as `ensure_running` does; on a member, after it has asked for rules.
 
     Raises the errors of `ensure_running` and `require_rules`.
     """
-    node = control.ensure_running(settings)
+    node = on_demand.ensure_running(settings)
     require_rules(settings, node)
     return node
 
@@ -111,7 +111,7 @@ def examine_team(settings: Settings) -> DoctorReport:
 
     team = None
     if settings.team:
-        team = Admin(settings.home, control.ensure_running(settings)).get(TEAM_STATUS)
+        team = Admin(settings.home, on_demand.ensure_running(settings)).get(TEAM_STATUS)
     facts: TeamFacts = {"team": team}
     if Home(settings.home).has_state():
         with Databases(settings.home) as databases:

@@ -158,20 +158,20 @@ class Teams:
 
 
 def log_joining(databases: Databases, url: str, user: str) -> None:
-    """Log that the home has joined a team. See `client/changes.py`."""
+    """Log that the home has joined a team. See `client/node/changes.py`."""
     with databases.state.transaction() as database:
         owner_log.add(database, Step.JOIN, TEAM, user, url)
 
 
 def leave_team(databases: Databases, user: str) -> None:
-    """End the rules of the team, and log that. See `client/changes.py`."""
+    """End the rules of the team, and log that. See `client/node/changes.py`."""
     with databases.state.transaction() as database:
         owner_log.add(database, Step.LEAVE, TEAM, user, "its names are no longer private here")
     Teams(databases.state).forget()
 
 
 def forget_server(databases: Databases, name: str) -> None:
-    """Take a server that has missed changes off the list. See `client/changes.py`."""
+    """Take a server that has missed changes off the list. See `client/node/changes.py`."""
     named = [each for each in databases.state.listed_servers() if each.name == name]
     if not named:
         raise UsageError(f"the team has no server {name!r}", hint="`dpip team` lists them")

@@ -11,7 +11,7 @@ from urllib.parse import urlsplit
 
 from dpip import settings
 from dpip.cli.arguments import add_json
-from dpip.client import control
+from dpip.client.node import on_demand
 from dpip.features.team.commands import own_url
 from dpip.home import Home
 from dpip.ipc.owner import Owner
@@ -38,7 +38,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 def run(args: argparse.Namespace) -> int:
     """Start the node if necessary and open its page; without a browser, print the link."""
     loaded = settings.load()
-    node = control.ensure_running(loaded)
+    node = on_demand.ensure_running(loaded)
     local, shown = addresses(loaded, node.url)
     path = f"/open?{_ticket(loaded.home)}"
     if args.json:

@@ -13,7 +13,7 @@ from urllib.parse import urlsplit
 
 from dpip.base.errors import DpipError
 from dpip.base.handlers.fair_shares import SharedThreads
-from dpip.base.http.pip_config import PipMissing
+from dpip.base.pip.program import PipMissing
 from dpip.client.setup.plain_tools import FIRST_UV_TEXT
 from dpip.client.setup.setup import uv_values, uv_variables
 from dpip.client.setup.shell_files import script_lines

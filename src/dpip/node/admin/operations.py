@@ -19,7 +19,7 @@ T = TypeVar("T")
 
 
 class StateChanges:
-    """Makes operations of the admin API from the functions that `client/changes.py` describes."""
+    """Makes admin operations from the functions that `client/node/changes.py` describes."""
 
     def __init__(self, databases: Databases, index: Index, rules: ReleaseRules) -> None:
         self._databases = databases

@@ -17,7 +17,7 @@ from dpip.simple.server import METADATA_SUFFIX
 from dpip.store.team_config import with_team_settings
 
 if TYPE_CHECKING:
-    from dpip.base.http.pip_config import PublicIndex
+    from dpip.base.pip.indexes import PublicIndex
     from dpip.cache.pages.cache import PageCache
     from dpip.ipc.answers import NodeIndexes
     from dpip.node.foundation import Foundation

@@ -302,7 +302,7 @@ class HostPaths:
     async def _metadata(self, key: str, filename: str) -> bytes:
         """Return the metadata of a file that the callers may have."""
         if self.is_reader and key not in self._index.private_files.owner_files:
-            return await self._files.any_metadata(key, filename)
+            return await self._files.metadata_files.any_metadata(key, filename)
         await self._access.require_visible(key, filename, is_reader=self.is_reader)
         return await self._files.metadata(key, filename)
 

@@ -23,8 +23,8 @@ from urllib.parse import quote, unquote, urljoin
 from starlette.responses import Response
 
 from dpip.base.handlers.requests import CROSS_SITE, resources
-from dpip.base.http.pip_config import connection_settings
 from dpip.base.http.urls import REDIRECTS, decoded_location, location_of
+from dpip.base.pip.config import connection_settings
 from dpip.cache.pages.clients import IndexRefusal
 from dpip.ipc.relay_protocol import RelayContext
 from dpip.node.access.decoys import decoy_for, renamed_page, renaming_errors

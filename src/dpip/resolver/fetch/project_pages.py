@@ -26,9 +26,9 @@ from dpip.base.errors import UsageError
 from dpip.base.http.caching import max_age
 from dpip.base.http.credentials import HOW_TO_AUTHENTICATE
 from dpip.base.http.errors import HttpFailure, NotOffline
-from dpip.base.http.pip_config import is_at_public_index, is_public_index
 from dpip.base.http.transport import Request
 from dpip.base.http.urls import DENIES_UNKNOWN_NAMES, index_root, without_credentials
+from dpip.base.pip.indexes import is_at_public_index, is_public_index
 from dpip.base.threads import in_parallel
 from dpip.resolver.config import IndexConfig, RelayKind
 from dpip.resolver.fetch import page_parser

@@ -20,7 +20,7 @@ from dpip.base.archive_suffixes import ARCHIVE_SUFFIXES
 from dpip.base.errors import DpipError, UsageError
 from dpip.base.hashes import checked_digest
 from dpip.base.http.urls import is_on_web, shown_location, without_secrets
-from dpip.base.pip_options import extra_indexes_in_force
+from dpip.base.pip.options import extra_indexes_in_force
 from dpip.base.requirement_lines import VARIABLE
 from dpip.resolver.formats import requirement as requirement_line
 from dpip.resolver.locations import check_fragment, expand_variables, file_url, fragment

@@ -1,4 +1,4 @@
-"""pip's settings as inputs of a resolve. `base/pip_options.py` says which of them count.
+"""pip's settings as inputs of a resolve. `base/pip/options.py` says which of them count.
 
 They are read into an `Inputs` of their own, and then put beneath those of a command. The two are
 kept apart because a lock file repeats what the project says, but not how one machine is set up.
@@ -20,7 +20,7 @@ from dpip.resolver.search.request import ALL
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
 
-    from dpip.base.pip_options import PipSetting
+    from dpip.base.pip.options import PipSetting
     from dpip.resolver.project.files import ProjectFiles
 
 
@@ -30,10 +30,10 @@ def read_pip_settings(
     """Return what pip's settings say about the choice of files. Raises UsageError.
 
     Those that are not obeyed are named in `warnings`. The main index and the connections are left
-    out: a node needs them too, so `base/http/pip_config.py` has functions for them.
+    out: a node needs them too, so `base/pip/` has functions for them.
 
     Args:
-        settings: The result of `pip_config.install_settings`.
+        settings: The result of `install_settings` in `base/pip/config.py`.
         files: Opens the constraints files that they name, which may be anywhere.
         environ: The environment variables, for references such as `${TOKEN}` in those files.
     """

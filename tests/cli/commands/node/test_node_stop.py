@@ -18,7 +18,7 @@ from tests.lib.waiting import until
 
 from dpip import settings
 from dpip.base.system.processes import is_suspended, start_time
-from dpip.client import control
+from dpip.client.node import control
 from dpip.home import Home, prepare
 from dpip.ipc.process import home_lock, is_locked
 

@@ -83,7 +83,7 @@ def test_gc_takes_the_default_limit_only_from_a_running_node(
     assert over_limit() == [], "the node may have run with --offline"
     store = {"limit": 0}
     node = SimpleNamespace(get={STORE_USE: store}.get)
-    monkeypatch.setattr("dpip.client.control.admin", lambda _: node)
+    monkeypatch.setattr("dpip.client.node.queries.admin", lambda _: node)
     assert over_limit() == []
     store["limit"] = 1
     assert over_limit() == [NAME]

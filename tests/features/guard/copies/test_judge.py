@@ -24,10 +24,10 @@ from tests.lib.wheels import Archive, sdist, wheel
 from tests.node.built import built_node
 
 from dpip.base.errors import DpipError
-from dpip.base.http.pip_config import public_index
+from dpip.base.pip.indexes import public_index
 from dpip.cache.pages.cache import PageCache
 from dpip.client.command.command_files import ToolCommand
-from dpip.client.node_link import NodeLink
+from dpip.client.node.link import NodeLink
 from dpip.client.proxy.report import ProxyReport
 from dpip.client.run.tool_additions import ToolRun
 from dpip.compose import CompleteNode

@@ -19,8 +19,8 @@ from tests.lib.timeouts import expiring
 from tests.lib.waiting import until
 from tests.lib.wheels import Archive, wheel, zip_bytes
 
-from dpip.base.http.pip_config import public_index_url
 from dpip.base.http.transport import Transport
+from dpip.base.pip.indexes import public_index_url
 from dpip.features.guard.feeds import feeds
 from dpip.features.guard.feeds.advisories import Advisories, NoOsvData, copy_of
 

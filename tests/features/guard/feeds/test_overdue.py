@@ -21,7 +21,7 @@ from tests.lib.stand_ins import returning
 from tests.lib.wheels import wheel
 from tests.servers.teams import versions
 
-from dpip.client import control
+from dpip.client.node import queries
 from dpip.features.guard.copies.tool_runs import WARNINGS
 from dpip.features.guard.feeds.overdue import OverdueFeeds, restart_after_sleep
 from dpip.features.guard.service import GuardService
@@ -81,7 +81,7 @@ def test_an_offline_node_does_not_wait(tmp_path: Path) -> None:
         node(tmp_path, "--offline", **variables),
     ):
         assert "MAL-1" in dpip("rules", "explain", "worm==1.0", **variables).stdout
-        [warning] = control.admin(tmp_path).get(WARNINGS, since=0)["feeds"]
+        [warning] = queries.admin(tmp_path).get(WARNINGS, since=0)["feeds"]
         assert "to try again" not in warning
 
 

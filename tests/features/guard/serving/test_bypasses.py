@@ -30,7 +30,7 @@ from tests.lib.waiting import until
 from tests.lib.wheels import wheel
 
 from dpip.__main__ import main
-from dpip.client import control
+from dpip.client.node import queries
 from dpip.features.guard.copies.tool_runs import SET_LOCKED_HASHES
 from dpip.features.guard.policy.store import RuleLog
 from dpip.features.guard.rules import Action, RuleEntry, Subject
@@ -154,7 +154,7 @@ def test_a_killed_command_leaves_no_exception_from_the_cooldown(home: Path) -> N
         subprocess.Popen([sys.executable, "-c", "input()"], stdin=subprocess.PIPE) as child,
     ):
         assert filenames(running.url, "demo") == [OLD.filename]
-        control.admin(home).post(SET_LOCKED_HASHES, pid=child.pid, hashes=[NEW.sha256])
+        queries.admin(home).post(SET_LOCKED_HASHES, pid=child.pid, hashes=[NEW.sha256])
         assert NEW.filename in filenames(running.url, "demo")
         child.kill()
         until(lambda: filenames(running.url, "demo") == [OLD.filename])

@@ -12,8 +12,8 @@ from tests.lib.systems import needs_special_files, needs_symlinks
 from tests.lib.wheels import wheel
 
 from dpip.base.errors import UsageError
-from dpip.base.http.pip_config import public_index
 from dpip.base.http.urls import index_root
+from dpip.base.pip.indexes import public_index
 from dpip.features.prefetch.reading import search
 from dpip.features.prefetch.reading.build_needs import build_needs
 from dpip.features.prefetch.reading.files import RemoteIncludes

@@ -19,7 +19,7 @@ from tests.lib.wheels import Archive, wheel
 
 from dpip import command_table, settings
 from dpip.base.errors import DpipError, UsageError
-from dpip.client import control
+from dpip.client.node import queries
 from dpip.client.proxy.report import ProxyReport
 from dpip.client.run.tool_environment import open_node_session
 from dpip.features.published.following.comparison import IndexComparison
@@ -100,7 +100,7 @@ def test_use_and_drop_apply_to_the_next_request(
             assert get(f"{follower.url}/files/{OLD.sha256}/{OLD.filename}") == OLD.content
             (home / "config.toml").write_text("index = [")
             with pytest.raises(DpipError, match="cannot read"):
-                control.admin(home).post(RELOAD_SETTINGS, name="followed_indexes")
+                queries.admin(home).post(RELOAD_SETTINGS, name="followed_indexes")
             assert offered(page) == [OLD, LISTED]
 
 
@@ -258,7 +258,7 @@ def test_closed_index_holds_for_lock_tools_and_during_an_outage(head: Any, tmp_p
     with node(tmp_path / "mirror") as publisher:
         follow(home, f"{head['name']}@{publisher.url}", "--only")
         with node(home) as follower:
-            public = control.indexes(home, follower.url)["urls"][-1]
+            public = queries.indexes(home, follower.url)["urls"][-1]
             url = f"{follower.url}/upstream/{public.partition('://')[2].rstrip('/')}/demo/"
             request = urllib.request.Request(url, headers={RELAY: '["https"]'})
             with urllib.request.urlopen(request, timeout=60) as response:

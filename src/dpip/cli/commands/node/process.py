@@ -16,7 +16,7 @@ from dpip.cache.upstream_index import is_of_one_command, is_upstream
 from dpip.cli.arguments import add_json
 from dpip.cli.commands.node.logs import print_log
 from dpip.cli.output import print_result
-from dpip.client import control
+from dpip.client.node import control, on_demand
 from dpip.client.setup import network, service, setup
 from dpip.home import Home
 from dpip.ipc.admin import NODE_UPSTREAM, Admin, NodeUnreachable
@@ -133,7 +133,7 @@ def _start(config: settings.Settings, flags: dict[str, object]) -> RunningNode:
         record = read_record(config.home)
     if record is not None and record.is_automatic:
         # It has started by itself, so it has no options, and any command may restart it.
-        control.stop_if_unused(config.home)
+        on_demand.stop_if_unused(config.home)
         record = read_record(config.home)
     if record is not None:
         raise AlreadyRunning(f"a node already runs at {record.url} (process {record.pid})")
@@ -163,7 +163,7 @@ def _start_for_shell(home: Path) -> None:
         config = settings.load(for_node=True)
         # At login, a node of our own would take the home from the service that is starting.
         if not service.start(home):
-            control.start_if_missing(config)
+            on_demand.start_if_missing(config)
         # The commands of a secondary cannot find the node of a service.
         elif not (Home(home).is_secondary or control.wait_for(home, config.timeouts.node_settling)):
             raise control.StartFailed("its service does not answer yet")

@@ -14,7 +14,7 @@ from dpip.base.units import counted, format_size
 from dpip.cli import team_pins
 from dpip.cli.arguments import add_json, seconds
 from dpip.cli.output import Progress, print_result
-from dpip.client import control
+from dpip.client.node import queries
 from dpip.home import Home, check_format, check_owner
 from dpip.ipc.admin import STORE_USE
 from dpip.ipfs import disk
@@ -229,7 +229,7 @@ def _size_limit(config: settings.Settings) -> int:
     if config.store_size is not None:
         return config.store_size
     try:
-        return control.admin(config.home).get(STORE_USE)["limit"]
+        return queries.admin(config.home).get(STORE_USE)["limit"]
     except NotRunning:
         return 0
 

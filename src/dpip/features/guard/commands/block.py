@@ -23,7 +23,7 @@ from dpip.base.quantities import parse_duration
 from dpip.base.units import moment
 from dpip.cli.arguments import PACKAGE_HELP, add_json
 from dpip.cli.output import print_result
-from dpip.client import changes
+from dpip.client.node import changes
 from dpip.features.guard.answers import IS_PRIVATE
 from dpip.features.guard.policy.store import RuleLog, add_ruling
 from dpip.features.guard.rules import (

@@ -6,9 +6,9 @@ from contextlib import closing
 from typing import TYPE_CHECKING
 
 from dpip import settings
-from dpip.base.http.pip_config import connection_settings
 from dpip.base.http.transport import Transport
 from dpip.base.http.urls import without_credentials
+from dpip.base.pip.config import connection_settings
 from dpip.base.units import counted
 from dpip.cli.arguments import add_json
 from dpip.cli.output import Progress, print_result

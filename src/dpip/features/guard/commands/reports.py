@@ -17,8 +17,8 @@ from dpip.base.units import moment
 from dpip.cache.upstream_index import is_upstream
 from dpip.cli.arguments import PACKAGE_HELP, add_json
 from dpip.cli.output import Progress, print_result
-from dpip.client import control
-from dpip.client.servers import note_on_member, note_only_here
+from dpip.client.node import on_demand
+from dpip.client.node.servers import note_on_member, note_only_here
 from dpip.features.guard.answers import DISMISS_ALARMS, EXPLAIN, WHO_HAS
 from dpip.features.guard.copies.environments import remember_environments, used_environments
 from dpip.features.guard.rules import Subject, short_line
@@ -66,7 +66,7 @@ def run(args: argparse.Namespace) -> int:
 def _explain(args: argparse.Namespace, loaded: Settings) -> Result:
     """Say why a release is served or not, with its alarms."""
     refuse_file(args.subject)
-    subject, node = _release_or_subject(args.subject), control.ensure_running(loaded)
+    subject, node = _release_or_subject(args.subject), on_demand.ensure_running(loaded)
     admin = Admin(loaded.home, node)
     # With PIP_INDEX_URL, the name may be one that only a company's index should hear of.
     has_other_index = not is_upstream(loaded, node.url, admin.get(NODE_UPSTREAM))
@@ -115,7 +115,7 @@ def _who_has(args: argparse.Namespace, loaded: Settings) -> Result:
             hint="name the releases that it affects, as in `dpip rules who-has 'jinja2<3.1.3'`",
         )
     subject = Subject.parse(args.subject)
-    admin = Admin(loaded.home, control.ensure_running(loaded))
+    admin = Admin(loaded.home, on_demand.ensure_running(loaded))
     packed = Path(launcher_cache()).glob("packs/*")
     tools = uv_tools(os.environ).glob("*/")
     remember_environments(loaded.home, [*used_environments((), os.environ), *packed, *tools])
@@ -143,7 +143,7 @@ def _dismiss(args: argparse.Namespace, loaded: Settings) -> Result:
     if bool(args.subjects) == args.all:
         raise UsageError("name packages, or use --all", hint="`dpip status` lists the alarms")
     subjects = [str(Subject.parse(text)) for text in args.subjects]
-    admin = Admin(loaded.home, control.ensure_running(loaded))
+    admin = Admin(loaded.home, on_demand.ensure_running(loaded))
     dismissed = admin.post(DISMISS_ALARMS, subjects=subjects)
     note_only_here(loaded.home, "the list of alarms")
     lines = [f"Dismissed {alarm['kind']}: {alarm['message']}" for alarm in dismissed]

@@ -15,7 +15,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from dpip.base.http.pip_config import settings_on
+from dpip.base.pip.config import settings_on
 from dpip.features.guard.copies.copies import first_bytes
 from dpip.features.guard.copies.environments import installed
 from dpip.features.guard.rules import Subject

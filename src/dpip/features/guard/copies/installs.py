@@ -23,7 +23,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import platformdirs
 
-from dpip.base.http.pip_config import settings_on
+from dpip.base.pip.config import settings_on
 from dpip.base.system.programs import find_program
 from dpip.base.system.venv_file import venv_in
 from dpip.client.command.command_files import read_files

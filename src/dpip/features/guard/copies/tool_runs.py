@@ -21,9 +21,9 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
-from dpip.client import control
 from dpip.client.command.locked_hashes import hashes_in_files
 from dpip.client.command.uv_caches import caches_of_command, remember_caches
+from dpip.client.node import queries
 from dpip.features.guard.copies import environments
 from dpip.ipc.admin import Admin, AdminCommand, AdminQuery
 from dpip.store.state.rules_in_force import RulesInForce
@@ -65,7 +65,7 @@ def guarded_run(run: ToolRun) -> Iterator[None]:
     folders = environments.remember_environments(home, used)
     try:
         # A new client, because the node may have been restarted while the tool ran.
-        admin = control.admin(home)
+        admin = queries.admin(home)
         warned = _print_warnings(admin, started_at)
         sent = run.report.archives
         block_error = None
@@ -128,7 +128,7 @@ def _allowing_locked_files(run: ToolRun) -> Iterator[None]:
     home, pid = run.settings.home, os.getpid()
 
     def allow(locked: Iterable[str]) -> None:
-        control.admin(home).post(SET_LOCKED_HASHES, pid=pid, hashes=list(locked))
+        queries.admin(home).post(SET_LOCKED_HASHES, pid=pid, hashes=list(locked))
 
     # A team's server or database may set a cooldown that the local settings do not show.
     may_have_cooldown = run.settings.cooldown or run.settings.team or run.settings.database_url

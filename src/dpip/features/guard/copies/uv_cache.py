@@ -38,8 +38,8 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.base.archive_suffixes import ARCHIVE_PATTERN
 from dpip.base.errors import DpipError
-from dpip.base.http.pip_config import public_index
 from dpip.base.http.urls import filename_in, without_credentials
+from dpip.base.pip.indexes import public_index
 from dpip.base.system.removal import remove_without_links
 from dpip.features.guard.copies.copies import (
     SHA256,

@@ -172,7 +172,7 @@ def _topic(alarm: Notice) -> str:
 
 
 def add_ruling(databases: Databases, ruling: dict[str, Any]) -> None:
-    """Store a block, its end, or an exception from the cooldown. See `client/changes.py`."""
+    """Store a block, its end, or an exception from the cooldown. See `client/node/changes.py`."""
     # The names of this function and its argument are part of the admin API, also of older nodes.
     RuleLog(databases.state).add(msgspec.convert(ruling, RuleEntry))
 

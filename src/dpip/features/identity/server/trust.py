@@ -6,7 +6,7 @@ names that ID. So the result depends neither on clocks, nor on the order in whic
 lost entries. Members return only removals: after a restore, the owner has to lift one again.
 
 Functions raise the errors of `State`. Those that take `databases` are changes for commands: see
-`client/changes.py`.
+`client/node/changes.py`.
 """
 
 from __future__ import annotations

@@ -11,10 +11,10 @@ from typing import TYPE_CHECKING
 
 from dpip.base import debug_log
 from dpip.base.errors import DpipError
-from dpip.base.http.pip_config import connection_settings
 from dpip.base.http.urls import index_root, split_credentials
+from dpip.base.pip.config import connection_settings
 from dpip.cli.text import printable
-from dpip.client import control
+from dpip.client.node import queries
 from dpip.client.proxy.own_commands import HomeNode, OwnRelay
 from dpip.features.prefetch.concerns import missing
 from dpip.features.prefetch.fetching.check import checked
@@ -108,7 +108,7 @@ def fetch(
         notes = downloads.limits_of_locking(Plan.sum(for_locking).files)
         has_problems = any(each.is_problem for plan in plans for each in plan.concerns)
         hint = downloads.mirror_hint() if has_problems else ""
-    not_stored = tuple(control.admin(settings.home).post(END_COMMAND, since=began))
+    not_stored = tuple(queries.admin(settings.home).post(END_COMMAND, since=began))
     # First, because a long list of problems is cut off, and this is their reason.
     plans = [Plan(concerns=tuple(map(missing, not_stored))) + plan for plan in plans]
     if for_this_home:

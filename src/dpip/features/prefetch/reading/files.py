@@ -12,9 +12,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError, UsageError
-from dpip.base.http.pip_config import connection_settings
 from dpip.base.http.transport import Transport, get
 from dpip.base.http.urls import shown_location, without_credentials
+from dpip.base.pip.config import connection_settings
 from dpip.features.prefetch.reading import conda
 from dpip.resolver.project_files import MAX_SIZE, ProjectFiles, repository_of
 

@@ -12,7 +12,8 @@ import re
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from dpip.base.http.pip_config import PipMissing, public_index_url
+from dpip.base.pip.indexes import public_index_url
+from dpip.base.pip.program import PipMissing
 from dpip.features.prefetch.reading.tools import tool_of
 from dpip.simple.names import normalize
 from dpip.tools.files import read_toml, rows, table, text_of

@@ -11,7 +11,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import UsageError
-from dpip.base.http.pip_config import install_settings
+from dpip.base.pip.config import install_settings
 from dpip.features.prefetch.concerns import Concern, ConcernKind
 from dpip.features.prefetch.reading.settings import is_package
 from dpip.features.prefetch.reading.tools import advice_to_lock, is_deciding, tool_of

@@ -12,8 +12,8 @@ from urllib.parse import urlsplit
 
 from dpip.base.errors import DpipError, UsageError
 from dpip.base.git_sources import sources_in
-from dpip.base.http.pip_config import install_settings
 from dpip.base.http.urls import shown_location
+from dpip.base.pip.config import install_settings
 from dpip.features.prefetch.concerns import Concern, ConcernKind, uncertain, unsolved
 from dpip.features.prefetch.reading.build_inputs import build_inputs
 from dpip.features.prefetch.reading.files import files_of
@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from dpip.base.git_sources import GitSource
-    from dpip.base.pip_options import PipSetting
+    from dpip.base.pip.options import PipSetting
     from dpip.features.prefetch.reading.files import RemoteIncludes
     from dpip.features.prefetch.reading.needs import LocalProject
     from dpip.resolver.formats.requirements_txt import Inputs

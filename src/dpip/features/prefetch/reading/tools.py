@@ -9,8 +9,9 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from dpip.base.http.pip_config import PipMissing, pip_index, public_index_url
 from dpip.base.http.urls import index_root, without_secrets
+from dpip.base.pip.indexes import pip_index, public_index_url
+from dpip.base.pip.program import PipMissing
 from dpip.resolver.inputs import PROJECT_FILE, is_project, is_script
 from dpip.resolver.without_builds import working_directory
 from dpip.tools import Tool, is_lock, tool_of_file

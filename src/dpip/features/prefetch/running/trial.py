@@ -24,8 +24,8 @@ from msgspec.structs import replace
 
 from dpip.base.errors import DpipError, NotRunning, UsageError
 from dpip.base.git_sources import repository_name
-from dpip.base.http.pip_config import environment_python
 from dpip.base.http.urls import path_of, without_secrets
+from dpip.base.pip.program import environment_python
 from dpip.base.safe_path import with_safe_path
 from dpip.base.system.places import PYTHON
 from dpip.base.system.programs import find_program

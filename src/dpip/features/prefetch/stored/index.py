@@ -14,11 +14,9 @@ from urllib.parse import urlsplit
 from msgspec.structs import replace
 
 from dpip.base.errors import DpipError
-from dpip.base.http.pip_config import (
-    connection_settings,
-    public_index,
-)
 from dpip.base.http.urls import index_root, location_of
+from dpip.base.pip.config import connection_settings
+from dpip.base.pip.indexes import public_index
 from dpip.client.command.named_files import as_requested
 from dpip.features.guard.rules import NoticeKind
 from dpip.node.index.deleted_files import kept_files, restorable_files, with_deleted, yanked_entry

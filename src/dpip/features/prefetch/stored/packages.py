@@ -7,17 +7,13 @@ from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING
 from urllib.parse import urljoin
 
-from dpip.base.http.pip_config import (
-    PipMissing,
-    is_public_index,
-    pip_index,
-    public_index_url,
-    user_environment,
-)
 from dpip.base.http.urls import index_root, origin_of
 from dpip.base.invitation import Invitation
-from dpip.client import control
+from dpip.base.pip.indexes import is_public_index, pip_index, public_index_url
+from dpip.base.pip.program import PipMissing
+from dpip.base.pip.variables import user_environment
 from dpip.client.command.project_indexes import MAX_INDEXES
+from dpip.client.node import control
 from dpip.features.guard.policy.catalogs import GuardsByIndex
 from dpip.features.guard.policy.policy import Guard, GuardPolicy
 from dpip.features.prefetch.stored.index import MAX_PAGES, OWN, StoredIndex, StoredUrls

@@ -39,7 +39,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
     from dpip.base.git_sources import GitSource
-    from dpip.client.node_link import NodeLink
+    from dpip.client.node.link import NodeLink
     from dpip.features.prefetch.stored.index import SnapshotFiles
     from dpip.settings import Settings
 

@@ -26,8 +26,8 @@ from dpip.cli.arguments import add_json, duration
 from dpip.cli.output import Table, print_result
 from dpip.cli.streams import print_summary
 from dpip.cli.text import printable
-from dpip.client import changes, control
-from dpip.client.servers import note_on_member, on_the_server
+from dpip.client.node import changes, on_demand, queries
+from dpip.client.node.servers import note_on_member, on_the_server
 from dpip.features.private import changes as private_changes
 from dpip.features.private.answers import TEAM_PACKAGES, TOKEN_USES, NewToken, TeamPackages
 from dpip.features.private.commands import delete
@@ -296,8 +296,8 @@ def _packages_of_team() -> TeamPackages:
     loaded = settings.load()
     if not loaded.team:
         return {"files": [], "unavailable": []}
-    control.ensure_running(loaded)
-    return control.admin(loaded.home).get(TEAM_PACKAGES)
+    on_demand.ensure_running(loaded)
+    return queries.admin(loaded.home).get(TEAM_PACKAGES)
 
 
 def _log(private: PrivatePackages, args: argparse.Namespace) -> None:

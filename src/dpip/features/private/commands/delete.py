@@ -10,7 +10,7 @@ from dpip.base.units import counted, format_size
 from dpip.cli.output import Progress, print_result
 from dpip.cli.streams import print_summary
 from dpip.cli.text import printable
-from dpip.client import changes
+from dpip.client.node import changes
 from dpip.features.private.changes import delete_uploads
 from dpip.features.private.packages import NoSuchFile, PrivatePackages
 from dpip.features.private.selection import UploadedFile, named_by, narrowed
@@ -35,7 +35,7 @@ def run(home: Path, args: argparse.Namespace) -> int:
     names = [file.filename for file in chosen]
     if not args.dry_run:
         with Progress("deleting") as progress:
-            # Even without names: see `client/changes.py`.
+            # Even without names: see `client/node/changes.py`.
             for done in range(0, len(names) or 1, BATCH):
                 progress.show(len(names), done)
                 batch = names[done : done + BATCH]

@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING
 from dpip.base.errors import UsageError
 from dpip.cache.configured import ConfiguredIndex
 from dpip.cli.streams import print_summary
-from dpip.client import changes
-from dpip.client.control import restart_if_outdated
+from dpip.client.node import changes
+from dpip.client.node.on_demand import restart_if_outdated
 from dpip.features.private.answers import UPSTREAM_HAS
 from dpip.features.private.changes import extend_project, own_name, undo_extension
 from dpip.features.private.public_names import has_project

@@ -13,8 +13,8 @@ from dpip.base.units import counted, format_size
 from dpip.cache.configured import ConfiguredIndex
 from dpip.cli.output import Progress, print_result
 from dpip.cli.text import printable
-from dpip.client import changes, control
-from dpip.client.servers import warn_of_missed_servers
+from dpip.client.node import changes, on_demand, queries
+from dpip.client.node.servers import warn_of_missed_servers
 from dpip.features.private.answers import IMPORT_PROJECT, PUBLIC_NAMES
 from dpip.features.private.changes import extend_project
 from dpip.features.private.commands.extend import require_at_upstream
@@ -74,7 +74,7 @@ async def _import(
     async with aclosing(ImportSource(args.source, config)) as source:
         names = await choose_projects(source, args.project)
         if not args.dry_run:
-            await asyncio.to_thread(control.ensure_running, config)
+            await asyncio.to_thread(on_demand.ensure_running, config)
         public = await _public_names(config, databases, names)
         skipped = public if args.if_public == "skip" else []
         if public and not skipped:
@@ -132,7 +132,7 @@ async def _public_names(config: Settings, databases: Databases, names: list[str]
 
 def _ask_node(config: Settings, operation: AdminStream[T], /, **arguments: object) -> T:
     """Return the one report of an operation that may take long. Raises NotRunning."""
-    reports = list(Admin(config.home, control.running(config.home)).stream(operation, **arguments))
+    reports = list(Admin(config.home, queries.running(config.home)).stream(operation, **arguments))
     if not reports:
         raise NotRunning("the node has stopped", hint="run the import again")
     return reports[0]

@@ -15,7 +15,7 @@ from dpip import settings
 from dpip.base.units import counted
 from dpip.cli.arguments import add_json
 from dpip.cli.output import Progress, print_result
-from dpip.client.changes import user_name
+from dpip.client.node.changes import user_name
 from dpip.features.private.recovery import recover
 from dpip.store.state.restores import RESUME_HINT, WAITING
 

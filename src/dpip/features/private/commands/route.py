@@ -9,13 +9,13 @@ import sys
 from typing import TYPE_CHECKING
 
 from dpip import settings
-from dpip.base.http.pip_config import is_public_index
 from dpip.base.http.urls import shown_location
+from dpip.base.pip.indexes import is_public_index
 from dpip.cli.arguments import add_json
 from dpip.cli.output import Table, print_result
 from dpip.cli.streams import print_summary
-from dpip.client import changes
-from dpip.client.servers import note_on_member
+from dpip.client.node import changes
+from dpip.client.node.servers import note_on_member
 from dpip.simple.routing import PRIVATE, TEAM, Routes, shown_routes
 from dpip.store.databases import Databases
 from dpip.store.route_changes import remove_route, set_route

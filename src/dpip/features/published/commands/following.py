@@ -18,7 +18,7 @@ from dpip.cache.sharing import UpstreamSharing
 from dpip.cli import team_pins
 from dpip.cli.commands.config import apply, change, update
 from dpip.cli.output import Progress
-from dpip.client import changes, control
+from dpip.client.node import changes, control
 from dpip.features.peers.configuration import check_settings
 from dpip.features.published import kubo
 from dpip.features.published.following import reading

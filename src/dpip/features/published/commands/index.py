@@ -23,7 +23,7 @@ from dpip.base.units import counted
 from dpip.cli.arguments import add_json
 from dpip.cli.output import Progress, Table, print_result
 from dpip.cli.streams import print_summary, terminal_of
-from dpip.client.servers import note_only_here
+from dpip.client.node.servers import note_only_here
 from dpip.features.published.commands import following
 from dpip.features.published.following import reading
 from dpip.features.published.following import refresh_heads as refresh

@@ -204,7 +204,7 @@ class RelayedFiles:
             workers=self.pages.workers,
             files=files,
             offline=job.query.is_offline,
-            has_metadata=files.has_metadata,
+            has_metadata=files.metadata_files.has_metadata,
             large_metadata=self._large_metadata,
             # The client has the link and the credentials itself, so neither is renewed for it.
             renews_links=False,

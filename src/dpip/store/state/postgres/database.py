@@ -212,7 +212,7 @@ class TeamDatabase:
             for server_id, number in behind.items():
                 watermarks.remove(transaction, server_id, number)
                 if server_id in names and not self._for_node:
-                    continue  # A command names the listed servers itself (`client/servers.py`).
+                    continue  # A command names the listed servers (`client/node/servers.py`).
                 log.warning(
                     "the server %s has not fetched this change; it may have crashed, or be cut off"
                     " from the database",

@@ -10,7 +10,7 @@ import contextlib
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
-from dpip.client import control
+from dpip.client.node import queries
 from dpip.home import Home
 from dpip.ipc.admin import LOSSES
 from dpip.store.archives.content_store import open_uploads, opened
@@ -38,8 +38,8 @@ def known_problems(home: Path, node_url: str | None) -> HomeProblems:
     lost_uploads = []
     # An outdated node may not know this query.
     with contextlib.suppress(DpipError):
-        lost_uploads = control.admin(home).get(LOSSES)["uploads"]
-    return {"lost_uploads": lost_uploads, **control.readiness(home, node_url)}
+        lost_uploads = queries.admin(home).get(LOSSES)["uploads"]
+    return {"lost_uploads": lost_uploads, **queries.readiness(home, node_url)}
 
 
 def _check_without_node(home: Path) -> HomeProblems:

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from dpip.client import node_users
+from dpip.client.node import users
 from dpip.home import Home
 
 
@@ -16,7 +16,7 @@ def test_a_command_registers_although_another_one_unregisters_at_that_moment(
 ) -> None:
     home = tmp_path / "home"
     folder = Home(home).node_users
-    with node_users.unregistering(home), node_users.register_and_lock(home):
+    with users.unregistering(home), users.register_and_lock(home):
         other = folder / f"{os.getppid()}.pid"
         other.write_text("the start time of the other process")
 
@@ -24,7 +24,7 @@ def test_a_command_registers_although_another_one_unregisters_at_that_moment(
         other.unlink(missing_ok=True)
         return f"the start time of {pid}"
 
-    monkeypatch.setattr(node_users, "start_time", start_time)
-    with node_users.register_and_lock(home) as has_other_users:
+    monkeypatch.setattr(users, "start_time", start_time)
+    with users.register_and_lock(home) as has_other_users:
         assert not has_other_users
         assert (folder / f"{os.getpid()}.pid").exists()

@@ -20,8 +20,8 @@ import os
 from contextlib import nullcontext
 from typing import TYPE_CHECKING, TypeVar
 
-from dpip.client.control import restart_if_outdated
-from dpip.client.servers import warn_of_missed_servers
+from dpip.client.node.on_demand import restart_if_outdated
+from dpip.client.node.servers import warn_of_missed_servers
 from dpip.ipc.admin import CATCH_UP, RELOAD, Admin, AdminCommand
 from dpip.store.databases import Databases
 from dpip.store.state.roles import Role, role_of

@@ -1,6 +1,6 @@
 """The options of `pip install` as settings: how they combine, and what each means for a resolve.
 
-Any option of pip can also be set in pip.conf or by a variable. `http/pip_config.py` reads those,
+Any option of pip can also be set in pip.conf or by a variable. `config.py` reads those,
 and `combine` applies pip's rules to them, for all commands. `dpip install` leaves the job to pip if
 it meets one that it does not know. The commands that choose files themselves cannot do that, so
 they look each one up in `EFFECTS`. A test compares that table with the real pip.

@@ -11,7 +11,7 @@ import threading
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError, NotRunning
-from dpip.client import control
+from dpip.client.node import on_demand
 from dpip.ipc.admin import NODE_SETTINGS, Admin, connect
 from dpip.ipc.owner import Owner
 from dpip.ipc.process import read_record
@@ -90,7 +90,7 @@ class NodeLink:
                 hint="start it as before",
             )
         try:
-            self.node = control.ensure_running(self._settings)
+            self.node = on_demand.ensure_running(self._settings)
         except DpipError as error:
             if not self._may_continue_without_node(error):
                 raise

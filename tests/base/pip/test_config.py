@@ -11,15 +11,10 @@ import pytest
 from tests.lib.stand_ins import recorded_calls
 
 from dpip.base.config_lines import add
-from dpip.base.http import pip_config
-from dpip.base.http.pip_config import (
-    PipMissing,
-    PipSettings,
-    environment_python,
-    install_settings,
-    pip_indexes,
-    pip_settings,
-)
+from dpip.base.pip import config, indexes, output_cache, program
+from dpip.base.pip.config import PipSettings, install_settings, pip_settings
+from dpip.base.pip.indexes import pip_indexes
+from dpip.base.pip.program import PipMissing, environment_python
 from dpip.base.system.places import environment_program
 
 pytestmark = pytest.mark.process
@@ -74,9 +69,9 @@ def test_a_password_does_not_make_each_question_start_pip(
     monkeypatch.setenv("DPIP_CACHE_DIR", str(tmp_path / "cache"))
     environ = with_config(tmp_path, "[global]\nindex-url = http://me:s3cret@a.invalid/\n")
     first = pip_settings(environ)
-    monkeypatch.setattr(pip_config, "_run", lambda *_: pytest.fail("pip was asked again"))
+    monkeypatch.setattr(config, "run_python", lambda *_: pytest.fail("pip was asked again"))
     assert pip_settings(environ) == first
-    (kept,) = (tmp_path / "cache" / pip_config.FOLDER).iterdir()
+    (kept,) = (tmp_path / "cache" / output_cache.FOLDER).iterdir()
     assert "s3cret" not in kept.read_text()
 
 
@@ -87,10 +82,10 @@ def test_the_files_are_known_without_starting_pip(
 ) -> None:
     environ = with_config(tmp_path, "", PIP_CONFIG_FILE=str(tmp_path / name))
     with monkeypatch.context() as patched:
-        patched.delattr(pip_config, "run_pip")
-        files = pip_config.pip_files(environ)
-    monkeypatch.setattr(pip_config, "_FOLDERS", pip_config._FOLDERS.replace("appdirs", "moved"))
-    assert pip_config.pip_files(environ) == files, "as `pip config debug` has them"
+        patched.delattr(config, "run_pip")
+        files = config.pip_files(environ)
+    monkeypatch.setattr(config, "_FOLDERS", config._FOLDERS.replace("appdirs", "moved"))
+    assert config.pip_files(environ) == files, "as `pip config debug` has them"
 
 
 def test_priority_of_pips_settings() -> None:
@@ -160,7 +155,7 @@ def test_indexes_and_connection_settings_of_pip(tmp_path: Path) -> None:
     assert [x.value for x in install_settings(OWN, environ) if x.name == "extra-index-url"] == [
         "http://b.invalid/"
     ]
-    settings = pip_config.install_settings(OWN, environ)
+    settings = config.install_settings(OWN, environ)
     assert [each.value for each in settings if each.name == "find-links"] == ["/one", "/two"]
     assert found.connection.trusted_hosts == ("a.invalid",)
     assert found.connection.certificates[0] == "/ca.pem"
@@ -174,31 +169,31 @@ def test_the_default_index_is_pips(tmp_path: Path) -> None:
 
 
 def test_an_unknown_default_index_is_an_error(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(pip_config, "_PUBLIC", "import pip_has_no_such_module")
+    monkeypatch.setattr(indexes, "_PUBLIC", "import pip_has_no_such_module")
     with pytest.raises(PipMissing):
-        pip_config.public_index(PYTHON)
+        indexes.public_index(PYTHON)
 
 
 @pytest.mark.process
 def test_the_default_index_is_known_without_pips_private_module(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    expected = pip_config.public_index(PYTHON).url
-    monkeypatch.setattr(pip_config, "_PUBLIC", pip_config._PUBLIC.replace("models", "moved"))
+    expected = indexes.public_index(PYTHON).url
+    monkeypatch.setattr(indexes, "_PUBLIC", indexes._PUBLIC.replace("models", "moved"))
     unconfigured = with_config(tmp_path, "")
     (tmp_path / "other.conf").write_text("[global]\nindex-url = https://a.invalid/\n")
     monkeypatch.setenv("PIP_CONFIG_FILE", str(tmp_path / "other.conf"))
     monkeypatch.setenv("PIP_INDEX_URL", "https://b.invalid/")
     assert pip_indexes(OWN, unconfigured).index_url == expected
     with pytest.raises(PipMissing, match="where PyPI has its files"):
-        pip_config.public_index(PYTHON)
+        indexes.public_index(PYTHON)
 
 
 @pytest.mark.process
 def test_our_own_pip_is_asked_if_the_users_lacks_the_private_module(tmp_path: Path) -> None:
     venv.create(tmp_path, symlinks=os.name != "nt")
     python = environment_program(str(tmp_path))
-    assert pip_config.public_index(python) == pip_config.public_index(PYTHON)
+    assert indexes.public_index(python) == indexes.public_index(PYTHON)
 
 
 def test_the_active_environment_is_used(tmp_path: Path) -> None:
@@ -220,11 +215,11 @@ def test_a_python_is_asked_for_pip_once_and_only_if_its_files_cannot_tell(
     venv.create(tmp_path, symlinks=True)
     python = environment_program(tmp_path)
     with recorded_calls(subprocess, "run") as runs:
-        assert not pip_config.has_pip(python)
+        assert not program.has_pip(python)
         assert len(runs) == 0
 
         site = next(tmp_path.glob("**/site-packages"))
         (site / "shared.pth").write_text(sysconfig.get_path("purelib"))
-        assert pip_config.has_pip(python)
-        assert pip_config.has_pip(python)
+        assert program.has_pip(python)
+        assert program.has_pip(python)
         assert len(runs) == 1

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from dpip.base.errors import AlreadyRunning, DpipError, PortTaken
-from dpip.client import control
+from dpip.client.node import on_demand
 from dpip.ipc.process import RunningNode
 from dpip.settings import Settings
 
@@ -28,6 +28,6 @@ def test_a_command_uses_the_node_that_another_process_has_started_first(
     def start(*_arguments: object, **_options: object) -> RunningNode:
         raise next(remaining)("cannot start")
 
-    monkeypatch.setattr(control, "start", start)
-    monkeypatch.setattr(control, "wait_for", lambda _home: of_other_process)
-    assert control.start_if_missing(Settings(home=tmp_path)) == of_other_process
+    monkeypatch.setattr(on_demand, "start", start)
+    monkeypatch.setattr(on_demand, "wait_for", lambda _home: of_other_process)
+    assert on_demand.start_if_missing(Settings(home=tmp_path)) == of_other_process

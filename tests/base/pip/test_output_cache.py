@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from dpip.base.http import pip_config
+from dpip.base.pip import output_cache
 from dpip.base.system.places import PYTHON
 
 
@@ -27,7 +27,7 @@ class Pip:
 
     def again(self, *argv: str, **environ: str) -> int:
         """Ask through the memory; return how often pip itself was asked so far."""
-        told = pip_config.cached_output(self.python, argv or ("config",), environ, self.ask)
+        told = output_cache.cached_output(self.python, argv or ("config",), environ, self.ask)
         assert told == self.answer
         return self.asked
 
@@ -93,7 +93,7 @@ def test_secrets_are_not_stored(pip: Pip, tmp_path: Path) -> None:
 @pytest.mark.parametrize("damaged", [b"", b"[]", b'{"states": []}', b"\xff"])
 def test_a_damaged_file_is_ignored(pip: Pip, tmp_path: Path, damaged: bytes) -> None:
     assert pip.again() == 1
-    (kept,) = (tmp_path / "cache" / pip_config.FOLDER).iterdir()
+    (kept,) = (tmp_path / "cache" / output_cache.FOLDER).iterdir()
     kept.write_bytes(damaged)
     assert pip.again() == 2
     assert pip.again() == 2
