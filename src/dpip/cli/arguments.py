@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
 from dpip import settings
 from dpip.base.errors import UsageError
 from dpip.base.file_arguments import refuse_file
+from dpip.base.python_versions import NamedPython
 from dpip.base.quantities import parse_duration, parse_size
 
 if TYPE_CHECKING:
@@ -153,9 +154,13 @@ def requirement(text: str) -> str:
 
 
 def python_version(text: str) -> str:
-    """Read a Python version; 39 means 3.9, as for pip. The type of an argument."""
-    digits = text.strip(".")
-    return f"{digits[0]}.{digits[1:] or 0}" if digits.isdigit() else text
+    """Read one version of Python; 39 means 3.9, as for pip. The type of an argument."""
+    return _parsed(lambda text: str(NamedPython.parse(text).require_single()), text)
+
+
+def python_versions(text: str) -> str:
+    """Read a version of Python that may end with "+", for "or later". The type of an argument."""
+    return str(_parsed(NamedPython.parse, text))
 
 
 def size(text: str) -> int:

@@ -6,6 +6,7 @@ from datetime import UTC, datetime
 
 from dpip.base.errors import UsageError
 from dpip.base.quantities import parse_duration
+from dpip.base.times import parse_time
 from dpip.resolver.search.request import NEVER
 from dpip.simple.names import normalize
 
@@ -21,10 +22,9 @@ def date(text: str) -> float:
     """
     if (moment := _before_now(text)) is not None:
         return moment
-    parsed = _parsed(text)
-    return (parsed if parsed.tzinfo else parsed.replace(tzinfo=UTC)).timestamp() + (
-        86400 if len(text) <= len("2026-11-20") else 0
-    )
+    if (moment := parse_time(text)) is None:
+        raise _invalid(text)
+    return moment + (86400 if len(text) <= len("2026-11-20") else 0)
 
 
 def pip_date(text: str) -> float:
@@ -35,16 +35,17 @@ def pip_date(text: str) -> float:
     """
     if text == "P0D":
         return NEVER  # pip's way to lift a limit in its settings for one command
-    moment = _before_now(text)
-    return _parsed(text).timestamp() if moment is None else moment
-
-
-def _parsed(text: str) -> datetime:
+    if (moment := _before_now(text)) is not None:
+        return moment
     try:
-        return datetime.fromisoformat(text)
-    except ValueError:
-        hint = "use a date such as 2026-11-20 or 2026-11-20T08:00:00Z, or an age such as '7 days'"
-        raise UsageError(f"invalid date: {text!r}", hint=hint) from None
+        return datetime.fromisoformat(text).timestamp()
+    except (OSError, OverflowError, ValueError):
+        raise _invalid(text) from None
+
+
+def _invalid(text: str) -> UsageError:
+    hint = "use a date such as 2026-11-20 or 2026-11-20T08:00:00Z, or an age such as '7 days'"
+    return UsageError(f"invalid date: {text!r}", hint=hint)
 
 
 def _before_now(text: str) -> float | None:

@@ -14,6 +14,7 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
+from packaging.pylock import Pylock
 from tests.lib import programs
 from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import dpip, node
@@ -276,3 +277,32 @@ def test_a_lock_names_the_index_of_a_route(
 def test_an_empty_pylock_has_the_required_key(index: FixtureIndex, resolve: Resolve) -> None:
     with index:
         assert tomllib.loads(resolve("-r", "empty.in", "--format", "pylock"))["packages"] == []
+
+
+def test_a_pylock_has_nothing_of_an_old_release_that_installers_refuse(
+    index: FixtureIndex, resolve: Resolve
+) -> None:
+    old = wheel("old", "1.0", requires_python=">=3.5.*")
+    index.add("old", replace(old, upload_time="0001-01-01T00:00:00+01:00"))
+    with index:
+        lock = Pylock.from_dict(tomllib.loads(resolve("old", "--format", "pylock")))
+    assert [(each.name, each.requires_python) for each in lock.packages] == [("old", None)]
+
+
+@pytest.mark.parametrize("python", ["3.14rc1", "3.14.0rc1", "3.14+ --universal"])
+def test_a_prerelease_of_python_counts_as_its_release(
+    index: FixtureIndex, resolve: Resolve, python: str
+) -> None:
+    index.add("new", wheel("new", "1.0"), wheel("new", "2.0", requires_python=">=3.14"))
+    with index:
+        pins = resolve("new", "--python-version", *python.split())
+    assert "new==2.0" in pins
+    assert "new==1.0" not in pins
+
+
+def test_only_a_universal_solution_is_for_several_pythons(
+    index: FixtureIndex, capsys: pytest.CaptureFixture[str]
+) -> None:
+    with index:
+        assert main(["resolve", "lib", "-i", index.url, "--python-version", "3.14+"]) == 2
+    assert "add --universal" in capsys.readouterr().err

@@ -155,7 +155,7 @@ def test_defaults_come_from_this_interpreter() -> None:
     assert target("3.9", None).variables["sys_platform"] == sys.platform
 
 
-@pytest.mark.parametrize("python", ["3", "three", "3.12."])
+@pytest.mark.parametrize("python", ["3.", "three", "3.12."])
 def test_invalid_python_version(python: str) -> None:
     with pytest.raises(UsageError):
         target(python, "linux")

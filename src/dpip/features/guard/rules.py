@@ -21,7 +21,6 @@ import contextlib
 import enum
 import re
 from dataclasses import dataclass, field
-from datetime import UTC, datetime
 from fnmatch import fnmatchcase
 from functools import lru_cache
 from math import inf
@@ -33,6 +32,7 @@ from packaging.utils import canonicalize_version
 from packaging.version import InvalidVersion, Version
 
 from dpip.base.errors import DpipError, UsageError
+from dpip.base.times import parse_time
 from dpip.base.units import moment
 from dpip.simple.codecs import file_keys
 from dpip.simple.model import is_valid_name
@@ -187,14 +187,7 @@ class ListedFile(msgspec.Struct, frozen=True, gc=False):
     @property
     def uploaded(self) -> float | None:
         """The upload time in seconds since the epoch; None if it is missing or invalid."""
-        try:
-            moment = datetime.fromisoformat(self.upload_time or "")
-        except ValueError:
-            return None
-        if not moment.tzinfo:
-            # Upload times are in UTC (PEP 700). Python would assume this machine's time zone.
-            moment = moment.replace(tzinfo=UTC)
-        return moment.timestamp()
+        return parse_time(self.upload_time)
 
 
 def listed_files(project: Project | None) -> list[ListedFile]:

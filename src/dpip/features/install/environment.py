@@ -22,6 +22,7 @@ from typing import TYPE_CHECKING, NamedTuple
 import msgspec
 
 from dpip.base.pip import config, program
+from dpip.base.python_versions import NamedPython
 from dpip.base.safe_path import with_safe_path
 from dpip.client.environments.target_environment import named_python
 from dpip.features.install.option_names import Option
@@ -200,8 +201,10 @@ class PythonProbe:
 
 def python_version(options: PipOptions) -> tuple[int, ...]:
     """Return `--python-version` as (3, 12, 0) for "312" or "3.12"; () if it is not given."""
-    match = re.fullmatch(r"(3)\.?(\d\d?)(?:\.(\d\d?))?", options.get(Option.PYTHON_VERSION))
-    return tuple(map(int, match.groups(default="0"))) if match else ()
+    if not (text := options.get(Option.PYTHON_VERSION)):
+        return ()
+    named = NamedPython.parse(text)
+    return named.major, named.minor, named.patch or 0
 
 
 def read_settings(

@@ -13,11 +13,12 @@ from dpip.base import output
 from dpip.base.errors import UsageError
 from dpip.base.file_arguments import refuse_file
 from dpip.base.http.public_hosts import PublicHosts
+from dpip.base.requires_python import RequiresPython
 from dpip.base.units import format_size
 from dpip.cli.output import Progress
 from dpip.features.pack import archive
 from dpip.features.pack.errors import CannotPack
-from dpip.features.pack.plan import COMMON_PLATFORMS, LAST_MINOR, NamedPython, PackPlanner
+from dpip.features.pack.plan import COMMON_PLATFORMS, LAST_MINOR, PackPlanner, packable_python
 from dpip.features.pack.program import OWN_CODE, PackedProgram
 from dpip.features.pack.project_lock import ProjectLock
 from dpip.features.pack.wheels import WheelReader
@@ -29,7 +30,6 @@ from dpip.features.resolve.run_resolver import (
 )
 from dpip.resolver.errors import BuildFailed, CannotWrite
 from dpip.resolver.inputs import is_project, is_script
-from dpip.resolver.markers.environment import admits
 
 if TYPE_CHECKING:
     import argparse
@@ -60,7 +60,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 def run(args: argparse.Namespace) -> int:
     """Write the file. Raises CannotPack if the application would not start."""
     _check_options(args)
-    pythons = [NamedPython.parse(text) for text in args.python_version]
+    pythons = [packable_python(text) for text in args.python_version]
     program = PackedProgram(args.script or "")
     if args.entry_point:
         program = PackedProgram.from_reference(args.entry_point)
@@ -139,7 +139,7 @@ def _request(
     given: CommandInputs, lock: ProjectLock | None, python: str, platform: str | None
 ) -> ResolveRequest:
     for path, bounds in given.inputs.requires_python.items():
-        if not admits(python, bounds):
+        if not RequiresPython.parse(bounds).admits(python):
             raise CannotPack(f"{path} needs Python {bounds}")
     request = make_request(replace(given, options=_for_target(given.options, python, platform)))
     return lock.apply(request) if lock else request

@@ -20,6 +20,7 @@ from urllib.parse import urlsplit
 from msgspec.structs import replace
 
 from dpip.base.errors import UsageError
+from dpip.base.python_versions import NamedPython
 from dpip.features.pack.errors import CannotPack
 from dpip.features.pack.program import find_program
 from dpip.installer.compatibility import PlatformTag
@@ -57,25 +58,14 @@ _ABOUT_PIP = re.compile("so pip rejects it|pip will refuse")
 _SYSTEMS = {"Darwin": "macOS"}
 
 
-class NamedPython(NamedTuple):
-    """A version that the user asked for: 3.`minor`, from `patch` on, or any patch version."""
-
-    minor: int
-    patch: int | None = None
-    and_later: bool = False
-
-    @classmethod
-    def parse(cls, text: str) -> NamedPython:
-        """Read 3.12, 3.12.4 or 3.12+. Raises UsageError."""
-        major, *numbers = text.removesuffix("+").split(".")
-        if major != "3" or len(numbers) not in {1, 2} or not all(map(str.isdecimal, numbers)):
-            raise UsageError(f"not a Python version: {text!r}", hint="write it as 3.12 or 3.12+")
-        minor, patch = int(numbers[0]), int(numbers[1]) if numbers[1:] else None
-        if minor > LAST_MINOR or (patch or 0) > LAST_PATCH:
-            raise UsageError(f"there is no Python {text}")
-        if minor < OLDEST_MINOR:
-            raise UsageError(f"a packed executable needs Python 3.{OLDEST_MINOR} or later")
-        return cls(minor, patch, text.endswith("+"))
+def packable_python(text: str) -> NamedPython:
+    """Read 3.12, 3.12+, or 3.12.4 for 3.12 from that patch version on. Raises UsageError."""
+    python = NamedPython.parse(text)
+    if (python.major, python.minor) < (3, OLDEST_MINOR):
+        raise UsageError(f"a packed executable needs Python 3.{OLDEST_MINOR} or later")
+    if (python.major, python.minor) > (3, LAST_MINOR) or (python.patch or 0) > LAST_PATCH:
+        raise UsageError(f"there is no Python {text}")
+    return python
 
 
 @dataclass(frozen=True, slots=True)
@@ -232,7 +222,7 @@ class PackPlanner:
 
     def _environments(self, minor: int, platform: str | None) -> list[PackedEnvironment]:
         """Return environments for the patch versions of one Python, the newest first."""
-        named = self._named.get(minor, NamedPython(minor))
+        named = self._named.get(minor, NamedPython(3, minor))
         environments: list[PackedEnvironment] = []
         patch, lowest = LAST_PATCH, named.patch or 0
         while patch >= lowest:

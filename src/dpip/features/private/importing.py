@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING
 
 from dpip.base.errors import DiskFull, DpipError, HomeNotWritable, NotRunning, UsageError
 from dpip.base.system.files import remove
+from dpip.base.times import parse_time
 from dpip.features.private.import_source import CHECK_URL
 from dpip.features.private.packages import ImportedFile, PrivatePackages, format_time
 from dpip.home import disk_errors
@@ -239,10 +240,7 @@ def _verify(path: Path, file: File) -> str:
 
 def _upload_time(listed: str | None, modified: float) -> str | None:
     """Return the time on the page, else that of the last change; None if neither is plausible."""
-    now = datetime.now(UTC)
-    with contextlib.suppress(ValueError, OverflowError):
-        moment = datetime.fromisoformat(listed or "")
-        return format_time(min(now, moment.replace(tzinfo=moment.tzinfo or UTC).astimezone(UTC)))
-    if modified <= 0:
+    moment = parse_time(listed) or modified
+    if moment <= 0:
         return None
-    return format_time(datetime.fromtimestamp(min(modified, now.timestamp()), UTC))
+    return format_time(datetime.fromtimestamp(min(moment, datetime.now(UTC).timestamp()), UTC))

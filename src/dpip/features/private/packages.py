@@ -21,6 +21,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from dpip.base.errors import DpipError, UsageError
+from dpip.base.times import parse_time
 from dpip.features.private.selection import UploadedFile
 from dpip.features.private.token_uses import TokenUses
 from dpip.simple.archive_metadata import Distribution
@@ -148,11 +149,9 @@ def format_time(moment: datetime) -> str:
 
 
 def _parse_time(text: str) -> datetime:
-    try:
-        moment = datetime.fromisoformat(text)
-    except ValueError:
-        return datetime.now(UTC)  # An imported time may be anything, and then never counts as old.
-    return moment if moment.tzinfo else moment.replace(tzinfo=UTC)
+    seconds = parse_time(text)
+    # An imported time may be anything, and then never counts as old.
+    return datetime.now(UTC) if seconds is None else datetime.fromtimestamp(seconds, UTC)
 
 
 def _log(database: SqlConnection, entry: LogEntry) -> None:

@@ -120,10 +120,11 @@ def _without_name(index: str) -> str:
 
 
 def _python_version(text: str) -> str:
-    match = re.fullmatch(r"(?:python)?(3[\d.]+)", text)
-    if match is None:
+    version = text.removeprefix("python")
+    # For uv, this may also be a path, or "3" for any Python 3.
+    if version == "3" or not version.startswith("3"):
         raise argparse.ArgumentTypeError("give a version such as 3.12, or activate the environment")
-    return arguments.python_version(match[1])
+    return arguments.python_version(version)
 
 
 def _prerelease(text: str) -> tuple[str, str]:

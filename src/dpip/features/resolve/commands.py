@@ -184,7 +184,7 @@ def _add_choice(parser: argparse.ArgumentParser, *, several_targets: bool) -> No
 
     target = many if several_targets else add
     text = "Resolve for this Python version, such as 3.12"
-    target("--python-version", "VERSION", text, type=arguments.python_version)
+    target("--python-version", "VERSION", text, type=arguments.python_versions)
     target("--python-platform", "NAME", "Resolve for linux, macos, windows, or a target triple")
     many("--platform", "TAG", "Resolve for this wheel platform tag")
     add("--implementation", "TAG", "Resolve for this Python implementation: cp, pp or py")
@@ -544,7 +544,7 @@ def rendered(
     if args.format == "json":
         return as_json(solution, all_files=request.all_files), warnings
     if args.format == "pylock":
-        python = ".".join(request.target.python.split(".")[:2])
+        python = request.target.variables["python_version"]
         body = as_pylock(solution, requires_python=request.requires_python or f">={python}")
         if "${" in body:
             warnings.append(

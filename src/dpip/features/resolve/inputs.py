@@ -26,6 +26,7 @@ from dpip.base.file_arguments import refuse_file
 from dpip.base.http.transport import Transport, get
 from dpip.base.http.urls import shown_location
 from dpip.base.pip.config import install_settings
+from dpip.base.python_versions import NamedPython
 from dpip.features.resolve.indexes import (
     configured_environment,
     index_config,
@@ -203,11 +204,18 @@ def make_request(given: CommandInputs) -> ResolveRequest:
 
 
 def _pythons(options: ResolveOptions) -> str:
-    """Return the lower bound of a universal solution if it has a patch version, else nothing."""
-    written = str(options.python_version or "").removesuffix("+")
+    """Return the lower bound of a universal solution if it has a patch version, else nothing.
+
+    Raises UsageError if any other solution is asked for several versions.
+    """
+    if not options.python_version:
+        return ""
+    named = NamedPython.parse(options.python_version)
+    if named.and_later and not options.universal:
+        hint = f"add --universal for Python {named.short} and later, or leave out the +"
+        raise UsageError(f"{named} is not one version of Python", hint=hint)
     # `--python-version 3.9.2` leaves out 3.9.0, and so admits releases that need `>=3.9.2`.
-    has_patch_version = written.count(".") > 1
-    return f">={written}" if options.universal and has_patch_version else ""
+    return f">={named.release}" if options.universal and named.patch is not None else ""
 
 
 def _inputs(options: ResolveOptions, files: ProjectFiles) -> Inputs:

@@ -18,6 +18,7 @@ from msgspec.structs import replace
 from dpip.base.cache_directory import FILE_NAME, default_directory, own_cache
 from dpip.base.errors import DpipError
 from dpip.base.http.errors import HttpFailure
+from dpip.base.python_versions import NamedPython
 from dpip.base.system import machines
 from dpip.client.environments.target_environment import (
     is_free_threaded,
@@ -40,13 +41,13 @@ def with_default_python(options: ResolveOptions) -> ResolveOptions:
     """Return options for the Python of the user's environment, unless they name a version."""
     if options.python_version or not (version := target_version(os.environ)):
         return options
-    major, minor, *_ = version.split(".")
+    named = NamedPython.parse(version)
     if options.universal:
         # A universal lock file must not depend on the patch version of one machine.
-        return replace(options, python_version=f"{major}.{minor}")
+        return replace(options, python_version=named.short)
     python = target_python(os.environ)
     if python and is_free_threaded(python) and not (options.abi or options.implementation):
-        options = replace(options, abi=[f"cp{major}{minor}t"])
+        options = replace(options, abi=[f"cp{named.major}{named.minor}t"])
     return replace(options, python_version=version)
 
 

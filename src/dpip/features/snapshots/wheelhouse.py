@@ -28,9 +28,9 @@ from dpip.base.archive_suffixes import SDIST_SUFFIXES
 from dpip.base.errors import DpipError
 from dpip.base.git_sources import is_repository_archive, repository_name
 from dpip.base.requirement_lines import format_line
+from dpip.base.requires_python import RequiresPython
 from dpip.features.prefetch.concerns import ConcernKind
 from dpip.features.prefetch.platforms import platform_of
-from dpip.resolver.markers.environment import admits_exactly
 from dpip.simple.filenames import has_standard_name, is_safe_filename, parse_version, release_of
 from dpip.tools.uv_pythons import PythonArchive
 
@@ -90,7 +90,8 @@ class RequirementsFile:
             # its `setup_requires`.
             command += " --use-pep517"
         files = (file for package in self.packages.packages for file in package.files)
-        if not all(admits_exactly(self.task.target.python, x.requires_python) for x in files):
+        bounds = (RequiresPython.parse(file.requires_python) for file in files)
+        if not all(each.admits_as_pip(self.task.target.python) for each in bounds):
             # The project's tool has ignored an upper bound, as uv does.
             command += " --ignore-requires-python"
         return f"{command} {self._options(folder)}"

@@ -9,12 +9,12 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import suppress
-from datetime import UTC, datetime
 from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
 
 from dpip.base.http.errors import BadAnswer
+from dpip.base.times import parse_time
 from dpip.resolver import names
 from dpip.resolver.search.facts import CandidateFile, ProjectPage
 from dpip.simple.codecs import decode_files, join_url
@@ -176,7 +176,7 @@ def candidate(row: FileRow, page: ParsedPage) -> CandidateFile:
         size=row.size,
         requires_python=row.requires_python,
         yanked=row.yanked,
-        upload_time=_seconds(row.upload_time),
+        upload_time=parse_time(row.upload_time),
         metadata_sha256=row.metadata_sha256,
         index=page.index,
         other_hashes=row.other_hashes,
@@ -193,16 +193,6 @@ def rows(page: ParsedPage) -> Iterator[FileRow]:
 def absolute(row: FileRow, base: str) -> FileRow:
     """Return the row with an absolute URL."""
     return msgspec.structs.replace(row, url=absolute_url(base, row.url))
-
-
-def _seconds(text: str | None) -> float | None:
-    if not text:
-        return None
-    try:
-        moment = datetime.fromisoformat(text)
-    except ValueError:
-        return None
-    return (moment if moment.tzinfo else moment.replace(tzinfo=UTC)).timestamp()
 
 
 def group(

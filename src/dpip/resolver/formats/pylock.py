@@ -11,6 +11,8 @@ from datetime import UTC, datetime
 from typing import TYPE_CHECKING
 
 from dpip.base.http.urls import path_of
+from dpip.base.requires_python import RequiresPython
+from dpip.base.times import LATEST
 from dpip.resolver.formats.portable import requested_revision
 from dpip.resolver.locations import fragment, split_revision
 
@@ -46,7 +48,8 @@ def render(solution: Solution, *, requires_python: str = "") -> str:
 
 def _package(pin: Pin) -> Iterator[str]:
     version = pin.version if pin.has_file else None
-    limits = {"marker": pin.marker, "requires-python": pin.record.requires_python}
+    pythons = RequiresPython.parse(pin.record.requires_python)
+    limits = {"marker": pin.marker, "requires-python": pythons.for_lock_file}
     yield from _lines({"name": pin.name, "version": version, **limits})
     if pin.url:
         yield from _lines(_direct(pin))
@@ -81,7 +84,10 @@ def _location(location: str) -> dict[str, object]:
 
 
 def _file(file: CandidateFile) -> dict[str, object]:
-    uploaded = None if file.upload_time is None else datetime.fromtimestamp(file.upload_time, UTC)
+    uploaded = None
+    # `parse_time` has put these two bounds in place of a time that cannot be true.
+    if file.upload_time is not None and 0 < file.upload_time < LATEST:
+        uploaded = datetime.fromtimestamp(file.upload_time, UTC)
     return {"name": file.filename, "upload-time": uploaded} | _location(file.url) | _contents(file)
 
 

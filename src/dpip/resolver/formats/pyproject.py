@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 
 from dpip.base.errors import UsageError
+from dpip.base.requires_python import RequiresPython
 from dpip.resolver.formats import requirement as requirement_line
 from dpip.resolver.formats.toml_document import BadProject
 from dpip.resolver.names import normalize
@@ -117,9 +118,10 @@ def all_of(markers: Iterable[str]) -> str:
 
 def python_marker(requires_python: str) -> str:
     """Return the marker for some versions of Python. Raises InvalidRequirement."""
-    clauses = requirement_line.parse(f"python {requires_python}").specifier
-    parts = re.findall(r"([<>=!~]+)([^,]+)", clauses)
-    return " and ".join(f"python_full_version {sign} '{version}'" for sign, version in parts)
+    pythons = RequiresPython.parse(requires_python)
+    if not pythons.is_valid:
+        raise requirement_line.InvalidRequirement(f"invalid requires-python: {requires_python!r}")
+    return pythons.marker
 
 
 def group_names(document: TomlDocument) -> list[str]:

@@ -8,18 +8,15 @@ two short tables (Python with ABI, platform) instead of all their combinations, 
 from __future__ import annotations
 
 import re
-from contextlib import suppress
-from functools import lru_cache
 from typing import TYPE_CHECKING, TypeVar
 
 import msgspec
 from packaging import tags
 from packaging.markers import default_environment
-from packaging.specifiers import InvalidSpecifier, Specifier
 from packaging.tags import interpreter_name, mac_platforms, platform_tags, sys_tags
 
-from dpip.base.errors import UsageError
-from dpip.resolver import names
+from dpip.base.python_versions import NamedPython
+from dpip.base.requires_python import RequiresPython
 from dpip.resolver.markers import parser
 from dpip.resolver.markers.machine_names import (
     LEGACY_TAGS,
@@ -28,8 +25,6 @@ from dpip.resolver.markers.machine_names import (
     oldest_glibc,
     tag_of_machine,
 )
-from dpip.resolver.old_specifiers import repair
-from dpip.resolver.solver.version_set import clauses
 from dpip.simple.names import wheel_name
 
 if TYPE_CHECKING:
@@ -96,13 +91,10 @@ class Target(msgspec.Struct, frozen=True):
     def admits_python(self, requires_python: str) -> bool:
         """Return whether a Requires-Python admits this Python version. Upper bounds are ignored.
 
-        An upper bound usually means "not tested", not "does not work". Respecting it would make the
-        solver choose an old release that has no upper bound (decision 10).
-
         Args:
             requires_python: The supported Python versions, such as ">=3.9"; empty for all.
         """
-        return not requires_python or admits(self.python, requires_python)
+        return not requires_python or RequiresPython.parse(requires_python).admits(self.python)
 
     def rank(self, filename: str) -> int | None:
         """Return a wheel's rank, lowest is best, or None if it is incompatible.
@@ -220,10 +212,8 @@ def with_platform_tag(base: Target, tag: str) -> Target:
 
 
 def _python_variables(python: str) -> dict[str, str]:
-    if not re.fullmatch(r"\d+\.\d+(\.\d+)?((a|b|rc)\d+)?\+?", python):
-        raise UsageError(f"not a Python version: {python!r}", hint="write it as 3.12 or 3.12.4")
-    full = python if python.count(".") > 1 else f"{python}.0"
-    short = ".".join(full.split(".")[:2])
+    named = NamedPython.parse(python)
+    short, full = named.short, named.full
     return {"python_version": short, "python_full_version": full, "implementation_version": full}
 
 
@@ -293,54 +283,3 @@ def _system(os_name: str, sys_platform: str, system: str, machine: str) -> dict[
         "platform_release": "",
         "platform_version": "",
     }
-
-
-# Requires-Python without upper bounds, see `Target.admits_python`.
-
-
-@lru_cache(maxsize=4096)
-def admits(python: str, requires_python: str) -> bool:
-    """Return whether a Requires-Python admits a Python version. Upper bounds are ignored.
-
-    Args:
-        python: A Python version, such as "3.12.1".
-        requires_python: The supported Python versions, such as ">=3.9".
-    """
-    version = names.version(python)
-    return all(c.contains(version, prereleases=True) for c in lower_bounds(requires_python))
-
-
-def admits_exactly(python: str, requires_python: str) -> bool:
-    """Return whether a Requires-Python admits a Python version, upper bounds included.
-
-    Args:
-        python: A Python version, such as "3.12.1".
-        requires_python: The supported Python versions, such as ">=3.9". An invalid value admits
-            all.
-    """
-    try:
-        bounds = clauses(requires_python)
-        return all(each.contains(names.version(python), prereleases=True) for each in bounds)
-    except InvalidSpecifier:
-        return True
-
-
-@lru_cache(maxsize=4096)
-def lower_bounds(requires_python: str) -> tuple[Specifier, ...]:
-    """Return the clauses of a Requires-Python without upper bounds, or () if it is invalid.
-
-    Args:
-        requires_python: A version specifier, such as ">=3.9,<4".
-    """
-    for specifier in (requires_python, repair(requires_python)):
-        with suppress(InvalidSpecifier):
-            return tuple(_without_upper(specifier))
-    return ()
-
-
-def _without_upper(specifier: str) -> Iterable[Specifier]:
-    for clause in clauses(specifier):
-        if clause.operator in {"~=", "==", "==="}:
-            yield Specifier(">=" + clause.version.removesuffix(".*"))
-        elif clause.operator not in {"<", "<="}:
-            yield clause

@@ -9,11 +9,11 @@ from __future__ import annotations
 import re
 from contextlib import suppress
 
+from dpip.base.old_specifiers import repair
 from dpip.resolver.errors import BadMetadata
 from dpip.resolver.formats.requirement import InvalidRequirement, parse, unfolded
 from dpip.resolver.metadata import core_metadata
 from dpip.resolver.names import normalize, version
-from dpip.resolver.old_specifiers import repair
 from dpip.resolver.search.facts import Dependencies, Requirement
 from dpip.simple.model import is_valid_name
 

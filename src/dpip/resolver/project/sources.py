@@ -16,9 +16,10 @@ from msgspec.structs import replace
 
 from dpip.base.errors import UsageError
 from dpip.base.git_sources import requirement_url
+from dpip.base.requires_python import RequiresPython
 from dpip.base.system.names import subdirectory_parts
 from dpip.resolver.formats import requirement
-from dpip.resolver.formats.pyproject import all_of, python_marker
+from dpip.resolver.formats.pyproject import all_of
 from dpip.resolver.locations import check_fragment, expand_variables, file_url, relative_path
 from dpip.resolver.names import normalize
 from dpip.resolver.project.indexes import declared_indexes
@@ -228,11 +229,9 @@ def _poetry_source(project: ProjectFolder, name: str, keys: Keys) -> PackageSour
     if not is_direct and index.lower() in {"", "pypi"}:
         return None
     source = PackageSource(normalize(name), document.origin(keys))
-    try:
-        # For Python, `^3.9` has no upper bound that matters, and `~3.9` and `3.9` mean 3.9.x.
-        bounds = re.sub(r"^~?(\d+\.\d+)$", r"==\1.*", python.replace("^", ">=").strip("* "))
-        markers = marker, python_marker(bounds), f"sys_platform == '{platform}'" if platform else ""
-    except requirement.InvalidRequirement:
+    pythons = RequiresPython.of_poetry(python)
+    markers = marker, pythons.marker, f"sys_platform == '{platform}'" if platform else ""
+    if not pythons.is_valid:
         return replace(source, problem=f"dpip does not support python = {python!r}")
     source = replace(source, marker=_checked_marker(document, keys, *markers))
     if is_direct:

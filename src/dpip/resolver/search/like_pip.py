@@ -37,7 +37,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from dpip.resolver.markers.environment import admits_exactly
+from dpip.base.requires_python import RequiresPython
 from dpip.resolver.search.facts import (
     NOT_ON_INDEX,
     FactRequest,
@@ -247,7 +247,8 @@ class PipSearch:
         record = self.built.get(file) if file.kind == "sdist" else self._facts.dependencies(file)
         if isinstance(record, UnavailableFact):
             raise PipMayDiffer(record.detail)
-        if record and not admits_exactly(self._request.python, record.requires_python):
+        bounds = RequiresPython.parse(record.requires_python if record else None)
+        if not bounds.admits_as_pip(self._request.python):
             raise PipMayDiffer(f"{file.filename} needs another Python, so pip has to backtrack")
         return record
 

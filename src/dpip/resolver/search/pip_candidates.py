@@ -17,9 +17,9 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
 
+from dpip.base.requires_python import RequiresPython
 from dpip.resolver import names
 from dpip.resolver.markers import parser
-from dpip.resolver.markers.environment import admits_exactly
 from dpip.resolver.search.candidates import build_number
 from dpip.resolver.search.facts import CandidateFile
 from dpip.resolver.search.pip_rules import NEWEST_PIP, OLDEST_PIP, allows_yanked
@@ -433,7 +433,9 @@ class PipCandidates:
         if cutoff is not None and (file.upload_time or 0) >= cutoff:
             return None
         tag_ranks = self._tag_ranks(file.filename)
-        if not tag_ranks or not admits_exactly(self._request.python, file.requires_python):
+        if not tag_ranks:
+            return None
+        if not RequiresPython.parse(file.requires_python).admits_as_pip(self._request.python):
             return None
         has_allowed_hash = f"sha256:{file.sha256}" in self._hashes
         # A file that is listed without a SHA-256 may still turn out to have the right one.

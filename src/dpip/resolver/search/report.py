@@ -21,13 +21,13 @@ such as a line of requirements.txt. They are also returned as data (`Bound`), fo
 from __future__ import annotations
 
 from collections import Counter
-from datetime import UTC, datetime
 from functools import cache
 from typing import TYPE_CHECKING, Any
 
 import msgspec
 from msgspec.structs import asdict
 
+from dpip.base import units
 from dpip.resolver.search import proof as proofs
 from dpip.resolver.search.facts import Requirement
 from dpip.resolver.search.reasons import SAME_VERSION, Constrained, Requires, Unusable
@@ -491,8 +491,7 @@ class Wording:
         return request.target.python
 
     def _cutoff(self) -> str:
-        moment = self.provider.finder.request.exclude_newer or 0.0
-        return datetime.fromtimestamp(moment, UTC).strftime("%Y-%m-%d %H:%M UTC")
+        return units.moment(self.provider.finder.request.exclude_newer or 0.0)
 
     def conclusion(self, incompatibility: Incompatibility) -> str:
         """Return a learned incompatibility as a clause.

@@ -11,8 +11,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from dpip.base.requires_python import RequiresPython
 from dpip.resolver.markers import parser
-from dpip.resolver.markers.environment import admits, admits_exactly
 from dpip.resolver.search.facts import DirectReference
 
 if TYPE_CHECKING:
@@ -80,7 +80,7 @@ class SolutionScope:
         full = dotted(version)
         changed = dict.fromkeys(parser.VERSIONS, full) | {"python_version": dotted(version[:2])}
         return (
-            all(admits(full, bounds) for bounds in self._bounds)
+            all(RequiresPython.parse(bounds).admits(full) for bounds in self._bounds)
             and self._decide({**self._target, **changed}) == self._decisions
         )
 
@@ -91,7 +91,8 @@ class SolutionScope:
             version: The numbers of a Python version, such as `(3, 13, 0)`.
         """
         for bounds, release in self._bounds.items():
-            if admits(dotted(version), bounds) and not admits_exactly(dotted(version), bounds):
+            pythons = RequiresPython.parse(bounds)
+            if pythons.admits(dotted(version)) and not pythons.admits_as_pip(dotted(version)):
                 return f"{release} requires Python {bounds}"
         return ""
 

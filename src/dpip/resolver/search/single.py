@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from dpip.resolver.markers.environment import admits_exactly
+from dpip.base.requires_python import RequiresPython
 from dpip.resolver.search import direct_requirements, report
 from dpip.resolver.search.facts import FactRequest
 from dpip.resolver.search.prefetch import predict_requests
@@ -147,7 +147,7 @@ def _refused_by_pip(python: str, chosen_pins: Sequence[Pin]) -> Iterator[str]:
     """Yield a warning for each pin with an upper bound on Python, which only pip respects."""
     for pin in chosen_pins:
         for bounds in (pin.file.requires_python, pin.record.requires_python):
-            if not admits_exactly(python, bounds):
+            if not RequiresPython.parse(bounds).admits_as_pip(python):
                 yield (
                     f"{pin.name} {pin.version} requires Python {bounds}: pip will refuse to "
                     f"install it on {python} without --ignore-requires-python"

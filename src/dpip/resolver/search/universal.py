@@ -32,9 +32,9 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 from packaging.version import Version
 
+from dpip.base.requires_python import RequiresPython
 from dpip.resolver.markers import algebra, wheel_tags
 from dpip.resolver.markers.algebra import PYTHON, TRUE, Cut, and_, and_not, or_
-from dpip.resolver.markers.environment import lower_bounds
 from dpip.resolver.search.environment import Forked
 from dpip.resolver.search.facts import FactRequest
 from dpip.resolver.search.pin_markers import pin_markers
@@ -186,7 +186,7 @@ def _lowest(requires_python: str) -> tuple[Cut, ...]:
     """Return the lower bounds of a Requires-Python as cuts between versions."""
     return tuple(
         Cut(Version(clause.version), after=clause.operator == ">")
-        for clause in lower_bounds(requires_python)
+        for clause in RequiresPython.parse(requires_python).lower_bounds
         # `!=3.12.1` is ignored: a split at each excluded patch release would help nobody.
         if clause.operator in {">=", ">"}
     )
@@ -205,12 +205,7 @@ def _cut(part: Marker, at: Marker) -> list[Marker]:
 def requested_environments(request: ResolveRequest) -> EnvironmentSet:
     """Return the environments of a universal request: its Python versions on any platform."""
     python = request.requires_python or f">={request.target.variables['python_version']}"
-    marker: Marker = TRUE
-    # Each clause, such as `>=3.9`, becomes a comparison of `python_full_version`.
-    for clause in python.split(","):
-        operator = clause.strip().rstrip("0123456789.*abrc")
-        version = clause.strip()[len(operator) :].strip()
-        marker = and_(marker, algebra.from_text(f"{PYTHON} {operator.strip()} '{version}'"))
+    marker = algebra.from_text(RequiresPython.parse(python).marker)
     required = tuple(algebra.from_text(each) for each in request.required_environments)
     return EnvironmentSet(UniversalTarget(marker, request.target, required), marker)
 

@@ -16,13 +16,13 @@ publish = "self"                  # the key under which each sync publishes its 
 
 from __future__ import annotations
 
-import re
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from packaging.specifiers import InvalidSpecifier, SpecifierSet
 
 from dpip.base.errors import UsageError
+from dpip.base.python_versions import NamedPython
 from dpip.base.quantities import parse_size
 from dpip.features.mirror.rules.filters import PLATFORM_FAMILIES, Filters
 from dpip.simple.names import normalize
@@ -155,9 +155,10 @@ def _check_item(key: str, item: object) -> None:
 
 
 def _python(version: str) -> str:
-    if not re.fullmatch(r"\d+\.\d+(\.\d+)?", version):
-        raise UsageError(f'mirror: pythons: {version!r} is not a version such as "3.12"')
-    return version
+    try:
+        return str(NamedPython.parse(version).require_single())
+    except UsageError as error:
+        raise UsageError(f"mirror: pythons: {error.message}", hint=error.hint) from None
 
 
 def _ranges(table: Mapping[str, Any]) -> dict[str, SpecifierSet]:

@@ -11,12 +11,15 @@ from __future__ import annotations
 import fnmatch
 import re
 from dataclasses import dataclass, field
+from functools import lru_cache
 from itertools import starmap
 from typing import TYPE_CHECKING
 
-from packaging.specifiers import InvalidSpecifier, SpecifierSet
+from packaging.specifiers import SpecifierSet
 from packaging.tags import Tag
 
+from dpip.base.python_versions import NamedPython
+from dpip.base.requires_python import RequiresPython
 from dpip.simple.filenames import release_of
 from dpip.simple.names import wheel_name
 
@@ -158,21 +161,15 @@ def _is_for_platform(parsed: _ParsedFile, wanted: Iterable[str]) -> bool:
 
 
 def _is_for_python(parsed: _ParsedFile, python: str) -> bool:
-    major, minor = map(int, python.split(".")[:2])
-    if not _python_allows(parsed.file.requires_python, major, minor):
+    if not _pip_admits(parsed.file.requires_python, python):
         return False
-    return not parsed.tags or any(_tag_fits(tag, major, minor) for tag in parsed.tags)
+    named = NamedPython.parse(python)
+    return not parsed.tags or any(_tag_fits(tag, named.major, named.minor) for tag in parsed.tags)
 
 
-def _python_allows(requires_python: str | None, major: int, minor: int) -> bool:
-    """Return whether a patch release of a Python is allowed; an invalid bound allows all."""
-    if not requires_python:
-        return True
-    try:
-        wanted = SpecifierSet(requires_python)
-    except InvalidSpecifier:
-        return True
-    return any(wanted.contains(f"{major}.{minor}.{patch}") for patch in (0, 99))
+@lru_cache(maxsize=4096)
+def _pip_admits(requires_python: str | None, python: str) -> bool:
+    return RequiresPython.parse(requires_python).admits_any_patch_as_pip(python)
 
 
 def _tag_fits(tag: Tag, major: int, minor: int) -> bool:

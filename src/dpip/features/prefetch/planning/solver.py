@@ -18,6 +18,7 @@ from msgspec.structs import astuple, replace
 
 from dpip.base.errors import DpipError
 from dpip.base.http.urls import index_root
+from dpip.base.requires_python import RequiresPython
 from dpip.features.prefetch.concerns import Concern, unsolved
 from dpip.features.prefetch.planning.pip_releases import SearchAsPip
 from dpip.features.prefetch.planning.required import (
@@ -31,7 +32,7 @@ from dpip.features.prefetch.reading.pythons import without_stand_ins
 from dpip.resolver import Solution, UserRequirement
 from dpip.resolver.errors import DirectNeedsBuild
 from dpip.resolver.inputs import parse_dependency
-from dpip.resolver.markers.environment import Target, admits_exactly
+from dpip.resolver.markers.environment import Target
 from dpip.resolver.search.facts import Requirement, UnavailableFact
 from dpip.resolver.stored import matching_versions
 
@@ -53,7 +54,7 @@ class _TargetOfPip(Target, frozen=True):
     """Unlike uv and the resolver, pip obeys the upper bounds in Requires-Python."""
 
     def admits_python(self, requires_python: str) -> bool:
-        return admits_exactly(self.python, requires_python)
+        return RequiresPython.parse(requires_python).admits_as_pip(self.python)
 
 
 class ToolSolver:

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 from msgspec import structs
 from packaging.specifiers import InvalidSpecifier, SpecifierSet
 
+from dpip.base.requires_python import RequiresPython
 from dpip.base.units import short_list
 from dpip.features.prefetch import platforms
 from dpip.features.prefetch.concerns import Concern, ConcernKind, uncertain
@@ -26,7 +27,6 @@ from dpip.features.prefetch.reading.index_rules import PIP_RULE
 from dpip.features.prefetch.reading.pythons import (
     about_early_release,
     early_release_of,
-    whole_version,
 )
 from dpip.features.prefetch.reading.tools import advice_to_lock
 from dpip.resolver import Solution
@@ -315,12 +315,10 @@ def _needed_elsewhere(wanted: Requirements, pins: Sequence[Pin]) -> Iterator[str
         # the metadata of colorama for that.
         if matches_anywhere(each.marker, extra) and not target.matches(each.marker, extra):
             yield each.name
-    with suppress(InvalidSpecifier):
-        allowed = SpecifierSet(wanted.universal or f">={target.python}")
-        # The lock file must also hold for the oldest Python of the project, which a pin for this
-        # one may not support.
-        versions = (x for n in range(30) for x in (f"3.{n}.0", whole_version(f"3.{n}")))
-        oldest = next(iter(allowed.filter(versions)), None)
-        for pin in pins:
-            if oldest and oldest not in SpecifierSet(pin.record.requires_python):
-                yield f"an older {pin.name}"
+    # The lock file must also hold for the oldest Python of the project, which a pin for this one
+    # may not support.
+    ends = RequiresPython.parse(wanted.universal).oldest_and_newest
+    oldest = ends[0] if wanted.universal and ends else target.python
+    for pin in pins:
+        if not RequiresPython.parse(pin.record.requires_python).includes(oldest):
+            yield f"an older {pin.name}"

@@ -6,10 +6,11 @@ import os
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from packaging.specifiers import InvalidSpecifier, SpecifierSet
+from packaging.specifiers import SpecifierSet
 
 from dpip.base.errors import UsageError
 from dpip.base.http.urls import index_root
+from dpip.base.requires_python import RequiresPython
 from dpip.client.command.project_indexes import project_indexes
 from dpip.features.prefetch.concerns import Concern, ConcernKind, missing, unbuilt, uncertain
 from dpip.features.prefetch.reading.indexes import with_extra_indexes
@@ -120,7 +121,9 @@ def _about_target(path: Path, target: Target) -> Concern | None:
     written = [document.get("requires-python"), metadata.get("python-versions")]
     written += [each.get("requires_python") for each in rows(metadata, "targets")]
     pythons = [str(each) for each in written if each]
-    if pythons and not any(_admits(each, target.python) for each in pythons):
+    if pythons and not any(
+        RequiresPython.of_poetry(each).includes(target.python) for each in pythons
+    ):
         python = without_stand_ins(target.python, target)
         return missing(
             f"it is locked for Python {' or '.join(pythons)}, and not for {python}",
@@ -134,14 +137,6 @@ def _about_target(path: Path, target: Target) -> Concern | None:
             " `environments` and lock it again",
         )
     return None
-
-
-def _admits(versions: str, python: str) -> bool:
-    """Return False if a Python is known not to be among some versions. poetry has other forms."""
-    try:
-        return SpecifierSet(versions.replace("^", ">=")).contains(python, prereleases=True)
-    except InvalidSpecifier:
-        return True
 
 
 def _why_outdated(

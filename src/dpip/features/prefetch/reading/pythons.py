@@ -16,10 +16,11 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from msgspec import structs
-from packaging.specifiers import InvalidSpecifier, SpecifierSet
 from packaging.version import Version
 
 from dpip.base.errors import UsageError
+from dpip.base.python_versions import NamedPython
+from dpip.base.requires_python import RequiresPython
 from dpip.base.system.places import PYTHON, uv_data
 from dpip.base.system.programs import find_program
 from dpip.base.system.venv_file import venv_in
@@ -43,7 +44,6 @@ _VERSION = r"(\d\.\d{1,2}(?:\.\d{1,2})?)\b"
 _IN_ENVIRONMENT = rf"(?m)^version(?:_info)?\s*=\s*{_VERSION}"
 _IN_VERSION_FILE = rf"(?m)^(?:cpython[-@])?{_VERSION}"
 _IN_PIPFILE = rf"(?m)^python(?:_full)?_version\s*=\s*[\"']{_VERSION}"
-_LOWER_BOUND = rf"[>=~]=\s*{_VERSION}"
 _CURRENT = ".99"
 """Stands in for the third number of a current release, which dpip cannot know."""
 _NAMES_WITH_VERSION = tuple(f"python3.{number}" for number in range(6, 30))
@@ -60,7 +60,7 @@ def whole_version(python: str) -> str:
 
     Hardly any machine has 3.9.0, and packages such as cryptography exclude it.
     """
-    if re.fullmatch(r"\d+\.\d+", python):
+    if NamedPython.parse(python).patch is None:
         return python + _CURRENT
     return python
 
@@ -124,14 +124,14 @@ class Pythons:
             return [named]
         allowed = _requires_python(folder)
         if tool.manages_pythons:
-            managed = [each for each in self._managed if each in allowed]
+            managed = [each for each in self._managed if allowed.includes(each)]
             usual = [*self._first_on_path_for_uv(allowed), *managed[:1]]
         else:
             usual = [self._first_on_path]
         # For the other tools, .python-version counts only through pyenv, which then has it.
         usual += [named] if named and self.program(named) else []
-        fitting = [each for each in usual if each and whole_version(each) in allowed]
-        fitting = fitting or [each for each in self._installed if each in allowed]
+        fitting = [each for each in usual if each and allowed.includes(whole_version(each))]
+        fitting = fitting or [each for each in self._installed if allowed.includes(each)]
         return _one_for_each_minor(fitting or [_oldest_of(allowed)])
 
     def chosen(self, tool: Tool) -> str | None:
@@ -164,7 +164,7 @@ class Pythons:
         program = self._which("python3") or self._which("python")
         return self._version_of(Path(program)) if program else ""
 
-    def _first_on_path_for_uv(self, allowed: SpecifierSet) -> list[str]:
+    def _first_on_path_for_uv(self, allowed: RequiresPython) -> list[str]:
         """Return the allowed versions in the first folder of PATH that has any.
 
         uv tries all names in a folder before the next one, so ~/.local/bin/python3.13 wins over
@@ -173,7 +173,7 @@ class Pythons:
         for folder in self._path.split(os.pathsep):
             for names in (("python3", "python"), _NAMES_WITH_VERSION):
                 if versions := [
-                    each for each in self._versions_of(names, folder) if each in allowed
+                    each for each in self._versions_of(names, folder) if allowed.includes(each)
                 ]:
                     return versions
         return []
@@ -234,14 +234,13 @@ class Pythons:
         return self._versions[program]
 
 
-def _oldest_of(allowed: SpecifierSet) -> str:
+def _oldest_of(allowed: RequiresPython) -> str:
     """Return the Python for a `requires-python` that no installed one meets."""
-    bound = re.search(_LOWER_BOUND, str(allowed))
-    if bound is None:
+    has_lower_bound = any(each.operator != "!=" for each in allowed.lower_bounds)
+    if not (has_lower_bound and allowed.oldest_and_newest):
         return current_target().python
-    if whole_version(minor(bound[1])) in allowed:
-        return minor(bound[1])
-    return bound[1]
+    oldest, _ = allowed.oldest_and_newest
+    return minor(oldest) if allowed.includes(whole_version(minor(oldest))) else oldest
 
 
 def _one_for_each_minor(versions: Iterable[str]) -> list[str]:
@@ -267,11 +266,9 @@ def in_version_file(folder: Path) -> str:
     return next(filter(None, versions), "")
 
 
-def _requires_python(folder: Path) -> SpecifierSet:
+def _requires_python(folder: Path) -> RequiresPython:
     document = read_toml(folder / PROJECT_FILE)
     of_poetry = str(table(document, "tool", "poetry", "dependencies").get("python", ""))
-    text = table(document, "project").get("requires-python") or of_poetry.replace("^", ">=")
-    try:
-        return SpecifierSet(str(text))
-    except InvalidSpecifier:
-        return SpecifierSet()
+    return RequiresPython.of_poetry(
+        str(table(document, "project").get("requires-python") or of_poetry)
+    )

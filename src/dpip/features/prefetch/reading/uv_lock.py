@@ -18,6 +18,7 @@ from packaging.specifiers import InvalidSpecifier, SpecifierSet
 
 from dpip.base.errors import UsageError
 from dpip.base.git_sources import GitSource
+from dpip.base.requires_python import RequiresPython
 from dpip.base.units import short_list
 from dpip.resolver.inputs import (
     DynamicProject,
@@ -114,19 +115,10 @@ def _has_other_pythons(root: ProjectFolder, locked: str) -> bool:
     written = [each.document.get(str, "project", "requires-python") for each in projects]
     if not (locked and any(written)):
         return False  # uv then goes by the Python that it finds.
-    try:
-        now, then = _oldest_and_newest(",".join(written)), _oldest_and_newest(locked)
-    except InvalidSpecifier:
+    now, then = RequiresPython.parse(",".join(written)), RequiresPython.parse(locked)
+    if not (now.is_valid and then.is_valid):
         return False  # uv reports that itself.
-    return now != then
-
-
-@lru_cache(maxsize=16)
-def _oldest_and_newest(requires_python: str) -> tuple[str, ...]:
-    """Return the ends of a range of Python 3; nothing if it is empty."""
-    releases = (f"3.{minor}.{micro}" for minor in range(30) for micro in range(30))
-    allowed = tuple(SpecifierSet(requires_python).filter(releases))
-    return allowed[:1] + allowed[-1:]
+    return now.oldest_and_newest != then.oldest_and_newest
 
 
 def _has_own_metadata(package: Table, manifest: Table) -> bool:
