@@ -247,7 +247,7 @@ oracle-air-gap: $(STAMP) ## long: Install random projects from snapshots and whe
 # random sequences of accidents to a team's server.
 fuzz: $(STAMP) ## long: Run the fuzzers and the long property tests
 	$(BIN)/python -m pytest -n auto -q -m "long and not alone"
-	$(BIN)/python -m tests.attacks.fuzz
+	$(BIN)/python -m tests.attacks.fuzzing
 
 # Lock the newest releases of all that `make` and `.ci/run` install: versions and hashes, but no
 # addresses, so that any mirror will do. What is locked now is not kept: a release that has to be

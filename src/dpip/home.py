@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 # These formats are here, and not beside their tables, so that a home can be refused before any
 # database is opened.
 OLDEST_STATE_FORMAT = 7
-CATALOG_FORMAT = 11
+OLDEST_CATALOG_FORMAT = 11
 
 OLDEST_SQLITE = (3, 34)
 """That of RHEL 9 and Debian 11. It lacks RETURNING, DROP COLUMN, STRICT tables and `->>`."""
@@ -281,7 +281,7 @@ def check_format(home: Path) -> None:
     for name in _BEFORE_STATE_DB:
         if os.path.exists(home / name):  # noqa: PTH110 - this one raises no error
             raise HomeTooOld(f"{home / name} has a format that is too old for this release")
-    formats = {Home(home).state: OLDEST_STATE_FORMAT, Home(home).catalog: CATALOG_FORMAT}
+    formats = {Home(home).state: OLDEST_STATE_FORMAT, Home(home).catalog: OLDEST_CATALOG_FORMAT}
     for path, oldest in formats.items():
         if 0 < _format_of(path) < oldest:
             raise HomeTooOld(f"{path} has a format that is too old for this release")

@@ -3,6 +3,7 @@ from __future__ import annotations
 import os
 import shutil
 import sys
+import zipfile
 from importlib.metadata import PathDistribution
 from pathlib import Path, PureWindowsPath
 
@@ -10,7 +11,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from tests.lib.systems import needs_symlinks
-from tests.lib.wheels import wheel
+from tests.lib.wheels import wheel, wheel_bytes
 
 from dpip.installer import wheel_install
 from dpip.installer.wheel_install import FLAT, BadWheel, destinations, entry_points
@@ -119,3 +120,13 @@ def test_the_record_names_the_installed_files(tmp_path: Path) -> None:
     assert recorded == {path for path in target.rglob("*") if path.is_file()}
     script = "bin/run.exe" if os.name == "nt" else "bin/run"
     assert {target / "include/a/a.h", target / script} < recorded
+
+
+@pytest.mark.parametrize("compression", [zipfile.ZIP_DEFLATED, zipfile.ZIP_BZIP2, zipfile.ZIP_LZMA])
+def test_a_damaged_member_is_a_fault_of_the_wheel(tmp_path: Path, compression: int) -> None:
+    data = bytearray(wheel_bytes("a-1", b"", {"a.py": b"x = 1\n" * 999}, compression=compression))
+    start = data.index(b"a.py") + len(b"a.py") + 10
+    data[start : start + 20] = b"\xff" * 20
+    (tmp_path / "a.whl").write_bytes(data)
+    with pytest.raises(BadWheel), wheel_install.opened(str(tmp_path / "a.whl")) as files:
+        list(files.pieces("a.py"))

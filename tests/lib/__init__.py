@@ -23,6 +23,7 @@ To build more than they give:
                       differ, such as signed URLs, and the fixture index for all else
     lan.py            machines with a network of their own, by namespaces.py
     stand_ins.py      a replacement for one method of a real object, in place of a mock
+    fuzzing.py        nearly valid inputs for a reader of outside data
 
 To be independent of the computer that runs the tests:
 

@@ -131,6 +131,16 @@ def test_a_project_cannot_cancel_the_condition_of_an_extra(extras: dict[str, lis
     assert sdist.static_project({"project": project}, None) is None
 
 
+@pytest.mark.parametrize(
+    "field", [{"dynamic": 1}, {"dependencies": "oil"}, {"optional-dependencies": ["red"]}]
+)
+def test_a_project_with_a_value_of_the_wrong_type_is_left_to_its_backend(
+    field: dict[str, object],
+) -> None:
+    project = {"name": "lamp", "version": "1.0", **field}
+    assert sdist.static_project({"project": project}, None) is None
+
+
 def test_requires_txt_is_read_as_importlib_reads_it(tmp_path: Path) -> None:
     text = "a\n\n[red]\nb>=1\fc\n[:os_name=='nt']\nd\n[big:os_name=='nt']\ne @ file:///e\n[f\n"
     (tmp_path / "PKG-INFO").write_text(HEAD)

@@ -1,4 +1,4 @@
-"""Reads the times that indexes and files give, such as upload times (PEP 700)."""
+"""Reads and shows the times that indexes and files give, such as upload times (PEP 700)."""
 
 from __future__ import annotations
 
@@ -18,3 +18,9 @@ def parse_time(text: str | None) -> float | None:
     except ValueError:
         return None
     return min(max(0.0, moment.replace(tzinfo=moment.tzinfo or UTC).timestamp()), LATEST)
+
+
+def moment(seconds: float) -> str:
+    """Return a time since the epoch as in "2026-01-31 12:00 UTC"."""
+    # Times come from indexes and other nodes, and `datetime` raises for those out of its range.
+    return f"{datetime.fromtimestamp(min(max(seconds, 0), LATEST), UTC):%Y-%m-%d %H:%M} UTC"

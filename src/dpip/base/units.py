@@ -2,7 +2,6 @@
 
 import time
 from collections.abc import Sequence
-from datetime import UTC, datetime
 
 
 def format_size(count: float) -> str:
@@ -57,9 +56,3 @@ def short_list(items: Sequence[str], limit: int = 10) -> str:
     """Return the first items as in "ant, bee and 3 more"."""
     parts = shortened(items, limit)
     return " ".join([", ".join(parts[:limit]), *parts[limit:]])
-
-
-def moment(seconds: float) -> str:
-    """Format a time since the epoch."""
-    # Times come from indexes and other nodes, and `datetime` raises for those out of its range.
-    return f"{datetime.fromtimestamp(min(max(seconds, 0), 2**35), UTC):%Y-%m-%d %H:%M} UTC"

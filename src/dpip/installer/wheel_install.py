@@ -14,6 +14,7 @@ import base64
 import configparser
 import contextlib
 import csv
+import errno
 import hashlib
 import io
 import os
@@ -22,6 +23,7 @@ import re
 import shlex
 import shutil
 import stat
+import sys
 import sysconfig
 import time
 import zipfile
@@ -35,7 +37,12 @@ if TYPE_CHECKING:
 SITE = "site-packages"
 MAX_TEXT = 64 * 2**20
 """Maximum size in bytes of a member that is read into memory."""
-ZIP_ERRORS = (zipfile.BadZipFile, zlib.error, EOFError, RuntimeError, UnicodeDecodeError)
+_DECOMPRESSORS = {"lzma": "LZMAError", "compression.zstd": "ZstdError"}
+"""`zipfile` has imported those of them that this Python has."""
+ZIP_ERRORS = (
+    *(zipfile.BadZipFile, zlib.error, EOFError, RuntimeError, UnicodeDecodeError),
+    *(getattr(sys.modules[x], name) for x, name in _DECOMPRESSORS.items() if x in sys.modules),
+)
 """What `zipfile` raises for a damaged or encrypted archive, or an unknown compression."""
 _MAX_SHEBANG = 127
 _ANY_PYTHON = b"#!python"
@@ -178,7 +185,7 @@ class ZippedWheel:
 
     def read_member(self, member: zipfile.ZipInfo, limit: int) -> bytes:
         """Return the first `limit` bytes of one of the `members`."""
-        with self._archive.open(member) as source:
+        with _reading(), self._archive.open(member) as source:
             return source.read(limit)
 
     def is_executable(self, name: str) -> bool:
@@ -192,7 +199,7 @@ class ZippedWheel:
 
     def pieces(self, name: str) -> Iterator[bytes]:
         """Yield the content of a file."""
-        with self._archive.open(self._members[name]) as source:
+        with _reading(), self._archive.open(self._members[name]) as source:
             while piece := source.read(PIECE):
                 yield piece
 
@@ -200,6 +207,20 @@ class ZippedWheel:
         """Raise WheelTooLarge unless the files fit into a folder."""
         if (needed := sum(self.sizes.values())) > shutil.disk_usage(target).free:
             raise WheelTooLarge(f"it needs {needed:,} bytes, more than the disk has free")
+
+
+@contextlib.contextmanager
+def _reading() -> Iterator[None]:
+    """Raise BadWheel for the errors of a damaged member that look like those of the disk."""
+    try:
+        yield
+    except (OverflowError, ValueError) as error:
+        raise BadWheel(str(error)) from None
+    except OSError as error:
+        # bzip2 reports damage without a number, and a negative offset is an invalid argument.
+        if error.errno not in {None, errno.EINVAL}:
+            raise
+        raise BadWheel(f"a file in it is damaged: {error}") from None
 
 
 @contextlib.contextmanager

@@ -11,6 +11,7 @@ import threading
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
+from dpip.base.errors import UsageError
 from dpip.base.system.names import inside
 from dpip.base.threads import in_parallel
 from dpip.resolver.errors import BadMetadata, CannotWrite, MetadataDiffers
@@ -38,11 +39,12 @@ def download(
     done, and the first package that is not complete. Raises DpipError; files that were verified
     before stay.
     """
+    chosen = [pin for pin in pins if pin.has_file]
+    _require_distinct_names(chosen)
     try:
         directory.mkdir(parents=True, exist_ok=True)
     except OSError as error:
         raise CannotWrite.because(error, directory) from None
-    chosen = [pin for pin in pins if pin.has_file]
     total, done, lock = sum(pin.file.size or 0 for pin in chosen), 0, threading.Lock()
     awaited = [pin.name for pin in chosen]
 
@@ -69,6 +71,19 @@ def download(
 
     count(0)
     return in_parallel([partial(download_pin, pin) for pin in chosen], MAX_TRANSFERS)
+
+
+def _require_distinct_names(pins: Sequence[Pin]) -> None:
+    """Raise UsageError if two files have one name, such as the `main.tar.gz` of repositories."""
+    by_name: dict[str, Pin] = {}
+    for pin in pins:
+        # Many file systems ignore the case of names.
+        other = by_name.setdefault(pin.file.filename.casefold(), pin)
+        if other.file.url != pin.file.url:
+            raise UsageError(
+                f"the files of {other.name} and {pin.name} are both called {pin.file.filename}",
+                hint="download each into a folder of its own",
+            )
 
 
 def _verify(pin: Pin, path: Path) -> None:

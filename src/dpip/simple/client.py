@@ -507,7 +507,7 @@ def _mapped_errors(
     except aiohttp.ClientConnectorCertificateError as error:
         cause = f"cannot be trusted: {error}"
         untrusted = failure(f"{shown} {cause}", cause, retry_after=None)
-        untrusted.hint = CERTIFICATE_HINT
+        untrusted.is_untrusted, untrusted.hint = True, CERTIFICATE_HINT
         raise untrusted from None
     except (aiohttp.InvalidURL, aiohttp.NonHttpUrlClientError, ValueError) as error:
         raise UpstreamInvalid(f"{shown} is not a URL that can be fetched: {error}") from None

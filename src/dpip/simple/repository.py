@@ -90,6 +90,8 @@ class UpstreamUnavailable(DpipError):
     cause = ""
     """What went wrong, without the URL, such as "did not answer in time". Empty if it is not known
     apart from the message. For callers that name the server in their own words."""
+    is_untrusted = False
+    """Whether the cause is that the host's certificate was refused."""
 
 
 class NoResponse(UpstreamUnavailable):

@@ -100,11 +100,10 @@ def handle_sqlite_error(error: sqlite3.Error, path: Path) -> DpipError:
 
 def from_sqlite(error: sqlite3.Error, path: Path) -> DpipError:
     """Return the DpipError for an SQLite error of the database at `path`."""
-    code = getattr(error, "sqlite_errorcode", 0) & 0xFF
     if databases.is_full(error, path):
         return DiskFull(f"no room left for {path}")
-    if code in {sqlite3.SQLITE_READONLY, sqlite3.SQLITE_CANTOPEN, sqlite3.SQLITE_IOERR}:
+    if databases.is_unwritable(error):
         return HomeNotWritable(f"cannot write {path}: {error}")
-    if code in {sqlite3.SQLITE_BUSY, sqlite3.SQLITE_LOCKED}:
+    if databases.is_busy(error):
         return DatabaseBusy(f"{path} is in use: {error}")
     return DatabaseDamaged(f"{path} cannot be read: {error}")

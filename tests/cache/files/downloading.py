@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import gzip
 import hashlib
 import random
 from typing import Any
@@ -24,7 +25,7 @@ async def wait_idle(downloader: Downloader) -> None:
 
 
 NAME = "thing-1.0.tar.gz"
-DATA = random.Random(1).randbytes(3_000_000)
+DATA = gzip.compress(random.Random(1).randbytes(3_000_000), 0, mtime=0)
 SHA256 = hashlib.sha256(DATA).hexdigest()
 
 

@@ -3,6 +3,7 @@ from __future__ import annotations
 import asyncio
 import hashlib
 import threading
+import zipfile
 from typing import Any
 
 import pytest
@@ -11,9 +12,11 @@ from hypothesis import strategies as st
 from tests.cache.fakes import BASE, FakeIndex
 from tests.cache.files.downloading import DATA, NAME, SHA256, collect, listed, receive, wait_idle
 from tests.cache.homes import Mirror
+from tests.lib.stand_ins import raising
+from tests.lib.wheels import zip_bytes
 
 from dpip.base.errors import DiskFull
-from dpip.cache.files import partial_download
+from dpip.cache.files import downloads, partial_download
 from dpip.cache.files.partial_download import Editions
 from dpip.home import from_os
 from dpip.ipfs.unixfs.importer import FileHasher
@@ -160,7 +163,7 @@ def test_partial_file_of_a_killed_process_is_resumed(mirror: Mirror) -> None:
     async def story() -> None:
         files = await listed(mirror)
         (mirror.archives.scratch / f"{SHA256}.part").write_bytes(DATA[:2_000_000])
-        mirror.index.break_after = 1_000_001
+        mirror.index.break_after = len(DATA) - 2_000_000 + 1
         assert await receive(files) == DATA
 
     asyncio.run(story())
@@ -194,6 +197,41 @@ def test_missing_hash_is_stored_after_the_first_download(mirror: Mirror) -> None
         assert whole.sha256 == SHA256
         after = await mirror.pages().page("thing")
         assert f"files/{SHA256}/{NAME}" in after.json.decode()
+
+    asyncio.run(story())
+
+
+@pytest.mark.parametrize(
+    "content",
+    [
+        b"\xef\xbb\xbf<!DOCTYPE html>",
+        b"Please sign in.",
+        zip_bytes({"\xe9": b""}).replace("\xe9".encode(), b"\xff\xff"),
+        zip_bytes({"a": b"a" * 999}, compression=zipfile.ZIP_LZMA).replace(
+            b"\x5d\x00", b"\xff\xff"
+        ),
+    ],
+    ids=["byte order mark", "plain text", "invalid name", "damaged LZMA"],
+)
+@pytest.mark.parametrize("name", [NAME, "thing-1.0-py3-none-any.whl"])
+def test_without_a_hash_only_an_archive_is_kept(mirror: Mirror, name: str, content: bytes) -> None:
+    async def story() -> None:
+        mirror.index.add("thing", name, content, hashes={})
+        await mirror.pages().page("thing")
+        with pytest.raises(UpstreamInvalid, match="is damaged"):
+            await receive(mirror.files(), mirror.catalog.files("thing")[0].key, name)
+
+    asyncio.run(story())
+
+
+def test_a_fault_of_dpip_ends_the_wait_of_clients(
+    mirror: Mirror, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def story() -> None:
+        files = await listed(mirror)
+        monkeypatch.setattr(downloads, "verify", raising(KeyError("unforeseen")))
+        with pytest.raises(UpstreamInvalid, match="a fault in dpip"):
+            await receive(files)
 
     asyncio.run(story())
 

@@ -2,6 +2,7 @@ from __future__ import annotations
 
 import asyncio
 import dataclasses
+import gzip
 import json
 from concurrent.futures import Future
 from typing import Any
@@ -377,7 +378,7 @@ def test_outage_page_has_only_files_that_can_be_served(mirror: Mirror) -> None:
     """Those that are stored here or at a peer, of an index without hashes as well."""
     cases: list[dict[str, Any]] = [{}, {"hashes": {}}, {}, {"yanked": "broken"}, {}]
     added = [
-        mirror.index.add("thing", f"thing-{n}.0.tar.gz", f"{n}".encode(), **changes)
+        mirror.index.add("thing", f"thing-{n}.0.tar.gz", gzip.compress(bytes([n])), **changes)
         for n, changes in enumerate(cases)
     ]
     asked: list[str] = []

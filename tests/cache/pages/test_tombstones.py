@@ -143,3 +143,26 @@ def test_tombstone_of_a_replaced_file_is_kept(follower: Follower) -> None:
     follower.sync()
     assert follower.gone("a") == {ONE: "replaced"}
     assert follower.mirror.catalog.tombstones("a")[0].key == one.sha256
+
+
+@pytest.mark.parametrize("is_deleted_first", [False, True])
+def test_each_file_that_had_a_name_keeps_its_tombstone(
+    follower: Follower, is_deleted_first: bool
+) -> None:
+    one, two = follower.mirror.index.pages["a"].files
+    keys = [one.sha256]
+    for content in (b"second", b"third"):
+        follower.change("a", files=(two,))
+        if is_deleted_first:
+            say(follower)
+            follower.sync()
+        keys.append(follower.mirror.index.add("a", ONE, content * 99).sha256)
+        say(follower)
+        follower.sync()
+    stones = follower.mirror.catalog.tombstones("a")
+    assert {each.key for each in stones if each.has_vanished} == set(keys[:2])
+
+    # The first file is listed again, in place of the third.
+    say(follower, files=(one, two))
+    follower.sync()
+    assert {each.key for each in follower.mirror.catalog.tombstones("a")} == set(keys[1:])

@@ -228,6 +228,18 @@ def test_files_of_find_links_are_hashed_and_go_into_every_format(
     }
 
 
+def test_no_download_overwrites_another_of_the_same_name(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    requirements = []
+    for name in ("desk", "lamp"):
+        (tmp_path / name).mkdir()
+        (archive := tmp_path / name / "main.tar.gz").write_bytes(sdist(name, "1.0").content)
+        requirements.append(f"{name} @ {archive.as_uri()}")
+    assert run(*requirements, "--no-index", "--download", str(tmp_path / "got")) == 2
+    assert "desk and lamp are both called main.tar.gz" in capsys.readouterr().err
+
+
 def test_the_first_index_that_has_a_name_keeps_it(
     index: FixtureIndex, capsys: pytest.CaptureFixture[str]
 ) -> None:

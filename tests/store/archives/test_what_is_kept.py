@@ -32,7 +32,7 @@ from dpip.store.archives.team_pins import TeamPins
 from dpip.store.bucket import BucketArchives
 from dpip.store.catalog.file_records import to_records
 from dpip.store.catalog.records import ArchiveRecord, PageRecord
-from dpip.store.catalog.tombstones import FORMER_SOURCE, NEVER_LISTED, Reason, vouched_mark
+from dpip.store.catalog.tombstones import Circumstance, Reason, vouched_mark
 from dpip.store.databases import Databases
 from dpip.store.state.prefetched import keep_prefetched, prefetched_names
 from dpip.store.state.restores import note_restore
@@ -183,23 +183,27 @@ def test_pinned_files_have_the_same_audience_on_each_server(
 
 
 @pytest.mark.parametrize(
-    ("reason", "detail", "is_vouched_for", "comes_back"),
+    ("reason", "why", "is_vouched_for", "comes_back"),
     [
         pytest.param(Reason.QUARANTINED, "", True, False, id="quarantined"),
         pytest.param(Reason.REPLACED, "", True, False, id="replaced"),
-        pytest.param(Reason.DELETED, FORMER_SOURCE, True, False, id="of a former source"),
-        pytest.param(Reason.DELETED, NEVER_LISTED, False, False, id="claimed by a lock file"),
-        pytest.param(Reason.DELETED, NEVER_LISTED, True, True, id="vouched for"),
+        pytest.param(
+            Reason.DELETED, Circumstance.FORMER_SOURCE, True, False, id="of a former source"
+        ),
+        pytest.param(
+            Reason.DELETED, Circumstance.NEVER_LISTED, False, False, id="claimed by a lock file"
+        ),
+        pytest.param(Reason.DELETED, Circumstance.NEVER_LISTED, True, True, id="vouched for"),
     ],
 )
 def test_a_pin_brings_back_on_other_servers_only_what_it_would_here(
-    tmp_path: Path, reason: Reason, detail: str, is_vouched_for: bool, comes_back: bool
+    tmp_path: Path, reason: Reason, why: str, is_vouched_for: bool, comes_back: bool
 ) -> None:
     with GuardedHome(tmp_path) as home:
         home.note_download(OLD)
         home.put_page(YOUNG)
-        statement = "UPDATE tombstones SET reason=?, detail=?"
-        home.catalog.write(lambda database: database.execute(statement, (reason, detail))).result()
+        statement = "UPDATE tombstones SET reason=?, circumstance=?"
+        home.catalog.write(lambda database: database.execute(statement, (reason, why))).result()
         if is_vouched_for:
             home.catalog.set_mark(vouched_mark(OLD.sha256), "").result()
         assert bool(list(origins_of(home.catalog, OLD.sha256, with_pages=True))) == comes_back

@@ -11,16 +11,18 @@ from tests.lib.nodes import dpip, dpip_process
 
 from dpip.base.errors import DpipError, HomeTooOld
 from dpip.features.peers.events.database import PeerDatabase
-from dpip.home import CATALOG_FORMAT
+from dpip.home import OLDEST_CATALOG_FORMAT
 from dpip.simple.model import Project
 from dpip.store.catalog.catalog import Catalog
 from dpip.store.catalog.records import ArchiveRecord, PageRecord
+from dpip.store.catalog.schema import FORMAT
+from dpip.store.catalog.tombstones import Circumstance
 from dpip.store.sqlite import DatabaseTooNew
 
 
 @pytest.mark.parametrize(
     ("version", "error"),
-    [(CATALOG_FORMAT + 1, DatabaseTooNew), (CATALOG_FORMAT - 1, HomeTooOld)],
+    [(FORMAT.version + 1, DatabaseTooNew), (OLDEST_CATALOG_FORMAT - 1, HomeTooOld)],
 )
 def test_a_catalog_of_another_format_is_refused_unchanged(
     tmp_path: Path, version: int, error: type[DpipError]
@@ -32,6 +34,33 @@ def test_a_catalog_of_another_format_is_refused_unchanged(
     with pytest.raises(error, match=f"catalog has format {version},"):
         Catalog(path)
     assert path.read_bytes() == before
+
+
+def test_the_sentences_in_a_catalog_of_format_11_keep_their_meaning(tmp_path: Path) -> None:
+    former_source = "it came from a former source of the project"
+    rows = [
+        ("deleted", ""),
+        ("deleted", former_source),
+        ("replaced", "another index has listed it"),
+        ("deleted", "it is known from a lock file, and no stored page has listed it"),
+        ("yanked", former_source),  # An index may give any reason for a yank.
+    ]
+    Catalog(path := tmp_path / "catalog").close()
+    with closing(sqlite3.connect(path, isolation_level=None)) as database:
+        database.executescript("""
+            DROP TABLE tombstones;
+            CREATE TABLE tombstones (index_url, project, filename, key, reason, detail, since);
+            CREATE INDEX quarantined ON tombstones (project);
+            DELETE FROM totals WHERE key='metadata_bytes';
+            PRAGMA user_version=11;
+        """)
+        for number, row in enumerate(rows):
+            statement = "INSERT INTO tombstones VALUES ('', 'lamp', ?, 'key', ?, ?, 1)"
+            database.execute(statement, (str(number), *row))
+    with closing(Catalog(path)) as catalog:
+        circumstances = [each.circumstance for each in catalog.tombstones("lamp")]
+        assert circumstances == [*Circumstance, Circumstance.NONE]
+        assert catalog.totals()["metadata_bytes"] == 0
 
 
 def test_totals_are_updated(tmp_path: Path) -> None:

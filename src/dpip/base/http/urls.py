@@ -11,6 +11,7 @@ from urllib.parse import quote, unquote, urljoin, urlsplit
 
 from dpip import __version__
 from dpip.base.http.errors import BadAnswer
+from dpip.base.system.names import UnsafePath
 
 REDIRECTS = frozenset({301, 302, 303, 307, 308})
 _LABEL = r"(?!-)[a-z0-9_-]{1,63}(?<!-)"
@@ -204,11 +205,14 @@ def filename_in(url: str) -> str:
 
 
 def path_of(url: str) -> Path:
-    """Return the path of a `file:` URL."""
+    """Return the path of a `file:` URL. Raises UnsafePath if no file can have that path."""
     # Imported on demand: it takes as long as a cached resolve.
     from urllib.request import url2pathname  # noqa: PLC0415 - rarely needed
 
-    return Path(url2pathname(urlsplit(url).path))
+    path = url2pathname(urlsplit(url).path)
+    if "\0" in path:
+        raise UnsafePath(f"{path[:100]!a} is not a path: it contains a null character")
+    return Path(path)
 
 
 def local_path(location: str) -> Path:

@@ -125,13 +125,27 @@ def mark_damaged(path: Path) -> None:
 
 def is_damage(error: sqlite3.Error) -> bool:
     """Return whether an error means that the file is damaged or not a database."""
-    code = getattr(error, "sqlite_errorcode", 0) & 0xFF
-    return code in {sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB}
+    return _code(error) in {sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB}
+
+
+def is_busy(error: BaseException) -> bool:
+    """Return whether an error means that another connection has locked the database."""
+    return _code(error) in {sqlite3.SQLITE_BUSY, sqlite3.SQLITE_LOCKED}
+
+
+def is_unwritable(error: sqlite3.Error) -> bool:
+    """Return whether the system has refused to open, read or write the file. See also `is_full`."""
+    return _code(error) in {sqlite3.SQLITE_READONLY, sqlite3.SQLITE_CANTOPEN, sqlite3.SQLITE_IOERR}
+
+
+def _code(error: BaseException) -> int:
+    """Return SQLite's primary result code (https://sqlite.org/rescode.html), or 0 for none."""
+    return getattr(error, "sqlite_errorcode", 0) & 0xFF
 
 
 def is_full(error: sqlite3.Error, path: Path) -> bool:
     """Return whether an error means that the database's disk is full."""
-    code = getattr(error, "sqlite_errorcode", 0) & 0xFF
+    code = _code(error)
     if code in {sqlite3.SQLITE_IOERR, sqlite3.SQLITE_CANTOPEN}:
         # SQLite reports this if it cannot create its files next to the database.
         with contextlib.suppress(OSError):

@@ -264,6 +264,11 @@ class Downloader:
             stopped = f"fetching {record.filename} was stopped"
             download.finish(UpstreamUnavailable(stopped, retry_after=0))
             raise
+        except Exception:
+            # A fault of dpip. Nobody awaits this task, and its clients would wait for ever.
+            log.exception("fetching %s failed", record.filename)
+            failed = f"fetching {record.filename} failed because of a fault in dpip"
+            download.finish(UpstreamInvalid(failed, hint="see `dpip node logs`, and report it"))
         finally:
             renewing.cancel()
             del self._running[download_id(record)]

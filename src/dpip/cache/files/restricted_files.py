@@ -329,7 +329,7 @@ class PrivateFiles:
     def _is_on_public_page(self, file: FileRecord) -> bool:
         # A name that was private until lately still has the page of its former source.
         page = self._catalog.page_record(file.project)
-        is_listed = self._catalog.tombstone(file)[0] is None
+        is_listed = self._catalog.tombstone(file) is None
         is_of_upstream = page is not None and page.source == DEFAULT_SOURCE
         return is_listed and is_of_upstream and not self._is_private_project(file.project)
 

@@ -36,7 +36,7 @@ async def verify(
         raise _mismatch(record, f"expected SHA-256 {record.sha256}, got {result.sha256}")
     # Without a hash, the first download decides what everybody gets from now on. So at least the
     # archive's own checksums must hold.
-    if not record.is_verifiable and not await asyncio.to_thread(is_sound, part):
+    if not record.is_verifiable and not await asyncio.to_thread(is_sound, part, record.filename):
         raise UpstreamInvalid(
             f"{record.filename} is damaged, and the index gives no hash; it was not stored",
             retry_after=0,

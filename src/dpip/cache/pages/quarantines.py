@@ -18,7 +18,7 @@ from dpip.cache.pages.freshness import is_older
 from dpip.simple.model import files_of_index
 from dpip.store.catalog.file_records import BY_URL, to_records
 from dpip.store.catalog.quarantine_keys import quarantined_file, source_key
-from dpip.store.catalog.tombstones import FORMER_SOURCE, QUARANTINED, YANK_REASON
+from dpip.store.catalog.tombstones import QUARANTINED, YANK_REASON, Circumstance
 from dpip.store.quarantine import FOLLOWED, MAX_TEXT, Quarantine
 
 if TYPE_CHECKING:
@@ -118,7 +118,8 @@ def _known_files(
         stored_page = catalog.page_record(name)
         if stored_page is None or stored_page.source == record.source:
             # A name that was given back to upstream still has the records of its private files.
-            former = {each.key for each in catalog.tombstones(name) if each.detail == FORMER_SOURCE}
+            gone = catalog.tombstones(name)
+            former = {each.key for each in gone if each.circumstance is Circumstance.FORMER_SOURCE}
             files += (quarantined_file(f) for f in catalog.known_files(name) if f.key not in former)
         # An install from a lock file gets files without their page, and from any host.
         unlisted = (file for url in BY_URL for file in catalog.for_index(url).known_files(name))

@@ -32,8 +32,7 @@ from packaging.utils import canonicalize_version
 from packaging.version import InvalidVersion, Version
 
 from dpip.base.errors import DpipError, UsageError
-from dpip.base.times import parse_time
-from dpip.base.units import moment
+from dpip.base.times import moment, parse_time
 from dpip.simple.codecs import file_keys
 from dpip.simple.model import is_valid_name
 from dpip.simple.names import normalize, version_in

@@ -232,7 +232,7 @@ def _verify(path: Path, file: File) -> str:
         wrong.append("size")
     if wrong:
         raise UpstreamInvalid(f"{file.filename} does not have the {min(wrong)} that is listed")
-    if not file.hashes.keys() & HASHES and not is_sound(path):
+    if not file.hashes.keys() & HASHES and not is_sound(path, file.filename):
         # A released file cannot be replaced, so a login page in its place would stay forever.
         raise UpstreamInvalid(f"{file.filename} is damaged, and the index gives no hash")
     return digests["sha256"]

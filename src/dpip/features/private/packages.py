@@ -34,7 +34,7 @@ from dpip.simple.repository import ProjectNotFound
 from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, Routes, project_of, uploads_of
 from dpip.simple.upload import FileExists, TokenPermissions, Upload, token_digest
 from dpip.store.state import owner_log
-from dpip.store.state.owner_log import Step
+from dpip.store.state.owner_log import Extended, Step
 from dpip.store.state.route_rows import SET_ROUTE
 from dpip.store.state.sql import SqlConnection, insert_into, upsert_into
 
@@ -46,7 +46,6 @@ if TYPE_CHECKING:
 
 TOKEN_PREFIX = "dpip-"
 """Lets secret scanners recognize tokens."""
-_WAS_PUBLIC = "was public"
 _ADD_TOKEN = insert_into("tokens", ["id", "name", "digest", "projects", "created", "expires"])
 _ADD_LOG_ENTRY = """
 INSERT INTO upload_log (filename, at, action, "user", reason, number)
@@ -363,14 +362,14 @@ class PrivatePackages:
         """Let a project come from upstream, with its uploads beside upstream's files."""
         with self._state.transaction() as database:
             _hand_over(database, project)
-            detail = _WAS_PUBLIC if is_public else "was private"
+            detail = Extended.WAS_PUBLIC if is_public else Extended.WAS_PRIVATE
             owner_log.add(database, Step.EXTEND, project, user, detail)
             database.execute(SET_ROUTE, (uploads_of(project), PRIVATE))
 
     def was_public(self, project: str) -> bool:
         """Return whether the log says that a project was public when it was last extended."""
-        entries = self._state.logged(Step.EXTEND)
-        return {entry.subject: entry.detail for entry in entries}.get(project) == _WAS_PUBLIC
+        latest = {entry.subject: entry.detail for entry in self._state.logged(Step.EXTEND)}
+        return latest.get(project) == Extended.WAS_PUBLIC
 
     def give_back(self, project: str, user: str, *, delete: bool) -> None:
         """Let a project come from upstream alone. Raises UsageError if it has files to `delete`."""

@@ -251,7 +251,7 @@ class TeamClient:
             if isinstance(error, UpstreamUnavailable) and error.cause:
                 reason = error.cause
             message = f"the team server {base} cannot be reached: {reason or 'timed out'}"
-            is_untrusted = isinstance(error, DpipError) and error.hint == CERTIFICATE_HINT
+            is_untrusted = isinstance(error, UpstreamUnavailable) and error.is_untrusted
             raise TeamUnreachable(
                 message, hint=CERTIFICATE_HINT if is_untrusted else None
             ) from None

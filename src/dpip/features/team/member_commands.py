@@ -22,7 +22,7 @@ from dpip.base.errors import DpipError, UsageError
 from dpip.base.invitation import Invitation, is_server_url
 from dpip.base.pip.config import connection_settings
 from dpip.base.system.session import has_browser
-from dpip.base.units import moment
+from dpip.base.times import moment
 from dpip.cli.arguments import add_json
 from dpip.cli.output import print_result
 from dpip.cli.streams import print_summary

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from dpip.base.errors import DpipError
-from dpip.base.units import moment
+from dpip.base.times import moment
 from dpip.features.guard.rules import DAY
 from dpip.features.identity.rules import fixed_part_of
 from dpip.features.team.membership import INTERVAL

@@ -13,7 +13,8 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from dpip.base.units import format_days, moment
+from dpip.base.times import moment
+from dpip.base.units import format_days
 from dpip.features.guard.rules import Action
 from dpip.features.team import receipts
 from dpip.features.team.stored_rules import Teams

@@ -12,7 +12,7 @@ import sys
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
-from dpip.base.units import moment
+from dpip.base.times import moment
 from dpip.cli.additions import DoctorReport, StatusReport
 from dpip.cli.output import Field, lines_of
 from dpip.client.node import on_demand

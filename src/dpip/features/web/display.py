@@ -9,7 +9,8 @@ from dataclasses import dataclass
 from itertools import accumulate
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from dpip.base.units import counted, format_ago, format_size, moment
+from dpip.base.times import moment
+from dpip.base.units import counted, format_ago, format_size
 from dpip.cache.files.traffic import HOUR
 from dpip.features.guard.rules import issuer_name
 

@@ -20,7 +20,10 @@ from dpip.base.system.databases import (
     FormatTooNew,
     FormatTooOld,
     connect,
+    is_busy,
+    is_damage,
     is_full,
+    is_unwritable,
 )
 from dpip.base.system.files import NO_SPACE
 from dpip.base.system.read_pool import ReadPool
@@ -158,15 +161,14 @@ def store_errors(where: Path) -> Iterator[None]:
 def _of_sqlite(error: sqlite3.DatabaseError, where: Path) -> Damaged | Unavailable | Unwritable:
     if is_full(error, where):
         return OutOfSpace(f"{where}: no space left on device")
-    text = str(error)
-    if "locked" in text or "busy" in text:
+    if is_busy(error):
         return Unavailable(f"{where} is in use by another process")
-    if "readonly" in text or "unable to open" in text or "disk I/O" in text:
-        return Unwritable(f"{where}: {text}")
-    if "syntax error" in text or "no such function" in text:
-        # The statement is at fault, or this SQLite. A repair of the store would not help.
-        return Unwritable(f"{where}: SQLite {sqlite3.sqlite_version} failed: {text}")
-    return Damaged(f"{where}: {text}")
+    if is_unwritable(error):
+        return Unwritable(f"{where}: {error}")
+    if is_damage(error):
+        return Damaged(f"{where}: {error}")
+    # The statement is at fault, or this SQLite. A repair of the store would not help.
+    return Unwritable(f"{where}: SQLite {sqlite3.sqlite_version} failed: {error}")
 
 
 def add_frame(db: sqlite3.Connection, place: tuple[int, int], frame: Frame, now: int) -> None:

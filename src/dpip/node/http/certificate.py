@@ -7,7 +7,7 @@ import ssl
 from pathlib import Path
 
 from dpip.base.errors import UsageError
-from dpip.base.units import moment
+from dpip.base.times import moment
 from dpip.store.checks.problems import Problem
 
 log = logging.getLogger(__name__)

@@ -105,7 +105,8 @@ class UnlistedFiles:
             # The index may have deleted it during the quarantine, even if that has ended since.
             await asyncio.to_thread(self._add_to_quarantine, quarantine.source, record)
         await asyncio.wrap_future(deletions.put_never_listed(catalog, record, now))
-        if catalog.tombstone(record)[0] not in {Reason.DELETED, Reason.QUARANTINED}:
+        tombstone = catalog.tombstone(record)
+        if tombstone is None or tombstone.reason not in {Reason.DELETED, Reason.QUARANTINED}:
             # A page has listed another file under this name.
             return None
         # An earlier tombstone of the same file has the row with its true URL.

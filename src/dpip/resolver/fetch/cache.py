@@ -19,6 +19,7 @@ import time
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from dpip.base.cache_directory import SCHEMA
+from dpip.base.system.databases import is_busy
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -146,7 +147,7 @@ class ResolveCache:
                 self._path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
                 return _connect(str(self._path))
             except (OSError, sqlite3.OperationalError) as error:
-                if "locked" not in str(error):
+                if not is_busy(error):
                     self._warn(f"cannot use {self._path}: {error}; continuing without a cache")
             except sqlite3.DatabaseError as error:
                 if damage is None:
@@ -184,7 +185,7 @@ def _create_tables(connection: sqlite3.Connection) -> None:
         try:
             connection.executescript(_TABLES + f"PRAGMA user_version = {SCHEMA};")
         except sqlite3.OperationalError as error:
-            if "locked" not in str(error) or time.monotonic() > deadline:
+            if not is_busy(error) or time.monotonic() > deadline:
                 raise
             time.sleep(0.01)
         else:

@@ -16,6 +16,7 @@ import zlib
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+import msgspec
 from msgspec.structs import replace
 
 from dpip.base import toml
@@ -191,13 +192,25 @@ def _static(files: Mapping[str, bytes], where: str) -> bytes | None:
     return text if metadata.is_static else static_project(pyproject, metadata.version)
 
 
+class _ProjectTable(msgspec.Struct, rename="kebab"):
+    """What the resolver needs of `[project]` in pyproject.toml (PEP 621)."""
+
+    name: str
+    version: str = ""
+    dynamic: list[str] = []
+    requires_python: str | None = None
+    dependencies: list[str] = []
+    optional_dependencies: dict[str, list[str]] = {}
+
+
 def static_project(pyproject: dict[str, Any], known_version: str | None) -> bytes | None:
     """Return METADATA for a `[project]` table without dynamic dependencies, else None."""
-    project = pyproject.get("project")
-    if not isinstance(project, dict) or STATIC_FIELDS & set(project.get("dynamic", ())):
-        return None
-    name, version = project.get("name"), project.get("version") or known_version
-    if not isinstance(name, str) or not isinstance(version, str):
+    try:
+        project = msgspec.convert(pyproject.get("project"), _ProjectTable)
+    except msgspec.ValidationError:
+        return None  # If it is not just missing, the build backend says what is wrong with it.
+    version = project.version or known_version
+    if not version or STATIC_FIELDS & set(project.dynamic):
         return None
     try:
         requires = _requires(project)
@@ -205,23 +218,23 @@ def static_project(pyproject: dict[str, Any], known_version: str | None) -> byte
         return None  # The build backend decides what such a project requires.
     metadata = CoreMetadata(
         metadata_version="2.2",
-        name=name,
+        name=project.name,
         version=version,
         requires_dist=tuple(requires),
-        requires_python=project.get("requires-python"),
-        provides_extra=tuple(project.get("optional-dependencies", {})),
+        requires_python=project.requires_python,
+        provides_extra=tuple(project.optional_dependencies),
     )
     return core_metadata.render(metadata)
 
 
-def _requires(project: dict[str, Any]) -> list[str]:
+def _requires(project: _ProjectTable) -> list[str]:
     """Return the values for Requires-Dist. Raises InvalidMarker for those of extras."""
-    lines = [str(line) for line in project.get("dependencies", ())]
-    for extra, more in project.get("optional-dependencies", {}).items():
+    lines = list(project.dependencies)
+    for extra, more in project.optional_dependencies.items():
         # Each part must be valid alone: a quote or a parenthesis could cancel the other condition.
         markers.check_string(extra)
         for line in more:
-            requirement, marker = split_marker(str(line))
+            requirement, marker = split_marker(line)
             condition = ""
             if marker:
                 markers.parse(unfolded(marker))

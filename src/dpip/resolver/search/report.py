@@ -27,7 +27,7 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 from msgspec.structs import asdict
 
-from dpip.base import units
+from dpip.base import times
 from dpip.resolver.search import proof as proofs
 from dpip.resolver.search.facts import Requirement
 from dpip.resolver.search.reasons import SAME_VERSION, Constrained, Requires, Unusable
@@ -491,7 +491,7 @@ class Wording:
         return request.target.python
 
     def _cutoff(self) -> str:
-        return units.moment(self.provider.finder.request.exclude_newer or 0.0)
+        return times.moment(self.provider.finder.request.exclude_newer or 0.0)
 
     def conclusion(self, incompatibility: Incompatibility) -> str:
         """Return a learned incompatibility as a clause.

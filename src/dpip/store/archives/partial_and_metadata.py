@@ -7,7 +7,6 @@ both do that here.
 
 from __future__ import annotations
 
-from contextlib import suppress
 from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.base.errors import DiskFull
@@ -52,9 +51,6 @@ def trim(
     store takes. `now` is in seconds since the epoch. With `delete_all`, all that may go is deleted.
     """
     # A full disk must not stop the caller, who is about to make room by deleting archives.
-    with suppress(DiskFull):
-        if not dry_run:
-            cached_metadata.count_once(databases.catalog)
     needs_room = delete_all or 0 < limit < other_size + sum(measure(databases))
     home = databases.home.root
     partial = delete_partial_files(home, now, needs_room=needs_room, dry_run=dry_run)

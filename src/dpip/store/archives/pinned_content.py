@@ -16,8 +16,7 @@ from dpip.store.catalog import deletions, pinned_elsewhere
 from dpip.store.catalog.file_records import BY_URL, FOUND_ON_DISK, FileRecord
 from dpip.store.catalog.page_rows import FILE_COLUMNS, OF_PROJECT, PUT_FILE
 from dpip.store.catalog.tombstones import (
-    FORMER_SOURCE,
-    NEVER_LISTED,
+    Circumstance,
     Reason,
     entry_mark,
     vouched_mark,
@@ -82,7 +81,7 @@ def origins_of(catalog: Catalog, sha256: str, *, with_pages: bool) -> Iterator[F
 
 def _on_page(catalog: Catalog, record: FileRecord) -> FileOrigin | None:
     """Return the origin of a file, unless it could not come back to its page on this server."""
-    page, (reason, detail) = catalog.page_record(record.project), catalog.tombstone(record)
+    page, tombstone = catalog.page_record(record.project), catalog.tombstone(record)
     project = catalog.project(record.project)
     if record.url.startswith("ipfs://"):
         return None
@@ -91,12 +90,12 @@ def _on_page(catalog: Catalog, record: FileRecord) -> FileOrigin | None:
             return FileOrigin(record, page.source, entry.requires_python, entry.upload_time)
     entry = deletions.former_entry(catalog, record)
     facts = entry.requires_python, entry.upload_time
-    if page and reason is Reason.DELETED:
-        is_believed = detail != NEVER_LISTED or deletions.is_vouched_for(catalog, record.key)
-        may_return = is_believed and detail != FORMER_SOURCE
+    if page and tombstone and tombstone.reason is Reason.DELETED:
+        is_believed = tombstone.was_listed or deletions.is_vouched_for(catalog, record.key)
+        may_return = is_believed and tombstone.circumstance is not Circumstance.FORMER_SOURCE
         return FileOrigin(record, page.source, *facts, is_deleted=True) if may_return else None
     # This server may know of the file only from another one, and have no page yet.
-    source = None if reason else pinned_elsewhere.expected_source(catalog.read, record)
+    source = None if tombstone else pinned_elsewhere.expected_source(catalog.read, record)
     return FileOrigin(record, source, *facts) if source else None
 
 
@@ -125,6 +124,6 @@ def add_origin(catalog: Catalog, origin: FileOrigin) -> None:
             pinned_elsewhere.note_missing(connection, page_id, origin.source, listed, time.time())
 
     catalog.write(write).result()
-    if is_unlisted and catalog.tombstone(file)[0] is None:
+    if is_unlisted and catalog.tombstone(file) is None:
         # The stored page may be from before the file, or after its deletion. The next one tells.
         catalog.expire_page_of(file).result()

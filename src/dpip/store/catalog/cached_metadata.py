@@ -34,18 +34,6 @@ class MetadataRow(NamedTuple):
     size: int
 
 
-def count_once(catalog: Catalog) -> None:
-    """Make an older catalog keep its `metadata_bytes`. Takes time the first time."""
-    if catalog.read("SELECT 1 FROM totals WHERE key='metadata_bytes'"):
-        return
-
-    def write(connection: sqlite3.Connection) -> None:
-        for statement in schema.METADATA_TOTAL:
-            connection.execute(statement)
-
-    catalog.write(write).result()
-
-
 def rows_beyond(
     catalog: Catalog, limit: float, kept_files: Container[str], *, only_extra: bool
 ) -> list[MetadataRow]:

@@ -59,7 +59,7 @@ from dpip.store.catalog.page_values import (
     project_in,
 )
 from dpip.store.catalog.records import ArchiveRecord, PageRecord
-from dpip.store.catalog.tombstones import Reason, RemovalReasons, Tombstone, is_for
+from dpip.store.catalog.tombstones import TOMBSTONE_COLUMNS, Reason, RemovalReasons, Tombstone
 from dpip.store.catalog.writer import Writer
 from dpip.store.failures import StoreFailures
 from dpip.store.sqlite import handle_sqlite_error
@@ -443,18 +443,14 @@ class Catalog:
 
     def tombstones(self, project: str) -> list[Tombstone]:
         """Return the tombstones of a project."""
-        rows = self.read(
-            f"SELECT project, filename, key, reason, detail, since FROM tombstones {OF_PROJECT}"
-            " ORDER BY filename",
-            self.index_url, project,
-        )  # fmt: skip
-        return [Tombstone(row[0], row[1], row[2], Reason(row[3]), *row[4:]) for row in rows]
+        query = f"SELECT {TOMBSTONE_COLUMNS} FROM tombstones {OF_PROJECT} ORDER BY filename, since"
+        return list(map(Tombstone.from_row, self.read(query, self.index_url, project)))
 
-    def tombstone(self, file: FileRecord) -> tuple[Reason | None, str]:
-        """Return the reason and detail of a file's tombstone; None if it has none."""
-        query = f"SELECT key, reason, detail FROM tombstones {OF_PROJECT} AND filename=?"
-        row = self._one(query, file.index_url, file.project, file.filename)
-        return (Reason(row[1]), row[2]) if row and is_for(file, *row) else (None, "")
+    def tombstone(self, file: FileRecord) -> Tombstone | None:
+        """Return the tombstone of a file, if it has one."""
+        query = f"SELECT {TOMBSTONE_COLUMNS} FROM tombstones {OF_PROJECT} AND filename=?"
+        rows = self.read(query, file.index_url, file.project, file.filename)
+        return next((each for each in map(Tombstone.from_row, rows) if each.is_for(file)), None)
 
     def removed_hashes(self, reasons: Iterable[Reason], before: float) -> set[str]:
         """Return the hashes of files removed for these reasons that no page of any index lists.

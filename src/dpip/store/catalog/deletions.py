@@ -3,18 +3,18 @@
 from __future__ import annotations
 
 import json
+from dataclasses import replace
 from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.simple.model import File
 from dpip.store.catalog import page_rows
 from dpip.store.catalog.file_records import FileRecord
 from dpip.store.catalog.tombstones import (
-    FORMER_SOURCE,
-    NEVER_LISTED,
-    Reason,
+    TOMBSTONE_COLUMNS,
+    Circumstance,
     Tombstone,
+    add_if_name_has_none,
     entry_mark,
-    is_for,
     vouched_mark,
 )
 
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 
 _FILE_COLUMNS = ", ".join(f"files.{column}" for column in FileRecord._fields)
 _WITH_FILES = (
-    f"SELECT tombstones.key, reason, detail, since, {_FILE_COLUMNS}"
+    f"SELECT {TOMBSTONE_COLUMNS}, {_FILE_COLUMNS}"
     " FROM tombstones JOIN files USING (index_url, project, filename)"
 )
 
@@ -43,22 +43,21 @@ def _with_files(
     catalog: Catalog, where: str, *values: str
 ) -> Iterator[tuple[Tombstone, FileRecord]]:
     """Yield the files that meet an SQL condition and have a tombstone, each with that."""
-    for key, reason, detail, since, *row in catalog.read(f"{_WITH_FILES} {where}", *values):
-        if is_for(file := FileRecord(*row), key, reason, detail):
-            yield (
-                Tombstone(file.project, file.filename, file.key, Reason(reason), detail, since),
-                file,
-            )
+    file_starts = -len(FileRecord._fields)
+    for row in catalog.read(f"{_WITH_FILES} {where}", *values):
+        tombstone, file = Tombstone.from_row(row[:file_starts]), FileRecord(*row[file_starts:])
+        if tombstone.is_for(file):
+            yield replace(tombstone, key=file.key), file
 
 
 def deleted_files(catalog: Catalog, project: str) -> list[DeletedFile]:
     """Return the deleted files of a project whose SHA-256 is known, the latest deletion last."""
     where = (
-        f"{page_rows.OF_PROJECT} AND reason='deleted' AND detail!=? AND files.key=sha256"
+        f"{page_rows.OF_PROJECT} AND reason='deleted' AND circumstance!=? AND files.key=sha256"
         " ORDER BY since, filename"
     )
-    pairs = _with_files(catalog, where, catalog.index_url, project, FORMER_SOURCE)
-    return [DeletedFile(file, tombstone.detail != NEVER_LISTED) for tombstone, file in pairs]
+    pairs = _with_files(catalog, where, catalog.index_url, project, Circumstance.FORMER_SOURCE)
+    return [DeletedFile(file, tombstone.was_listed) for tombstone, file in pairs]
 
 
 def former_entry(catalog: Catalog, record: FileRecord) -> File:
@@ -80,7 +79,7 @@ def vouch_for(catalog: Catalog, sha256: str) -> None:
 
     Nothing happens if none has said so yet: the owner may merely have wanted to keep the file.
     """
-    if any(each.detail == NEVER_LISTED for each in tombstones_with_hash(catalog, sha256)):
+    if any(not each.was_listed for each in tombstones_with_hash(catalog, sha256)):
         catalog.set_mark(vouched_mark(sha256), "").result()
 
 
@@ -94,12 +93,13 @@ def put_never_listed(catalog: Catalog, record: FileRecord, now: float) -> Future
     page = record.index_url, record.project
 
     def write(connection: sqlite3.Connection) -> None:
-        row = (*page, record.filename, record.key, Reason.DELETED, NEVER_LISTED, now)
-        added = connection.execute("INSERT OR IGNORE INTO tombstones VALUES (?,?,?,?,?,?,?)", row)
-        query = f"SELECT detail FROM tombstones {page_rows.OF_PROJECT} AND filename=?"
-        (detail,) = connection.execute(query, (*page, record.filename)).fetchone()
-        # Otherwise a stranger's lock file could take a name before the true one; see `is_for`.
-        if added.rowcount or detail == NEVER_LISTED:
+        file = record.filename, record.key
+        add_if_name_has_none(connection, page, file, now, Circumstance.NEVER_LISTED)
+        query = f"SELECT circumstance FROM tombstones {page_rows.OF_PROJECT} AND filename=?"
+        of_name = connection.execute(query, (*page, record.filename)).fetchall()
+        # Later claims get their rows too. Otherwise a stranger's lock file could take a name before
+        # the true one; see `Tombstone.is_for`.
+        if of_name == [(Circumstance.NEVER_LISTED,)]:
             connection.execute(page_rows.PUT_FILE, record)
             page_rows.note_change(connection, *page)
 

@@ -31,7 +31,7 @@ from dpip.store.catalog.file_records import BY_URL, FOUND_ON_DISK, OWN_INDEX
 from dpip.store.catalog.page_rows import OF_PAGE, OF_PROJECT, RECORD_COLUMNS
 from dpip.store.catalog.page_values import encode_value, project_in, response_in
 from dpip.store.catalog.records import ArchiveRecord, PageRecord
-from dpip.store.catalog.tombstones import entry_mark, vouched_mark
+from dpip.store.catalog.tombstones import CIRCUMSTANCE_OF_DETAIL, Reason, entry_mark, vouched_mark
 from dpip.store.catalog.url_contents import LINKS, marks_of_url
 
 if TYPE_CHECKING:
@@ -46,7 +46,7 @@ MAX_BYTES = 2**23
 _Row = dict[str, Any]
 _COLUMNS = {
     "files": f"{page_rows.FILE_COLUMNS}, downloaded_from, sender",
-    "tombstones": "index_url, project, filename, key, reason, detail, since",
+    "tombstones": "index_url, project, filename, key, reason, detail, since, circumstance",
     "arrivals": "index_url, project, filename, at",
     "metadata": "index_url, key, body",
     "archives": ", ".join(ArchiveRecord._fields),
@@ -178,6 +178,12 @@ def write_excerpts(connection: sqlite3.Connection, name: str, encoded: bytes) ->
     Rows and pages that the catalog has already are not replaced, because they may be newer.
     """
     for excerpt in msgspec.msgpack.decode(encoded, type=list[Excerpt]):
+        for row in excerpt.rows["tombstones"]:
+            if "circumstance" not in row:  # written for format 11
+                is_gone = row["reason"] in {Reason.DELETED, Reason.REPLACED}
+                row["circumstance"] = (
+                    CIRCUMSTANCE_OF_DETAIL.get(row["detail"], "") if is_gone else ""
+                )
         for table, names in _COLUMNS.items():
             values = ", ".join(f":{column}" for column in names.split(", "))
             statement = f"INSERT OR IGNORE INTO {table} ({names}) VALUES ({values})"

@@ -252,7 +252,8 @@ def _record_removals(
         known_names = {*keys_after, *reasons}
         pinned_elsewhere.note_missing(connection, page, record.source, known_names, now)
     replaced = _replaced_with_index(change, is_closed=is_closed)
-    tombstones.note_former_index(connection, page, replaced)
+    files = [(filename, keys_before[filename]) for filename in replaced]
+    tombstones.note_former_index(connection, page, files)
 
 
 def _replaced_with_index(change: _PageChange, *, is_closed: bool) -> list[str]:

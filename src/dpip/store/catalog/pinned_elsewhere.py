@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from dpip.store.catalog.tombstones import Reason
+from dpip.store.catalog.tombstones import add_if_name_has_none
 
 if TYPE_CHECKING:
     import sqlite3
@@ -43,13 +43,9 @@ def note_missing(
     """Write tombstones for the expected files of a page, by index and project, that it lacks."""
     prefix = _prefix(*page, source)
     query = "SELECT key, value FROM marks WHERE key BETWEEN ? AND ?"
-    rows = [
-        (*page, filename, key.removeprefix(prefix), Reason.DELETED, "", now)
-        for key, filename in connection.execute(query, (prefix, f"{prefix}g")).fetchall()
-        if filename not in listed
-    ]
-    # An earlier tombstone knows better, such as that of a quarantine.
-    connection.executemany("INSERT OR IGNORE INTO tombstones VALUES (?,?,?,?,?,?,?)", rows)
+    for mark, filename in connection.execute(query, (prefix, f"{prefix}g")).fetchall():
+        if filename not in listed:
+            add_if_name_has_none(connection, page, (filename, mark.removeprefix(prefix)), now)
 
 
 def _prefix(index_url: str, project: str, source: str) -> str:

@@ -11,8 +11,8 @@ import secrets
 import sqlite3
 from typing import TYPE_CHECKING
 
-from dpip.base.system.databases import DatabaseFormat
-from dpip.home import CATALOG_FORMAT
+from dpip.base.system.databases import DatabaseFormat, Migration
+from dpip.store.catalog.tombstones import CIRCUMSTANCE_OF_DETAIL
 from dpip.store.sqlite import from_sqlite, open_database
 
 if TYPE_CHECKING:
@@ -64,12 +64,6 @@ CREATE TABLE IF NOT EXISTS provenance (
 CREATE TABLE IF NOT EXISTS changes (
   seq INTEGER PRIMARY KEY AUTOINCREMENT, name TEXT NOT NULL UNIQUE
 );
-CREATE TABLE IF NOT EXISTS tombstones (
-  index_url TEXT NOT NULL, project TEXT NOT NULL, filename TEXT NOT NULL, key TEXT NOT NULL,
-  reason TEXT NOT NULL, detail TEXT NOT NULL, since REAL NOT NULL,
-  PRIMARY KEY (index_url, project, filename)
-) WITHOUT ROWID;
-CREATE INDEX IF NOT EXISTS quarantined ON tombstones (project) WHERE reason='quarantined';
 CREATE TABLE IF NOT EXISTS arrivals (
   index_url TEXT NOT NULL, project TEXT NOT NULL, filename TEXT NOT NULL, at REAL NOT NULL,
   PRIMARY KEY (index_url, project, filename)
@@ -80,6 +74,14 @@ CREATE TABLE IF NOT EXISTS followed (
 ) WITHOUT ROWID;
 CREATE INDEX IF NOT EXISTS followed_due ON followed (due_at) WHERE due_at IS NOT NULL;
 CREATE TABLE IF NOT EXISTS marks (key TEXT PRIMARY KEY, value TEXT NOT NULL) WITHOUT ROWID;
+"""
+_TOMBSTONES = """
+CREATE TABLE IF NOT EXISTS tombstones (
+  index_url TEXT NOT NULL, project TEXT NOT NULL, filename TEXT NOT NULL, key TEXT NOT NULL,
+  reason TEXT NOT NULL, detail TEXT NOT NULL, since REAL NOT NULL,
+  circumstance TEXT NOT NULL DEFAULT '', PRIMARY KEY (index_url, project, filename, key)
+) WITHOUT ROWID;
+CREATE INDEX IF NOT EXISTS quarantined ON tombstones (project) WHERE reason='quarantined';
 """
 COUNT = """
 REPLACE INTO totals SELECT 'pages', count(*) FROM pages;
@@ -106,8 +108,7 @@ CREATE TRIGGER IF NOT EXISTS archive_went AFTER DELETE ON archives BEGIN
 END;
 """
 METADATA_TABLES = ("metadata", "provenance")
-# These came later, without a new format: `cached_metadata.py` adds them to an earlier catalog.
-METADATA_TOTAL = (
+_METADATA_TOTAL = (
     """REPLACE INTO totals SELECT 'metadata_bytes', coalesce(sum(size), 0) FROM (
       SELECT length(body) AS size FROM metadata UNION ALL SELECT length(body) FROM provenance);""",
     *(
@@ -150,10 +151,34 @@ def open_catalog(path: Path) -> tuple[sqlite3.Connection, Path | None]:
 def _schema() -> str:
     """Return the SQL that creates a catalog, with a random number that tells it from others."""
     return (
-        f"{_DDL} {_TOTALS} {' '.join(METADATA_TOTAL)}"
+        f"{_DDL} {_TOMBSTONES} {_TOTALS} {' '.join(_METADATA_TOTAL)}"
         f" INSERT INTO marks VALUES ('{IS_NEW}', '');"
         f" PRAGMA application_id={secrets.randbelow(2**31)};"
     )
 
 
-FORMAT = DatabaseFormat(CATALOG_FORMAT, _schema, TABLES, synchronous="NORMAL", can_shrink=True)
+def _read_circumstances(connection: sqlite3.Connection) -> None:
+    connection.executemany(
+        "UPDATE tombstones SET detail='', circumstance=?"
+        " WHERE detail=? AND reason IN ('deleted', 'replaced')",
+        [(circumstance, detail) for detail, circumstance in CIRCUMSTANCE_OF_DETAIL.items()],
+    )
+
+
+_TO_12 = f"""
+DROP INDEX quarantined;
+ALTER TABLE tombstones RENAME TO tombstones_by_name;
+{_TOMBSTONES}
+INSERT INTO tombstones SELECT *, '' FROM tombstones_by_name;
+DROP TABLE tombstones_by_name;
+{" ".join(_METADATA_TOTAL)}
+"""
+"""Format 11 had one tombstone for each file name, and may lack the size of the metadata."""
+FORMAT = DatabaseFormat(
+    12,
+    _schema,
+    TABLES,
+    synchronous="NORMAL",
+    migrations={12: Migration(_TO_12, then=(_read_circumstances,))},
+    can_shrink=True,
+)

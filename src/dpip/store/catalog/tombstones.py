@@ -3,8 +3,9 @@
 A tombstone is written in the transaction that changes the page, so a file never disappears without
 a reason. It is removed when the file is listed again.
 
-A file that was replaced by another one of the same name keeps its tombstone. The old file remains
-available by its hash.
+A tombstone is for one file, by its name and its key. If the index lists other content under that
+name, at once or after a deletion, the old file is *replaced*: it keeps its tombstone whatever
+becomes of the new one, and remains available by its hash.
 """
 
 from __future__ import annotations
@@ -12,11 +13,11 @@ from __future__ import annotations
 import enum
 import json
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
     import sqlite3
-    from collections.abc import Iterable, Mapping
+    from collections.abc import Iterable, Mapping, Sequence
 
     from dpip.simple.model import File, Project
     from dpip.store.catalog.file_records import FileRecord
@@ -44,9 +45,26 @@ class Reason(enum.StrEnum):
     REPLACED = "replaced"
 
 
+class Circumstance(enum.StrEnum):
+    """Why a file counts as deleted or replaced, although the project's source has done neither."""
+
+    NONE = ""
+    FORMER_SOURCE = "former-source"
+    """A route has changed, or a team was joined or left."""
+    FORMER_INDEX = "former-index"
+    """Upstream has changed, or a closed index has its place.
+
+    The name still has the same source, so a pin brings the file back."""
+    NEVER_LISTED = "never-listed"
+    """Only a lock file knows it: it was gone before its page was first stored."""
+
+
 @dataclass(frozen=True, slots=True)
 class Tombstone:
-    """A removed or yanked file; `since` is seconds since the epoch."""
+    """A removed or yanked file; `since` is seconds since the epoch.
+
+    `detail` is for people, and may be the index's own text. Nothing is decided by it.
+    """
 
     project: str
     filename: str
@@ -54,18 +72,46 @@ class Tombstone:
     reason: Reason
     detail: str
     since: float
+    circumstance: Circumstance
+
+    @classmethod
+    def from_row(cls, row: Sequence[Any]) -> Tombstone:
+        """Return the tombstone in a row with `TOMBSTONE_COLUMNS`."""
+        project, filename, key, reason, detail, since, circumstance = row
+        return cls(
+            project, filename, key, Reason(reason), detail, since, Circumstance(circumstance)
+        )
+
+    @property
+    def has_vanished(self) -> bool:
+        """Whether the project's source has deleted or replaced the file."""
+        is_by_source = self.circumstance in {Circumstance.NONE, Circumstance.NEVER_LISTED}
+        return self.reason in {Reason.DELETED, Reason.REPLACED} and is_by_source
+
+    @property
+    def was_listed(self) -> bool:
+        """Whether a page has listed the file, and not only a lock file."""
+        return self.circumstance is not Circumstance.NEVER_LISTED
+
+    def is_for(self, file: FileRecord) -> bool:
+        """Return whether this is the tombstone of a file that has its name.
+
+        Lock files may disagree about the hash of a file that no page has listed, and nothing shows
+        which is right. So the tombstone of the first claim is also for all later ones.
+        """
+        may_have_claims = not self.was_listed or self.reason is Reason.QUARANTINED
+        return self.key == file.key or (may_have_claims and CLAIMED in file.url)
 
 
-FORMER_SOURCE = "it came from a former source of the project"
-"""Detail for files that are gone because a route has changed, or a team was joined or left."""
-FORMER_INDEX = "another index has listed it"
-"""Detail for files that are gone because upstream has changed, or a closed index has its place.
-
-The name still has the same source, so a pin brings such a file back. But nobody has deleted it."""
-NEVER_LISTED = "it is known from a lock file, and no stored page has listed it"
-"""Detail for files that were deleted before their page was first stored."""
+TOMBSTONE_COLUMNS = "project, filename, tombstones.key, reason, detail, since, circumstance"
+CIRCUMSTANCE_OF_DETAIL = {
+    "it came from a former source of the project": Circumstance.FORMER_SOURCE,
+    "another index has listed it": Circumstance.FORMER_INDEX,
+    "it is known from a lock file, and no stored page has listed it": Circumstance.NEVER_LISTED,
+}
+"""Up to format 11 of the catalog, a deleted or replaced file had its circumstance as its detail."""
 CLAIMED = "/dpip-deleted/"
-"""A part of the URL that the node gives such a file."""
+"""A part of the URL that the node gives a file that was never listed."""
 RemovalReasons = dict[str, tuple[Reason, str]]
 """File name to the reason of its removal, and a detail."""
 
@@ -95,46 +141,78 @@ def update_tombstones(
     `before` and `after` map the names of listed files to their keys. `default` is the reason for
     files that are missing in `reasons`.
     """
-    removed: RemovalReasons = {
-        filename: reasons.get(filename, default)
-        for filename in before
-        if filename not in after or filename in reasons
-    }
-    removed |= {name: reasons[name] for name in after.keys() - before.keys() if name in reasons}
-    removed |= _replaced(before, after, reasons)
-    of_page = "WHERE index_url=? AND project=?"
-    existing = connection.execute(f"SELECT filename FROM tombstones {of_page}", page)
-    back = [(*page, name) for (name,) in existing if name in after and name not in removed]
+    # The new tombstones, by the name and the key of each file.
+    removed = {(name, key): reasons[name] for name, key in after.items() if name in reasons}
+    for name, key in before.items():
+        if name not in after:
+            removed[name, key] = reasons.get(name, default)
+        elif _is_other_file(key, after[name]):
+            removed[name, key] = _replaced(key, after[name])
+    query = f"SELECT {TOMBSTONE_COLUMNS} FROM tombstones WHERE index_url=? AND project=?"
+    for old in map(Tombstone.from_row, connection.execute(query, page).fetchall()):
+        if old.filename in after and (old.filename, old.key) not in removed:
+            _update_for_listed_name(connection, page, old, after[old.filename])
     connection.executemany(
-        f"DELETE FROM tombstones {of_page} AND filename=? AND reason!='replaced'", back
-    )
-    keys = {**after, **before}
-    connection.executemany(
-        "INSERT INTO tombstones VALUES (?,?,?,?,?,?,?)"
-        " ON CONFLICT (index_url, project, filename) DO UPDATE SET"
+        "INSERT INTO tombstones VALUES (?,?,?,?,?,?,?,'')"
+        " ON CONFLICT (index_url, project, filename, key) DO UPDATE SET"
         "  since=CASE WHEN reason=excluded.reason THEN since ELSE excluded.since END,"
-        "  reason=excluded.reason, detail=excluded.detail, key=excluded.key",
-        [(*page, name, keys[name], *why, now) for name, why in removed.items()],
+        "  reason=excluded.reason, detail=excluded.detail, circumstance=''",
+        [(*page, *file, *why, now) for file, why in removed.items()],
+    )
+
+
+def _update_for_listed_name(
+    connection: sqlite3.Connection, page: tuple[str, str], old: Tombstone, listed_key: str
+) -> None:
+    """Keep, change or delete a tombstone whose file name is on the page, with `listed_key`."""
+    of_file = "WHERE index_url=? AND project=? AND filename=? AND key=?"
+    file = (*page, old.filename, old.key)
+    if old.reason is Reason.REPLACED and old.key != listed_key:
+        return
+    # What only a lock file has claimed under that name is shown to be wrong, and not replaced.
+    if old.reason is Reason.DELETED and old.was_listed and _is_other_file(old.key, listed_key):
+        why = _replaced(old.key, listed_key)
+        connection.execute(f"UPDATE tombstones SET reason=?, detail=? {of_file}", (*why, *file))
+    else:
+        connection.execute(f"DELETE FROM tombstones {of_file}", file)
+
+
+def add_if_name_has_none(
+    connection: sqlite3.Connection,
+    page: tuple[str, str],
+    file: tuple[str, str],
+    now: float,
+    circumstance: Circumstance = Circumstance.NONE,
+) -> None:
+    """Note a deletion that this node has not seen. `file` is its name and its key.
+
+    An earlier tombstone with that name knows better, such as that of a quarantine.
+    """
+    filename, _ = file
+    connection.execute(
+        "INSERT INTO tombstones SELECT ?,?,?,?,'deleted','',?,? WHERE NOT EXISTS"
+        " (SELECT 1 FROM tombstones WHERE index_url=? AND project=? AND filename=?)",
+        (*page, *file, now, circumstance, *page, filename),
     )
 
 
 def note_new_source(connection: sqlite3.Connection, page: tuple[str, str]) -> None:
     """Mark the deleted and replaced files of a page that has just come from another source."""
     connection.execute(
-        "UPDATE tombstones SET detail=? WHERE index_url=? AND project=?"
+        "UPDATE tombstones SET circumstance=? WHERE index_url=? AND project=?"
         " AND reason IN ('deleted', 'replaced')",
-        (FORMER_SOURCE, *page),
+        (Circumstance.FORMER_SOURCE, *page),
     )
 
 
 def note_former_index(
-    connection: sqlite3.Connection, page: tuple[str, str], filenames: Iterable[str]
+    connection: sqlite3.Connection, page: tuple[str, str], files: Iterable[tuple[str, str]]
 ) -> None:
-    """Mark files that have just left a page only because another index has sent it."""
+    """Mark files, by name and key, that have left a page only because another index has sent it."""
     connection.executemany(
-        "UPDATE tombstones SET detail=? WHERE index_url=? AND project=? AND filename=?"
-        " AND reason IN ('deleted', 'replaced')",
-        [(FORMER_INDEX, *page, filename) for filename in filenames],
+        "UPDATE tombstones SET circumstance=? WHERE index_url=? AND project=? AND filename=?"
+        " AND key=? AND reason IN ('deleted', 'replaced')",
+        [(Circumstance.FORMER_INDEX, *page, *file) for file in files],
     )
 
 
@@ -154,9 +232,9 @@ def note_quarantine(connection: sqlite3.Connection, page: tuple[str, str], reaso
     An attacker may delete a release before it is noticed, and the index the project afterwards.
     """
     connection.execute(
-        "UPDATE tombstones SET reason='quarantined', detail=? WHERE index_url=? AND project=?"
-        " AND reason='deleted' AND detail!=?",
-        (reason, *page, FORMER_SOURCE),
+        "UPDATE tombstones SET reason='quarantined', detail=?, circumstance=''"
+        " WHERE index_url=? AND project=? AND reason='deleted' AND circumstance!=?",
+        (reason, *page, Circumstance.FORMER_SOURCE),
     )
 
 
@@ -170,32 +248,10 @@ def vouched_mark(sha256: str) -> str:
     return f"vouched {sha256}"
 
 
-def is_for(file: FileRecord, key: str, reason: str, detail: str) -> bool:
-    """Return whether the tombstone with the name of a file, and this key, is for that file.
-
-    Lock files may disagree about the hash of a file that no page has listed, and nothing shows
-    which is right. So the tombstone of the first claim is also for all later ones.
-    """
-    may_have_claims = detail == NEVER_LISTED or reason == Reason.QUARANTINED
-    return key == file.key or (may_have_claims and CLAIMED in file.url)
+def _is_other_file(key: str, other_key: str) -> bool:
+    """Return whether two keys are different hashes. Those made from URLs prove nothing."""
+    return len(key) == len(other_key) == SHA256_HEX and key != other_key
 
 
-def has_vanished(reason: str | None, detail: str) -> bool:
-    """Return whether a tombstone says that the project's source has deleted or replaced a file."""
-    return reason in {Reason.DELETED, Reason.REPLACED} and detail not in {
-        FORMER_SOURCE,
-        FORMER_INDEX,
-    }
-
-
-def _replaced(
-    before: Mapping[str, str], after: Mapping[str, str], reasons: RemovalReasons
-) -> RemovalReasons:
-    """Return the files that were replaced by another one of the same name, if both have hashes."""
-    hashed = {name: key for name, key in before.items() if len(key) == SHA256_HEX}
-    return {
-        name: (Reason.REPLACED, f"sha256 {key} is now {after[name]}")
-        for name, key in hashed.items()
-        if name in after and name not in reasons and len(after[name]) == SHA256_HEX
-        if after[name] != key
-    }
+def _replaced(key: str, new_key: str) -> tuple[Reason, str]:
+    return Reason.REPLACED, f"sha256 {key} is now {new_key}"

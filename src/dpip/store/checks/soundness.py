@@ -2,17 +2,23 @@
 
 from __future__ import annotations
 
+import bz2
+import codecs
 import gzip
 import hashlib
+import lzma
+import tarfile
 import zipfile
-import zlib
 from functools import partial
 from typing import TYPE_CHECKING
 
+from dpip.base.archive_suffixes import ARCHIVE_SUFFIXES
 from dpip.base.hashes import DIGITS
 from dpip.ipfs.unixfs import FileHasher
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+    from io import BufferedIOBase
     from pathlib import Path
     from typing import IO
 
@@ -22,9 +28,14 @@ if TYPE_CHECKING:
 PIECE = 2**20
 LARGEST = 2**30
 """Unpacked bytes that are checked: somebody waits."""
-GZIP, ZIP = b"\x1f\x8b", b"PK\x03\x04"
-"""What the archives begin with."""
-_ERRORS = (zipfile.BadZipFile, EOFError, OSError, zlib.error, NotImplementedError, RuntimeError)
+_ZIP = b"PK\x03\x04"
+_COMPRESSIONS: dict[bytes, Callable[[Path], BufferedIOBase]] = {
+    b"\x1f\x8b": gzip.GzipFile,
+    b"BZh": bz2.BZ2File,
+    b"\xfd7zXZ\x00": lzma.LZMAFile,
+    b"\x5d\x00\x00": lzma.LZMAFile,
+}
+"""How a compressed file is opened, by what it begins with."""
 
 
 def hash_archive(archive: StoredArchive) -> tuple[str, str]:
@@ -37,20 +48,30 @@ def hash_archive(archive: StoredArchive) -> tuple[str, str]:
     return sha256.hexdigest(), str(content.finish().cid)
 
 
-def is_sound(path: Path) -> bool:
-    """Return False for an empty file, a web page, and a zip or gzip file that is damaged."""
+def is_sound(path: Path, filename: str) -> bool:
+    """Return whether a file is an undamaged archive of the kind that its name promises.
+
+    An index behind a login sends its login page in place of a file, with the status 200.
+    """
     with path.open("rb") as file:
-        begin = file.read(4)
+        begin = file.read(8)
+    opener = next((each for mark, each in _COMPRESSIONS.items() if begin.startswith(mark)), None)
     try:
-        if begin == ZIP:
+        if filename.endswith(".whl") or begin.startswith(_ZIP):
             _read_zip(path)
-        elif begin.startswith(GZIP):
-            with gzip.open(path) as stream:
+        elif opener is not None:
+            # pip also goes by the content, and takes a zip file that is called .tar.gz.
+            with opener(path) as stream:
                 _read(stream, LARGEST)
-    except _ERRORS:
+        elif filename.endswith(ARCHIVE_SUFFIXES):
+            return tarfile.is_tarfile(path)
+        else:
+            # A format that dpip does not know, such as that of an old installer for Windows.
+            text = begin.removeprefix(codecs.BOM_UTF8).strip()
+            return bool(text) and not text.startswith((b"<", b"{"))
+    except Exception:  # noqa: BLE001 - each decompressor has errors of its own, and new ones come
         return False
-    # Indexes behind a login page send that with the status 200.
-    return bool(begin.strip()) and not begin.lstrip().startswith((b"<", b"{"))
+    return True
 
 
 def wrong_hash(path: Path, record: FileRecord) -> str | None:
@@ -74,7 +95,7 @@ def _read_zip(path: Path) -> None:
                 left = _read(stream, left)
 
 
-def _read(stream: IO[bytes] | gzip.GzipFile, budget: int) -> int:
+def _read(stream: IO[bytes] | BufferedIOBase, budget: int) -> int:
     """Read to the end, which is where a checksum is compared; return what is left of `budget`."""
     while budget > 0 and (data := stream.read(PIECE)):
         budget -= len(data)

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from dpip.base.units import moment
+from dpip.base.times import moment
 from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, project_of
 from dpip.store.quarantine import Quarantine
 from dpip.store.state import owner_log

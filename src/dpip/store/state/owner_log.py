@@ -39,6 +39,13 @@ class Step(enum.StrEnum):
     """A team's database was found to lack a change. The subject is the ID of that change."""
 
 
+class Extended(enum.StrEnum):
+    """The detail of `Step.EXTEND`: what the name was before. These are stored codes."""
+
+    WAS_PUBLIC = "was public"
+    WAS_PRIVATE = "was private"
+
+
 MAKING_PUBLIC = (Step.UNROUTE, Step.EXTEND, Step.GIVE_BACK)
 
 

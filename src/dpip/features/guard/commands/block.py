@@ -20,7 +20,7 @@ from dpip.base.errors import DpipError, UsageError
 from dpip.base.invitation import Invitation
 from dpip.base.popular_names import PROJECTS
 from dpip.base.quantities import parse_duration
-from dpip.base.units import moment
+from dpip.base.times import moment
 from dpip.cli.arguments import PACKAGE_HELP, add_json
 from dpip.cli.output import print_result
 from dpip.client.node import changes

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from dpip import settings
-from dpip.base.units import moment
+from dpip.base.times import moment
 from dpip.cli.arguments import add_json
 from dpip.cli.output import print_result
 from dpip.features.guard.policy.policy import GuardPolicy, describe

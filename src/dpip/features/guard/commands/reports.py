@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 from dpip import settings
 from dpip.base.errors import UsageError
 from dpip.base.file_arguments import refuse_file
-from dpip.base.units import moment
+from dpip.base.times import moment
 from dpip.cache.upstream_index import is_upstream
 from dpip.cli.arguments import PACKAGE_HELP, add_json
 from dpip.cli.output import Progress, print_result

@@ -17,7 +17,7 @@ import msgspec
 
 from dpip.base.errors import DpipError
 from dpip.base.quantities import parse_duration
-from dpip.base.units import moment
+from dpip.base.times import moment
 from dpip.features.guard import alarms
 from dpip.features.guard.feeds.advisories import Advisories, copy_of, last_fetch
 from dpip.features.guard.feeds.overdue import OverdueFeeds
@@ -47,7 +47,7 @@ from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, TEAM, project_of, uploa
 from dpip.store.catalog import deletions
 from dpip.store.catalog.digest_paths import DIGEST_KEY
 from dpip.store.catalog.file_records import BY_URL
-from dpip.store.catalog.tombstones import NEVER_LISTED, Reason, has_vanished
+from dpip.store.catalog.tombstones import Reason, Tombstone
 from dpip.store.quarantine import with_report_of_team
 from dpip.store.state.quarantine_table import Quarantines
 from dpip.store.team_config import with_team_settings
@@ -340,11 +340,9 @@ class Guard:
         """Return the alarms that the stored page of a project gives rise to."""
         if self.source_of(name) in _NO_INDEX:
             return []
-        gone = [
-            each for each in self.catalog.tombstones(name) if has_vanished(each.reason, each.detail)
-        ]
+        gone = [each for each in self.catalog.tombstones(name) if each.has_vanished]
         # No pin is recommended for a file that only a lock file names: it may be a stranger's.
-        deleted = (t for t in gone if t.reason is Reason.DELETED and t.detail != NEVER_LISTED)
+        deleted = (t for t in gone if t.reason is Reason.DELETED and t.was_listed)
         stored = self.catalog.stored_keys(each.key for each in gone)
         kept = {each.key for each in deleted if each.key in stored}
         # A release has one alarm: the last. That should be about the file that the node has.
@@ -388,7 +386,7 @@ class Guard:
 
         `quarantine_of` finds the quarantine of a file. The default is `QuarantineScope.of_file`.
         """
-        names: dict[tuple[str, str], tuple[str | None, str]] = {}
+        names: dict[tuple[str, str], Tombstone | None] = {}
         sha256 = key
         with contextlib.suppress(DpipError):
             sha256 = key = self.catalog.sha256_of(key) or key
@@ -398,25 +396,25 @@ class Guard:
             if not names or self.catalog.index_url in BY_URL:
                 # It is requested by its hash alone, so what any index has done to it counts.
                 for each in deletions.tombstones_with_hash(self.catalog, sha256):
-                    names[each.project, each.filename] = each.reason, each.detail
+                    names[each.project, each.filename] = each
         if not names:
             project = project_from_filename(filename) or ""
             # Clients choose the file name, and must not learn from it which names are private.
             project = project if self.is_public(project) else ""
-            names[project, filename] = None, ""
+            names[project, filename] = None
         stored = None
         with contextlib.suppress(DpipError):
             # It may have come from another index, under another name than the client uses.
             if stored := self.catalog.archive(sha256):
                 project = project_from_filename(stored.filename) or ""
-                names.setdefault((project, stored.filename), (None, ""))
+                names.setdefault((project, stored.filename), None)
         warning = None
-        for (project, listed), (reason, detail) in names.items():
+        for (project, listed), tombstone in names.items():
             quarantine = (quarantine_of or self.quarantines.of_file)(project, listed, sha256)
             rules = replace(self.rules(project), quarantine=quarantine)
             if rules and (notice := rules.block(version_in(listed, project), listed, sha256)):
                 return notice
-            if has_vanished(reason, detail) and self._has_page_of_its_index(project):
+            if tombstone and tombstone.has_vanished and self._has_page_of_its_index(project):
                 warning = alarms.vanished(project, listed, is_stored=stored is not None)
         return warning
 

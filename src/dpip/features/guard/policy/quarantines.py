@@ -24,7 +24,7 @@ from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
 from dpip.base.http.urls import index_root, origin_of
-from dpip.base.units import moment
+from dpip.base.times import moment
 from dpip.features.guard.rules import short_line
 from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store.catalog.file_records import BY_URL, OWN_INDEX, UNVERIFIED

@@ -7,7 +7,8 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from dpip.base.units import counted, format_days, moment
+from dpip.base.times import moment
+from dpip.base.units import counted, format_days
 from dpip.features.guard.policy.policy import describe
 from dpip.features.guard.rules import RuleEntry, short_line
 from dpip.simple.routing import DEFAULT_SOURCE, EXTENDED, PRIVATE, TEAM, shown_routes

@@ -26,7 +26,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from dpip.base.errors import UsageError
-from dpip.base.units import moment
+from dpip.base.times import moment
 from dpip.ipfs.archive import RemoteStoreError
 from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, TEAM, Routes, project_of
 from dpip.store.quarantine import Quarantine

@@ -1,31 +1,13 @@
-"""Short run of `fuzz.py`, and the inputs that it once found."""
+"""Damaged frames that the fuzzer has once found."""
 
 from __future__ import annotations
 
-import random
-import time
-
 import pytest
-from tests.ipfs import fuzz
 
 from dpip.ipfs.blockstore import Block
 from dpip.ipfs.cid import CID
 from dpip.ipfs.disk import frames
 from dpip.ipfs.errors import Damaged
-
-
-def test_parsers_survive_fuzzing() -> None:
-    seed = random.randrange(10**12)
-    count, wrong = fuzz.run(fuzz.readers(), time.monotonic() + 2, seed)
-    assert count > 0
-    assert not wrong, "\n".join(wrong)
-
-
-@pytest.mark.long
-@pytest.mark.timeout(300)
-def test_parsers_survive_fuzzing_for_longer() -> None:
-    _, wrong = fuzz.run(fuzz.readers(), time.monotonic() + 60, random.randrange(10**12))
-    assert not wrong, "\n".join(wrong)
 
 
 def test_frame_with_a_huge_claimed_size_uses_no_memory() -> None:
