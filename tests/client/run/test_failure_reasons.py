@@ -15,7 +15,7 @@ from tests.lib.stand_ins import raising
 from tests.lib.wheels import wheel
 
 from dpip.base.errors import UsageError
-from dpip.client.node import control
+from dpip.client.node import queries
 from dpip.client.proxy.report import OWN_NODE, ProxyReport
 from dpip.client.run.failure import failure_reason
 
@@ -127,7 +127,7 @@ def test_no_reason_is_made_up(environ: dict[str, str]) -> None:
 
 
 def test_a_failed_search_for_the_reason_is_no_error(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(control, "running", raising(UsageError("invalid arguments")))
+    monkeypatch.setattr(queries, "running", raising(UsageError("invalid arguments")))
     assert failure_reason(0.0) == ""
 
 
