@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import doctest
+import shlex
 from pathlib import Path
 
 import pytest
@@ -92,3 +93,23 @@ def test_where_a_command_may_write_urls(
     (tmp_path / "poetry.lock").touch()
     paths = lock_files_of(command_line(command.split(), tmp_path, {}))
     assert paths == (None if names is None else [tmp_path / name for name in names])
+
+
+@pytest.mark.parametrize(
+    ("line", "variables", "project"),
+    [
+        ("uv sync", {"UV_PROJECT": "sub"}, "sub"),
+        ("uv sync", {"UV_WORKING_DIR": "sub"}, "sub"),
+        ("env UV_PROJECT=sub uv sync", {"UV_PROJECT": "other"}, "sub"),
+        ("uv sync --directory sub --project app", {}, "sub/app"),
+        ("uv --project other sync --project sub", {}, "sub"),
+        ("uv run tool.py --project other", {}, "."),
+        ("sh -c 'pip install uv && uvx uv sync --project sub'", {}, "sub"),
+        ("poetry -C sub install", {"UV_PROJECT": "other"}, "sub"),
+        ("make --directory sub", {}, "sub"),
+    ],
+)
+def test_the_folder_of_the_project(
+    tmp_path: Path, line: str, variables: dict[str, str], project: str
+) -> None:
+    assert command_line(shlex.split(line), tmp_path, variables).project == tmp_path / project

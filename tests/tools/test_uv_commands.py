@@ -14,13 +14,19 @@ from tests.lib.programs import require
 from tests.lib.wheels import wheel
 
 from dpip.tools import command_line, user_agent
-from dpip.tools.uv_commands import OPTIONS_WITH_VALUES, SUBCOMMANDS, parse
+from dpip.tools.calls import calls_in
+from dpip.tools.uv_commands import GROUPS, SUBCOMMANDS
+from dpip.tools.uv_options import options_of
 
 
-@pytest.fixture(scope="module")
-def completions() -> list[tuple[str, str]]:
+@pytest.fixture(scope="module", params=["uv", "old-uv"])
+def completions(request: pytest.FixtureRequest) -> list[tuple[str, str]]:
     """Each subcommand with a line of its completions. Unlike the help, they have hidden ones."""
-    argv = [str(require("uv")), "generate-shell-completion", "fish"]
+    argv = [
+        str(require(request.param, f"{request.param}/bin/uv")),
+        "generate-shell-completion",
+        "fish",
+    ]
     script = subprocess.run(argv, capture_output=True, text=True, check=True).stdout
     pairs = []
     for condition, rest in re.findall(r'(?m)^complete -c uv -n "([^"]*)" (.*)', script):
@@ -43,19 +49,38 @@ def test_each_subcommand_of_the_real_uv_has_a_known_effect(
     groups = {name.rpartition(" ")[0] for name in listed}
     assert {"sync", "pip compile", "tool uvx"} <= listed
     assert listed - groups - SUBCOMMANDS.keys() == set()
+    assert groups - {""} <= GROUPS
 
 
 @pytest.mark.process
-def test_each_option_with_a_value_is_known(completions: list[tuple[str, str]]) -> None:
-    real = {
-        f"{'-' if kind == 's' else '--'}{name}"
-        for subcommand, line in completions
-        if subcommand in {"", "run", "tool run", "tool uvx"}
-        and re.search(r"(?:' |^-l \S+ )-r\b", line)
-        for kind, name in re.findall(r"-([sl]) (\S+)", line.partition(" -d ")[0])
-    }
-    assert {"--with", "-w", "--directory"} <= real
-    assert real - OPTIONS_WITH_VALUES == set()
+def test_each_option_of_the_real_uv_is_in_the_table(completions: list[tuple[str, str]]) -> None:
+    compared = set()
+    for subcommand, line in completions:
+        names = re.findall(r"(?:^| )-([sl]) (\S+)", line.partition(" -d ")[0])
+        spellings = [f"-{name}" if kind == "s" else f"--{name}" for kind, name in names]
+        takes_value = bool(re.search(r"(?:' |^(?:-[sl] \S+ )+)-r\b", line))
+        table = options_of(subcommand)
+        for spelling in spellings:
+            assert table.names.get(spelling) == spellings[-1][2:], subcommand
+            assert (spelling in table.with_value) == takes_value, (subcommand, spelling)
+        compared.update(spellings)
+    assert {"--with", "-w", "--directory", "--frozen"} <= compared
+
+
+@pytest.mark.process
+def test_each_alias_in_the_table_is_that_option_in_the_real_uv() -> None:
+    # The completions lack them. But uv names the option if it complains about its value.
+    table = options_of("")
+    for alias, name in table.names.items():
+        if alias.startswith("--") and alias != f"--{name}":
+            word = alias if alias in table.with_value else f"{alias}=x"
+            errors = (
+                subprocess.run(
+                    [require("uv"), *each.split(), word], capture_output=True, check=False
+                ).stderr
+                for each in ("pip install", "pip compile", "add", "tree")
+            )
+            assert any(re.search(f"for '--{name}[ ']", error.decode()) for error in errors), alias
 
 
 @pytest.mark.process
@@ -90,7 +115,7 @@ def test_a_user_agent_says_whether_urls_are_written(tmp_path: Path, command: str
     texts = (path.read_bytes() for path in project.rglob("*") if path.is_file())
     has_urls = any(index.origin.encode() in text for text in texts)
     assert (agent.only_installs, agent.locks_all_files) == (not has_urls, has_urls)
-    assert SUBCOMMANDS[parse(argv).subcommand].writes_urls == has_urls
+    assert SUBCOMMANDS[calls_in(argv)[0].subcommand].writes_urls == has_urls
 
 
 @pytest.mark.parametrize("subcommand", ['"tomorrow"', '"pip","lock"', '"tool","lock"', ""])
@@ -108,13 +133,14 @@ def test_an_unknown_subcommand_may_write_a_lock_file(subcommand: str) -> None:
         ("python -m uv pip --project tool compile a.in", "pip compile", ""),
         ("uv run --with lamp -p 3.12 --no-project job.py sync", "run", "job.py"),
         ("/bin/uvx --from lamp light --with x", "uvx", "light"),
-        ("uv --option-of-tomorrow value sync", "", ""),
+        ("uv --option-of-tomorrow value sync", "sync", ""),
+        ("uv tomorrow sync", "", ""),
         ("uv", "", ""),
     ],
 )
 def test_a_command_line_is_taken_apart(command: str, subcommand: str, target: str) -> None:
-    call = parse(command.split())
-    assert (call.subcommand, call.target) == (subcommand, target)
+    call = calls_in(command.split())[0]
+    assert (call.subcommand, "".join(call.started[:1])) == (subcommand, target)
 
 
 @pytest.mark.parametrize(

@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import os
-import re
 import sys
-from itertools import takewhile
 from typing import TYPE_CHECKING
 
 from dpip import __version__, settings
 from dpip.base import debug_log
+from dpip.base.pip.option_table import options_of_installs
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -20,13 +19,8 @@ DEBUG = 2
 
 def verbosity_in(argv: Sequence[str]) -> int:
     """Return the number of `-v` less that of `-q` in arguments that are written as for pip."""
-    verbosity = 0
-    for argument in takewhile(lambda each: each != "--", argv):
-        letters = {"--verbose": "-v", "--quiet": "-q"}.get(argument, argument)
-        # These are pip's short options without a value, which can be joined, as in `-Uvv`.
-        if re.fullmatch(r"-[UIqv]+", letters):
-            verbosity += letters.count("v") - letters.count("q")
-    return verbosity
+    names = [argument.name for argument in options_of_installs().parse(argv)]
+    return names.count("verbose") - names.count("quiet")
 
 
 def start_debug_log(verbosity: int, *, is_for_program: bool = False) -> None:

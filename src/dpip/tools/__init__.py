@@ -15,17 +15,20 @@ To add a tool, write a subclass of `Tool` (`model.py`), and list it in `TOOLS` (
 defaults are those of a program of which nothing is known, so they are on the safe side.
 
 - A tool that asks indexes itself needs `name`, `manual`, `programs` and `agents`. If it has a lock
-  file, it also needs `lock_name` and `project_file`. `pixi.py` is an example.
+  file, it also needs `lock_name` and `project_file`. `pixi.py` is an example. The options that dpip
+  reads of it are a row in `calls.py`.
 - One that only starts pip or uv is treated like any script, and has no `programs` (`hatch.py`).
 
 The rest of dpip uses the names in `__all__`, and these modules. An import contract in
 import-contracts.toml keeps all others private.
 
+    calls                           the parsed command line: each program with its options
     files                           TOML files that may be missing or invalid
     pip, uv, poetry, pdm, pipenv    for code that exists for one tool, such as a reader of its files
     pip_tools                       where pip-tools looks for its settings
     pip_cache                       the downloads in pip's cache
     pip_versions                    the versions of pip whose behaviour differs
+    uv_folders                      the folders in which uv works and looks for its project
     uv_settings                     the configuration that uv uses
     uv_pythons                      the names of the archives from which uv installs Python
 
@@ -46,9 +49,8 @@ from dpip.tools.lookup import (
     tool_of_project,
     user_agent,
 )
-from dpip.tools.model import CommandLine, IndexChoice, NamedIndex, Tool, UserAgent, option_values
+from dpip.tools.model import CommandLine, IndexChoice, NamedIndex, Tool, UserAgent
 from dpip.tools.programs import environment_managers_in, may_reuse_tox_environments, only_prints
-from dpip.tools.shell import commands_in_scripts, possible_arguments
 
 __all__ = [
     "TOOLS",
@@ -58,7 +60,6 @@ __all__ = [
     "Tool",
     "UserAgent",
     "command_line",
-    "commands_in_scripts",
     "environment_managers_in",
     "format_of",
     "is_lock",
@@ -66,9 +67,7 @@ __all__ = [
     "may_reuse_tox_environments",
     "named_packages",
     "only_prints",
-    "option_values",
     "package_tool",
-    "possible_arguments",
     "tool_of_file",
     "tool_of_lock",
     "tool_of_project",

@@ -17,7 +17,7 @@ from dpip.tools.pip_tools import PIP_COMPILE, PIP_SYNC
 from dpip.tools.pipenv import PIPENV
 from dpip.tools.pixi import PIXI
 from dpip.tools.poetry import POETRY
-from dpip.tools.programs import only_installs_hooks, program_of
+from dpip.tools.programs import only_installs_hooks, program_at
 from dpip.tools.uv import UV
 
 if TYPE_CHECKING:
@@ -33,7 +33,7 @@ _BY_AGENT = {agent: tool for tool in TOOLS for agent in tool.agents}
 
 def package_tool(argv: Sequence[str]) -> Tool:
     """Return the tool that a command line starts. For other programs, `is_known` is false."""
-    return _BY_PROGRAM.get(program_of(argv), _UNKNOWN)
+    return _BY_PROGRAM.get(program_at(argv)[0], _UNKNOWN)
 
 
 def command_line(argv: Sequence[str], folder: Path, environ: Mapping[str, str]) -> CommandLine:
@@ -47,9 +47,11 @@ def lock_files_of(command: CommandLine) -> list[Path] | None:
         return command.tool.lock_files(command)
     if only_installs_hooks(command.argv):
         return []
-    # As in `timeout 60 pip install six`. Such a program may also change the folder.
-    inner = (command_line(command.argv[at:], command.folder, command.environ) for at in (1, 2))
-    return [] if any(each.tool.lock_files(each) == [] for each in inner) else None
+    # As in `timeout 60 pip install six`. The command may also change the folder.
+    call = command.call
+    inner = command_line(call.argv, command.folder, command.environ)
+    is_only_call = call.is_certain and call.is_alone
+    return [] if is_only_call and inner.tool.lock_files(inner) == [] else None
 
 
 @lru_cache(64)

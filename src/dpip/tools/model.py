@@ -3,22 +3,20 @@
 from __future__ import annotations
 
 import os
-import re
 from enum import Enum, auto
-from itertools import pairwise
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from dpip.tools.calls import PIP_PROGRAMS, UV_PROGRAMS, Call, calls_in, calls_of, possible_values
 from dpip.tools.files import nearest
-from dpip.tools.shell import possible_arguments
+from dpip.tools.uv_commands import RUN_A_PROGRAM, group_of
+from dpip.tools.uv_folders import project_of
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping, Sequence
 
     from dpip.base.invitation import Invitation
     from dpip.tools.files import Table
-
-_PROJECT = re.compile(r"\0--(?:project|directory)[=\0]([^\0]{1,255})")
 
 
 class IndexChoice(Enum):
@@ -57,7 +55,7 @@ class Tool:
     # -- Its commands
 
     programs: tuple[str, ...] = ()
-    """The names of its programs and modules, as `program_of` returns them."""
+    """The names of its programs and modules, as `program_at` returns them."""
     variables: Mapping[str, str] = {}
     """What dpip adds to its environment."""
     timeout_variables: tuple[str, ...] = ()
@@ -282,7 +280,8 @@ class UserAgent(NamedTuple):
 class CommandLine:
     """A command line, with the folder and the variables with which it is about to run.
 
-    `tool` is the one that it starts; `command_line` finds that.
+    `tool` is the one that it begins with; `command_line` finds that. Read its `calls`, and not the
+    words in `argv`: `calls.py` says which of them to rely on.
     """
 
     def __init__(
@@ -292,7 +291,11 @@ class CommandLine:
         self.folder = folder
         self.environ = environ
         self.tool = tool
-        self.project = project_folder(argv, folder)
+        self.calls = calls_in(argv)
+        self.call = self.calls[0] if self.calls else Call()
+        """The first call, which is that of `tool` if that is known."""
+        self.project = self._project_folder()
+        """The folder where it looks for its project."""
 
     @property
     def uses_project(self) -> bool:
@@ -300,36 +303,44 @@ class CommandLine:
         # A program such as make may run `uv sync`.
         return self.tool.uses_project(self) or not self.tool.is_known
 
-    def values(self, *options: str) -> list[str]:
-        """Return the values of options, see `option_values`."""
-        return [*option_values(self.argv, *options)]
+    def calls_of(self, *tools: Tool) -> list[Call]:
+        """Return the calls of some tools, including those that are not certain."""
+        return calls_of(self.argv, [program for tool in tools for program in tool.programs])
 
-    def begins_with(self, *programs: str) -> bool:
-        """Return whether a program is among its first arguments, as in `timeout 60 pdm sync`."""
-        return any(Path(arg).stem in programs for arg in self.argv[:3])
+    def certain_calls(self, *tools: Tool) -> list[Call]:
+        """Return the only calls that may grant something to these tools."""
+        return [call for call in self.calls_of(*tools) if call.is_certain]
+
+    def possible_values(self, tool: Tool, *names: str) -> list[str]:
+        """Return all values that a tool may get for the options with these long names."""
+        return possible_values(self.argv, tool.programs, *names)
 
     @property
     def runs_other_programs(self) -> bool:
         """Whether it may run any program, as a script, `uv run` and `poetry shell` do."""
-        if "run" in self.argv or "shell" in self.argv:
+        call = self.call
+        if not self.tool.is_known or call.subcommand in RUN_A_PROGRAM:
             return True
-        return self.begins_with("uvx") or not self.tool.is_known
+        return not call.is_explained and not {"run", "shell"}.isdisjoint(call.argv)
 
     def may_start(self, tool: Tool) -> bool:
         """Return whether it is a command of a tool, or may run that, as any script can."""
         return self.runs_other_programs or self.tool is tool
 
-
-def option_values(command: Sequence[str], *options: str) -> Iterator[str]:
-    """Yield the values of options in a command. An argument may be a command too, for `sh -c`."""
-    for argv in possible_arguments(command):
-        for arg, following in pairwise((*argv, "")):
-            name, equals, value = arg.partition("=")
-            if name in options and (value := value if equals else following):
-                yield value
-
-
-def project_folder(command: Sequence[str], folder: Path) -> Path:
-    """Return the folder where a command looks for its project."""
-    named = _PROJECT.search("\0".join(command))
-    return Path(os.path.normpath(folder / named[1])) if named else folder
+    def _project_folder(self) -> Path:
+        # pip and uvx have no project, but may come before a tool that has one.
+        with_projects = (
+            call
+            for call in self.calls
+            if call.program not in {*PIP_PROGRAMS, "pipx"}
+            and group_of(call.subcommand) not in {"", "tool"}
+        )
+        call = next(with_projects, self.call)
+        if call.program in UV_PROGRAMS:
+            return project_of(call, self.folder, self.environ)
+        if call.subcommand:
+            named = [call.value("directory"), call.value("project")]
+        else:
+            # As in `make --directory app`.
+            named = possible_values(self.argv, UV_PROGRAMS, "directory", "project")[:1]
+        return Path(os.path.normpath(self.folder.joinpath(*named)))

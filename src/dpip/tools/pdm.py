@@ -58,7 +58,7 @@ class _Pdm(Tool):
         return UserAgent(self, locks_all_files=header.startswith("pdm/"))
 
     def lock_files(self, command: CommandLine) -> list[Path] | None:
-        if "sync" in command.argv:
+        if command.call.subcommand == "sync":
             return []
         if named_locks(command) or command.environ.get("PDM_LOCKFILE"):
             return None
@@ -78,7 +78,7 @@ class _Pdm(Tool):
         yield from _configuration_files(command.project, command.environ)
 
     def has_own_certificates(self, command: CommandLine) -> bool:
-        if not command.begins_with(self.name):
+        if not command.calls_of(self):
             return False
         sources = pdm_sources(command.folder, command.environ)
         return any({"client_cert", "ca_certs"} & source.keys() for source in sources)
@@ -115,7 +115,7 @@ PDM = _Pdm()
 
 def named_locks(command: CommandLine) -> list[str]:
     """Return the paths that a command gives to pdm in the place of pdm.lock."""
-    return command.values("-L", "--lockfile")
+    return command.possible_values(PDM, "lockfile")
 
 
 def pdm_documents(folder: Path, environ: Mapping[str, str]) -> list[Table]:

@@ -3,21 +3,27 @@
 from __future__ import annotations
 
 import re
-from itertools import pairwise
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.tools import pip_versions
-from dpip.tools.model import CommandLine, Tool, UserAgent, option_values
+from dpip.tools.calls import PIP_PROGRAMS, calls_in, calls_of
+from dpip.tools.model import CommandLine, Tool, UserAgent
+from dpip.tools.uv_commands import group_of
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Mapping, Sequence
+    from collections.abc import Iterator, Mapping, Sequence
 
 LOCKING_MARK = "pipenv"
 """In the User-Agent of a pip that works for a tool with a lock file."""
 _OWN_AGENT = r"pip/(\d{1,4})\.(\d{1,4})\S* \{"
 """The User-Agent of pip itself. Other clients that call themselves pip add no JSON."""
+_PIP_TOOLS = ("pip-compile", "pip-sync", "piptools")
+_ASKING_AS_PIP = (*PIP_PROGRAMS, *_PIP_TOOLS, "pex")
+"""The programs that have pip's User-Agent, and pass options such as `--trusted-host` on to it."""
 
+PIP_FILE_OPTIONS = ("requirement", "constraint", "build-constraint", "requirements-from-script")
+PIP_FILE_VARIABLES = ("PIP_REQUIREMENT", "PIP_CONSTRAINT", "PIP_BUILD_CONSTRAINT")
 REFRESH_ALL = {"PIP_REFRESH_PACKAGE": ":all:"}
 """The variable with which pip has each page confirmed, as it always did before 26.3."""
 
@@ -26,7 +32,7 @@ class _Pip(Tool):
     name = "pip"
     manual = "https://pip.pypa.io/en/stable/topics/configuration/"
 
-    programs = ("pip", "__pip-runner__", "get-pip")
+    programs = PIP_PROGRAMS
     timeout_variables = ("PIP_TIMEOUT", "PIP_DEFAULT_TIMEOUT")
     index_variables = ("PIP_INDEX_URL", "PIP_EXTRA_INDEX_URL")
     is_set_up = True
@@ -60,43 +66,39 @@ class _Pip(Tool):
         )
 
     def lock_files(self, command: CommandLine) -> list[Path] | None:
-        has_report = any(arg.startswith("--report") for arg in command.argv)
-        return None if has_report or {"install", "download"}.isdisjoint(command.argv) else []
+        call = command.call
+        only_installs = call.subcommand in {"install", "download"} and not call.may_have("report")
+        return [] if only_installs else None
 
     def trusted_hosts(self, command: CommandLine) -> list[str]:
-        return command.values("--trusted-host")
+        calls = [call for call in calls_of(command.argv, _ASKING_AS_PIP) if call.is_certain]
+        return [host for call in calls for host in call.values("trusted-host")]
 
     def client_certificate(self, command: CommandLine) -> str:
-        return next(iter(command.values("--client-cert")), "")
+        calls = [call for call in calls_of(command.argv, _ASKING_AS_PIP) if call.is_certain]
+        return next(filter(None, (call.value("client-cert") for call in calls)), "")
 
     def has_own_certificates(self, command: CommandLine) -> bool:
-        return bool(command.values("--cert"))
+        # The node shows only the one client certificate above. A pip with another needs its own.
+        calls = calls_of(command.argv, _ASKING_AS_PIP)
+        shown = {"", self.client_certificate(command)}
+        has_other = any(call.value("client-cert") not in shown for call in calls)
+        # `uv pip` has `--cert` too.
+        return has_other or any(call.has("cert") for call in command.calls)
 
 
 PIP = _Pip()
 
 
-def target_folders(argv: Sequence[str]) -> list[str]:
-    """Return the values of `--target` in a command line, however the option is written.
-
-    >>> target_folders(["pip", "install", "-Ut", "libs", "-tvendor", "--target=site"])
-    ['site', 'libs', 'vendor']
-    """
-    folders = list(option_values(argv, "--target", "-t"))
-    for arg, following in pairwise((*argv, "")):
-        # The letter may follow those of flags, and may have its value attached.
-        if match := re.fullmatch(r"-[IqUv]*t(.*)", arg):
-            folders.append(match[1] or following)
-    return list(dict.fromkeys(filter(None, folders)))
-
-
-def is_cache_off(arguments: Collection[str] = (), names: Collection[str] = ()) -> bool:
-    """Return whether pip's cache is turned off by an argument or by a setting.
-
-    `names` are those of the settings or parsed options that are present. Their values do not
-    matter: pip turns its cache off even for `no-cache-dir = no`.
-    """
-    return "--no-cache-dir" in arguments or "--no-cache" in arguments or "no-cache-dir" in names
+def files_read_by_pip(command: CommandLine) -> Iterator[str]:
+    """Yield the requirements files that pip certainly reads, also if it works for another tool."""
+    for call in calls_of(command.argv, _ASKING_AS_PIP):
+        if call.is_certain:
+            yield from call.values(*PIP_FILE_OPTIONS)
+            if call.program in _PIP_TOOLS:
+                yield from call.operands
+    for variable in PIP_FILE_VARIABLES:
+        yield from command.environ.get(variable, "").split()
 
 
 def without_cert_option(argv: Sequence[str]) -> tuple[list[str], dict[str, str]]:
@@ -106,23 +108,16 @@ def without_cert_option(argv: Sequence[str]) -> tuple[list[str], dict[str, str]]
     can be replaced by one that has both. Other commands are returned as they are.
     https://pip.pypa.io/en/latest/topics/https-certificates/
     """
-    first = [Path(arg).stem for arg in argv[:3]]
-    # `uv pip` reads no PIP_CERT.
-    if {"pip", "pip3"}.isdisjoint(first) or first[0] == "uv":
+    calls = calls_in(argv)
+    call = next((each for each in calls if each.program in PIP_PROGRAMS), None)
+    # The variable counts for all tools, and uv must not get it from the pip that it runs.
+    if call is None or not call.is_certain or calls[0].program == "uv":
         return [*argv], {}
-    arguments, variables, rest = [], {}, iter(argv)
-    for arg in rest:
-        name, equals, value = arg.partition("=")
-        if name == "--cert" and (value := value if equals else next(rest, "")):
-            variables["PIP_CERT"] = value
-        else:
-            arguments.append(arg)
-    return arguments, variables
-
-
-def is_run_as_module(argv: Sequence[str]) -> bool:
-    """Return whether a command is `python -m pip`, as dpip's own commands start it."""
-    return tuple(argv[1:3]) == ("-m", "pip")
+    start = len(argv) - len(call.argv)
+    # In a script, the words are not those of the command line.
+    if not call.value("cert") or tuple(argv[start:]) != call.argv:
+        return [*argv], {}
+    return [*argv[:start], *call.argv_without("cert")], {"PIP_CERT": call.value("cert")}
 
 
 def may_use_own_pip(program: str) -> bool:
@@ -131,7 +126,8 @@ def may_use_own_pip(program: str) -> bool:
     return re.fullmatch(r"(?:python|pip)[\d.]*|pip-\w+", name) is not None
 
 
-def pythons_in_variables(arguments: Sequence[str], environ: Mapping[str, str]) -> list[str]:
-    """Return what stands for `--python` if these arguments are for pip or for `uv pip`."""
-    names = ("UV_PYTHON", "PIP_PYTHON") if "pip" in arguments else ()
-    return [environ.get(name, "") for name in names]
+def pythons_in_variables(argv: Sequence[str], environ: Mapping[str, str]) -> list[str]:
+    """Return what stands for `--python` if a command line starts pip or `uv pip`."""
+    calls = calls_in(argv)
+    has_pip = any(x.program in PIP_PROGRAMS or group_of(x.subcommand) == "pip" for x in calls)
+    return [environ.get(name, "") for name in ("UV_PYTHON", "PIP_PYTHON") if has_pip]

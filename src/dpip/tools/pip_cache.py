@@ -16,6 +16,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import quote, unquote
 
+from dpip.tools.calls import PIP_PROGRAMS, possible_values
+
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
 
@@ -64,7 +66,8 @@ def built_wheels(command: CommandLine, configured: str | None) -> Iterator[Path]
 
 def _possible_folders(command: CommandLine, configured: str | None) -> list[Path]:
     environ = command.environ
-    named = [*command.values("--cache-dir"), environ.get("PIP_CACHE_DIR"), configured]
+    in_options = possible_values(command.argv, PIP_PROGRAMS, "cache-dir")
+    named = [*in_options, environ.get("PIP_CACHE_DIR"), configured]
     # A program such as tox passes only some variables on, so the usual places count as well.
     folders = (
         command.folder / os.path.expanduser(name)  # noqa: PTH111 - this raises nothing

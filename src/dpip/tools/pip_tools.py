@@ -6,9 +6,9 @@ import os
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from dpip.tools.calls import possible_words
 from dpip.tools.files import PROJECT_FILE, read_toml, table
 from dpip.tools.model import CommandLine, Tool
-from dpip.tools.shell import possible_arguments
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
@@ -28,9 +28,8 @@ class _PipTools(Tool):
 
     def settings_files(self, command: CommandLine) -> Iterator[Path]:
         # Any argument may be an input file.
-        words = {word for arguments in possible_arguments(command.argv) for word in arguments}
-        yield from usual_settings_files(command.folder, sorted(words))
-        yield from (command.folder / path for path in command.values("--config"))
+        yield from usual_settings_files(command.folder, sorted(possible_words(command.argv)))
+        yield from (command.folder / path for path in command.possible_values(self, "config"))
 
     def pip_arguments(self, command: CommandLine) -> Iterator[tuple[Path, str]]:
         for path in self.settings_files(command):

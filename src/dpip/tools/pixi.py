@@ -10,6 +10,7 @@ import os
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from dpip.tools.calls import possible_options
 from dpip.tools.files import PROJECT_FILE, Table, array, read_toml, table
 from dpip.tools.model import CommandLine, NamedIndex, Tool
 
@@ -74,9 +75,11 @@ class _Pixi(Tool):
 
     def _searched_folders(self, command: CommandLine) -> list[Path]:
         """Return the folders in which pixi looks for its manifest, the nearest one first."""
-        options = ("--manifest-path", "-m") if command.tool is self else ("--manifest-path",)
-        # The option may be another program's, as in `pixi run python -m pytest`.
-        named = (command.folder / name for name in command.values(*options))
+        # `-m` counts only in its own calls: in `pixi run python -m pytest`, it is Python's.
+        names = [call.value("manifest-path") for call in command.calls_of(self)]
+        options = possible_options(command.argv, self.programs)
+        names += [each.value for each in options if each.spelling == "--manifest-path"]
+        named = (command.folder / name for name in names if name)
         start = Path(os.path.normpath(next(filter(os.path.exists, named), command.folder)))
         return [start, *start.parents]
 

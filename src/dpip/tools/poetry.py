@@ -50,7 +50,7 @@ class _Poetry(Tool):
     def has_own_certificates(self, command: CommandLine) -> bool:
         if any(name.startswith("POETRY_CERTIFICATES_") for name in command.environ):
             return True
-        return command.begins_with(self.name) and bool(
+        return bool(command.calls_of(self)) and bool(
             table(read_toml(poetry_folder(command.environ) / "auth.toml"), "certificates")
         )
 

@@ -7,6 +7,8 @@ from itertools import dropwhile, pairwise, takewhile
 from pathlib import PurePath
 from typing import TYPE_CHECKING
 
+from dpip.tools.shell import split_script
+
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
@@ -24,7 +26,7 @@ def environment_managers_in(argv: Sequence[str]) -> set[str]:
     """
     # In `pip install tox` and `uv run --with tox pytest`, it is not run.
     words = takewhile(
-        lambda word: word not in {"install", "add", "download", "wheel"}, _words(" ".join(argv))
+        lambda word: word not in {"install", "add", "download", "wheel"}, _words(argv)
     )
     return {"tox", "nox", "hatch", "pre-commit"}.intersection(map(_name_in, words))
 
@@ -59,45 +61,49 @@ def only_installs_hooks(argv: Sequence[str]) -> bool:
 
 def _runs_of(program: str, argv: Sequence[str]) -> Iterator[list[str]]:
     """Yield the arguments of each run of a program, without those that it only passes on."""
-    for command in re.split(r"[;&|\n]", " ".join(argv)):
-        if program in environment_managers_in([command]):
-            words = dropwhile(lambda word: _name_in(word) != program, _words(command))
+    for command in split_script(" ".join(argv)):
+        if program in environment_managers_in(command.words):
+            words = dropwhile(lambda word: _name_in(word) != program, _words(command.words))
             yield list(takewhile(lambda word: word != "--", words))
 
 
-def _words(command: str) -> list[str]:
-    return re.sub(r"--with[ =]\S+", "", command).split()
+def _words(argv: Sequence[str]) -> list[str]:
+    return re.sub(r"--with[ =]\S+", "", " ".join(argv)).split()
 
 
 def _name_in(word: str) -> str:
     return re.split(r"@|\.exe$", PurePath(word).name)[0].replace("_", "-")
 
 
-def program_of(command: Sequence[str]) -> str:
-    """Return a name such as "pip" for `pip3.12`, or for `python -m pip`; "" if there is none."""
-    arguments = iter(command)
-    path = PurePath(next(arguments, ""))
-    if _PYTHON.search(path.name) or any(PurePath(arg).name in _STARTERS for arg in command[1:2]):
-        path = PurePath(_script(arguments))
+def program_at(argv: Sequence[str], at: int = 0) -> tuple[str, int]:
+    """Return the program of the command `argv[at:]`, and the position of its first argument.
+
+    The name is "pip" for `pip3.12` and for `python -m pip`, and "" if there is none.
+    """
+    path, end = PurePath("".join(argv[at : at + 1])), at + 1
+    if _PYTHON.search(path.name) or PurePath("".join(argv[end : end + 1])).name in _STARTERS:
+        script, end = _script(argv, end)
+        path = PurePath(script)
     # pip and pipenv start files of their own packages.
     name = path.parent.name if path.name in {"__main__.py", "resolver.py"} else path.name
     # Nix has `.pip-wrapped`, and conda on Windows `pip-script.py`.
     name = re.sub(r"^\.|-wrapped$|(?:-script)?\.(?:exe|pyz?)$", "", name)
     # Besides `pip3.12`, Fedora and FreeBSD have `pip-3.12`, and users of pipx `poetry@1.8`.
-    return re.sub(r"[-@]?\d[\d.]*$", "", name)
+    return re.sub(r"[-@]?\d[\d.]*$", "", name), end
 
 
-def _script(arguments: Iterator[str]) -> str:
-    """Return the script or the package that Python runs with these arguments."""
-    for arg in arguments:
+def _script(argv: Sequence[str], at: int) -> tuple[str, int]:
+    """Return what Python runs with the arguments `argv[at:]`, and the position after that."""
+    while at < len(argv):
+        arg, at = argv[at], at + 1
         if re.fullmatch(r"-[bBdEiIOPqRsSuvx]*[WX]|--check-hash-based-pycs", arg):
-            next(arguments, "")
+            at += 1
         elif match := re.fullmatch(r"-[bBdEiIOPqRsSuvx]*([cm])(.*)", arg, re.DOTALL):
-            value = match[2] or next(arguments, "")
+            value, end = (match[2], at) if match[2] else ("".join(argv[at : at + 1]), at + 1)
             if match[1] == "m":
-                return value.partition(".")[0]
-            return "pip" if re.search(_IMPORT_OF_PIP, value) else ""
+                return value.partition(".")[0], end
+            return "pip" if re.search(_IMPORT_OF_PIP, value) else "", end
         elif not arg.startswith("-") and PurePath(arg).name != "safe_path.py":
             # That script takes `-m` and `-c`, as Python does.
-            return arg
-    return ""
+            return arg, at
+    return "", at

@@ -1,4 +1,4 @@
-"""uv. `uv_commands.py` has its subcommands, and `uv_settings.py` its configuration."""
+"""uv. The modules `uv_*.py` have its subcommands, options, folders and settings."""
 
 from __future__ import annotations
 
@@ -8,17 +8,12 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
 
+from dpip.tools.calls import UV_PROGRAMS
 from dpip.tools.files import PROJECT_FILE, Table, rows, table
 from dpip.tools.model import CommandLine, IndexChoice, Tool, UserAgent
-from dpip.tools.uv_commands import SUBCOMMANDS, UNKNOWN, advice_for, parse
-from dpip.tools.uv_settings import (
-    PROGRAMS,
-    possible_folders,
-    project_of,
-    readings,
-    settings_of_uv,
-    workspace_root,
-)
+from dpip.tools.uv_commands import SUBCOMMANDS, UNKNOWN, advice_for, group_of
+from dpip.tools.uv_folders import possible_folders, project_of
+from dpip.tools.uv_settings import readings, settings_of_uv, workspace_root
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping
@@ -34,7 +29,7 @@ class _Uv(Tool):
     name = "uv"
     manual = "https://docs.astral.sh/uv/concepts/indexes/"
 
-    programs = PROGRAMS
+    programs = UV_PROGRAMS
     timeout_variables = ("UV_HTTP_TIMEOUT",)
     index_variables = ("UV_INDEX", "UV_INDEX_URL", "UV_EXTRA_INDEX_URL", "UV_DEFAULT_INDEX")
     is_set_up = True
@@ -80,26 +75,30 @@ class _Uv(Tool):
         )
 
     def uses_project(self, command: CommandLine) -> bool:
-        # After an option of a newer uv, the subcommand is not known. A stranger's lock file must
-        # not choose the files for `uv pip install` then.
-        group = parse(command.argv).group
-        return {"pip", "tool"}.isdisjoint([group] if group else command.argv)
+        # The subcommand of a newer uv may not be known. A stranger's lock file must not choose the
+        # files for one of `uv pip` then.
+        group = group_of(command.call.subcommand)
+        return {"pip", "tool"}.isdisjoint([group] if group else command.call.operands)
 
     def lock_files(self, command: CommandLine) -> list[Path] | None:
-        call = parse(command.argv)
-        if not call.subcommand:
+        call, project = command.call, command.project
+        if not call.is_certain:
             return None
         if not SUBCOMMANDS[call.subcommand].writes_urls:
             return []
-        project = project_of(call, command.folder, command.environ)
         if call.subcommand in {"pip compile", "export"}:
             # Of their formats, only requirements.txt is known to have no URLs.
             settings = settings_of_uv(command.argv, command.folder, command.environ)
-            chosen = " ".join((*call.arguments, str(settings.value("pip", "output-file"))))
-            if re.search(r"pylock|--format[= ](?!requirements)", chosen):
+            outputs = (call.value("output-file"), str(settings.value("pip", "output-file")))
+            has_other_format = call.value("format") not in {
+                "",
+                "requirements.txt",
+                "requirements-txt",
+            }
+            if has_other_format or any("pylock" in name for name in outputs):
                 return None
         # A script has a lock file only if somebody has asked for one.
-        scripts = dict.fromkeys((call.target, *command.values("--script")))
+        scripts = dict.fromkeys((*call.started[:1], *call.values("script")))
         bases = possible_folders(command.argv, command.folder, command.environ)
         paths = [base / f"{script}.lock" for base in bases for script in scripts if script]
         return [*paths, (workspace_root(project) or project) / self.lock_name]
@@ -108,10 +107,16 @@ class _Uv(Tool):
         return bool(row.get("explicit")), bool(row.get("default"))
 
     def trusted_hosts(self, command: CommandLine) -> list[str]:
-        named = command.values("--trusted-host") + command.values("--allow-insecure-host")
+        calls = command.certain_calls(self)
+        named = [host for call in calls for host in call.values("allow-insecure-host")]
         named += command.environ.get("UV_INSECURE_HOST", "").split()
         settings = settings_of_uv(command.argv, command.folder, command.environ)
-        return [*_hosts([*named, *map(str, settings.joined("allow-insecure-host"))])]
+        in_files = settings.joined("allow-insecure-host")
+        if not all(call.is_certain for call in command.calls_of(self)):
+            # A word that only looks like `--config-file` must not add a file with hosts.
+            usual = settings_of_uv((), command.folder, command.environ)
+            in_files = [host for host in in_files if host in usual.joined("allow-insecure-host")]
+        return [*_hosts([*named, *map(str, in_files)])]
 
     def client_certificate(self, command: CommandLine) -> str:
         return command.environ.get("SSL_CLIENT_CERT", "")
@@ -119,8 +124,9 @@ class _Uv(Tool):
     def own_proxy(self, command: CommandLine, scripts: Mapping[Path, Table]) -> Path | str | None:
         if not command.may_start(self):
             return None
-        own = parse(command.argv).arguments if command.tool is self else ()
-        names = [arg.partition("=")[0] for arg in own if arg.startswith("--")]
+        # uv has no such option today, so the table does not know it.
+        calls = command.calls_of(self)
+        names = [option.spelling for call in calls for option in call.options if option.fault]
         names += [name for name, text in command.environ.items() if name.startswith("UV_") and text]
         if name := next(filter(_is_about_proxy, names), None):
             return name
@@ -135,17 +141,16 @@ class _Uv(Tool):
             yield from settings.files
         # Only its contents would tell whether a pyproject.toml has settings, or a workspace.
         starts = possible_folders(command.argv, command.folder, command.environ)
-        if command.tool is self:
-            starts.append(project_of(parse(command.argv), command.folder, command.environ))
+        starts += [project_of(x, command.folder, command.environ) for x in command.calls_of(self)]
         for start in starts:
             for folder in (start, *start.parents):
                 yield folder / PROJECT_FILE
 
     def environments(self, command: CommandLine) -> list[Path]:
-        if command.tool is not self:
-            return []
-        parts = (part for arg in command.argv for part in arg.split("=", 1))
-        return named_tools(parts, command.environ)
+        words: list[str] = []
+        for call in command.calls_of(self):
+            words += [*call.started, *(argument.value for argument in call.arguments)]
+        return named_tools(words, command.environ)
 
     def default_indexes(self, folder: Path, environ: Mapping[str, str]) -> list[Any]:
         named: list[Any] = [environ.get("UV_DEFAULT_INDEX", "").rpartition("=")[2]]
@@ -178,7 +183,7 @@ def fewer_downloads(command: CommandLine) -> dict[str, str]:
     uv reaches an index over one connection, with HTTP/2. Through the proxy it would open fifty, and
     the node as many to the index. Their handshakes take longer than the files of most projects.
     """
-    if command.tool is not UV or parse(command.argv).subcommand not in {"sync", "pip sync"}:
+    if command.tool is not UV or command.call.subcommand not in {"sync", "pip sync"}:
         return {}
     # To resolve, uv needs many small pages, and those do gain from more connections.
     if _DOWNLOADS in command.environ or not (command.project / UV.lock_name).exists():
@@ -203,7 +208,7 @@ def named_tools(arguments: Iterable[str], environ: Mapping[str, str]) -> list[Pa
 
 def mentions_uv(arguments: Iterable[str]) -> bool:
     """Return whether any of these arguments is uv or uvx."""
-    return any(Path(arg).stem in PROGRAMS for arg in arguments)
+    return any(Path(arg).stem in UV_PROGRAMS for arg in arguments)
 
 
 def mentions_uv_run(arguments: Iterable[str]) -> bool:

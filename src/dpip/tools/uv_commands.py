@@ -3,18 +3,13 @@
 uv names its subcommand in its User-Agent, but not its options. So a row holds for all options:
 `uv run script.py` writes no lock file, but the node cannot tell it from `uv run pytest`, which may.
 
-Tests compare both tables with the real uv. Until a new subcommand is listed, it has `UNKNOWN`.
+A test compares the table with the real uv. Until a new subcommand is listed, it has `UNKNOWN`.
 https://docs.astral.sh/uv/reference/cli/
 """
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, NamedTuple
-
-from dpip.tools.programs import program_of
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
+from typing import NamedTuple
 
 
 class Effect(NamedTuple):
@@ -59,23 +54,9 @@ SUBCOMMANDS = {
         _WRITES_NO_URLS,
     ),
 }
-
-OPTIONS_WITH_VALUES = frozenset(
-    """
-    --allow-insecure-host --build-constraints --cache-dir --color --config-file --config-setting
-    --config-settings-package --constraints --default-index --directory --env-file --exclude-newer
-    --exclude-newer-package --extra --extra-index-url --find-links --fork-strategy --from
-    --generate-shell-completion --group --index --index-strategy --index-url --keyring-provider
-    --link-mode --max-recursion-depth --no-binary-package --no-build-isolation-package
-    --no-build-package --no-editable-package --no-extra --no-group --no-sources-package --only-group
-    --overrides --package --prerelease --prerelease-package --preview-features --project --python
-    --python-fetch --python-platform --python-preference --refresh-package --reinstall-package
-    --resolution --tls-ca-store --torch-backend --upgrade-group --upgrade-package --variants-target
-    --with --with-editable --with-requirements -C -P -b -c -f -i -p -w
-    """.split()  # noqa: SIM905 - one string for each would take three times the lines
-)
-"""Those that may stand before a subcommand, or before the program of `uv run` and `uvx`."""
-_RUN_A_PROGRAM = frozenset({"run", "uvx", "tool uvx", "tool run"})
+GROUPS = frozenset({"auth", "cache", "pip", "python", "self", "tool", "workspace"})
+"""The first words of the subcommands that have two."""
+RUN_A_PROGRAM = frozenset({"run", "uvx", "tool uvx", "tool run"})
 
 
 def advice_for(subcommand: str) -> str:
@@ -93,44 +74,6 @@ def advice_for(subcommand: str) -> str:
     return f"the variable UV_INDEX=team={{index}}, or in a project with {for_project}"
 
 
-class UvCall(NamedTuple):
-    """A command line of uv, taken apart."""
-
-    subcommand: str
-    """A key of `SUBCOMMANDS`; empty if it is none of them."""
-    arguments: Sequence[str]
-    """Those that are for uv, and not for a program that it runs."""
-    target: str = ""
-    """The program or script that it runs."""
-
-    @property
-    def group(self) -> str:
-        """The first word of the subcommand, which is "tool" for `uvx` too."""
-        return "tool" if self.subcommand == "uvx" else self.subcommand.partition(" ")[0]
-
-
-def parse(argv: Sequence[str]) -> UvCall:
-    """Take apart a command line that starts uv or uvx, in any way that `program_of` knows."""
-    program = program_of(argv)
-    start = next(at for at in range(1, len(argv) + 1) if program_of(argv[:at]) == program)
-    arguments = argv[start:]
-    words = ["uvx"] if program == "uvx" else []
-    is_value = False
-    for at, arg in enumerate(arguments):
-        if is_value or arg.startswith("-"):
-            is_value = not is_value and _is_followed_by_value(arg)
-        elif " ".join(words) in _RUN_A_PROGRAM:
-            return UvCall(" ".join(words), arguments[:at], arg)
-        elif " ".join(words) not in SUBCOMMANDS:
-            words.append(arg)
-    subcommand = " ".join(words)
-    return UvCall(subcommand if subcommand in SUBCOMMANDS else "", arguments)
-
-
-def _is_followed_by_value(option: str) -> bool:
-    """Return whether the next argument is the value of an option, as after `--python` or `-qp`."""
-    if option.startswith("--"):
-        return option in OPTIONS_WITH_VALUES
-    # In a group of letters, the first one that takes a value takes the rest, as in `-Ppip`.
-    takes_value = [f"-{letter}" in OPTIONS_WITH_VALUES for letter in option[1:]]
-    return any(takes_value) and not any(takes_value[:-1])
+def group_of(subcommand: str) -> str:
+    """Return the first word of a subcommand, which is "tool" for `uvx` too."""
+    return "tool" if subcommand == "uvx" else subcommand.partition(" ")[0]

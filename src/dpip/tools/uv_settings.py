@@ -22,18 +22,21 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from dpip.base.system.places import uv_configuration, uv_configurations
+from dpip.tools.calls import UV_PROGRAMS, Call, calls_in, calls_of, possible_options
 from dpip.tools.files import PROJECT_FILE, Table, array, nearest, read_toml, rows, table
-from dpip.tools.model import option_values
-from dpip.tools.programs import program_of
-from dpip.tools.uv_commands import UvCall, parse
+from dpip.tools.uv_commands import group_of
+from dpip.tools.uv_folders import (
+    FOLDER_VARIABLES,
+    chosen_value,
+    possible_folders,
+    project_of,
+    working_folder,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
-PROGRAMS = ("uv", "uvx")
 _NAMES = ("uv.toml", PROJECT_FILE)
-_DIRECTORY = ("--directory", "UV_WORKING_DIR", "UV_WORKING_DIRECTORY")
-_PROJECT = ("--project", "UV_PROJECT")
 VARIABLES = {
     "UV_INDEX": "index",
     "UV_DEFAULT_INDEX": "index-url",
@@ -65,7 +68,7 @@ VARIABLES = {
 
 Those for the keys that end in "dependencies" name files, and not requirements."""
 FILE_VARIABLES = (
-    *_DIRECTORY[1:], *_PROJECT[1:], "UV_CONFIG_FILE", "UV_NO_CONFIG", "UV_NO_SYSTEM_CONFIG",
+    *FOLDER_VARIABLES, "UV_CONFIG_FILE", "UV_NO_CONFIG", "UV_NO_SYSTEM_CONFIG",
     "APPDATA", "PROGRAMDATA",
 )  # fmt: skip
 """The variables that decide which files uv reads, besides HOME and those of XDG."""
@@ -94,10 +97,9 @@ class UvSettings(NamedTuple):
 def settings_of_uv(argv: Sequence[str], folder: Path, environ: Mapping[str, str]) -> UvSettings:
     """Return the settings that uv has for a command line, in a working directory.
 
-    Without `argv`, they are those of `uv sync`. In the command line of another program, such as
-    `sh -c`, each option of uv counts as one for the uv that it starts.
+    They are those of its first call of uv. Without one, they are those of `uv sync`.
     """
-    return _settings(parse(argv) if _is_uv(argv) else UvCall("", argv), folder, environ)
+    return _settings(next(iter(calls_of(argv, UV_PROGRAMS)), Call()), folder, environ)
 
 
 def value_of_variable(name: str, environ: Mapping[str, str]) -> bool | str | list[str]:
@@ -115,20 +117,23 @@ def value_of_variable(name: str, environ: Mapping[str, str]) -> bool | str | lis
 
 def searched_files(folder: Path, environ: Mapping[str, str]) -> list[Path]:
     """Return the files on which `settings_of_uv` depends without a command line, even if absent."""
-    project = project_of(UvCall("", ()), folder, environ)
+    project = project_of(Call(), folder, environ)
     paths = [each / name for each in (project, *project.parents) for name in _NAMES]
     paths += [*uv_configurations("user", environ), *uv_configurations("global", environ)]
     return [*paths, *settings_of_uv((), folder, environ).files]
 
 
 def readings(argv: Sequence[str], folder: Path, environ: Mapping[str, str]) -> list[UvSettings]:
-    """Return the settings of a command's uv, and those of a second uv if it runs a program.
+    """Return the settings of each uv that a command may start.
 
-    An option among the arguments of that program may be for uv or not, as in `uvx tox --no-config`.
+    An option among the arguments of another program may be for uv or not, as in
+    `uvx tox --no-config`. So the last reading takes them all for options of one more uv.
     """
-    own = settings_of_uv(argv, folder, environ)
-    runs_program = _is_uv(argv) and parse(argv).target
-    return [own, _settings(UvCall("", argv), folder, environ)] if runs_program else [own]
+    calls = calls_of(argv, UV_PROGRAMS) or [Call()]
+    if not all(call.is_explained for call in calls_in(argv)):
+        # In reverse, because the last value of an option counts.
+        calls.append(Call(arguments=tuple(reversed(possible_options(argv, UV_PROGRAMS)))))
+    return [_settings(call, folder, environ) for call in calls]
 
 
 def possible_settings(argv: Sequence[str], folder: Path, environ: Mapping[str, str]) -> UvSettings:
@@ -142,28 +147,6 @@ def possible_settings(argv: Sequence[str], folder: Path, environ: Mapping[str, s
         # The table of a workspace's member has no settings, but may have indexes for its sources.
         files.setdefault(path, table(read_toml(path), "tool", "uv"))
     return UvSettings(files)
-
-
-def possible_folders(argv: Sequence[str], folder: Path, environ: Mapping[str, str]) -> list[Path]:
-    """Return `folder`, and all to which options or variables may send a command's uv."""
-    bases = [folder]
-    for option, *variables in (_DIRECTORY, _PROJECT):
-        names = (*option_values(argv, option, *variables), *map(environ.get, variables))
-        bases += [Path(os.path.normpath(base / name)) for base in bases for name in names if name]
-    return list(dict.fromkeys(bases))
-
-
-def project_of(call: UvCall, folder: Path, environ: Mapping[str, str]) -> Path:
-    """Return the folder in which uv begins to look for its project."""
-    working = folder.absolute() / _named(call, environ, *_DIRECTORY)
-    if named := _named(call, environ, *_PROJECT):
-        project = working / named
-        project = project.parent if project.name == PROJECT_FILE else project
-    elif call.subcommand == "run" and call.target.endswith((".py", ".pyw")):
-        project = (working / call.target).parent
-    else:
-        project = working
-    return Path(os.path.normpath(project))
 
 
 def workspace_root(folder: Path) -> Path | None:
@@ -198,14 +181,14 @@ def _is_member(project: Path, pattern: str) -> bool:
     return has_depth and any(fnmatch(str(project), each) for each in spellings)
 
 
-def _settings(call: UvCall, folder: Path, environ: Mapping[str, str]) -> UvSettings:
-    if name := _named(call, environ, "--config-file", "UV_CONFIG_FILE"):
-        path = folder / _named(call, environ, *_DIRECTORY) / name
+def _settings(call: Call, folder: Path, environ: Mapping[str, str]) -> UvSettings:
+    if name := chosen_value(call, environ, "config-file", "UV_CONFIG_FILE"):
+        path = working_folder(call, folder, environ) / name
         return UvSettings({path: read_toml(path)})
-    if "--no-config" in call.arguments or is_variable_on(environ, "UV_NO_CONFIG"):
+    if call.has("no-config") or is_variable_on(environ, "UV_NO_CONFIG"):
         return UvSettings({})
     files = {}
-    if call.group not in {"tool", "self"}:
+    if group_of(call.subcommand) not in {"tool", "self"}:
         project = project_of(call, folder, environ)
         files = _nearest_settings(workspace_root(project) or project)
     scopes = ["user"]
@@ -227,29 +210,6 @@ def _nearest_settings(folder: Path) -> dict[Path, Table]:
     return {}
 
 
-def _named(call: UvCall, environ: Mapping[str, str], option: str, *variables: str) -> str:
-    values = (*option_values(call.arguments, option), *map(environ.get, variables))
-    return next(filter(None, values), "")
-
-
-def own_arguments(argv: Sequence[str]) -> Sequence[str]:
-    """Return a command line without the arguments that uv only passes on to a program.
-
-    >>> own_arguments(["uv", "run", "--frozen", "cargo", "build", "--locked"])
-    ['run', '--frozen']
-    """
-    if not _is_uv(argv):
-        return argv
-    if sum(_is_uv([arg]) for arg in argv) > 1:
-        # The program may be a second uv, as in `uvx uv sync --offline`, whose options count too.
-        return argv
-    return parse(argv).arguments
-
-
 def is_variable_on(environ: Mapping[str, str], variable: str) -> bool:
     """Return whether uv takes a variable such as UV_NO_CONFIG for true. It is false if unset."""
     return environ.get(variable, "").lower() in {"1", "true", "t", "yes", "y", "on"}
-
-
-def _is_uv(argv: Sequence[str]) -> bool:
-    return program_of(argv) in PROGRAMS

@@ -64,6 +64,7 @@ from dpip.simple.codecs import (
 )
 from dpip.simple.codecs.project_list import HtmlListReader, JsonListReader
 from dpip.store.checks.soundness import is_sound
+from dpip.tools import command_line, lock_files_of, named_packages
 
 INDEX = "https://index.invalid/simple/"
 _VALUES = {"index": INDEX, "repository": "https://git.invalid/lamp.git", "commit": "c" * 40}
@@ -107,9 +108,15 @@ def arguments(folder: Path) -> Iterator[list[Reader]]:
             with redirect_stderr(quiet), redirect_stdout(quiet), suppress(SystemExit, DpipError):
                 parser.parse_known_args([*option, word(data)])
 
+    def read_command(data: bytes) -> None:
+        for argv in (word(data).split(" "), ["sh", "-c", word(data)]):
+            lock_files_of(command_line(argv, folder, {}))
+            named_packages(argv)
+
     with chdir(folder):
         yield [
             of_text("options of dpip", samples.VALUES, read_options),
+            of_text("command line of a tool", samples.COMMAND_LINES, read_command),
             of_text("subject of a rule", samples.SUBJECTS, lambda x: Subject.parse(word(x))),
             of_text("invitation", samples.INVITATIONS, lambda x: Invitation.parse(word(x))),
         ]

@@ -9,6 +9,11 @@ VALUES = (
     "/ipns/index.invalid", "~/folder", "key=value",
 )  # fmt: skip
 SUBJECTS = ("lamp==1.0", "lamp>=1,<2", "sha256:" + "a" * 64, "lamp-1.0-py3-none-any.whl")
+COMMAND_LINES = (
+    "env A=1 python -m pip install -qUr a.txt --pre lamp",
+    "uv run --project app --with=lamp job.py -- x",
+    """pipx install --pip-args '-i "$(cat url)"' lamp >log && uv export -o a.txt""",
+)
 INVITATIONS = (f"https://{'a' * 64}:dpip-{'b' * 43}@team.invalid:8443/dpip",)
 PATHS = (
     "/search?q=warm&page=2",

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shlex
 import time
 from pathlib import Path
 
@@ -108,6 +109,27 @@ def test_what_a_command_says_about_a_url(name: str, tmp_path: Path) -> None:
     found = named_files(ToolCommand(command.split(), tmp_path, {}))
     assert found.get(URL.replace("+", "%2B")) == expected
     assert found.origins == ({"https://forge.example"} if expected else set())
+
+
+@pytest.mark.parametrize(
+    ("line", "expected"),
+    [
+        ("uv sync -qU", UNHASHED),
+        ("uv sync -Plamp", UNHASHED),
+        ("sh -c 'uv sync -U'", UNHASHED),
+        ("env A=1 timeout 60 uv lock", UNHASHED),
+        ("uv run manage.py update", HASHED),
+        ("uv run pytest --refresh", HASHED),
+        ("make update", HASHED),
+        ("sh -c 'pip install -U uv && uv sync'", HASHED),
+    ],
+)
+def test_only_a_tool_that_renews_its_lock_drops_the_hashes(
+    line: str, expected: NamedFile, tmp_path: Path
+) -> None:
+    (tmp_path / "pyproject.toml").write_text(PROJECT)
+    (tmp_path / "uv.lock").write_text(UV_LOCK)
+    assert named_files(ToolCommand(shlex.split(line), tmp_path, {})).get(URL) == expected
 
 
 @pytest.mark.parametrize(

@@ -14,7 +14,12 @@ from dpip.base.pip.program import run_pip
 from dpip.base.system.places import PIP_FILE
 from dpip.client.command import pip_bypasses
 from dpip.client.command.command_files import ToolCommand
-from dpip.client.command.pip_bypasses import BYPASSES, SAFE, first_real_pip_option, unsafe_options
+from dpip.client.command.pip_bypasses import (
+    BYPASSES,
+    first_real_pip_option,
+    is_safe,
+    unsafe_options,
+)
 
 
 @pytest.fixture(autouse=True)
@@ -60,6 +65,12 @@ def found(line: str) -> list[str]:
         ("uvx --from pip --quiet --offline pip install --direct six", "direct"),
         ("PIP_CONFIG_FILE=direct.conf PIP_NO_PROXY_ENV= pip install six", "no-proxy-env"),
         ("PIP_CONFIG_FILE=sections.conf pip install six", "no-proxy-env"),
+        ("conda run -n uv pip install --proxy=x six", "proxy"),
+        ("xargs -n 1 uv run --tomorrow value pip install --proxy=x", "proxy"),
+        ("bash -c 'pip install -r <(cat a) --retries $((1+2)) --proxy=x'", "proxy"),
+        ("""sh -c 'pip install $OPTIONS --log --proxy=x'""", "proxy"),
+        ("""sh -c 'exec "$@"' sh pip install --proxy=x six""", "proxy"),
+        ("""sh -c "sh -c 'pip install --proxy=x six'" """, "proxy"),
         ("uvx pip download --no-proxy-env six", "no-proxy-env"),
         ("timeout 60 pip install --proxy '' six", "proxy"),
         ("""sh -c 'cd a&&python -m pip install "--no-proxy-env" six; ls --all'""", "no-proxy-env"),
@@ -92,6 +103,8 @@ def test_bypasses_are_found_wherever_pip_reads_options(line: str, name: str) -> 
         "uv --quiet pip install --system six",
         "sh -c 'X=1 uv pip install --system six && curl --proxy p.invalid a.invalid'",
         "npm install pip --save",
+        "sh -c 'python -m pip install -C --jobs=2 $PROJECT'",
+        """sh -c 'echo "do not use pip install --proxy"'""",
         "pip install -C --jobs=2 --config-settings --fast=1 .",
         "PIP_NO_PROXY_ENV=False pip install six",
         "PIP_PROXY=http://p.invalid pip --python env install six",
@@ -122,7 +135,7 @@ def test_an_unknown_variable_counts_only_if_pip_has_such_an_option(
 
     assert unknown() is None
     # As if pip had gained this option.
-    monkeypatch.setattr(pip_bypasses, "SAFE", SAFE - {"retries"})
+    monkeypatch.setattr(pip_bypasses, "is_safe", lambda name: name != "retries")
     assert unknown() == "PIP_RETRIES"
 
 
@@ -131,7 +144,7 @@ def test_an_unknown_variable_counts_only_if_pip_has_such_an_option(
 def test_each_option_of_the_current_pip_has_been_judged(command: str) -> None:
     text = run_pip(Path(sys.executable), command, "--help")
     names = set(re.findall(r"(?m)^  (?:-\w, )?--([\w-]+)", text))
-    assert names - SAFE == set(BYPASSES)
+    assert {name for name in names if not is_safe(name)} == set(BYPASSES)
 
 
 @pytest.mark.parametrize(

@@ -2,12 +2,9 @@
 
 from __future__ import annotations
 
-import subprocess
-
 import pytest
-from tests.lib.programs import require
 
-from dpip.client.command.pip_commands import OPTIONS_WITH_VALUES, command_name
+from dpip.client.command.pip_commands import command_name
 
 
 @pytest.mark.parametrize(
@@ -33,17 +30,3 @@ from dpip.client.command.pip_commands import OPTIONS_WITH_VALUES, command_name
 )
 def test_the_command_is_found_after_options(line: str, name: str) -> None:
     assert command_name(line.split()) == name
-
-
-@pytest.mark.process
-@pytest.mark.parametrize("pip", ["pip", "old-pip"])
-def test_each_general_option_of_pip_that_takes_a_value_is_known(pip: str) -> None:
-    # `pip --help` shows neither hidden options nor all aliases.
-    code = (
-        "from pip._internal.cli.main_parser import create_main_parser\n"
-        "for option in create_main_parser().option_list_all:\n"
-        "    if option.takes_value(): print(*str(option).split('/'))"
-    )
-    python = require(pip, f"{pip}/bin/python")
-    options = set(subprocess.check_output([python, "-c", code], text=True).split())
-    assert {"--cache-dir", "--log"} <= options <= OPTIONS_WITH_VALUES

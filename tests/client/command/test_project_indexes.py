@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from dpip.client.command.command_files import ToolCommand
-from dpip.client.command.project_indexes import extra_indexes
+from dpip.client.command.project_indexes import extra_indexes, find_links
 
 INDEX = "https://index.example/simple/"
 
@@ -49,3 +49,18 @@ def test_the_indexes_of_pdm_count_if_the_command_may_start_it(
 def test_the_table_of_a_tool_is_found_however_it_is_spelled(tmp_path: Path, text: str) -> None:
     (tmp_path / "pyproject.toml").write_text(text.replace("URL", INDEX))
     assert INDEX in found("uv sync", tmp_path)
+
+
+@pytest.mark.parametrize(
+    "start",
+    ["pip install --pypi-url ", "pip install -qi", "uv add --default-index=", "./setup.sh -i "],
+)
+def test_an_index_is_found_however_its_option_is_written(tmp_path: Path, start: str) -> None:
+    assert INDEX in found(f"{start}{INDEX}", tmp_path)
+
+
+@pytest.mark.parametrize("start", ["pip install -Uf ", "pip wheel --find ", "uv pip install -qf"])
+def test_a_page_with_links_is_found_however_its_option_is_written(
+    tmp_path: Path, start: str
+) -> None:
+    assert INDEX in find_links(ToolCommand(f"{start}{INDEX}".split(), tmp_path, {}))

@@ -38,10 +38,59 @@ def test_trusted_hosts_and_client_certificates_belong_to_one_tool(tmp_path: Path
     )
     pip, uv, other = map(settings.of, ("pip/26.0 {}", "uv/0.9", "poetry/2"))
     assert set(pip.trusted_hosts) == {"file.invalid", "option.invalid", "variable.invalid"}
-    assert set(uv.trusted_hosts) == {"option.invalid", "uv.invalid:8443"}
+    assert set(uv.trusted_hosts) == {"uv.invalid:8443"}
     assert (other.trusted_hosts, other.client_certificate) == ((), "")
     assert pip.client_certificate == str(tmp_path / "me.pem")
     assert uv.client_certificate == str(tmp_path / "uv.pem")
+
+
+@pytest.mark.parametrize(
+    ("line", "tool"),
+    [
+        ("uv run --trusted-host a.invalid tool.py", "uv"),
+        ("timeout 60 uv pip install --allow-insecure-host=a.invalid lamp", "uv"),
+        ("uv run pip install --trusted a.invalid lamp", "pip"),
+        ("pip-compile --trusted-host a.invalid", "pip"),
+        ("pipx install --pip-args=--trusted-host=a.invalid lamp", "pip"),
+        ("pip-sync hosts.txt", "pip"),
+        ("uv run tool.py --trusted-host a.invalid", None),
+        ("uv run tool.py --config-file hosts.toml", None),
+        ("uv run tool.py hosts.txt", None),
+        ("pip install hosts.txt", None),
+        ("python tool.py --trusted-host a.invalid --config-file hosts.toml", None),
+        ("echo pip install --trusted-host a.invalid -r hosts.txt", None),
+        ("echo uv sync --config-file hosts.toml", None),
+        ("sh -c 'uv sync # --trusted-host a.invalid'", None),
+        ("pip install --log --trusted-host a.invalid", None),
+        ("pip install --tomorrow --trusted-host a.invalid", None),
+    ],
+)
+def test_only_a_certain_call_of_a_tool_makes_it_trust_a_host(
+    tmp_path: Path, line: str, tool: str | None
+) -> None:
+    (tmp_path / "hosts.txt").write_text("--trusted-host a.invalid\n")
+    (tmp_path / "hosts.toml").write_text("allow-insecure-host = ['a.invalid']\n")
+    settings = found(tmp_path, *shlex.split(line))
+    trusting = [name for name in ("pip", "uv") if settings.of(f"{name}/1.0").trusted_hosts]
+    assert trusting == ([tool] if tool else [])
+
+
+@pytest.mark.parametrize(
+    ("line", "shown", "needs_own"),
+    [
+        ("pip install --client-cert a --client-cert b lamp", "b", False),
+        ("uv run tool.py --client-cert a --cert b", "", False),
+        ("sh -c 'pip install --client-cert a $NAME'", "", True),
+        ("sh -c 'pip install --client-cert a lamp; pip install --client-cert b desk'", "a", True),
+    ],
+)
+def test_the_node_shows_only_the_certificate_that_pip_certainly_would(
+    tmp_path: Path, line: str, shown: str, needs_own: bool
+) -> None:
+    argv = shlex.split(line)
+    certificate = found(tmp_path, *argv).of("pip/26.0").client_certificate
+    assert certificate == (shown and str(tmp_path / shown))
+    assert has_own_certificates(ToolCommand(argv, tmp_path, {})) == needs_own
 
 
 def test_a_member_of_a_workspace_trusts_the_hosts_of_its_root(tmp_path: Path) -> None:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import json
 import os
+import sys
 import tomllib
 import zipfile
 from collections.abc import Iterator
@@ -100,6 +101,20 @@ def test_resolve_says_that_a_certificate_is_not_trusted(world: NodeWithRules) ->
     assert (done.returncode != 0, world.asked("lamp")) == (True, [])
     assert "certificate" in done.stderr.lower()
     assert "lamp==1.0" in dpip(*argv, "--trusted-host", COMPANY).stdout
+
+
+def test_a_failed_command_says_that_its_trusted_host_was_ignored(world: NodeWithRules) -> None:
+    pip = f"{sys.executable} -m pip download --no-cache-dir --retries 0 --trusted-host {COMPANY}"
+    variables = {"PIP_PROXY": world.network.address, "PIP_INDEX_URL": INDEX, "NAME": "lamp"}
+    done = dpip("run", "sh", "-c", f"{pip} $NAME", **variables)
+    assert done.returncode != 0
+    assert "certificate" in done.stderr
+    assert "set PIP_TRUSTED_HOST" in done.stderr
+    done = dpip("run", "sh", "-c", f"{pip} $NAME", **variables, PIP_TRUSTED_HOST=COMPANY)
+    assert done.returncode == 0, done.stderr
+    done = dpip("run", "sh", "-c", f"{pip} lamp==2.0; exit", **variables)
+    assert "steals" in done.stderr
+    assert "PIP_TRUSTED_HOST" not in done.stderr
 
 
 def test_pack_uses_its_proxy_and_certificate_under_the_rules(world: NodeWithRules) -> None:

@@ -14,7 +14,7 @@ from tests.features.resolve.local_project import FILES
 from tests.lib.programs import ROOT
 from tests.lib.wheels import wheel
 
-from dpip.resolver.formats import requirements_txt
+from dpip.base.pip.option_table import options_of_files
 from dpip.resolver.project import settings, sources
 
 WORKSPACE = '[tool.uv.workspace]\nmembers = ["packages/*"]\n'
@@ -271,6 +271,5 @@ def test_the_reference_names_every_key_and_option() -> None:
     assert "constraint-dependencies" in obeyed
     known = {*obeyed, *settings.READ_ELSEWHERE, *settings.WITHOUT_EFFECT}
     known |= settings.INDEX_KEYS.union(sources.UV_SOURCE_KEYS, *sources.UV_SOURCE_KEYS.values())
-    known |= requirements_txt.FLAGS | requirements_txt.OPTIONS
-    known |= requirements_txt.REQUIREMENT_OPTIONS
+    known |= {f"--{name}" for name in options_of_files().names.values()}
     assert not known - set(re.findall(r"`([\w-]+)`", page))

@@ -12,6 +12,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Literal, NamedTuple
 
+from dpip.base.pip.option_table import options_of_installs
+
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
 
@@ -54,12 +56,6 @@ EFFECTS: Mapping[str, Effect] = {
 }
 """What a setting does to the choice of files. docs/reference/resolver.md has the same table."""
 
-ALIASES = {
-    "pypi-url": "index-url", "no-dependencies": "no-deps", "only-dependencies": "only-deps",
-    "default-timeout": "timeout", "no-cache": "no-cache-dir", "require-venv": "require-virtualenv",
-    "destination-directory": "dest", "log-file": "log", "local-log": "log",
-    "source": "src", "source-dir": "src", "source-directory": "src",
-}  # fmt: skip
 NEGATIONS = {"no-compile": "compile", "no-warn-conflicts": "warn-conflicts", "no-user": "user"}
 _LISTS = frozenset({
     "extra-index-url", "find-links", "trusted-host", "constraint", "build-constraint",
@@ -86,7 +82,8 @@ class PipSetting(NamedTuple):
     def name(self) -> str:
         """The usual name of its option, without dashes in front."""
         # Not a mistake: pip takes `no-compile = yes` to mean `compile = yes`.
-        return ALIASES.get(self.key) or NEGATIONS.get(self.key, self.key)
+        name = options_of_installs().names.get(f"--{self.key}", self.key)
+        return NEGATIONS.get(name, name)
 
     @property
     def effect(self) -> Effect | None:

@@ -21,7 +21,7 @@ from dpip.client.environments.target_environment import pip_command, pip_process
 from dpip.client.run.temporary_home import without_new_home
 from dpip.client.run.tool_run import run_through_node
 from dpip.client.run.without_node import NO_NODE
-from dpip.tools.pip import is_cache_off
+from dpip.tools.calls import pip_call
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -53,7 +53,7 @@ All options of pip work too. This is pip's help:
 def run_raw(argv: Sequence[str], command_table: CommandTable) -> int:
     """Run pip with these arguments; returns its exit code. Raises NoEnvironment, PipMissing."""
     arguments = [arg for arg in argv if arg not in {NO_NODE, USE_PIP}]
-    name = command_name(arguments)
+    name, call = command_name(arguments), pip_call(arguments)
     start_debug_log(verbosity_in(argv))
     if "--no-build" in argv:
         raise UsageError(
@@ -61,9 +61,7 @@ def run_raw(argv: Sequence[str], command_table: CommandTable) -> int:
             " run the code of packages",
             hint="to install only wheels from an index, use --only-binary :all:",
         )
-    # After another option, the last argument may be its value, as in `install six --log -h`.
-    has_other_options = any(arg.startswith("-") for arg in argv[:-1])
-    asks_help = argv[-1] in {"-h", "--help"} and not has_other_options
+    asks_help = [option.name for option in call.options] == ["help"]
     command = pip_command(name, arguments, os.environ, only_help=asks_help or name == "help")
     if asks_help and name in {"install", "download"}:
         sys.stdout.write(_HELP.format(name=name))
@@ -84,7 +82,7 @@ def run_raw(argv: Sequence[str], command_table: CommandTable) -> int:
             return run(*pip_process(args, session.environ_for_tools()))
         return command_table.run_install(args, session, use_pip=USE_PIP in argv)
 
-    wants_no_cache = name == "install" and is_cache_off(argv)
+    wants_no_cache = name == "install" and call.has("no-cache-dir")
     home_for_no_cache = without_new_home() if wants_no_cache else nullcontext()
     with in_own_directories(command_table), home_for_no_cache:
         return run_through_node(command, "pip runs with your own settings", command_table, launch)

@@ -1,17 +1,15 @@
 """Reads the files that a command of pip, uv or another tool names: requirements, scripts, locks.
 
 Before dpip starts a tool, it has to know which indexes, URLs and hashes the tool will use, and many
-of those are in files. `ToolCommand` is the command line together with these files. The command is
-not fully parsed, since it may be any program: every argument that looks like such a file is tried.
+of those are in files. `ToolCommand` is the command line together with these files. The command may
+be any program, so every argument that looks like such a file is tried.
 """
 
 from __future__ import annotations
 
 import os
-import re
 from contextlib import suppress
 from functools import cached_property
-from itertools import pairwise
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -23,9 +21,11 @@ from dpip.resolver.project_files import (
     TomlDocument,
     script_metadata,
 )
-from dpip.tools import TOOLS, CommandLine, command_line, format_of, package_tool, possible_arguments
+from dpip.tools import TOOLS, CommandLine, command_line, format_of, package_tool
+from dpip.tools.calls import possible_words
 from dpip.tools.files import nearest
 from dpip.tools.pdm import PDM, named_locks
+from dpip.tools.pip import PIP, PIP_FILE_OPTIONS, PIP_FILE_VARIABLES, files_read_by_pip
 from dpip.tools.uv import UV
 
 if TYPE_CHECKING:
@@ -34,20 +34,10 @@ if TYPE_CHECKING:
     from dpip.resolver import UserRequirement
 
 MAX_FILES = 64
-# The options whose value is a file, such as `--requirement`, `--constraint` or `-Ur`. pip accepts
-# any unambiguous beginning of a long option, so only the beginnings are matched.
-_LONG_OPTION = r"--(?:(?:with-)?requirem[\w-]*|(?:build-)?constr\w*|overrides?|script)"
-_SHORT_OPTION = r"-[UIqv]*[rcb]"
-_OPTION = re.compile(f"{_LONG_OPTION}|{_SHORT_OPTION}")
-_OPTION_WITH_VALUE = re.compile(f"(?:{_LONG_OPTION}=|{_SHORT_OPTION}=?)(.+)")
-_FILE_VARIABLES = (
-    "PIP_REQUIREMENT",
-    "PIP_CONSTRAINT",
-    "PIP_BUILD_CONSTRAINT",
-    "UV_CONSTRAINT",
-    "UV_BUILD_CONSTRAINT",
-    "UV_OVERRIDE",
-)
+_UV_FILE_OPTIONS = (
+    "requirements", "with-requirements", "constraints", "build-constraints", "overrides", "script",
+)  # fmt: skip
+_UV_FILE_VARIABLES = ("UV_CONSTRAINT", "UV_BUILD_CONSTRAINT", "UV_OVERRIDE")
 _FILE_SUFFIXES = (".txt", ".in", ".toml", ".lock", ".py")
 
 
@@ -64,6 +54,7 @@ class CommandFiles:
         """The values of `--index-url` and `--extra-index-url` in requirements files."""
         self.find_links: list[str] = []
         self.trusted_hosts: list[str] = []
+        """The values of `--trusted-host`, but only in the files that pip certainly reads."""
         self.scripts: list[Path] = []
         """The paths of Python scripts, which may have inline metadata."""
 
@@ -129,6 +120,7 @@ def read_files(command: Sequence[str], folder: Path, environ: Mapping[str, str])
     regular = [path for path in paths if os.path.isfile(path) and not is_stream(path)]  # noqa: PTH113
     # pdm can be told to use a lock file of another name, by which its format cannot be recognized.
     pdm_locks = {Path(name).name for name in named_locks(parsed)}
+    of_pip = {folder / name for name in files_read_by_pip(parsed)}
     for path in regular[:MAX_FILES]:
         file_reader = ProjectFiles()
         with suppress(UsageError):
@@ -140,22 +132,20 @@ def read_files(command: Sequence[str], folder: Path, environ: Mapping[str, str])
                 contents.scripts.append(path)
             elif path.suffix != ".toml":
                 # A requirements file can have any name, but a TOML file is certainly none.
-                _add_requirements(contents, path, file_reader, folder, environ)
+                hosts = _add_requirements(contents, path, file_reader, folder, environ)
+                contents.trusted_hosts += hosts if path in of_pip else []
     return contents
 
 
 def _possible_file_names(command: CommandLine) -> Iterator[str]:
-    """Yield the arguments that may be files. An argument may be a command too, for `sh -c`."""
-    for argv in possible_arguments(command.argv):
-        for previous, arg in pairwise(("", *argv)):
-            if option_with_value := _OPTION_WITH_VALUE.fullmatch(arg):
-                yield option_with_value[1]
-            elif _OPTION.fullmatch(previous) or arg.endswith(_FILE_SUFFIXES):
-                yield arg
+    """Yield the arguments that may be files."""
+    yield from command.possible_values(PIP, *PIP_FILE_OPTIONS)
+    yield from command.possible_values(UV, *_UV_FILE_OPTIONS)
+    yield from (word for word in possible_words(command.argv) if word.endswith(_FILE_SUFFIXES))
     for tool in TOOLS:
-        if tool.always_reads_lock and command.begins_with(*tool.programs):
+        if tool.always_reads_lock and command.calls_of(tool):
             yield tool.lock_name
-    for variable in _FILE_VARIABLES:
+    for variable in (*PIP_FILE_VARIABLES, *_UV_FILE_VARIABLES):
         yield from command.environ.get(variable, "").split()
 
 
@@ -165,7 +155,8 @@ def _add_requirements(
     file_reader: ProjectFiles,
     folder: Path,
     environ: Mapping[str, str],
-) -> None:
+) -> list[str]:
+    """Add what a requirements file contains, and return the hosts that it trusts."""
     # Imported on demand: it takes 50 ms, and most commands name no such file.
     from dpip.resolver.formats.requirements_txt import RequirementsReader
 
@@ -175,4 +166,4 @@ def _add_requirements(
     contents.requirements += [*inputs.requirements, *inputs.constraints]
     contents.index_urls += [*filter(None, [inputs.index_url]), *inputs.extra_index_urls]
     contents.find_links += inputs.find_links
-    contents.trusted_hosts += inputs.trusted_hosts
+    return inputs.trusted_hosts

@@ -28,6 +28,8 @@ from dpip.base.http.urls import Origin, index_root, origin_of, without_credentia
 from dpip.base.requirement_lines import VARIABLE
 from dpip.client.command.command_files import CommandFiles, ToolCommand, read_text
 from dpip.client.command.lock_files import LockText
+from dpip.tools import TOOLS
+from dpip.tools.calls import possible_words
 from dpip.tools.files import PROJECT_FILE
 
 if TYPE_CHECKING:
@@ -46,10 +48,8 @@ _AFTER_NAME = r"""[\w\]] *@ *(https?://[^\s"']+)"""
 _IN_FRAGMENT = r"[#&]sha256=([0-9a-fA-F]{64})"
 _HASH_OPTION = r"--hash[= ]+sha256:([0-9a-fA-F]{64})"
 _SCRIPT_METADATA = r"(?ms)^# /// script[ \t\r]*$(?:(.*?)^# ///[ \t\r]*$|.*)"
-_RENEWS_LOCK = frozenset(
-    {"lock", "update", "-U", "-P", "--upgrade", "--upgrade-package"}
-    | {"--refresh", "--refresh-package"}
-)
+_RENEWING_SUBCOMMANDS = ("lock", "update", "upgrade")
+_RENEWING_OPTIONS = ("upgrade", "upgrade-package", "upgrade-group", "refresh", "refresh-package")
 """The subcommands and options with which a tool updates its lock file."""
 
 
@@ -186,8 +186,7 @@ def named_files(command: ToolCommand) -> NamedFiles:
     result = NamedFiles()
     files = command.files
     # A command that updates its lock file wants what is at a URL now, and not the locked file.
-    renews_lock = any(arg.partition("=")[0] in _RENEWS_LOCK for arg in command.argv)
-    if not renews_lock:
+    if not _renews_lock(command):
         for lock in command.summaries(lock_texts(command, files)):
             result.add_locked(lock.files)
             for url, hashes in lock.archives:
@@ -208,6 +207,15 @@ def named_files(command: ToolCommand) -> NamedFiles:
     return result
 
 
+def _renews_lock(command: ToolCommand) -> bool:
+    """Return whether a command certainly updates a lock file."""
+    if any(call.subcommand in _RENEWING_SUBCOMMANDS for call in command.certain_calls(*TOOLS)):
+        return True
+    # In `sh -c 'pip install -U uv && uv sync'`, the option says nothing about a lock file.
+    calls = command.certain_calls(*(tool for tool in TOOLS if tool.project_file))
+    return any(call.has(*_RENEWING_OPTIONS) for call in calls)
+
+
 def lock_texts(command: ToolCommand, files: CommandFiles) -> list[LockText]:
     """Return the lock files of a command: those it names, and those of its scripts and project."""
     script_locks = [Path(f"{script}.lock") for script in files.scripts]
@@ -225,7 +233,7 @@ def project_texts(command: ToolCommand) -> Iterator[str]:
     if command.uses_project:
         yield command.project_text(command.tool.project_file or PROJECT_FILE)
     # As in `pip install -e .[test]` and `uv pip install -r pyproject.toml`.
-    for arg in command.argv[1:]:
+    for arg in possible_words(command.argv):
         if arg.endswith("pyproject.toml"):
             yield read_text(command.folder / arg)
         elif arg.startswith((".", "/")):

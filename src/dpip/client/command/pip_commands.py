@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 from dpip.base.pip.program import PipMissing, environment_python
 from dpip.base.safe_path import with_safe_path
+from dpip.tools.calls import pip_call
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -20,14 +21,6 @@ REMOTE = frozenset({"download", "index", "install", "list", "lock", "search", "w
 """Commands of pip that may use an index."""
 INSTALLS = frozenset({"download", "install"})
 """Commands during which dpip asks the index for each page only once, even if builds ask again."""
-OPTIONS_WITH_VALUES = frozenset(
-    """
-    --cache-dir --cert --client-cert --default-timeout --exists-action --keyring-provider
-    --local-log --log --log-file --proxy --python --resume-retries --retries --timeout
-    --trusted-host --use-deprecated --use-feature
-    """.split()  # noqa: SIM905 - one string for each would take five times the lines
-)
-"""Those that may come before pip's command. A test compares them with the real pip."""
 
 
 def is_command(argv: Sequence[str]) -> bool:
@@ -49,14 +42,5 @@ def is_command(argv: Sequence[str]) -> bool:
 def command_name(argv: Sequence[str]) -> str:
     """Return pip's command, which may follow options, as in `--quiet install flask`."""
     if argv and not argv[0].startswith("-"):
-        return argv[0]
-    arguments = iter(argv)
-    for arg in arguments:
-        if arg in LOCAL | REMOTE:
-            return arg
-        # pip accepts abbreviations, such as `--cache` for `--cache-dir`.
-        if len(arg) > len("--") and any(name.startswith(arg) for name in OPTIONS_WITH_VALUES):
-            # In `--cache-dir cache install six`, "cache" is a value. Taking it for the command
-            # would run the install without the node.
-            next(arguments, "")
-    return ""
+        return argv[0]  # It may be a command of a newer pip.
+    return pip_call(argv).subcommand

@@ -25,6 +25,7 @@ from dpip.resolver.project_files import (
     name_in_variables,
 )
 from dpip.tools import TOOLS, NamedIndex
+from dpip.tools.calls import possible_installer_options
 from dpip.tools.files import PROJECT_FILE, read_toml, table
 from dpip.tools.pip import PIP
 from dpip.tools.uv import UV
@@ -42,7 +43,6 @@ SETUP_INDEX_PREFIX = "dpip-public"
 _FILES_WITH_INDEXES = tuple(dict.fromkeys(name for tool in TOOLS for name, _ in tool.index_tables))
 _PIP_OPTIONS = ("index-url", "extra-index-url")
 _URL = re.compile(r"https?://[^\s\"']+", re.IGNORECASE)
-_INDEX_OPTION = re.compile(r"(?<!\S)(--(?:extra-i|default-index|index)[\w-]*|-[UIqv]*i)[=\s]*(\S+)")
 
 
 def extra_indexes(command: ToolCommand) -> list[NamedIndex]:
@@ -68,7 +68,8 @@ def find_links(command: ToolCommand) -> list[str]:
     """Return the URLs of the pages with links that a command may use besides its indexes."""
     environ = command.environ
     strings = [environ.get(name, "") for name in ("PIP_FIND_LINKS", "UV_FIND_LINKS")]
-    strings += command.values("-f", "--find-links") + command.files.find_links
+    strings += [x.value for x in possible_installer_options(command.argv) if x.name == "find-links"]
+    strings += command.files.find_links
     sections: list[Mapping[str, Any]] = [*settings_on(["find-links"], environ).values.values()]
     uv_settings = possible_settings(command.argv, command.folder, environ)
     for document in uv_settings.files.values():
@@ -145,11 +146,13 @@ def _all_indexes(command: ToolCommand) -> Iterator[NamedIndex]:
     yield from project_indexes(command.project)
     for tool in TOOLS:
         yield from tool.indexes(command)
-    for option, value in _INDEX_OPTION.findall(" ".join(command.argv)):
-        for url in _URL.findall(value):
-            # uv's `--index` and `--extra-index-url` add an index. The others replace the default.
-            is_additional = option == "--index" or "extra" in option
-            yield NamedIndex(url, for_all_names=is_additional)
+    # Every word is searched: only the node keeps private names and blocked files off an index.
+    for option in possible_installer_options(command.argv):
+        # uv's `--index` and `--extra-index-url` add an index. The others replace the default.
+        is_additional = option.name in {"index", "extra-index-url"}
+        if is_additional or option.name in {"index-url", "default-index"}:
+            urls = _URL.findall(option.value)
+            yield from (NamedIndex(url, for_all_names=is_additional) for url in urls)
     yield from (NamedIndex(url, for_all_names=True) for url in command.files.index_urls)
     for script in command.script_metadata().values():
         yield from _indexes_in_script(script)

@@ -17,6 +17,7 @@ from dpip.client.command.command_files import read_text
 from dpip.resolver.project_files import BadProject, script_metadata
 from dpip.tools import TOOLS, user_agent
 from dpip.tools.files import why_not_understood
+from dpip.tools.pip import PIP
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
@@ -107,5 +108,5 @@ def _timeouts(command: ToolCommand) -> Iterator[float]:
     pip = settings_on(["timeout"], command.environ)
     strings = [command.environ.get(name) for tool in TOOLS for name in tool.timeout_variables]
     strings += [pip.get("timeout"), pip.get("default-timeout")]
-    strings += command.values("--timeout", "--default-timeout")
+    strings += command.possible_values(PIP, "timeout")
     return (float(text) for text in strings if text and re.fullmatch(r"\d{1,9}(\.\d*)?", text))

@@ -31,13 +31,11 @@ from dpip.base.system import users
 from dpip.base.system.files import user_id
 from dpip.base.system.places import uv_configuration
 from dpip.home import Home
+from dpip.tools.calls import possible_variables
 from dpip.tools.files import Table, read_toml, table
 from dpip.tools.uv import UV
-from dpip.tools.uv_settings import (
-    is_variable_on,
-    possible_folders,
-    readings,
-)
+from dpip.tools.uv_folders import possible_folders
+from dpip.tools.uv_settings import is_variable_on, readings
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -115,9 +113,10 @@ def _own_names(command: ToolCommand) -> Iterator[str]:
     if not command.may_start(UV):
         return
     environ = command.environ
+    names = command.possible_values(UV, "cache-dir")
     # The variable may be an argument too, as in `env UV_CACHE_DIR=cache uv sync`.
-    names = [name.strip("'\";") for name in command.values("--cache-dir", CACHE_DIR_VARIABLE)]
-    names += [f"{name}/uv" for name in command.values("XDG_CACHE_HOME")]
+    names += possible_variables(command.argv, CACHE_DIR_VARIABLE)
+    names += [f"{name}/uv" for name in possible_variables(command.argv, "XDG_CACHE_HOME")]
     # uv takes "~" for the name of a folder, wherever it is written. But in a script, the shell may
     # expand it first.
     yield from (spelling for name in names for spelling in (name, _expanded(name)))
@@ -145,7 +144,8 @@ def _is_own_file(file: Path, command: ToolCommand) -> bool:
     """Return whether a file with settings is the user's, the system's, or one that they name."""
     if file in _files_of_user(command.environ):
         return True
-    names = [*command.values("--config-file"), command.environ.get("UV_CONFIG_FILE")]
+    names = [call.value("config-file") for call in command.certain_calls(UV)]
+    names.append(command.environ.get("UV_CONFIG_FILE", ""))
     folders = _folders_of(command)
     for name in filter(None, names):
         # With `UV_CONFIG_FILE=uv.toml`, the user has chosen only the name, and a clone the content.

@@ -37,7 +37,7 @@ from dpip.base.system.places import environment_of, environment_program
 from dpip.base.system.programs import absolute_search_path, find_program
 from dpip.base.system.venv_file import venv_in
 from dpip.client.environments.tracked_files import GitCheckFailed, is_tracked
-from dpip.tools.pip import target_folders
+from dpip.tools.calls import pip_call
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -45,7 +45,7 @@ if TYPE_CHECKING:
 _COMMANDS_NEEDING_ENVIRONMENT = frozenset(
     {"check", "freeze", "inspect", "install", "list", "show", "uninstall"}
 )
-_NO_ENVIRONMENT_OPTIONS = frozenset({"-h", "--help", "--target", "--path"})
+_NO_ENVIRONMENT_OPTIONS = ("help", "target", "path")
 """Options with which these commands leave the environment alone."""
 _VERSION = r"(?m)^(?:version(?:_info)?\s*=\s*|python-)(\d\.\d{1,2}(?:\.\d{1,2})?)\b"
 """The version of Python in pyvenv.cfg, or in the name of one of conda's records."""
@@ -87,14 +87,12 @@ def pip_command(
             if python is None or is_chosen(python, environ):
                 return pip_command(name, arguments, environ)
         return [str(_own_python()), "-m", "pip", *arguments]
-    options = {arg.partition("=")[0] for arg in arguments}
-    if target_folders(arguments):
-        options.add("--target")
-    if "--python" in options or environ.get("PIP_PYTHON"):
+    call = pip_call(arguments)
+    if call.may_have("python") or environ.get("PIP_PYTHON"):
         return _for_named_python(name, arguments, environ)
     python = target_python(environ, for_pip=True)
     if python is None:
-        if name in _COMMANDS_NEEDING_ENVIRONMENT and options.isdisjoint(_NO_ENVIRONMENT_OPTIONS):
+        if name in _COMMANDS_NEEDING_ENVIRONMENT and not call.may_have(*_NO_ENVIRONMENT_OPTIONS):
             raise NoEnvironment("no virtual environment found")
         python = Path(sys.executable)
     if not is_chosen(python, environ) and is_tracked(Path(".venv")):
@@ -126,8 +124,11 @@ def _for_named_python(name: str, arguments: Sequence[str], environ: Mapping[str,
     """Return the command line for `--python` or PIP_PYTHON. Raises NoEnvironment and PipMissing."""
     pips_python = environment_python(environ)
     unchanged_command = [str(pips_python), "-m", "pip", *arguments]
-    python_option, other_arguments = _without_python_option(name, arguments)
-    python_option = python_option or environ.get("PIP_PYTHON", "")
+    call = pip_call(arguments)
+    # pip refuses the option after its command.
+    before_command = call.argv.index(name) if name in call.argv else len(call.argv)
+    call = call._replace(arguments=tuple(x for x in call.arguments if x.start < before_command))
+    python_option = call.value("python") or environ.get("PIP_PYTHON", "")
     # Like pip, take the folder of an environment too.
     if Path(python_option).is_dir():
         python = environment_program(python_option).absolute()
@@ -142,21 +143,7 @@ def _for_named_python(name: str, arguments: Sequence[str], environ: Mapping[str,
     # The named Python is too old for the pip that would work on it, so its own pip has to run.
     if not has_pip(python) or (name == "lock" and _pip_lacks_lock_command(python)):
         raise _no_usable_pip(python, version)
-    return [str(python), "-m", "pip", *other_arguments]
-
-
-def _without_python_option(name: str, arguments: Sequence[str]) -> tuple[str, list[str]]:
-    """Return the last `--python` before pip's command `name`, or "", and the other arguments."""
-    python, others, remaining = "", [], iter(arguments)
-    for argument in remaining:
-        option, has_value, value = argument.partition("=")
-        if option == "--python":
-            python = value if has_value else next(remaining, "")
-        else:
-            others.append(argument)
-        if argument == name:
-            break
-    return python, [*others, *remaining]
+    return [str(python), "-m", *call.argv_without("python")]
 
 
 def _pip_lacks_lock_command(python: Path) -> bool:
@@ -177,10 +164,10 @@ def pip_process(
     """
     python, _, _, *arguments = command
     target = named_python(arguments)
-    # pip obeys the last `--python`, which may be abbreviated. `target` is the first one, so the
-    # second pip is started directly only if no other follows.
-    later_options = {arg.partition("=")[0] for arg in arguments[2:]}
-    is_last = later_options.isdisjoint({"--py", "--pyt", "--pyth", "--pytho", "--python"})
+    # pip obeys the last `--python`. `target` is the first one, so the second pip is started
+    # directly only if no other follows.
+    options = pip_call(arguments).possible_options
+    is_last = len({option.start for option in options if option.name == "python"}) == 1
     if target and is_last and python == sys.executable:
         own_pip = find_spec("pip")
         if own_pip and own_pip.origin:

@@ -20,6 +20,8 @@ from dpip.ipc.admin import MISSING, REFUSAL, WITHHELD, Admin
 from dpip.settings import load as load_settings
 from dpip.tools import environment_managers_in, named_packages
 from dpip.tools.files import nearest
+from dpip.tools.pip import PIP
+from dpip.tools.uv import UV
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -44,6 +46,20 @@ def failure_reason(began: float, *, should_mention_offline: bool = True) -> str:
     """
     reason = next(_reasons(began, should_mention_offline=should_mention_offline), "")
     return _UNPRINTABLE.sub(" ", reason).strip()
+
+
+def ignored_trust_hint(command: CommandLine) -> str:
+    """Return advice if a command has a `--trusted-host` that counted for no tool; else ""."""
+    named = command.possible_values(PIP, "trusted-host")
+    named += command.possible_values(UV, "allow-insecure-host")
+    certain = (call for call in command.calls if call.is_certain)
+    obeyed = {x for call in certain for x in call.values("trusted-host", "allow-insecure-host")}
+    if obeyed.issuperset(named):
+        return ""
+    return (
+        "dpip cannot tell whether a tool gets this command's `--trusted-host`, and has ignored it;"
+        " if you need it, set PIP_TRUSTED_HOST or UV_INSECURE_HOST"
+    )
 
 
 def offline_message(began: float, command: ToolCommand) -> str:
@@ -74,7 +90,7 @@ def _has_to_lock(command: CommandLine) -> bool:
     if not (tool.lock_name and tool.project_file and tool.uses_project(command)):
         return False
     writes_no_lock = tool.lock_files(command) == []  # None would mean that dpip cannot tell.
-    if writes_no_lock or "--no-project" in command.argv:
+    if writes_no_lock or command.call.has("no-project"):
         return False
     has_project = nearest(tool.project_file, command.project) is not None
     return has_project and nearest(tool.lock_name, command.project) is None

@@ -38,7 +38,7 @@ from dpip.base.pip.config import settings_on
 from dpip.client.command.command_files import ToolCommand
 from dpip.client.command.locked_hashes import LockedHashes, allowed_hashes
 from dpip.client.command.named_files import NamedFiles, named_files
-from dpip.client.command.pip_commands import INSTALLS, REMOTE
+from dpip.client.command.pip_commands import INSTALLS
 from dpip.client.command.project_indexes import extra_indexes, find_links
 from dpip.client.command.tool_settings import ToolSettings, has_own_certificates, tool_settings
 from dpip.client.git.named import git_sources
@@ -67,8 +67,9 @@ from dpip.ipc.admin import END_COMMAND, PREFETCHED, STORE_FROM_PIP_CACHE, Admin
 from dpip.ipc.relay_protocol import FOLLOWED_FILES, own_index_urls, plan_headers
 from dpip.settings import load as load_settings
 from dpip.simple.names import project_from_filename
-from dpip.tools import package_tool, possible_arguments
-from dpip.tools.pip import REFRESH_ALL, is_cache_off, is_run_as_module
+from dpip.tools import package_tool
+from dpip.tools.calls import possible_options
+from dpip.tools.pip import PIP, REFRESH_ALL
 from dpip.tools.pip_cache import cache_folders
 from dpip.tools.uv import fewer_downloads
 
@@ -159,7 +160,7 @@ def open_node_session(
         variables={},
         report=report,
     )
-    access = _node_access(argv, node)
+    access = _node_access(command, node)
     # The proxy's process takes a moment to end. `at_end` waits for it last, so that the cleanup in
     # `stack` runs in the meantime.
     with contextlib.ExitStack() as at_end, contextlib.ExitStack() as stack:
@@ -380,13 +381,13 @@ def _hosts_of_files(
 # Starting the proxy
 
 
-def _node_access(argv: Sequence[str], node: _NodeFacts) -> NodeAccess:
+def _node_access(command: ToolCommand, node: _NodeFacts) -> NodeAccess:
     """Return what the proxy and dpip's own installer need for their requests to the node."""
     # With `started`, a page that the index has confirmed since that time counts as current, however
     # often the command's builds ask for it. That suits only `pip install` and `pip download`: any
     # other command may run for hours, or upload a release and then install it.
     started = None
-    if is_run_as_module(argv) and not INSTALLS.isdisjoint(argv):
+    if command.tool.takes_pip_options and command.call.subcommand in INSTALLS:
         started = time.time()
     link, plan = node.link, node.plan
     return NodeAccess(
@@ -457,7 +458,6 @@ def _add_tool_variables(
     `upstream_url` is the index from which the node gets its packages.
     """
     user_environ = command.environ
-    pip_command = next((arg for arg in command.argv if arg in REMOTE), "")
     # `dpip setup` writes the node's URL into pip.conf, and that URL must stay out of lock files.
     # There are no replacements unless pip.conf has that URL. Variables that are set already, by the
     # user or for the proxy, take precedence.
@@ -467,7 +467,7 @@ def _add_tool_variables(
     if _copies_pip_settings(command):
         for name, value in replacing().items():
             environ.setdefault(name, value)
-    elif pip_command == "lock":
+    elif _may_run_pip_lock(command):
         replacements = replacing()
         # `pip lock` records the file URLs that its index lists. Point it at upstream, so that it
         # records upstream's URLs. The proxy still serves the files from the node.
@@ -495,20 +495,25 @@ def _copies_pip_settings(command: ToolCommand) -> bool:
         return False
     # `pipenv run` copies the index only into a new Pipfile. The program that it starts must keep
     # pip's files, such as the pip.conf of the project's environment, unless it locks too.
-    only_starts_program = list(command.argv[1:2]) in (["run"], ["shell"])
-    if only_starts_program and command.project_text(tool.project_file):
-        started = possible_arguments(command.argv[2:])
-        return any(package_tool(argv).copies_pip_settings for argv in started)
+    if command.call.subcommand in {"run", "shell"} and command.project_text(tool.project_file):
+        return any(package_tool(call.argv).copies_pip_settings for call in command.calls[1:])
     return True
+
+
+def _may_run_pip_lock(command: ToolCommand) -> bool:
+    """Return whether a command runs `pip lock`, or may do so, as `make lock` may."""
+    if any(call.subcommand == "lock" for call in command.calls_of(PIP)):
+        return True
+    return any("lock" in call.argv for call in command.calls if not call.is_certain)
 
 
 def _turns_pip_cache_off(command: ToolCommand) -> bool:
     """Return whether a command's arguments, variables or pip.conf turn pip's cache off."""
-    # An argument may be a whole command line too, as for `sh -c`.
-    words = [word for arguments in possible_arguments(command.argv) for word in arguments]
+    # The value does not matter: pip turns its cache off even for `no-cache-dir = no`.
     in_file = settings_on(["no-cache-dir"], command.environ).get("no-cache-dir")
-    has_setting = bool(command.environ.get("PIP_NO_CACHE_DIR") or in_file)
-    return is_cache_off(words, ["no-cache-dir"] if has_setting else [])
+    if command.environ.get("PIP_NO_CACHE_DIR") or in_file:
+        return True
+    return any(x.name == "no-cache-dir" for x in possible_options(command.argv, PIP.programs))
 
 
 # After the command

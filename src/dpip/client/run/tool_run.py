@@ -16,12 +16,16 @@ from dpip.base.system.children import run
 from dpip.client.command.command_files import ToolCommand, read_text
 from dpip.client.proxy.blocked_pypi import mirror_hint
 from dpip.client.proxy.report import ProxyReport
-from dpip.client.run.failure import command_to_prefetch, failure_reason, offline_message
+from dpip.client.run.failure import (
+    command_to_prefetch,
+    failure_reason,
+    ignored_trust_hint,
+    offline_message,
+)
 from dpip.client.run.node_session import NodeSession
 from dpip.client.run.tool_environment import open_node_session
 from dpip.tools import CommandLine, lock_files_of
 from dpip.tools.pip import without_cert_option
-from dpip.tools.uv_settings import own_arguments
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
@@ -75,12 +79,14 @@ def run_through_node(
         reason = mirror_hint(report) or failure_reason(
             began, should_mention_offline=not report.offline_message
         )
+        if (reason or report.refused_hosts) and (hint := ignored_trust_hint(parsed)):
+            reason = f"{reason}; {hint}" if reason else hint
         if report.missing_commits:
             _print_missing_commits(parsed, report)
     # `report.followed_projects` has the projects with files from a snapshot or another published
     # index, for which the node makes up URLs. It leads to a warning that a lock file may now work
     # only through dpip. The warning is dropped in the three cases where that cannot have happened.
-    if not {"--locked", "--frozen"}.isdisjoint(own_arguments(command)):
+    if any(x.is_certain and x.is_alone and x.has("locked", "frozen") for x in parsed.calls):
         # With these options uv writes no lock file.
         # https://docs.astral.sh/uv/concepts/projects/sync/
         report.followed_projects.clear()

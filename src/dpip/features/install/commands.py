@@ -31,6 +31,7 @@ from dpip.features.install.signals import Stopped, stopping_on_signals
 from dpip.features.install.with_pip import KeptBuilds, run_pip
 from dpip.home import Home
 from dpip.settings import find_home
+from dpip.tools.calls import pip_call
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -134,6 +135,6 @@ def _print_if_verbose(line: str, command: PipCommand, examined: ExaminedCommand 
     if examined is not None:
         is_verbose = examined.options.verbosity > 0
     else:
-        is_verbose = any(arg[:2] == "-v" or arg == "--verbose" for arg in command.arguments)
+        is_verbose = pip_call(command.arguments).has("verbose")
     if is_verbose:
         sys.stderr.write(f"dpip: {line}\n")

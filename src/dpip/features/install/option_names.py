@@ -3,12 +3,14 @@
 pip gains options, and any of them may change what it installs. So the sets here list what dpip
 knows. An option that is in none of them, or is abbreviated, may mean anything, and then pip has to
 do the job. Code names an option as `Option.NO_DEPS`, so that a misspelt name is a type error, and
-does not silently mean "off".
+does not silently mean "off". How options are written is in `base/pip/option_table.py`.
 """
 
 from __future__ import annotations
 
 from enum import StrEnum
+
+from dpip.base.pip.option_table import options_of_installs
 
 
 class Option(StrEnum):
@@ -169,38 +171,9 @@ ELSEWHERE = frozenset(
 )
 """With these options, pip may not install into the environment that dpip has examined."""
 KNOWN = frozenset(Option) - {Option.PYTHON, Option.ISOLATED}
-"""The options that dpip can parse on a command line.
+"""The options whose effect on an install dpip knows.
 
 This set is larger than `HANDLED`. With an option that is known but not handled, such as `--report`,
 pip does the install, but dpip can still compile the bytecode afterwards (`with_pip.py`)."""
-FLAGS = frozenset(
-    {
-        Option.NO_INDEX,
-        Option.PREFER_BINARY,
-        Option.PRE,
-        Option.NO_BUILD_ISOLATION,
-        Option.USE_PEP517,
-        Option.NO_CACHE_DIR,
-        Option.NO_DEPS,
-        Option.REQUIRE_HASHES,
-        Option.UPGRADE,
-        Option.FORCE_REINSTALL,
-        Option.IGNORE_INSTALLED,
-        Option.USER,
-        Option.DRY_RUN,
-        Option.COMPILE,
-        Option.REQUIRE_VIRTUALENV,
-        Option.BREAK_SYSTEM_PACKAGES,
-        Option.QUIET,
-        Option.VERBOSE,
-        Option.NO_INPUT,
-        Option.NO_COLOR,
-        Option.DISABLE_PIP_VERSION_CHECK,
-        Option.NO_PYTHON_VERSION_WARNING,
-        Option.WARN_CONFLICTS,
-        Option.NO_WARN_SCRIPT_LOCATION,
-        Option.IGNORE_REQUIRES_PYTHON,
-        Option.NO_CLEAN,
-    }
-)
+FLAGS = frozenset(name for name in KNOWN if f"--{name}" not in options_of_installs().with_value)
 """The known options that take no value."""

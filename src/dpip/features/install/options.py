@@ -12,30 +12,18 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING, Literal, NamedTuple, Self
 
-from dpip.base.pip.options import ALIASES, NEGATIONS, combine, extra_indexes_in_force
+from dpip.base.option_parser import END_OF_OPTIONS
+from dpip.base.pip.option_table import options_of_installs
+from dpip.base.pip.options import NEGATIONS, combine, extra_indexes_in_force
 from dpip.features.install.option_names import FLAGS, FOR_TAGS, HANDLED, KNOWN, Option
-from dpip.tools.pip import is_cache_off
+from dpip.tools.calls import pip_call
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Mapping, Sequence
+    from collections.abc import Iterable, Mapping, Sequence
+
+    from dpip.base.option_parser import Argument
 
 
-_OTHER_SPELLINGS: dict[str, str] = {
-    "-r": Option.REQUIREMENT,
-    "-c": Option.CONSTRAINT,
-    "-e": Option.EDITABLE,
-    "-i": Option.INDEX_URL,
-    "-d": Option.DEST,
-    "-f": Option.FIND_LINKS,
-    "-U": Option.UPGRADE,
-    "-q": Option.QUIET,
-    "-v": Option.VERBOSE,
-    "-t": Option.TARGET,
-    "-I": Option.IGNORE_INSTALLED,
-    "-C": Option.CONFIG_SETTINGS,
-    **ALIASES,
-}
-"""The option that each short form, or alternative long name, stands for."""
 _VALUE_PATTERNS: dict[str, str] = {
     Option.TIMEOUT: r"\d{1,6}(\.\d*)?",
     Option.RETRIES: r"\d{1,6}",
@@ -126,7 +114,8 @@ class PipOptions(NamedTuple):
     @property
     def has_no_cache(self) -> bool:
         """Whether pip's cache is off."""
-        return is_cache_off(names=[option.name for option in self.given])
+        # The value does not matter: pip turns its cache off even for `no-cache-dir = no`.
+        return any(option.name == Option.NO_CACHE_DIR for option in self.given)
 
     @property
     def wants_bytecode(self) -> bool:
@@ -161,51 +150,41 @@ class PipOptions(NamedTuple):
 
 def parse_arguments(arguments: Sequence[str]) -> PipOptions:
     """Parse what follows `pip` on a command line. Raises FallbackToPip."""
-    given = list(parse_argv(arguments, "argument"))
-    # The command is the first word that is not an option, so it was parsed as a package.
-    command = next((option for option in given if option.is_package), None)
-    if command is None or command.value not in HANDLED:
+    if END_OF_OPTIONS in arguments:
+        # pip would take the options that dpip appends, such as `--no-compile`, for packages.
+        raise FallbackToPip(f"dpip does not know the option {END_OF_OPTIONS}")
+    call = pip_call(arguments)
+    given = [_given(argument, "argument") for argument in call.arguments]
+    if call.subcommand not in HANDLED:
         raise FallbackToPip("the command is neither install nor download")
     allowed_before_command = {Option.QUIET, Option.VERBOSE, Option.NO_CACHE_DIR, Option.NO_INPUT}
-    before_command = given[: given.index(command)]
-    if any(option.name not in allowed_before_command for option in before_command):
+    before_command = (x for x in call.arguments if x.start < call.argv.index(call.subcommand))
+    if not call.is_certain or any(x.name not in allowed_before_command for x in before_command):
         raise FallbackToPip("there are options before the command")
-    given.remove(command)
-    return PipOptions(command.value, given)
+    return PipOptions(call.subcommand, given)
 
 
-def parse_argv(argv: Iterable[str], source: Source) -> Iterator[GivenOption]:
-    """Yield the options and packages in `argv`. Raises FallbackToPip if an option is unknown."""
-    remaining = list(argv)[::-1]  # reversed, so that `pop` returns the next argument
-    while remaining:
-        argument = remaining.pop()
-        if not argument.startswith("-"):
-            yield GivenOption.package(argument, source)
-            continue
-        is_long = argument.startswith("--")
-        if is_long:
-            spelling, equals, value = argument[2:].partition("=")
-            shown, has_attached_value = f"--{spelling}", bool(equals)
-        else:
-            spelling = shown = argument[:2]
-            value, has_attached_value = argument[2:], len(argument) > 2
-        # NEGATIONS maps a spelling such as "no-compile" to the flag that it turns off.
-        name = _OTHER_SPELLINGS.get(spelling) or NEGATIONS.get(spelling, spelling)
-        # pip has --no-warn-conflicts, but no --warn-conflicts.
-        if name not in KNOWN or spelling == Option.WARN_CONFLICTS:
-            raise FallbackToPip(f"dpip does not know the option {shown}")
-        if name in FLAGS:
-            if has_attached_value and (is_long or value.startswith("-")):
-                raise FallbackToPip(f"{shown} takes no value")
-            yield GivenOption(name, "" if spelling in NEGATIONS else "1", source)
-            if has_attached_value:
-                remaining.append(f"-{value}")  # the other letters of `-qUr`
-        elif has_attached_value:
-            yield GivenOption(name, value, source)
-        elif remaining:
-            yield GivenOption(name, remaining.pop(), source)
-        else:
-            raise FallbackToPip(f"{shown} needs a value")
+def options_in_line(words: Sequence[str]) -> list[GivenOption]:
+    """Parse the options in one line of a requirements file. Raises FallbackToPip."""
+    return [_given(argument, "file") for argument in options_of_installs().parse(words)]
+
+
+def _given(argument: Argument, source: Source) -> GivenOption:
+    """Return an argument as a package or a known option. Raises FallbackToPip."""
+    # pip takes a dash alone for a package, and fails.
+    if not argument.name and not argument.value.startswith("-"):
+        return GivenOption.package(argument.value, source)
+    # NEGATIONS maps a name such as "no-compile" to the flag that it turns off.
+    name, shown = NEGATIONS.get(argument.name, argument.name), argument.spelling or argument.value
+    # What an abbreviation means, and whether it is valid, depends on the version of pip.
+    is_in_full = argument.spelling in options_of_installs().names
+    if name not in KNOWN or not is_in_full or argument.fault == "is unknown":
+        raise FallbackToPip(f"dpip does not know the option {shown}")
+    if argument.fault:
+        raise FallbackToPip(f"{shown} {argument.fault}")
+    if name in FLAGS:
+        return GivenOption(name, "" if argument.name in NEGATIONS else "1", source)
+    return GivenOption(name, argument.value, source)
 
 
 def with_settings(options: PipOptions, sections: Iterable[Mapping[str, str]]) -> PipOptions:

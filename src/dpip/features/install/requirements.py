@@ -20,7 +20,7 @@ from dpip.base.output import is_stream
 from dpip.base.requirement_lines import VARIABLE
 from dpip.base.system.names import UnsafePath
 from dpip.features.install.option_names import Option
-from dpip.features.install.options import FallbackToPip, GivenOption, parse_argv
+from dpip.features.install.options import FallbackToPip, GivenOption, options_in_line
 from dpip.resolver.formats.requirements_txt import (
     logical_lines,
     parse_hash,
@@ -162,7 +162,7 @@ class WantedPackages:
             # The options begin at the first word with a dash. A line may be a requirement with
             # only --hash options, or one option alone.
             requirement, option_text = re.split(r"(?:^| )(?=-)|$", line, maxsplit=1)
-            options = list(parse_argv(split_argv(option_text), "file"))
+            options = options_in_line(split_argv(option_text))
             has_only_hashes = all(option.name == Option.HASH for option in options)
             is_one_option = len(options) == 1 and not options[0].is_package
             try:

@@ -58,8 +58,7 @@ from dpip.client.environments.tracked_files import GitCheckFailed, is_tracked
 from dpip.features.install.options import FallbackToPip
 from dpip.features.install.signals import Stopped
 from dpip.simple.names import normalize
-from dpip.tools import option_values
-from dpip.tools.pip import target_folders
+from dpip.tools.calls import PIP_PROGRAMS, possible_values
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -238,13 +237,13 @@ def _possible_roots(argv: Sequence[str], environ: Mapping[str, str]) -> list[Pat
     """
     roots = []
     # `--python` replaces the Python that runs pip. It may name a program or an environment.
-    pythons = [*option_values(argv, "--python")] or [argv[0]]
+    pythons = possible_values(argv, PIP_PROGRAMS, "python") or [argv[0]]
     for python in map(Path, pythons):
         environment = python if python.is_dir() else environment_of(python)
         roots.append(environment)
         if not (environment / "pyvenv.cfg").exists():
             roots += [environment_of(python.resolve()), Path(site.getuserbase())]
-    roots += map(Path, [*target_folders(argv), *option_values(argv, "--prefix")])
+    roots += map(Path, possible_values(argv, PIP_PROGRAMS, "target", "prefix"))
     roots += [Path(environ[name]) for name in ("PIP_TARGET", "PIP_PREFIX") if environ.get(name)]
     # The Pythons of Debian and Fedora are in /usr, and install into /usr/local.
     roots += [root / "local" for root in roots]

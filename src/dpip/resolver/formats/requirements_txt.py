@@ -20,6 +20,7 @@ from dpip.base.archive_suffixes import ARCHIVE_SUFFIXES
 from dpip.base.errors import DpipError, UsageError
 from dpip.base.hashes import checked_digest
 from dpip.base.http.urls import is_on_web, shown_location, without_secrets
+from dpip.base.pip.option_table import options_of_files
 from dpip.base.pip.options import extra_indexes_in_force
 from dpip.base.requirement_lines import VARIABLE
 from dpip.resolver.formats import requirement as requirement_line
@@ -45,36 +46,11 @@ _TRAILING_EXTRAS = re.compile(r"(?P<location>[^#]+?)\s*(?P<extras>\[[^\[\]]*\])"
 MAX_DEPTH = 64
 """How deeply files may include each other."""
 
-_LONG = {
-    "-r": "--requirement",
-    "-c": "--constraint",
-    "-e": "--editable",
-    "-i": "--index-url",
-    "-f": "--find-links",
-    "-C": "--config-settings",
-    "--pypi-url": "--index-url",
-}
-FLAGS = {"--pre", "--no-index", "--require-hashes", "--no-require-hashes", "--prefer-binary"}
-OPTIONS = {
-    "--requirement",
-    "--constraint",
-    "--editable",
-    "--index-url",
-    "--extra-index-url",
-    "--find-links",
-    "--no-binary",
-    "--only-binary",
-    "--all-releases",
-    "--only-final",
-    "--trusted-host",
-    "--use-feature",
-}
 REQUIREMENT_OPTIONS = {"--hash", "--config-settings", "--global-option"}
 CHOICES = frozenset(
     {"--no-binary", "--only-binary", "--prefer-binary", "--pre", "--all-releases", "--only-final"}
 )
 """The options that choose among the files of a project."""
-_KNOWN = FLAGS | OPTIONS | REQUIREMENT_OPTIONS
 
 
 class BadLine(UsageError):
@@ -178,7 +154,7 @@ class Inputs(msgspec.Struct):
             option: The long name, such as "--index-url". An unknown one is ignored.
             value: Its value with variables expanded; empty for a flag.
         """
-        if option in CHOICES and (value or option in FLAGS):
+        if option in CHOICES and (value or option not in options_of_files().with_value):
             self.choices.append((option, value))
         match option:
             case "--index-url":
@@ -480,22 +456,18 @@ def parse_options(line: str) -> Iterator[tuple[str, str]]:
     Args:
         line: A line from `logical_lines`, or the part of one that has only options.
     """
-    tokens = iter(split_argv(line))
-    for token in tokens:
-        option, _, value = token.partition("=")
-        if not token.startswith("--") and len(token) > 2:
-            option, value = token[:2], token[2:].removeprefix("=")
-        option = _LONG.get(option, option)
-        if option not in _KNOWN:
-            # pip takes any abbreviation that fits one option only.
-            meant = [each for each in _KNOWN if each.startswith(option)]
-            if len(meant) != 1:
-                raise BadLine(f"unknown option {token.partition('=')[0]!r}")
-            option = meant[0]
-        value = "" if option in FLAGS else value or next(tokens, "")
-        if not value and option not in FLAGS:
+    table = options_of_files()
+    for argument in table.parse(split_argv(line)):
+        option = f"--{argument.name}"
+        if option not in table.names:
+            raise BadLine(
+                f"unknown option {argument.spelling or argument.value.partition('=')[0]!r}"
+            )
+        if option in table.with_value and not argument.value:
             raise BadLine(f"{option} requires a value")
-        yield option, value
+        if argument.fault:
+            raise BadLine(f"{option} {argument.fault}")
+        yield option, argument.value
 
 
 def _included(parent: _OpenFile, value: str, written: str) -> _OpenFile:

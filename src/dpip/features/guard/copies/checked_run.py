@@ -30,8 +30,8 @@ from dpip.features.guard.copies.installs import (
 )
 from dpip.features.guard.copies.uv_cache import UvCache, UvCacheNotCleaned, urls_in
 from dpip.features.guard.rules import PackageBlocked, short_line
-from dpip.tools import package_tool
-from dpip.tools.uv_settings import own_arguments, settings_of_uv, value_of_variable
+from dpip.tools.calls import UV_PROGRAMS, calls_of
+from dpip.tools.uv_settings import settings_of_uv, value_of_variable
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterator, Sequence
@@ -183,7 +183,7 @@ class CheckedRun:
         if not blocked.is_certain:
             message = f"dpip cannot tell whether the command has got a blocked file of {name}"
         clear_command = f"`uv cache clean {name}` or `pip cache purge`"
-        if tools_command := package_tool(self._command).clear_cache_command:
+        if tools_command := self._tool.tool.clear_cache_command:
             clear_command = f"`{tools_command}`"
         hint = f"remove it; if a tool had it in its cache, clear that, as with {clear_command}"
         return PackageBlocked(message, hint=hint)
@@ -191,11 +191,11 @@ class CheckedRun:
 
 def _is_offline(command: Sequence[str]) -> bool:
     """Return whether uv is told to use only its cache, so that it could not get a page again."""
-    # In `uv run app.py --offline`, the option is the program's, and uv is online.
-    arguments = own_arguments(command)
-    if "--offline" in arguments:
+    calls = calls_of(command, UV_PROGRAMS)
+    # One command of a script says nothing about the others.
+    if any(call.is_certain and call.is_alone and call.has("offline") for call in calls):
         return True
-    if "--no-offline" in arguments:
+    if any(call.has("no-offline") for call in calls):
         return False
     if os.environ.get("UV_OFFLINE"):
         return bool(value_of_variable("UV_OFFLINE", os.environ))

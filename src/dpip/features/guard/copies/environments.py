@@ -12,7 +12,6 @@ from __future__ import annotations
 import contextlib
 import os
 from hashlib import blake2b
-from itertools import pairwise
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -20,8 +19,9 @@ from dpip.base.system.venv_file import venv_in
 from dpip.home import Home
 from dpip.simple.names import normalize
 from dpip.tools import TOOLS, command_line
-from dpip.tools.pip import pythons_in_variables, target_folders
-from dpip.tools.uv_settings import possible_folders
+from dpip.tools.calls import PIP_PROGRAMS, UV_PROGRAMS, possible_values
+from dpip.tools.pip import pythons_in_variables
+from dpip.tools.uv_folders import possible_folders
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -41,17 +41,13 @@ def used_environments(command: Sequence[str], environ: Mapping[str, str]) -> Ite
     for name in ("VIRTUAL_ENV", "CONDA_PREFIX", "UV_PROJECT_ENVIRONMENT", "PIP_TARGET"):
         if environ.get(name):
             yield Path(environ[name])
-    arguments = [part for arg in command for part in arg.split("=", 1)]
-    # Each argument is paired with the next, as an option and its value. The program itself may be
-    # the Python of an environment, so it counts as the value of a `--python`.
-    options = list(pairwise(["--python", *arguments]))
-    options += [("--python", python) for python in pythons_in_variables(arguments, environ)]
-    options += [("--target", folder) for folder in target_folders(command)]
-    for option, value in options:
-        if value and option in {"--target", "--prefix", "--python", "-p"}:
-            path = Path(value)
-            # For a program such as .venv/bin/python, the environment is two levels up.
-            yield path.parent.parent if path.parent.name in {"bin", "Scripts"} else path
+    # The program itself may be the Python of an environment.
+    named = [*command[:1], *pythons_in_variables(command, environ)]
+    for programs in (PIP_PROGRAMS, UV_PROGRAMS):
+        named += possible_values(command, programs, "target", "prefix", "python")
+    for path in map(Path, filter(None, named)):
+        # For a program such as .venv/bin/python, the environment is two levels up.
+        yield path.parent.parent if path.parent.name in {"bin", "Scripts"} else path
     with contextlib.suppress(OSError):
         # Each package tool that dpip knows is asked where it would install for this command.
         line = command_line(command, Path.cwd(), environ)

@@ -31,7 +31,7 @@ from dpip.client.command.lock_files import packages_in
 from dpip.features.guard.copies.copies import archive_copy, first_bytes, installed_copy
 from dpip.features.guard.copies.environments import installed, used_environments
 from dpip.simple.names import normalize, project_from_filename
-from dpip.tools import option_values
+from dpip.tools.calls import PIP_PROGRAMS, UV_PROGRAMS, possible_values, possible_words
 from dpip.tools.files import table
 from dpip.tools.uv import mentions_uv, mentions_uv_run, named_tools, uv_tools
 from dpip.tools.uv_settings import possible_settings
@@ -96,7 +96,7 @@ class PackageInventory:
                         )
                     )
         # `pip download` and `pip wheel` leave archives, and install nothing.
-        arguments = _split_arguments(command)
+        arguments = possible_words(command)
         if "download" in arguments or "wheel" in arguments:
             for folder in folders:
                 for path in _glob(folder, "*"):
@@ -145,7 +145,7 @@ def reused_environments(
     """
     # The program may be a script whose first line starts uv: `#!/usr/bin/env -S uv run`.
     first_line = first_bytes(Path(command[0]), 256).partition(b"\n")[0].decode("latin-1")
-    if not mentions_uv_run(_split_arguments([*command, first_line])):
+    if not mentions_uv_run(possible_words([*command, first_line])):
         return set()
     names = _mentioned_names(command, environ)
     environments = set()
@@ -173,7 +173,7 @@ def _mentioned_names(command: Sequence[str], environ: Mapping[str, str]) -> set[
 
 def named_environments(command: Sequence[str], environ: Mapping[str, str]) -> list[Path]:
     """Return the environments that a command line refers to, by a folder or by a program."""
-    arguments = _split_arguments(_with_expanded_variables(command, environ))
+    arguments = _expanded_words(command, environ)
     paths = _possible_paths(arguments)
     environments = []
     for folder in _existing_folders(paths):
@@ -206,16 +206,22 @@ def archives_to_run(command: Sequence[str], environ: Mapping[str, str]) -> list[
 
     A comparison of folders would miss them, because uv may delete their environment afterwards.
     """
-    values = option_values(_with_expanded_variables(command, environ), "--from", "--with", "-w")
+    commands = (command, _with_expanded_variables(command, environ))
+    values = [x for each in commands for x in possible_values(each, UV_PROGRAMS, "from", "with")]
     paths = filter(os.path.isfile, map(Path, dict.fromkeys(values)))
     return [archive_copy(path.absolute()) for path in paths if project_from_filename(path.name)]
 
 
 def _with_expanded_variables(command: Sequence[str], environ: Mapping[str, str]) -> list[str]:
-    """Return the arguments, plus an expanded copy of each one that has `$VAR` or `$(pwd)`."""
+    """Return the arguments with each `$VAR` and `$(pwd)` replaced by its value."""
     values = {**environ, "PWD": str(Path.cwd())}
-    strings = (arg.replace("$(pwd)", "${PWD}") for arg in command if "$" in arg)
-    return [*command, *(Template(text).safe_substitute(values) for text in strings)]
+    return [Template(arg.replace("$(pwd)", "${PWD}")).safe_substitute(values) for arg in command]
+
+
+def _expanded_words(command: Sequence[str], environ: Mapping[str, str]) -> list[str]:
+    """Return the `possible_words` of a command, both as they are written and expanded."""
+    expanded = _with_expanded_variables(command, environ)
+    return list(dict.fromkeys((*possible_words(command), *possible_words(expanded))))
 
 
 def _possible_paths(arguments: Iterable[str]) -> list[Path]:
@@ -229,28 +235,12 @@ def _possible_paths(arguments: Iterable[str]) -> list[Path]:
     return [base / path for base in bases for path in paths]
 
 
-def _split_arguments(command: Sequence[str]) -> list[str]:
-    """Return every piece of a command line that could be a word or a value, without duplicates.
-
-    Besides the arguments, these are the words inside `sh -c "..."`, and the VALUE of
-    `--option=VALUE` and `-tVALUE`.
-    """
-    # Each argument, and what follows its first "=".
-    arguments = [part for arg in command for part in (arg, arg.partition("=")[2])]
-    # The words of a shell command, and then its quoted strings, which may contain spaces.
-    arguments += re.findall(r"""[^\s=;&|()'"]+""", " ".join(command))
-    arguments += [text for arg in command for _, text in re.findall(r"""(['"])(.*?)\1""", arg)]
-    # The value that is attached to a short option.
-    arguments += [arg[2:] for arg in arguments if re.match(r"-\w.", arg)]
-    return list(dict.fromkeys(filter(None, arguments)))
-
-
 def _target_folders(command: Sequence[str], environ: Mapping[str, str]) -> list[Path]:
     """Return the existing folders that a command may install or download into."""
     pip_settings = settings_on(_PIP_PATH_OPTIONS, environ)
     # Collect the texts that may be paths: from the command line, the variables, pip.conf, and the
     # table `pip` of uv's settings.
-    texts = _split_arguments(_with_expanded_variables(command, environ))
+    texts = _expanded_words(command, environ)
     texts += [value for name, value in environ.items() if name.startswith(_PATH_VARIABLE_PREFIXES)]
     for section in pip_settings.values.values():
         texts += [section.get(option, "") for option in _PIP_PATH_OPTIONS]
@@ -275,7 +265,8 @@ def _target_folders(command: Sequence[str], environ: Mapping[str, str]) -> list[
     folders += [folder.parent for folder in program_folders]
     folders += used_environments(command, environ)
     # With `--root`, pip installs into the same paths below another folder.
-    for root in filter(None, (*option_values(command, "--root"), pip_settings.get("root"))):
+    roots = (*possible_values(command, PIP_PROGRAMS, "root"), pip_settings.get("root"))
+    for root in filter(None, roots):
         folders += [_below_root(root, folder) for folder in folders]
     return _existing_folders(folders)
 

@@ -37,6 +37,7 @@ from dpip.tools import (
     only_prints,
     package_tool,
 )
+from dpip.tools.calls import possible_installer_options
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -78,7 +79,8 @@ def record(
         code = run_through_node(command, fallback, features, variables=variables, report=report)
         built = []
         # Without isolation, a build fetches nothing, and so does not show what it needs.
-        if "--no-build-isolation" not in " ".join(command):
+        options = possible_installer_options(command)
+        if not any(option.name.startswith("no-build-isolation") for option in options):
             built = list(wheels_in(caches))
     files, problems = observed_files(
         node, report.archive_urls, report.fetched_repositories, built, quiet=quiet
