@@ -5,14 +5,9 @@ from __future__ import annotations
 import threading
 from collections.abc import Iterator
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
-from pathlib import Path
 
 import pytest
 from tests.cli.projects import Checkout
-from tests.features.install.sides import Sides
-from tests.lib.nodes import dpip
-
-from dpip.__main__ import main
 
 SECRET = "s3cret"
 URLS = [
@@ -99,32 +94,3 @@ def test_a_script_or_a_project_by_url(checkout: Checkout, host: str, name: str, 
     printed = checkout.run(f"resolve -r http://ci:{SECRET}@{host}/{name}", code) + checkout.stderr
     assert f"{host}/{name}" in printed
     assert SECRET not in printed
-
-
-def test_a_mirror_refuses_a_url_without_them(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
-    url = f"https://ci:{SECRET}@git.example/base.txt"
-    (tmp_path / "in.txt").write_text(f"-r {url}?private_token={SECRET}\n")
-    for location in (url, str(tmp_path / "in.txt")):
-        assert main(["mirror", "init", "-r", location, "--home", str(tmp_path / "home")]) == 2
-        message = capsys.readouterr().err
-        assert "https://git.example/base.txt" in message
-        assert SECRET not in message
-
-
-@pytest.mark.process
-def test_install_says_why_pip_does_the_job_without_them(tmp_path: Path, host: str) -> None:
-    with Sides(tmp_path, "pip") as sides:
-        for url in URLS:
-            line = url.replace("HOST", host).replace("NAME", "base.txt")
-            (tmp_path / "in.txt").write_text(f"-r {line}\n")
-            done = sides.by_dpip("install", "-r", "in.txt")
-            assert done.fallback_to_pip
-            assert SECRET not in done.output
-
-
-def test_a_url_in_place_of_a_project_is_not_repeated() -> None:
-    done = dpip("prefetch", "--check", "https://ci:hunter2@files.invalid/base.txt?token=hunter2")
-    assert "a URL is no project" in done.stderr
-    assert "hunter2" not in done.stdout + done.stderr

@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import json
+import os
 from contextlib import aclosing, closing
 from functools import partial
 from typing import Any
+from unittest.mock import patch
+from urllib.parse import urlsplit
 
 import pytest
 from tests.attacks.routes import paths_to
@@ -14,7 +17,7 @@ from tests.lib.fixture_index import FixtureIndex, IndexHandler
 from tests.lib.timeouts import patient
 from tests.lib.wheels import wheel
 
-from dpip.base.http.urls import may_hold_token, without_urls
+from dpip.base.pip.indexes import public_index
 from dpip.compose import CompleteNode
 from dpip.features.mirror.sync.due import SyncItem
 from dpip.features.mirror.sync.queue import SyncQueue
@@ -159,33 +162,23 @@ async def test_no_event_has_the_token_of_upstream(office: Office) -> None:
     assert SECRET in events(share_upstream=True)
 
 
-@pytest.mark.parametrize(
-    ("message", "shown"),
-    [
-        ("https://a.example/t/x/: too many redirects", "[hidden URL]: too many redirects"),
-        ("sent to 'ftp://me:pw@a.example/it's/', no HTTP", "sent to '[hidden URL]', no HTTP"),
-        ("http://[::1]:80/t?a=b returned 500", "[hidden URL] returned 500"),
-        (
-            "https://t.example:8/x/ cannot be fetched: cannot connect to t.example:8",
-            "[hidden URL] cannot be fetched: cannot connect to [hidden host]:8",
-        ),
-    ],
-)
-def test_a_message_keeps_its_reason(message: str, shown: str) -> None:
-    assert without_urls(message) == shown
+@in_office()
+async def test_others_are_told_the_host_only_if_it_is_public(office: Office) -> None:
+    office.index.stop()
+    for name, hosts in {"public": (office.index.origin,), "unlisted": ()}.items():
+        url = await office.listen(office.node(name, public_hosts=hosts).application)
+        async with office.session.get(f"{url}/simple/demo/", headers={"via": "proxy"}) as answer:
+            message = (await answer.json())["message"]
+        assert ("cannot connect to 127.0.0.1" in message) == bool(hosts), message
+        assert "/simple/" not in message
 
 
-@pytest.mark.parametrize(
-    ("url", "index", "expected"),
-    [
-        ("https://a.example/t0k/lamp.whl", "https://a.example/t0k/simple/", True),
-        ("https://cdn.example/lamp.whl?key=t0k", "https://a.example/team/t0k/simple/", True),
-        ("https://a.example/t0k==/lamp.whl", "https://a.example/t0k==/simple/", True),
-        ("https://a.example/t0k%3D/lamp.whl", "https://a.example/key=t0k=/simple/", True),
-        ("https://a.example/dl-0123456789ab/lamp.whl", "https://a.example/0123456789ab/", True),
-        ("https://cdn.example/packages/lamp.whl", "https://a.example/t0k/simple/", False),
-        ("https://a.example/simple/lamp/lamp.whl", "https://a.example/simple/", False),
-    ],
-)
-def test_urls_that_may_hold_a_token(url: str, index: str, expected: bool) -> None:
-    assert may_hold_token(url, index) is expected
+@in_office()
+async def test_a_plain_tool_is_told_that_pypi_cannot_be_reached(office: Office) -> None:
+    office.index.stop()
+    pypi = public_index().url
+    dead_proxy = {"https_proxy": office.index.origin, "no_proxy": "127.0.0.1"}
+    with patch.dict(os.environ, dead_proxy):
+        url = await office.listen(office.node("plain", index_url=pypi).application)
+        async with office.session.get(f"{url}/simple/six/", headers={"via": "proxy"}) as answer:
+            assert f"https://{urlsplit(pypi).hostname}/*** cannot be" in str(answer.reason)

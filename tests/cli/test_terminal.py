@@ -136,11 +136,12 @@ def test_colour_can_be_turned_off(name: str, value: str, monkeypatch: pytest.Mon
 
 def test_a_table_fits_and_loses_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
     screen = attach(monkeypatch)
-    url = f"https://index.example/{'#' * 150}/"
-    monkeypatch.setenv("DPIP_INDEX_URL", url)
+    monkeypatch.setenv("DPIP_NAME", "#" * 150)
+    monkeypatch.setenv("DPIP_INDEX_URL", "https://index.example/k3y9x7q2m5z8w1v4/")
     assert main(["config", "list"]) == 0
     assert max(map(len, screen.visible())) <= 80
     assert screen.plain().count("#") == 150
+    assert "https://index.example/***/" in screen.plain(), "but for secrets"
     assert re.search(r"\nmax_file_size +16GiB +default\n", screen.plain())
 
 

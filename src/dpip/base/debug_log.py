@@ -8,7 +8,7 @@ Records go to the logger "dpip" of `logging`. But importing `logging` takes seve
 which `dpip run` cannot spare, so this module does that only in `start`. While the log is off, a
 call only tests a variable.
 
-Pass URLs and exceptions as they are. The formatter (`cli/debug_format.py`) removes their secrets.
+Pass URLs and exceptions as they are. The formatter (`cli/debug_format.py`) hides their secrets.
 `cli/verbosity.py` starts the log. A node has another log, see `node/monitoring/logs.py`.
 """
 

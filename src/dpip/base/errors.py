@@ -9,6 +9,8 @@ from __future__ import annotations
 
 from typing import Any, ClassVar, Literal, Self, TypedDict
 
+from dpip.base.url_secrets import hide_secrets
+
 Side = Literal["ours", "theirs"]
 
 FAULT_NOTICE = (
@@ -34,6 +36,8 @@ class DpipError(Exception):
     `side` is "ours" for problems of this machine, its configuration or the user's input, and
     "theirs" for those of an upstream, a peer or an archive. `context` has values for `--json`.
     `retry_after` is the number of seconds after which a retry may succeed; None if it cannot.
+
+    Put URLs into `message` and `hint` as they are: their secrets are removed here.
     """
 
     slug: ClassVar[str] = "internal-error"
@@ -53,10 +57,10 @@ class DpipError(Exception):
         retry_after: float | None = None,
         **context: Any,
     ) -> None:
-        super().__init__(message)
+        self.message = hide_secrets(message)
+        super().__init__(self.message)
         self.retry_after = retry_after
-        self.message = message
-        self.hint = self.default_hint if hint is None else hint
+        self.hint = self.default_hint if hint is None else hide_secrets(hint)
         self.context = context
         self.headers: dict[str, str] = {}
 
@@ -68,6 +72,14 @@ class DpipError(Exception):
         copy = type(self).__new__(type(self), *self.args)
         vars(copy).update(vars(self), headers=self.headers | headers)
         return copy
+
+    def renamed(self, old: str, new: str) -> Self:
+        """Return a copy of this error that is about the project or file `new` in place of `old`."""
+        copy = self.with_headers({})
+        copy.message, copy.hint = self.message.replace(old, new), self.hint.replace(old, new)
+        copy.context = {key: value for key, value in self.context.items() if value != old}
+        copy.args = (copy.message,)
+        return copy.with_traceback(self.__traceback__)
 
     def as_dict(self) -> ErrorJson:
         """Return the JSON form printed under `--json`."""

@@ -25,6 +25,7 @@ from typing import IO, TYPE_CHECKING, NamedTuple
 from dpip.base.errors import DpipError
 from dpip.base.system.programs import as_in_shell
 from dpip.base.units import format_size
+from dpip.base.url_secrets import hide_secrets
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
@@ -157,7 +158,7 @@ def _run(
         if not exceeded and (process.returncode == 0 or has_no_match):
             return output.decode(errors="surrogateescape")
         errors.seek(0)
-        said = re.sub(r"://[^/\s]*@", "://", errors.read(2**16).decode(errors="replace"))
+        said = hide_secrets(errors.read(2**16).decode(errors="replace"))  # before a URL is cut
     reason = exceeded or re.sub("[^!-~]+", " ", said).strip()[-500:] or "it gave no reason"
     raise RepositoryUnusable(f"git {arguments[0]} failed: {reason}")
 

@@ -20,13 +20,10 @@ import shlex
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
-from dpip.base.http.urls import without_secrets
+from dpip.base.url_secrets import VARIABLE, hide_secrets
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
-
-VARIABLE = re.compile(r"\$\{([A-Z0-9_]+)\}")
-"""A reference to an environment variable, as pip and uv expand it."""
 
 
 class UnsafeLine(DpipError):
@@ -120,5 +117,5 @@ def _option(name: str, value: str) -> str:
 
 
 def _unsafe(value: str, reason: str) -> UnsafeLine:
-    shown = without_secrets(value)[:300]
+    shown = hide_secrets(value)[:300]
     return UnsafeLine(f"cannot write {shown!r} into a requirements file: {reason}")

@@ -2,8 +2,7 @@
 
 Every record passes the one formatter of `DebugHandler`, so no call of the log can leak a secret:
 
-- Of a URL, only the parts that are known to be harmless are kept. An index may have a token in its
-  path, as in `https://host/TOKEN/simple/`, and nothing tells that from the name of a folder.
+- Of a URL, only the parts that are known to be harmless are kept; see `base/url_secrets.py`.
 - Of an exception that is not dpip's own, only the type is kept. Its message may quote anything:
   urllib, for example, takes a part of a password for a port, and complains about that.
 - Tokens of dpip, credentials in headers, and the values of variables for secrets are hidden.
@@ -19,22 +18,14 @@ import time
 import traceback
 from typing import TYPE_CHECKING, TextIO
 
-from dpip.base.archive_suffixes import ARCHIVE_SUFFIXES
-from dpip.base.http.urls import USUAL_FOLDERS
+from dpip.base.url_secrets import HIDDEN, hide_secrets_in_log, secret_variables
 from dpip.cli.text import printable
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-HIDDEN = "***"
 _LONGEST_TEXT = 2000
 """Characters. The time for the searches grows faster than the length of a text."""
-_SHORTEST_SECRET = 6
-"""A variable with a shorter value is rather a switch, and hiding each "1" would ruin the log."""
-_SECRET_VARIABLE = re.compile(r"TOKEN|SECRET|PASSW|PASSPHRASE|CREDENTIAL|AUTH|_KEY", re.IGNORECASE)
-# A password may have any character, even a space. So all up to the last @ belongs to the URL.
-_URL = re.compile(r"(?P<scheme>\w+://)(?:(?P<user>.*)@)?(?P<rest>\S*(?<![.,:;'\")]))", re.DOTALL)
-_HOST = re.compile(r"(?:[\w.-]*|\[[0-9a-fA-F:.]+\])(?::\d{1,5})?")
 _OTHER_SECRETS = re.compile(
     r"""
     (?:authorization|cookie|password|secret|token)['"]?\s*[:=].*  # a header, or a setting
@@ -46,13 +37,6 @@ _OTHER_SECRETS = re.compile(
     re.VERBOSE | re.IGNORECASE | re.DOTALL,
 )
 _SYSTEM_MODULES = frozenset({"builtins", "socket", "ssl"})
-_NODE_FOLDERS = frozenset(
-    {"admin", "dpip", "files", "healthz", "ipfs", "ipns", "private", "readyz", "team", "upstream"}
-)
-_FOLDERS_OF_NAMES = frozenset({"simple", "+simple", "private", "admin"})
-"""What follows these at the end of a path is the name of a project, or of a query to the node."""
-_NAME = re.compile(r"[a-z._-]*(?:\d[a-z._-]*){0,4}")
-"""A normalized name. Random tokens have capitals or more digits."""
 
 
 class DebugHandler(logging.StreamHandler[TextIO]):
@@ -72,10 +56,8 @@ class _Formatter(logging.Formatter):
     def __init__(self, environ: Mapping[str, str]) -> None:
         super().__init__()
         self._began = time.time()
-        values = [value for name, value in environ.items() if _SECRET_VARIABLE.search(name)]
         # The longest first, because one may be a part of another.
-        values.sort(key=len, reverse=True)
-        self._secrets = [value for value in values if len(value) >= _SHORTEST_SECRET]
+        self._secrets = sorted(secret_variables(environ).values(), key=len, reverse=True)
 
     def format(self, record: logging.LogRecord) -> str:
         """Return the line for a record, and those of its traceback."""
@@ -91,58 +73,23 @@ class _Formatter(logging.Formatter):
         return "\n".join(f"{prefix} {printable(line)}" for line in lines)
 
     def _without_secrets(self, text: str) -> str:
+        text = hide_secrets_in_log(text)
         for secret in self._secrets:
             text = text.replace(secret, HIDDEN)
-        return _OTHER_SECRETS.sub(HIDDEN, _without_secrets_in_urls(text))
+        # The end of a long text is dropped with the word before it, which may be half a secret.
+        if len(text) > _LONGEST_TEXT:
+            text = text[:_LONGEST_TEXT].rpartition(" ")[0] + "..."
+        return _OTHER_SECRETS.sub(HIDDEN, text)
 
 
 def _shown(value: object) -> object:
     """Return what stands for an argument of a record in its message."""
     if isinstance(value, BaseException):
-        return _without_secrets_in_urls(_describe(value))
-    if isinstance(value, str):
+        return _describe(value)
+    if isinstance(value, str) and re.match(r"[\w+]+://", value):
         # Here it is still known where a URL ends, even if it contains a space.
-        is_url = re.match(r"[\w+]+://", value)
-        return _without_secrets_in_urls(value.replace(" ", "%20") if is_url else value)
+        return value.replace(" ", "%20")
     return value
-
-
-def _without_secrets_in_urls(text: str) -> str:
-    if len(text) > _LONGEST_TEXT:
-        # Without its end, the user of a URL could pass for a host. So no URL of it is kept.
-        text = text[:_LONGEST_TEXT].partition("://")[0] + "..."
-    return _URL.sub(_harmless_url, text)
-
-
-def _harmless_url(match: re.Match[str]) -> str:
-    address = re.split(r"[?#]", match["rest"])[0]
-    host, *segments = address.split("/")
-    # In such a URL, it is not certain where the credentials end and the host begins.
-    if re.search(r"[/?#]", match["user"] or "") or not _HOST.fullmatch(host):
-        return match["scheme"] + HIDDEN
-    # A segment may have parameters, as in `lamp-1.0.tar.gz;signature=…`.
-    segments = [segment.partition(";")[0] for segment in segments]
-    shown = [host]
-    for position, segment in enumerate(segments):
-        if _is_harmless(segments, position):
-            shown.append(segment)
-        elif shown[-1] != HIDDEN:
-            shown.append(HIDDEN)
-    return match["scheme"] + "/".join(shown)
-
-
-def _is_harmless(segments: list[str], position: int) -> bool:
-    """Return whether a part of a path is a usual folder, or the name of a package or a project."""
-    segment = segments[position]
-    if segment in USUAL_FOLDERS or segment in _NODE_FOLDERS:
-        return True
-    is_last = segments[position + 1 :] in ([], [""])
-    if not is_last:
-        return False
-    if segment.removesuffix(".metadata").endswith(ARCHIVE_SUFFIXES):
-        return True
-    follows_index = position > 0 and segments[position - 1] in _FOLDERS_OF_NAMES
-    return follows_index and _NAME.fullmatch(segment) is not None
 
 
 def _describe(error: BaseException) -> str:

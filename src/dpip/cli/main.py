@@ -17,7 +17,7 @@ import sys
 from dpip import __version__
 from dpip.base import debug_log
 from dpip.base.system.streams import use_utf8
-from dpip.cli.streams import guarded
+from dpip.cli.streams import guarded, hiding_secrets, verbatim
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -69,6 +69,7 @@ def _main_on_terminals(table: CommandTable) -> int:
         sys.stdout, sys.stderr = streams  # Python colours tracebacks by itself
     from dpip.base.errors import FAULT_NOTICE
 
+    sys.stderr = hiding_secrets(sys.stderr)
     sys.excepthook(type(fault), fault, fault.__traceback__)
     sys.stderr.write(f"{FAULT_NOTICE.format(version=__version__)}\n")
     return 1
@@ -91,6 +92,8 @@ def run_command_line(argv: Sequence[str], table: CommandTable) -> int:
     names = argv if argv and argv[0].startswith("-") else argv[:1]
     if _RUN_USERS_CODE.isdisjoint(names) and not ("prefetch" in names and "--" in argv):
         _drop_relative_path()
+    streams = sys.stdout, sys.stderr
+    sys.stdout, sys.stderr = map(hiding_secrets, streams)
     try:
         return _dispatch(list(argv), table)
     except KeyboardInterrupt as interrupt:
@@ -108,6 +111,7 @@ def run_command_line(argv: Sequence[str], table: CommandTable) -> int:
         return known.exit_code
     finally:
         debug_log.stop()
+        sys.stdout, sys.stderr = streams
 
 
 def _as_known_error(error: Exception, argv: Sequence[str]) -> DpipError | None:
@@ -172,7 +176,7 @@ def _dispatch(argv: list[str], table: CommandTable) -> int:
     if argv[:1] == ["help"] and len(argv) > 1:
         argv = [*argv[1:], "--help"]
     if not argv or argv[0] in {"-h", "--help", "help"}:
-        sys.stdout.write(usage(table))
+        verbatim(sys.stdout).write(usage(table))  # the filter would import `re`
         return 0
     if argv[0] in {"-V", "--version"}:
         sys.stdout.write(f"dpip {__version__}\n")

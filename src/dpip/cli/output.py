@@ -9,7 +9,8 @@ import time
 from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Any, ClassVar, Literal, NamedTuple, Self
 
-from dpip.cli.streams import TerminalStream, terminal_of
+from dpip.base.url_secrets import hide_secrets
+from dpip.cli.streams import TerminalStream, terminal_of, verbatim
 from dpip.cli.text import printable_lines
 
 if TYPE_CHECKING:
@@ -99,7 +100,8 @@ class Progress:
             while True:
                 with self._lock:
                     if Progress._current is self:
-                        self._line.draw(*self._state)
+                        total, done, name = self._state
+                        self._line.draw(total, done, hide_secrets(name))
                 if self._closed.wait(PERIOD):
                     return
 
@@ -168,7 +170,13 @@ def print_result(
         from dpip.cli import terminal  # noqa: PLC0415 - slow
 
         if table:
-            terminal.print_table(file, *table)
+            rows = [list(map(hide_secrets, row)) for row in table.rows]
+            terminal.print_table(file, table.head, rows, table.styles)
             return
         text = terminal.wrapped(file, printable_lines(text))
     sys.stdout.write(text + "\n" if text else "")
+
+
+def print_secret(answer: Any, url: str, *, as_json: bool) -> None:
+    """Print a result whose job is to carry a URL with a secret: `answer` as JSON, else the URL."""
+    verbatim(sys.stdout).write(f"{json.dumps(answer) if as_json else url}\n")

@@ -1,8 +1,9 @@
-"""Standard output and error, if they are terminals. Pipes and files are left alone.
+"""Standard output and error. All text passes `SafeStream`, which hides the secrets of URLs.
 
 Commands write plain text, and much of it comes from strangers: names of files, errors of servers,
-reasons for blocks. So all of it passes `TerminalStream`, which replaces control characters, takes a
-progress bar out of the way, and colours labels such as `error:`. Only `terminal.py` writes past it.
+reasons for blocks. So on a terminal it also passes `TerminalStream`, which replaces control
+characters, takes a progress bar out of the way, and colours labels such as `error:`. Only
+`terminal.py` writes past it.
 
 Every command imports this module, so it imports nothing until there is something to colour.
 """
@@ -26,6 +27,44 @@ LABELS = {
     **dict.fromkeys(("hint:", "note:"), "bold cyan"),
 }
 """The style of a word at the start of a line."""
+
+
+class SafeStream:
+    """A text stream that hides the secrets of URLs (`base/url_secrets.py`). See `verbatim`."""
+
+    def __init__(self, inner: Any) -> None:
+        self.inner = inner
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self.inner, name)
+
+    def write(self, text: str) -> int:
+        """Write text, in which each URL has to be whole; returns its length."""
+        if "/" in text or "?" in text:
+            from dpip.base.url_secrets import hide_secrets  # noqa: PLC0415 - `re` is slow
+
+            self.inner.write(hide_secrets(text))
+        else:
+            self.inner.write(text)
+        return len(text)
+
+    def writelines(self, lines: Iterable[str]) -> None:
+        """Write several strings."""
+        self.write("".join(lines))
+
+
+def hiding_secrets(stream: Any) -> Any:
+    """Return a `SafeStream` for a standard stream, unless the process has none."""
+    return stream and SafeStream(verbatim(stream))
+
+
+def verbatim(stream: TextIO) -> TextIO:
+    """Return a standard stream that keeps URLs whole.
+
+    This is for output whose job is to carry a working URL, such as a lock file or an invitation,
+    and for that of the user's own tool.
+    """
+    return stream.inner if isinstance(stream, SafeStream) else stream
 
 
 class TerminalStream:
@@ -79,8 +118,9 @@ def guarded(stream: Any) -> Any:
     return TerminalStream(stream) if stream is not None and stream.isatty() else stream
 
 
-def terminal_of(stream: object) -> TextIO | None:
+def terminal_of(stream: TextIO) -> TextIO | None:
     """Return the terminal behind a standard stream, or None if it is not one."""
+    stream = verbatim(stream)
     return stream.raw if isinstance(stream, TerminalStream) else None
 
 

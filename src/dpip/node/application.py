@@ -266,6 +266,7 @@ class NodeApplication:
                 handler = self.follower.around(handler)
             handler = partial(budget.answer, handler)
             handler = partial(access_control.answer, handler)
-            return RequestMonitor(handler, self._stats, policy.is_owner, first_segments)
+            hosts = self._core.defaults.public_host_names
+            return RequestMonitor(handler, self._stats, policy.is_owner, first_segments, hosts)
 
         return router(self.routes, policy.protect_route, with_middleware)

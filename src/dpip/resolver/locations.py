@@ -9,25 +9,11 @@ from __future__ import annotations
 import os
 import re
 from pathlib import Path
-from typing import TYPE_CHECKING
 from urllib.parse import parse_qsl, unquote, urlsplit
 
 from dpip.base.git_sources import GitSource
 from dpip.base.hashes import hashes_in_fragment
-from dpip.base.requirement_lines import VARIABLE
 from dpip.base.system.names import subdirectory_in, subdirectory_parts
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
-
-_CREDENTIALS = re.compile(r"(?P<scheme>[\w+.-]+://)(?P<user>[^/:@]*)(?::(?P<password>[^/]*))?@")
-_SHORTEST_TOKEN = 20
-"""A user name of this length is taken for a token. Those of the large hosts have at least 20."""
-
-
-def expand_variables(text: str, environ: Mapping[str, str]) -> str:
-    """Replace each `${NAME}` that has a value, as pip does."""
-    return VARIABLE.sub(lambda match: environ.get(match[1]) or match[0], text)
 
 
 def file_url(path: str | Path) -> str:
@@ -47,22 +33,6 @@ def relative_path(path: Path, folder: Path) -> str:
     except ValueError:
         return path.as_posix()
     return text if text.split("/")[0] in {".", ".."} else f"./{text}"
-
-
-def without_password(written: str) -> str:
-    """Return a location without literal secrets. User names and variables stay."""
-    credentials = _CREDENTIALS.match(written)
-    if credentials is None:
-        return written
-    user, password = credentials["user"], credentials["password"] or ""
-    if (
-        len(user) >= _SHORTEST_TOKEN
-        and not VARIABLE.search(user)
-        and "ssh" not in credentials["scheme"]
-    ):
-        user = user if VARIABLE.search(password) else ""
-    kept = f"{user}:{password}" if VARIABLE.search(password) else user
-    return f"{credentials['scheme']}{kept}{'@' if kept else ''}{written[credentials.end() :]}"
 
 
 def same_place(first: str, second: str) -> bool:

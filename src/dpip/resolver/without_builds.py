@@ -23,11 +23,12 @@ from packaging.specifiers import SpecifierSet
 from dpip.base import toml
 from dpip.base.errors import DpipError, UsageError
 from dpip.base.http.urls import path_of
+from dpip.base.url_secrets import without_password
 from dpip.resolver.formats import pyproject, requirements_txt
 from dpip.resolver.formats.lock_parser import LockedPackage, LockedRepository
 from dpip.resolver.formats.read_locks import Lock
 from dpip.resolver.formats.read_locks import read as read_lock
-from dpip.resolver.locations import file_url, is_web_url, without_password
+from dpip.resolver.locations import file_url, is_web_url
 from dpip.resolver.markers import algebra
 from dpip.resolver.metadata import records
 from dpip.resolver.metadata.isolated_build import BuildSystem

@@ -39,6 +39,7 @@ from dpip.base.http.urls import (
     DENIES_UNKNOWN_NAMES,
     MAX_REDIRECTS,
     REDIRECTS,
+    filename_in,
     index_root,
     origin_of,
     redirected,
@@ -46,6 +47,7 @@ from dpip.base.http.urls import (
 )
 from dpip.simple.codecs.project_list import HtmlListReader, JsonListReader
 from dpip.simple.model import MEDIA_PREFIX
+from dpip.simple.names import normalize, project_from_filename
 from dpip.simple.page import HEADERS, PageResponse, PageStep, Validators
 from dpip.simple.repository import (
     CERTIFICATE_HINT,
@@ -340,9 +342,7 @@ class IndexClient:
             start, size = _position(response, url)
             # From 0 if the server has no ranges, or the file has changed: the caller starts over.
             if start not in {0, offset}:
-                raise UpstreamInvalid(
-                    f"{without_credentials(url)} sent another range than requested"
-                )
+                raise UpstreamInvalid(f"{url} sent another range than requested")
             yield FileStream(body(response, url), start, size, _validators(_headers(response)))
 
     async def is_unchanged(self, url: str, known: Validators) -> bool:
@@ -408,7 +408,7 @@ class IndexClient:
             # A server without ranges sends the whole file, which will do if it is small enough.
             is_small = size is not None and size <= length
             if response.status != 206 and not is_small:
-                raise UpstreamInvalid(f"{without_credentials(url)} does not support range requests")
+                raise UpstreamInvalid(f"{url} does not support range requests")
             data = await _gather(body(response, url), length, url)
             return Range(data, start, size)
 
@@ -489,7 +489,7 @@ def _mapped_errors(
 
     def failure(message: str, cause: str, retry_after: float | None = 0) -> UpstreamUnavailable:
         error = unavailable(message, retry_after=retry_after)
-        error.cause = cause
+        error.project, error.cause = _project_at(url), cause
         return error
 
     try:
@@ -500,7 +500,7 @@ def _mapped_errors(
         raise UpstreamInvalid(error.message) from None
     except Unreachable as error:
         retry_after = None if error.permanent else 0
-        raise unavailable(error.message, retry_after=retry_after) from None
+        raise failure(error.message, "", retry_after) from None
     except TimeoutError:
         cause = "did not answer in time"
         raise failure(f"{shown} {cause}", cause) from None
@@ -582,7 +582,7 @@ async def _gather(chunks: AsyncIterator[bytes], limit: int, url: str) -> bytes:
     async for chunk in chunks:
         size += len(chunk)
         if size > limit:
-            raise UpstreamInvalid(f"{without_credentials(url)} is larger than {limit} bytes")
+            raise UpstreamInvalid(f"{url} is larger than {limit} bytes")
         parts.append(chunk)
     return b"".join(parts)
 
@@ -593,19 +593,24 @@ def _headers(response: aiohttp.ClientResponse) -> dict[str, str]:
     return {name: text.encode(errors="replace").decode() for name, text in headers.items() if text}
 
 
+def _project_at(url: str) -> str:
+    """Return the normalized name of the project whose page or file has a URL."""
+    last = filename_in(url.rstrip("/"))
+    return project_from_filename(last.removesuffix(".metadata")) or normalize(last)
+
+
 def _check_status(status: int, headers: Mapping[str, str], url: str) -> None:
-    shown = without_credentials(url)
     if status == 200:
         return
     if status in {401, 403, 407}:
         raise AccessDenied(
-            f"{shown} denied access ({status})",
+            f"{url} denied access ({status})",
             hint=HOW_TO_AUTHENTICATE,
             status=status,
         )
     cause = f"returned {status} {http.client.responses.get(status, '')}".rstrip()
-    error = UpstreamUnavailable(f"{shown} {cause}")
-    error.cause = cause
+    error = UpstreamUnavailable(f"{url} {cause}")
+    error.project, error.cause = _project_at(url), cause
     if status in TEMPORARY_STATUSES:
         # With `retry_after`, even 0, the request is repeated here, and then by the package tool.
         error.retry_after = _retry_after(headers)
@@ -621,15 +626,13 @@ def _retry_after(headers: Mapping[str, str]) -> float:
 def _position(response: aiohttp.ClientResponse, url: str) -> tuple[int, int | None]:
     """Return the offset of the response's first byte, and the size of the complete file."""
     if response.status in {404, 410}:
-        raise FileNotFound(f"{without_credentials(url)} no longer exists on the index")
+        raise FileNotFound(f"{url} no longer exists on the index")
     if response.status == 416:
-        raise UpstreamInvalid(f"{without_credentials(url)} has no data in the requested range")
+        raise UpstreamInvalid(f"{url} has no data in the requested range")
     if response.status == 206:
         match = _CONTENT_RANGE.fullmatch(response.headers.get("Content-Range", "").strip())
         if match is None:
-            raise UpstreamInvalid(
-                f"{without_credentials(url)} sent a range without a valid Content-Range"
-            )
+            raise UpstreamInvalid(f"{url} sent a range without a valid Content-Range")
         start, _, size = match.groups()
         # "bytes 0-99/*": the server does not know the size.
         return int(start), None if size == "*" else int(size)

@@ -87,6 +87,8 @@ class UpstreamUnavailable(DpipError):
     http_status = 504
     side = "theirs"
     default_hint = "check the network and run `dpip doctor`; stored packages can still be installed"
+    project = ""
+    """The normalized name of the project whose page or file was asked for, if that is known."""
     cause = ""
     """What went wrong, without the URL, such as "did not answer in time". Empty if it is not known
     apart from the message. For callers that name the server in their own words."""

@@ -19,7 +19,7 @@ from heapq import heapify, heappop, heapreplace
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import UsageError
-from dpip.base.http.urls import is_http_url, shown_location, without_credentials
+from dpip.base.http.urls import is_http_url, without_credentials
 from dpip.simple.model import is_valid_name
 from dpip.simple.names import normalize
 
@@ -198,7 +198,7 @@ def normalize_route(pattern: str, source: str) -> tuple[str, str]:
     Routes.from_patterns({pattern: source})
     if source not in {DEFAULT_SOURCE, PRIVATE} and not is_http_url(source):
         raise UsageError(
-            f"invalid source: {shown_location(source)!r}",
+            f"invalid source: {source!r}",
             hint="use upstream, private or an index URL",
         )
     if pattern.endswith("*"):

@@ -28,8 +28,8 @@ import msgspec
 from cachetools import LRUCache
 from obstore.exceptions import BaseError
 
-from dpip.base.http.urls import without_credentials
 from dpip.base.threads import in_parallel
+from dpip.base.url_secrets import bare_url
 from dpip.home import Home
 from dpip.ipfs.archive import RemoteStoreError, SharedArchiveStore
 from dpip.simple.model import File  # noqa: TC001 - msgspec reads the type
@@ -154,7 +154,7 @@ class PageEntries:
     def write(self, entry: PageEntry, earlier: list[EntryName]) -> None:
         """Add an entry, and then delete the earlier objects about its file."""
         # The query of a signed link is a secret, and soon expires.
-        url = without_credentials(entry.file.url).partition("?")[0]
+        url = bare_url(entry.file.url)
         file = msgspec.structs.replace(entry.file, url=url, provenance=None)
         key = entry.name.key(entry.project)
         body = msgspec.json.encode(msgspec.structs.replace(entry, file=file))

@@ -249,7 +249,7 @@ def test_a_list_shows_no_password(
     said(capsys, "set", "cluster_secret", "s3cret" * 6)
     for argv in (["list"], ["list", "--json"]):
         listed = said(capsys, *argv)
-        assert "https://ann:****@host.invalid/simple/" in listed
+        assert "https://****@host.invalid/simple/" in listed
         assert "orn:x@http://****@a.invalid" in listed
         assert "http://b.invalid/a@b" in listed
         assert "s3cret" not in listed

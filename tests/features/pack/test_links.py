@@ -38,6 +38,8 @@ PUBLIC = CandidateFile(
         {"url": "https://me:secret@files.example/a"},
         {"url": "https://files.example/login"},
         {"url": "https://index.example/secret/a", "index": "https://index.example/secret/simple/"},
+        {"url": "https://k3y9x7q2m5z8w1v4.example/a", "index": "https://k3y9x7q2m5z8w1v4.example/"},
+        {"url": "https://secret.example/a", "index": "https://Secret.example/simple/"},
         {"url": "file:///a"},
         {"url": "http://localhost:4747/a"},
     ],
@@ -49,6 +51,7 @@ def test_which_wheels_get_a_link(
         return io.BytesIO(b"<html>" if url.endswith("login") else b"PK")
 
     monkeypatch.setattr(AnonymousClient, "open", answer)
+    monkeypatch.setenv("INDEX_TOKEN", "Secret")
     file = msgspec.structs.replace(PUBLIC, **change)
     pin = Pin("lamp", "1", file, (file,), Dependencies("lamp", "1"), file)
     with closing(ResolveCache(None)) as cache:

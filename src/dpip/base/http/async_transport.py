@@ -195,8 +195,8 @@ class AsyncTransport:
             url = redirected(url, target)
             # Whoever has asked for https relies on it: anybody on the way could answer plain http.
             if is_secure and not url.startswith("https:"):
-                raise BadAnswer(f"{without_credentials(url)} is plain http, after a redirect")
-        raise BadAnswer(f"{without_credentials(url)}: more than {MAX_REDIRECTS} redirects")
+                raise BadAnswer(f"{url} is plain http, after a redirect")
+        raise BadAnswer(f"{url}: more than {MAX_REDIRECTS} redirects")
 
     async def prepare(self) -> None:
         """Load the certificates in a thread, to speed up the first request."""
@@ -299,8 +299,7 @@ class AsyncTransport:
                 self._is_index_private = any(not is_public(each["host"]) for each in addresses)
         if not self._is_index_private:
             raise PrivateAddress(
-                f"{without_credentials(url)} leads to {address}, a private address, but the index"
-                " is at a public one"
+                f"{url} leads to {address}, a private address, but the index is at a public one"
             )
 
 

@@ -148,8 +148,7 @@ class Transport:
                 response = self._send_authorized(request)
             except ValueError:
                 # The error message of urllib may contain a password.
-                shown = request.url.rpartition("@")[2]
-                raise Unreachable(f"{shown!r} is not a valid URL", permanent=True) from None
+                raise Unreachable(f"{request.url!r} is not a valid URL", permanent=True) from None
             if self.only_cached and response.status == 504:
                 response.close()
                 raise _not_offline(response.url)
@@ -158,7 +157,7 @@ class Transport:
                 return response
             response.close()
             request = replace(request, url=redirected(response.url, target))
-        raise BadAnswer(f"{without_credentials(request.url)}: more than {MAX_REDIRECTS} redirects")
+        raise BadAnswer(f"{request.url}: more than {MAX_REDIRECTS} redirects")
 
     def close(self) -> None:
         """Close all idle connections, and those in use when their response is read."""

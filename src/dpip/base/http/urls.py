@@ -26,13 +26,6 @@ FIRST_BYTE = "bytes=0-0"
 DENIES_UNKNOWN_NAMES = ("https://download.pytorch.org/",)
 """Indexes that answer 403 instead of 404. uv makes the same exception."""
 MAX_REDIRECTS = 10
-_URL_IN_TEXT = r"""\b\w+://(?:[^\s/]*@)?(?P<host>[\w.-]*)\S*(?<![.,:;'")])"""
-_LONGEST_MESSAGE = 1000
-USUAL_FOLDERS = frozenset(
-    {"", "simple", "+simple", "pypi", "packages", "web", "whl", "root", "api", "repository"}
-)
-"""Parts of a path that mirrors and index servers have in common, and so are no token."""
-_SHORTEST_TOKEN = 12
 
 
 class Origin(NamedTuple):
@@ -64,21 +57,8 @@ def origin_of(url: str) -> Origin:
 
 
 def without_credentials(url: str) -> str:
-    """Return a URL without user and password, fit for messages, logs and lock files."""
+    """Return a URL without user and password. For messages, see `base/url_secrets.py`."""
     return split_credentials(url)[0]
-
-
-def shown_location(location: str) -> str:
-    """Return a path as it is, and a URL without its credentials and its query, even if invalid."""
-    if "://" not in location:
-        return location
-    return re.sub(r"(?<=://)[^/]*@", "", location).partition("?")[0]
-
-
-def without_secrets(text: str) -> str:
-    """Return a text in which the URLs have no credentials and no query."""
-    # The user of `ssh://git@host` is no secret, and the URL does not work without it.
-    return re.sub(r"(?<=://)(?!git@)[^\s/]*@|\?\S+", "", text)
 
 
 def is_on_web(location: str) -> bool:
@@ -97,41 +77,15 @@ def split_credentials(url: str) -> tuple[str, tuple[str, str] | None]:
     return bare, (unquote(user), unquote(password)) if at else None
 
 
-def without_urls(text: str) -> str:
-    """Return a message without URLs and their hosts. That of an index may hold a token."""
-    # A message may quote a request, and the time for the search grows faster than its length.
-    text = text[:_LONGEST_MESSAGE]
-    hosts = {match["host"] for match in re.finditer(_URL_IN_TEXT, text)} - {""}
-    text = re.sub(_URL_IN_TEXT, "[hidden URL]", text)
-    for host in hosts:
-        text = re.sub(rf"\b{re.escape(host)}\b", "[hidden host]", text)
-    return text
-
-
-def may_hold_token(url: str, index_url: str) -> bool:
-    """Return whether a URL repeats a part of the path of an index, which may be a token.
-
-    A token cannot be told from the name of a folder, so only the usual names count as harmless.
-    """
-    # Both are decoded and split alike, because a token may itself have a "=", as base64 does.
-    unusual = set(re.split("[/?&=]", unquote(urlsplit(index_url).path))) - USUAL_FOLDERS
-    text = unquote(url)
-    if not unusual.isdisjoint(re.split("[/?&=]", text)):
-        return True
-    # A long one also counts inside another part, as in /dl-TOKEN/. A short one is there by chance.
-    return any(len(part) >= _SHORTEST_TOKEN and part in text for part in unusual)
-
-
 def redirected(url: str, location: str) -> str:
     """Return the target of a redirect. Raises BadAnswer if it is not an HTTP URL."""
-    shown = without_credentials(url)
     try:
         target = urljoin(url, location)
         scheme, host, _ = origin_of(target)
     except ValueError:
-        raise BadAnswer(f"{shown} redirects to an invalid URL") from None
+        raise BadAnswer(f"{url} redirects to an invalid URL") from None
     if scheme not in {"http", "https"} or not host:
-        raise BadAnswer(f"{shown} redirects to {without_credentials(target)!r}, no HTTP address")
+        raise BadAnswer(f"{url} redirects to {target!r}, no HTTP address")
     return target
 
 

@@ -6,8 +6,6 @@
 from __future__ import annotations
 
 import contextlib
-import json
-import re
 import sys
 from typing import TYPE_CHECKING, Any
 
@@ -16,9 +14,10 @@ from dpip.base import toml_files
 from dpip.base.errors import AlreadyRunning, DpipError, UsageError
 from dpip.base.http.addresses import parse_networks
 from dpip.base.output import OutputFile
+from dpip.base.url_secrets import MASK, mask_credentials
 from dpip.cli import setting_conflicts
 from dpip.cli.arguments import add_json
-from dpip.cli.output import Table, print_result
+from dpip.cli.output import Table, print_result, print_secret
 from dpip.cli.streams import print_summary
 from dpip.client.node import changes, control
 from dpip.client.setup import service
@@ -32,9 +31,6 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from dpip.cli.additions import CommandTable
-
-MASK = "****"
-_URL_CREDENTIALS = re.compile(r"//([^/?#]*)@")
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -72,7 +68,8 @@ def run(args: argparse.Namespace) -> int:
                 name,
             )
         )
-        sys.stdout.write((json.dumps(value) if args.json else settings.as_text(name, value)) + "\n")
+        # Scripts need the value as it is.
+        print_secret(value, settings.as_text(name, value), as_json=args.json)
         return 0
     # The settings are not loaded, so that an invalid one can be corrected.
     home = settings.find_home()
@@ -227,14 +224,9 @@ def _plain(value: Any) -> Any:
 
 
 def _masked(name: str, value: Any) -> Any:
-    """Mask passwords as pip does: `https://user:****@host/`."""
+    """Mask a secret setting, and show that a URL has credentials: `https://****@host/`."""
     if isinstance(value, list):
         return [_masked(name, each) for each in value]
     if not value or not isinstance(value, str):
         return value
-    return MASK if name in settings.SECRETS else _URL_CREDENTIALS.sub(_masked_credentials, value)
-
-
-def _masked_credentials(match: re.Match[str]) -> str:
-    user, colon, _ = match[1].partition(":")
-    return f"//{user}:{MASK}@" if colon else f"//{MASK}@"
+    return MASK if name in settings.SECRETS else mask_credentials(value)

@@ -10,7 +10,6 @@ A lock file that is invalid or too large counts as empty: reporting it is the jo
 from __future__ import annotations
 
 import hashlib
-import re
 from functools import lru_cache
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -18,6 +17,7 @@ from dpip import __version__
 from dpip.base.cache_directory import RecordCache
 from dpip.base.errors import UsageError
 from dpip.base.git_sources import GitSource
+from dpip.base.url_secrets import bare_url
 from dpip.resolver.project_files import locked_packages
 
 if TYPE_CHECKING:
@@ -105,23 +105,19 @@ def _summarize(packages: list[LockedPackage]) -> LockSummary:
         is_from_index = not (package.url or package.archive)
         if is_from_index:
             summary.index_hashes.setdefault(package.name, []).extend(hashes)
-        if archive := _without_secrets(package.archive):
+        if archive := _storable(package.archive):
             summary.archives.append((archive, hashes))
-        files = [
-            (url, file.sha256) for file in package.files if (url := _without_secrets(file.url))
-        ]
+        files = [(url, file.sha256) for file in package.files if (url := _storable(file.url))]
         summary.files.extend((url, sha256) for url, sha256 in files if sha256)
-        if files and (index := _without_secrets(package.index)):
+        if files and (index := _storable(package.index)):
             first_url = files[0][0]
             file_origin = "/".join(first_url.split("/")[:3])  # such as "https://files.example"
             summary.indexes.append((index, file_origin))
     return summary._replace(indexes=list(dict.fromkeys(summary.indexes)))
 
 
-def _without_secrets(url: str) -> str:
+def _storable(url: str) -> str:
     """Return an HTTP URL without credentials and query; "" for anything else, such as a path."""
     if not url.startswith(("http://", "https://")):
         return ""
-    # The fragment stays, because it may have the hash of the file.
-    address, mark, fragment = url.partition("#")
-    return re.sub(r"^(https?://)[^/]*@", r"\1", address.partition("?")[0]) + mark + fragment
+    return bare_url(url)

@@ -25,7 +25,7 @@ from urllib.parse import unquote
 
 from dpip.base.archive_suffixes import ARCHIVE_PATTERN, ARCHIVE_SUFFIXES
 from dpip.base.http.urls import Origin, index_root, origin_of, without_credentials
-from dpip.base.requirement_lines import VARIABLE
+from dpip.base.url_secrets import expand_variables
 from dpip.client.command.command_files import CommandFiles, ToolCommand, read_text
 from dpip.client.command.lock_files import LockText
 from dpip.tools import TOOLS
@@ -246,7 +246,7 @@ def _add_urls_in_argument(files: NamedFiles, argument: str, environ: Mapping[str
         return
     for raw_line in argument.replace("\\\n", " ").splitlines():
         # Expand the environment variables that are set, and leave the others as they are.
-        line = VARIABLE.sub(lambda match: environ.get(match[1], match[0]), raw_line)
+        line = expand_variables(raw_line, environ)
         for url in _archive_urls_in(line):
             # A line of a script may have several requirements. So only the hashes that directly
             # follow a URL are its own.

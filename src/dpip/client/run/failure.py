@@ -14,7 +14,7 @@ import shlex
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError, NotRunning
-from dpip.base.http.urls import without_secrets
+from dpip.base.url_secrets import bare_url
 from dpip.client.node import queries
 from dpip.ipc.admin import MISSING, REFUSAL, WITHHELD, Admin
 from dpip.settings import load as load_settings
@@ -115,7 +115,7 @@ def command_to_prefetch(command: ToolCommand) -> str:
     )
     if not must_be_run:
         return ""
-    return shlex.join(map(without_secrets, command.argv))[:MAX_COMMAND]
+    return shlex.join(map(bare_url, command.argv))[:MAX_COMMAND]
 
 
 def no_solution_reason(projects: Sequence[str], began: float) -> str:

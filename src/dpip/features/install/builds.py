@@ -19,9 +19,9 @@ import tempfile
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
-from dpip.base.http.urls import without_credentials
 from dpip.base.requirement_lines import format_line, split_marker
 from dpip.base.system.children import Children
+from dpip.cli.streams import verbatim
 from dpip.features.install.distributions import PackageMetadata
 from dpip.features.install.fetching import progress
 from dpip.features.install.option_names import FOR_BUILDS
@@ -172,7 +172,7 @@ class PipBuilds:
             errors = (raw_line.decode(encoding, "replace") for raw_line in pip.stderr)
             if self._is_verbose:
                 for text in errors:
-                    sys.stderr.write(text)
+                    verbatim(sys.stderr).write(text)
             else:
                 line.show(0, 0, ", ".join(map(_display_name, requirements)))
                 self.warnings += "".join(errors)
@@ -196,7 +196,7 @@ def _requirements_line(given: GivenOption) -> str:
 
 
 def _display_name(requirement: GivenOption) -> str:
-    """Return the name of a requirement, else its path or its URL without a password."""
+    """Return the name of a requirement, else its path or its URL."""
     if match := re.match(r"([\w.-]+)(\[.*?\])?\s*@", requirement.value):
         return match[1]
-    return without_credentials(requirement.value)
+    return requirement.value

@@ -17,8 +17,8 @@ from msgspec.structs import replace
 from dpip.base import toml
 from dpip.base.hashes import InvalidHash
 from dpip.base.output import is_stream
-from dpip.base.requirement_lines import VARIABLE
 from dpip.base.system.names import UnsafePath
+from dpip.base.url_secrets import expand_variables
 from dpip.features.install.option_names import Option
 from dpip.features.install.options import FallbackToPip, GivenOption, options_in_line
 from dpip.resolver.formats.requirements_txt import (
@@ -158,7 +158,7 @@ class WantedPackages:
             raise FallbackToPip("requirements files include each other too deeply")
         for number, written in logical_lines(self._read_file(path)):
             # As in pip, `${NAME}` is expanded, unless that variable is unset or empty.
-            line = VARIABLE.sub(lambda match: self._environ.get(match[1]) or match[0], written)
+            line = expand_variables(written, self._environ)
             # The options begin at the first word with a dash. A line may be a requirement with
             # only --hash options, or one option alone.
             requirement, option_text = re.split(r"(?:^| )(?=-)|$", line, maxsplit=1)

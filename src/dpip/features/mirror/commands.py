@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Any
 
 from dpip import settings
 from dpip.base.errors import UsageError
-from dpip.base.http.urls import index_root, is_on_web, shown_location
+from dpip.base.http.urls import index_root, is_on_web
 from dpip.base.units import counted, format_size
 from dpip.cache.upstream_index import upstream_of
 from dpip.cli.arguments import add_json, seconds, size
@@ -138,9 +138,7 @@ def run(args: argparse.Namespace) -> int:
 
 def _init(config: Settings, args: argparse.Namespace) -> int:
     for url in filter(is_on_web, args.requirements):
-        raise UsageError(
-            f"cannot read {shown_location(url)}: a mirror needs a file on this machine"
-        )
+        raise UsageError(f"cannot read {url}: a mirror needs a file on this machine")
     table: dict[str, Any] = {
         "allow": args.allow,
         "deny": args.deny,

@@ -6,7 +6,6 @@ import contextlib
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import UsageError
-from dpip.base.http.urls import without_credentials
 from dpip.cache.upstream_index import NodeUpstream, is_of_one_command, is_upstream, lacks_connection
 from dpip.client.node import on_demand, users
 from dpip.features.team.status import ensure_current
@@ -45,7 +44,7 @@ def node_for_sync(settings: Settings) -> Iterator[Admin]:
             if not node.is_automatic:
                 # The user has started it, so its settings are not ours to change.
                 raise on_demand.SettingsDiffer(
-                    f"the node's upstream is {without_credentials(upstream['url'])}, but this"
+                    f"the node's upstream is {upstream['url']}, but this"
                     " command has another index, credentials or connection",
                     hint="run `dpip node stop`, and sync again",
                 )

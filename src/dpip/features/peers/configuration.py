@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from dpip.base.errors import UsageError
 from dpip.base.hashes import is_sha256
-from dpip.base.http.urls import may_hold_token
+from dpip.base.url_secrets import hide_secrets_in_log, may_hold_token
 from dpip.features.peers.events.trust import key_hash
 from dpip.features.peers.operations import contact_url
 from dpip.simple.routing import DEFAULT_SOURCE
@@ -24,7 +24,9 @@ if TYPE_CHECKING:
 
 def withheld_routes(index: Index) -> frozenset[str]:
     """Return the rows of the routing table, as text, that keep names out of the network."""
-    rows = {f"{name} {source}" for name, source in index.routes().patterns().items()}
+    # The rows are written to the ledger, which needs no working URL.
+    routes = index.routes().patterns()
+    rows = {f"{name} {hide_secrets_in_log(source)}" for name, source in routes.items()}
     if index.is_restricted():
         rows.add(f"* {DEFAULT_SOURCE} for readers")
     return frozenset(rows)

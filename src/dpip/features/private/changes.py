@@ -7,7 +7,6 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import UsageError
-from dpip.base.http.urls import without_credentials
 from dpip.features.private.packages import NoSuchToken, PrivatePackages, format_time
 from dpip.features.private.uploads import storing
 from dpip.simple.archive_metadata import describe
@@ -139,7 +138,7 @@ def own_name(routes: Routes, project: str) -> str:
         raise UsageError(f"{name} comes from the team", hint="run this on the team server")
     if source not in {DEFAULT_SOURCE, PRIVATE}:
         raise UsageError(
-            f"{name} is routed to {without_credentials(source)}",
+            f"{name} is routed to {source}",
             hint=f"run `dpip rules route set {name} upstream` first",
         )
     return name

@@ -11,7 +11,6 @@ import logging
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
-from dpip.base.http.urls import without_credentials
 from dpip.features.private.packages import PrivatePackages
 from dpip.simple.repository import ProjectNotFound
 from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, Routes
@@ -80,7 +79,7 @@ def check_route(state: State, name: str) -> None:
         return
     if name in routes.names or (source != DEFAULT_SOURCE and not is_ours):
         raise UploadForbidden(
-            f"{name!r} is routed to {without_credentials(source)}",
+            f"{name!r} is routed to {source}",
             hint=ways_on(name)
             if source == DEFAULT_SOURCE
             else f"run `dpip rules route set {name} private` first",

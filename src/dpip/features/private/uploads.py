@@ -17,7 +17,6 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
-from dpip.base.http.urls import without_credentials
 from dpip.base.storage_threads import to_storage_thread
 from dpip.features.private.packages import format_time
 from dpip.features.private.public_names import (
@@ -158,8 +157,7 @@ class PrivateUploads:
             is_here = file.filename in hashes and file.sha256 in {None, hashes[file.filename]}
             if not is_here and is_distribution_of(file.filename, name):
                 raise UploadForbidden(
-                    f"{name!r} comes from {without_credentials(source)}, whose {file.filename}"
-                    " would be missing",
+                    f"{name!r} comes from {source}, whose {file.filename} would be missing",
                     hint=f"to import it all the same, run `dpip rules route set {name} private`",
                 )
 

@@ -14,6 +14,7 @@ from dpip.base.errors import DpipError
 from dpip.base.http.transport import Request, Transport
 from dpip.base.http.urls import origin_of, without_credentials
 from dpip.base.pip.config import connection_settings
+from dpip.base.url_secrets import hide_secrets
 from dpip.features.identity.protocol import connection_for
 from dpip.features.published import kubo
 from dpip.ipc.relay_protocol import PUBLIC_ONLY
@@ -56,7 +57,7 @@ class GatewayHttp:
                             break
                 return Answer(response.status, response.headers, bytes(body[:limit]))
         except DpipError as error:
-            raise Unavailable(error.message.replace(url, self.url)) from None
+            raise Unavailable(error.message.replace(hide_secrets(url), self.url)) from None
 
     def close(self) -> None:
         """Close idle connections."""

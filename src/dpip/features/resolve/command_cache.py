@@ -16,7 +16,7 @@ import time
 from dpip import __version__
 from dpip.base.cache_directory import RecordCache, default_directory, is_fresh, own_cache, state
 from dpip.base.system.venv_file import venv_in
-from dpip.cli.streams import print_summary
+from dpip.cli.streams import print_summary, verbatim
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 FOLDER = "commands"
 FILES = 4096
 """Maximum number of files; a newer command line replaces an older one."""
-_FORMAT = "7"
+_FORMAT = "8"
 _NAMED = frozenset(
     {"HOME", "USERPROFILE", "VIRTUAL_ENV", "CONDA_PREFIX", "XDG_CONFIG_HOME", "XDG_CONFIG_DIRS"}
     | {"CONDA_DEFAULT_ENV"}
@@ -51,7 +51,10 @@ def print_cached(argv: "Sequence[str]") -> bool:
         return False
     if output and not _has_same_pins(output, body, had_pins=kept_pins):
         return False
-    print_result(body, warnings, output, quiet=quiet)
+    if not quiet:
+        # `store` has hidden their secrets. Doing so again would import `re`, which is slow.
+        verbatim(sys.stderr).write(warnings)
+    print_result(body, "", output, quiet=quiet)
     if not quiet:
         print_summary(f"{summary} from the cache")
     return True
@@ -81,6 +84,9 @@ def store(
     key = _key(argv)
     if key is None or any("@" in value for value in variables.values()):
         return
+    from dpip.base.url_secrets import hide_secrets
+
+    warnings = hide_secrets(warnings)
     record = output, quiet, texts, states, variables, expires_at, warnings, body, summary, kept_pins
     _records(directory).put(key, record)
 
@@ -99,7 +105,7 @@ def print_result(body: str, warnings: str, output: str | None, *, quiet: bool) -
 
         write_text(output, body)
     else:
-        sys.stdout.write(body)
+        verbatim(sys.stdout).write(body)
 
 
 def _key(argv: "Sequence[str]") -> str | None:

@@ -20,11 +20,12 @@ from urllib.parse import urlsplit
 
 from dpip import settings
 from dpip.base.errors import UsageError
-from dpip.base.http.urls import index_root, is_on_web, local_path, origin_of, without_secrets
+from dpip.base.http.urls import index_root, is_on_web, local_path, origin_of
 from dpip.base.invitation import Invitation
 from dpip.base.pip.config import is_on_node
 from dpip.base.pip.indexes import is_public_index
 from dpip.base.system.places import environment_of
+from dpip.base.url_secrets import bare_url, hide_secrets
 from dpip.cli.text import printable
 from dpip.client.environments.target_environment import NoEnvironment, target_python
 from dpip.ipc.relay_protocol import SETUP_PREFIX
@@ -274,7 +275,7 @@ def _names_index(given: CommandInputs) -> bool:
 def _refuse(lacking: list[_Index], indexes: list[_Index], given: CommandInputs) -> None:
     if not lacking:
         return
-    named = (f"{without_secrets(each.url)} ({each.setting.place})" for each in lacking)
+    named = (f"{each.url} ({each.setting.place})" for each in lacking)
     raise UsageError(
         printable(f"uv's settings name an index that dpip would not ask: {', '.join(named)}"),
         hint=printable(f"{_how_to_add(indexes, given)}; to resolve without it, add --no-config"),
@@ -290,7 +291,7 @@ def _how_to_add(indexes: list[_Index], given: CommandInputs) -> str:
     advice = _add((each.option, each.url) for each in indexes)
     if given.options.extra_index_url:
         advice += " in place of your other --extra-index-url, or before them"
-    if any(without_secrets(each.url) != each.url for each in indexes):
+    if any(bare_url(each.url) != each.url for each in indexes):
         advice += ", with the credentials"
     if any(each.is_flat for each in indexes):
         advice += ", but a newer version on an index wins over the files of --find-links"
@@ -471,7 +472,7 @@ def _add(options: Iterable[tuple[str, str]]) -> str:
 
 
 def _as_arguments(options: Iterable[tuple[str, str]]) -> str:
-    return " ".join(f"{option} {shlex.quote(without_secrets(value))}" for option, value in options)
+    return " ".join(f"{option} {shlex.quote(hide_secrets(value))}" for option, value in options)
 
 
 def _attribute(key: str) -> str:

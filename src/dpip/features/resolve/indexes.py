@@ -21,7 +21,7 @@ from urllib.parse import urlsplit
 
 from dpip import settings
 from dpip.base.errors import DpipError, UsageError
-from dpip.base.http.urls import index_root, local_path, without_credentials
+from dpip.base.http.urls import index_root, local_path
 from dpip.base.pip import config, indexes, program
 from dpip.base.pip.config import connection_settings
 from dpip.base.pip.options import PipSetting
@@ -236,7 +236,7 @@ def _checked_url(url: str) -> str:
         # It is not shown: a password in it cannot be told from the rest.
         raise UsageError("an index URL has an invalid host", hint=hint) from None
     if not url.startswith(("http://", "https://")):
-        raise UsageError(f"{without_credentials(url)!r} is not an index URL", hint=hint)
+        raise UsageError(f"{url!r} is not an index URL", hint=hint)
     return url
 
 
@@ -279,7 +279,7 @@ def way_to_indexes(
         # With routes alone, the node is used all the same: it keeps private names from the index.
         if extra and rules.changes_public_pages:
             raise UsageError(
-                f"the rules of this node do not apply to {without_credentials(extra[0])}",
+                f"the rules of this node do not apply to {extra[0]}",
                 hint="run `dpip config unset cache_extra_indexes`",
             )
     return node, RelayKind.FILTER if rules.changes_pages else RelayKind.CACHE

@@ -24,7 +24,6 @@ from dpip import settings
 from dpip.base.errors import UsageError
 from dpip.base.file_arguments import refuse_file
 from dpip.base.http.transport import Transport, get
-from dpip.base.http.urls import shown_location
 from dpip.base.pip.config import install_settings
 from dpip.base.python_versions import NamedPython
 from dpip.features.resolve.indexes import (
@@ -157,7 +156,7 @@ def _about_turned_off_indexes(inputs: Inputs, options: ResolveOptions) -> Iterat
     for url in inputs.turned_off_indexes():
         if url != inputs.index_url and url not in options.extra_index_url:
             yield (
-                f"--extra-index-url {shown_location(inputs.written.get(url, url))} is ignored,"
+                f"--extra-index-url {inputs.written.get(url, url)} is ignored,"
                 " because for pip a later --index-url turns it off; to use both indexes, put"
                 " --index-url first"
             )
@@ -291,6 +290,6 @@ def _bytes(options: ResolveOptions, connection: ConnectionSettings, location: st
     if not location.startswith(("http://", "https://")):
         return Path(location).read_bytes()
     if options.offline:
-        raise UsageError(f"cannot read {shown_location(location)} offline")
+        raise UsageError(f"cannot read {location} offline")
     with closing(Transport(settings=connection.trusting(options.trusted_host))) as transport:
         return get(transport, location, {"Accept-Encoding": "gzip"}, 64 * 2**20)

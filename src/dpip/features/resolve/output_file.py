@@ -13,6 +13,7 @@ from packaging.specifiers import SpecifierSet
 from dpip.base.errors import UsageError
 from dpip.base.http.urls import without_credentials
 from dpip.base.output import is_stream
+from dpip.base.url_secrets import bare_url
 from dpip.features.resolve.option_lines import how_to_keep, is_turned_off
 from dpip.resolver.inputs import PROJECT_FILE, is_project, is_script
 from dpip.resolver.locking import EarlierLock, moved_pins, read_earlier_lock
@@ -139,7 +140,7 @@ def _releases(lock: EarlierLock) -> dict[str, str]:
     releases: dict[str, set[str]] = {}
     for pin in lock.pins:
         # Only the end of a location is shown. The rest may have the values of secret variables.
-        location = re.split("[?#]", without_credentials(pin.url))[0]
+        location = bare_url(pin.url).partition("#")[0]
         last_part = location.rstrip("/").rpartition("/")[2]
         if pin.name:
             releases.setdefault(pin.name, set()).add(pin.commit[:12] or pin.version or last_part)

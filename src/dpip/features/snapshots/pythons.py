@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from dpip.base.errors import DpipError
-from dpip.base.http.urls import filename_in, index_root, without_credentials
+from dpip.base.http.urls import filename_in, index_root
 from dpip.base.system.programs import find_program
 from dpip.features.prefetch import platforms
 from dpip.features.prefetch.reading.needs import InstallTask, LocalProject
@@ -109,7 +109,7 @@ def _url_for(task: InstallTask, version: str, downloads: Sequence[_Download]) ->
             continue
         if not (index_root(x.url) and PythonArchive.parse(filename_in(x.url))):
             raise PythonNotFound(
-                f"uv gets Python {version} from {without_credentials(x.url)}, which is not an"
+                f"uv gets Python {version} from {x.url}, which is not an"
                 f" `install_only` archive of python-build-standalone on a web server",
                 hint="copy that file yourself, and leave out --with-python",
             )

@@ -32,7 +32,7 @@ from dpip.cache.upstream_index import upstream_of
 from dpip.cli.additions import DoctorReport
 from dpip.cli.arguments import add_json
 from dpip.cli.commands import config, setup
-from dpip.cli.output import print_result
+from dpip.cli.output import print_result, print_secret
 from dpip.client.node import changes, on_demand, queries
 from dpip.client.node.servers import note_on_member, warn_that_members_ignore_mirror_rules
 from dpip.client.setup.setup import SHELLS, UvConfigMethod, current_uv_method, plain_tools, write
@@ -102,12 +102,15 @@ def add_arguments_for(command: str, parser: argparse.ArgumentParser) -> None:
 
 def run(args: argparse.Namespace) -> int:
     """Run one command; returns the exit code. Raises TeamError, NotRunning and UsageError."""
-    answer, lines = {"invite": _invite, "join": _join, "leave": _leave}[args.command](args)
+    if args.command == "invite":
+        _invite(args)
+        return 0
+    answer, lines = {"join": _join, "leave": _leave}[args.command](args)
     print_result(answer, *lines, as_json=args.json, is_prose=True)
     return 0
 
 
-def _invite(args: argparse.Namespace) -> Result:
+def _invite(args: argparse.Namespace) -> None:
     loaded = settings.load()
     on_demand.prepare_to_serve(loaded)
     admin = queries.admin(loaded.home)
@@ -131,7 +134,8 @@ def _invite(args: argparse.Namespace) -> Result:
     note_on_member(loaded)
     warn_that_members_ignore_mirror_rules(loaded.home)
     text = Invitation(url, key, token["secret"]).text
-    return {"invitation": text, "id": token["id"], "expires": token["expires"]}, [text]
+    answer = {"invitation": text, "id": token["id"], "expires": token["expires"]}
+    print_secret(answer, text, as_json=args.json)
 
 
 def own_url(loaded: Settings, listening: str) -> str:

@@ -24,7 +24,7 @@ from dpip.base.pip.config import connection_settings
 from dpip.base.system.session import has_browser
 from dpip.base.times import moment
 from dpip.cli.arguments import add_json
-from dpip.cli.output import print_result
+from dpip.cli.output import print_result, print_secret
 from dpip.cli.streams import print_summary
 from dpip.cli.text import printable
 from dpip.client.node import changes
@@ -84,7 +84,7 @@ def _open(args: argparse.Namespace, loaded: Settings) -> None:
         raise TeamError(f"the team server {invitation.url} has sent no link")
     link = f"{invitation.url}/open?{quote(answer.ticket)}"
     if args.json or args.print or not (has_browser() and webbrowser.open(link)):
-        print_result({"url": link}, link, as_json=args.json)
+        print_secret({"url": link}, link, as_json=args.json)
 
 
 def _token(args: argparse.Namespace, loaded: Settings) -> None:

@@ -12,7 +12,7 @@ import msgspec
 from dpip.base.errors import DpipError
 from dpip.base.handlers.requests import BadRequest, header, read_body
 from dpip.base.handlers.responses import uncached
-from dpip.base.http.urls import without_urls
+from dpip.base.url_secrets import hide_urls
 from dpip.features.guard.rules import short_line
 from dpip.features.team import protocol, receipts
 from dpip.features.team.members import ALL_JOBS
@@ -100,7 +100,7 @@ class TeamServer:
         except ProjectNotFound:
             answer = Nothing()
         except DpipError as error:
-            answer = CannotAnswer(without_urls(error.message))
+            answer = CannotAnswer(hide_urls(error.message))
         sign = partial(protocol.sign, body, answer, key)
         # A thread costs more than the signature of a short answer.
         signed = sign() if isinstance(answer, Nothing) else await asyncio.to_thread(sign)

@@ -18,7 +18,7 @@ from starlette.responses import Response
 from dpip import __version__
 from dpip.base.errors import DpipError
 from dpip.base.handlers.requests import base_path, header
-from dpip.base.http.urls import without_urls
+from dpip.base.url_secrets import hide_urls
 from dpip.features.web.display import FILTERS
 from dpip.features.web.search import Query
 from dpip.features.web.visitors import SignInRequired, identify
@@ -67,7 +67,7 @@ class WebPages:
         script_hash = _integrity(self._static["app.js"])
         policy = POLICY.format(script=script_hash, style=_integrity(style.encode()))
         self._headers = {"content-security-policy": policy, **PROTECTION}
-        self._templates.filters.update(FILTERS, without_urls=without_urls)
+        self._templates.filters.update(FILTERS, hide_urls=hide_urls)
         self._templates.globals.update(
             settings=core.settings,
             dpip_version=__version__,

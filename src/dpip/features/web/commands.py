@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import json
-import sys
 import webbrowser
 from contextlib import closing
 from typing import TYPE_CHECKING
@@ -11,6 +9,7 @@ from urllib.parse import urlsplit
 
 from dpip import settings
 from dpip.cli.arguments import add_json
+from dpip.cli.output import print_secret
 from dpip.client.node import on_demand
 from dpip.features.team.commands import own_url
 from dpip.home import Home
@@ -41,10 +40,8 @@ def run(args: argparse.Namespace) -> int:
     node = on_demand.ensure_running(loaded)
     local, shown = addresses(loaded, node.url)
     path = f"/open?{_ticket(loaded.home)}"
-    if args.json:
-        sys.stdout.write(json.dumps({"url": shown + path}) + "\n")
-    elif args.print or not webbrowser.open(local + path):
-        sys.stdout.write(shown + path + "\n")
+    if args.json or args.print or not webbrowser.open(local + path):
+        print_secret({"url": shown + path}, shown + path, as_json=args.json)
     return 0
 
 

@@ -39,16 +39,8 @@ def renaming_errors(decoy: str, requested: str) -> Iterator[None]:
     try:
         yield
     except DpipError as error:
-        if decoy not in error.message + error.hint:
-            raise
-        # A new error, because the cache gives the same one to all clients that wait for a page.
-        renamed = type(error).__new__(type(error))
-        vars(renamed).update(vars(error))
-        renamed.message = error.message.replace(decoy, requested)
-        renamed.hint = error.hint.replace(decoy, requested)
-        renamed.context = {key: value for key, value in error.context.items() if value != decoy}
-        renamed.args = (renamed.message,)
-        raise renamed from None
+        # A copy, because the cache gives the same error to all clients that wait for a page.
+        raise error.renamed(decoy, requested) from error.__cause__
 
 
 def renamed_page(page: Page, name: str) -> Page:

@@ -13,12 +13,14 @@ import msgspec
 
 from dpip.base.errors import DpipError
 from dpip.base.handlers.responses import NOT_CACHED, ErrorResponse
-from dpip.base.http.urls import without_urls
+from dpip.base.url_secrets import hide_urls
 from dpip.ipc.relay_protocol import OWN_ERROR
 from dpip.simple.repository import CredentialsRequired, status_of
 from dpip.simple.server import agent_of
 
 if TYPE_CHECKING:
+    from collections.abc import Container
+
     from starlette.requests import Request
 
 
@@ -30,11 +32,16 @@ class PoetryCredentialsRequired(DpipError):
     default_hint = "run `dpip join`, or put a token for this host into ~/.netrc"
 
 
-def error_response(error: DpipError, *, for_owner: bool) -> ErrorResponse:
-    """Return an error as JSON, or as text if its own headers say so. No cache may keep it."""
+def error_response(
+    error: DpipError, *, for_owner: bool, public_hosts: Container[str] = ()
+) -> ErrorResponse:
+    """Return an error as JSON, or as text if its own headers say so. No cache may keep it.
+
+    `public_hosts` are the names of the hosts that everybody may be told.
+    """
     message, hint = error.message, error.hint
-    if _has_urls(error) and not for_owner:
-        message, hint = without_urls(message), without_urls(hint)
+    if not (for_owner or error.has_public_urls):
+        message, hint = hide_urls(message, public_hosts), hide_urls(hint, public_hosts)
     headers = {"content-type": "application/json", **NOT_CACHED, **error.headers}
     headers[OWN_ERROR] = error.slug
     if isinstance(error, CredentialsRequired):
@@ -61,7 +68,3 @@ def stopping_poetry(error: DpipError, request: Request) -> DpipError:
     if goes_on and request.method == "GET" and isinstance(error, CredentialsRequired):
         return PoetryCredentialsRequired(error.message)
     return error
-
-
-def _has_urls(error: DpipError) -> bool:
-    return not error.has_public_urls and "://" in error.message + error.hint

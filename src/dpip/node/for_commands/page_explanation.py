@@ -16,7 +16,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Literal, NamedTuple
 
 from dpip.base.errors import DpipError
-from dpip.base.http.urls import without_credentials
+from dpip.base.url_secrets import hide_secrets_in_log
 from dpip.node.index.extended_pages import ExtendedPages
 from dpip.simple.codecs import file_key
 from dpip.simple.model import File
@@ -177,11 +177,12 @@ async def _steps_of_layers(core: NodeCore, page: Page) -> Sequence[PageStep] | N
 async def _source_of(core: NodeCore, name: str, index_url: str) -> str:
     """Return where the page of a project comes from, in words."""
     if index_url != OWN_INDEX:
-        return f"the index {index_url.partition('#')[0]}"
+        # Another command has named it, and only that one knew which parts are from variables.
+        return f"the index {hide_secrets_in_log(index_url)}"
     index = core.index
     source = index.routes().source_of(name)
     if source != DEFAULT_SOURCE:
-        where = _NAMED_SOURCES.get(source) or f"the index {without_credentials(source)}"
+        where = _NAMED_SOURCES.get(source) or f"the index {source}"
         return f"{where} (see `dpip rules route list`)"
     with contextlib.suppress(DpipError):
         if not await index.may_ask(name, index.upstream.root):

@@ -171,6 +171,17 @@ class DefaultIndexes:
         urls = (f"https://{self.public.files}", self.public.url) if self.public else ()
         return any(_is_on_host(location, url) for url in urls)
 
+    async def public_host_names(self) -> frozenset[str]:
+        """Return the names of the hosts in the setting `public_hosts`, without their ports."""
+        # This is for the answer to a failed request, which another failure must not replace.
+        with contextlib.suppress(DpipError, OSError):
+            await self._public_index.load()
+        names = {entry.origin.host for entry in self.public_hosts.hosts}
+        if self.public_hosts.has_public_index and self.public:
+            urls = self.public.url, f"https://{self.public.files}"
+            names.update(origin_of(url).host for url in urls)
+        return frozenset(names)
+
     def is_public_url(self, url: str) -> bool:
         """Return whether the setting `public_hosts` covers a URL. Call `load` before."""
         if self.public_hosts.lists(url):

@@ -13,6 +13,8 @@ import threading
 from collections import Counter
 from typing import TYPE_CHECKING
 
+from dpip.base.url_secrets import hide_secrets_in_log
+
 if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
@@ -28,7 +30,6 @@ _MAX_WAITING = 2000
 """Lines that wait for the reader of standard error. Further ones are only in the file."""
 _LAST_LINES_TIMEOUT = 2.0
 """Seconds for which a stopping node waits for that reader."""
-_QUERY = re.compile(r"(https?://[^\s?]{1,2000})\?\S+")
 _CONTROL = re.compile(r"[\x00-\x1f\x7f-\x9f\u2028\u2029]")
 
 
@@ -156,11 +157,11 @@ class _FaultCounter(logging.Handler):
 class _Formatter(logging.Formatter):
     """Escapes control characters: messages may contain text from strangers.
 
-    It also hides the query of each URL, which may be a token or a signature.
+    It also hides the secrets of URLs, in tracebacks too.
     """
 
     def format(self, record: logging.LogRecord) -> str:
-        return _QUERY.sub(r"\1?****", super().format(record))
+        return hide_secrets_in_log(super().format(record))
 
     def formatMessage(self, record: logging.LogRecord) -> str:  # noqa: N802 - the library's name
         line = super().formatMessage(record)

@@ -17,7 +17,7 @@ from dpip.node.access.error_answers import error_response, stopping_poetry
 from dpip.simple.repository import UpstreamInvalid, UpstreamUnavailable
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Awaitable, Callable
 
     from starlette.responses import Response
     from starlette.types import Message, Receive, Scope, Send
@@ -40,7 +40,8 @@ class RequestMonitor:
 
     It counts each request in `stats`, and logs failures. It is the one place that turns the errors
     of handlers into responses. `routes` are the first path segments that have statistics of their
-    own; all others count as "other", so that clients cannot create labels.
+    own; all others count as "other", so that clients cannot create labels. `public_hosts` returns
+    the hosts that an error of upstream may name to everybody.
     """
 
     def __init__(
@@ -49,11 +50,13 @@ class RequestMonitor:
         stats: RequestStats,
         is_owner: Callable[[Request], bool],
         routes: frozenset[str] = frozenset(),
+        public_hosts: Callable[[], Awaitable[frozenset[str]]] | None = None,
     ) -> None:
         self._handler = handler
         self._stats = stats
         self._is_owner = is_owner
         self._routes = routes
+        self._public_hosts = public_hosts
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Answer one request."""
@@ -94,7 +97,7 @@ class RequestMonitor:
                 refused = error if (error.http_status or 500) < 500 else None
             else:
                 error = stopping_poetry(error, request)
-                await deliver(error_response(error, for_owner=self._is_owner(request)))
+                await deliver(await self._error_response(error, request))
         finally:
             seconds = time.perf_counter() - began
             log.debug("%s %s: HTTP %d in %.3f s", request.method, path, status, seconds)
@@ -108,6 +111,14 @@ class RequestMonitor:
         self._stats.errors.labels(error.slug).inc()
         cause = f"broke off {path}: {error.slug}"
         log.warning("broke off %s: %s", path, error.message, extra={"cause": cause})
+
+    async def _error_response(self, error: DpipError, request: Request) -> ErrorResponse:
+        is_owner = self._is_owner(request)
+        is_of_upstream = isinstance(error, UpstreamInvalid | UpstreamUnavailable)
+        # To find out where PyPI is may start a pip, so other errors do without.
+        if self._public_hosts and is_of_upstream and not is_owner:
+            return error_response(error, for_owner=False, public_hosts=await self._public_hosts())
+        return error_response(error, for_owner=is_owner)
 
     def _note_error(self, asked: str, response: ErrorResponse) -> None:
         """Count an error response, and log it unless it is the client's fault."""

@@ -346,7 +346,7 @@ class Refusals:
             return rule
         elif refusal.error in UNAVAILABLE and (failure := index.upstream.health.failure):
             message = f"The upstream index does not answer. {failure.message}"
-            if name not in failure.message:
+            if failure.project != name:
                 # The last request that failed was for another project, whose URL would mislead.
                 cause = failure.cause or failure.message
                 message = (

@@ -34,6 +34,7 @@ from dpip.base.handlers.requests import header, resources
 from dpip.base.handlers.responses import uncached_json
 from dpip.base.http.async_transport import noting_asked_servers
 from dpip.base.http.urls import origin_of
+from dpip.base.url_secrets import hide_urls
 from dpip.ipc.relay_protocol import ASKED_SERVERS, OWN_SOURCE, RELAY, RelayContext
 from dpip.node.access.sessions import has_token
 from dpip.node.index.default_indexes import project_in_json_api
@@ -133,7 +134,7 @@ class Relay:
             with noting_asked_servers() as asked:
                 response = await self._answer(request)
         except NotForPackages as error:
-            return await self.pass_through.answer(request, error.message)
+            return await self.pass_through.answer(request, hide_urls(error.message))
         if header(http, ASKED_SERVERS.encode()):
             response.headers[ASKED_SERVERS] = self._describe_servers(asked)
         return await self._with_cache_control(request, response)

@@ -187,7 +187,7 @@ def fetch(
             actual = _download(transport, url, part, progress)
         if digest is not None and actual != digest:
             discard(part)
-            raise HashMismatch(f"{without_credentials(url)}: sha256 is {actual}, not {digest}")
+            raise HashMismatch(f"{url}: sha256 is {actual}, not {digest}")
         replace(part, target)
 
 
@@ -237,7 +237,7 @@ def _resume(transport: Transport, url: str, part: Path, progress: Callable[[int]
             # `part` is already complete, or belongs to another file: the hash check decides.
             return
         if response.status not in {200, 206}:
-            raise HttpFailure(without_credentials(response.url), response.status)
+            raise HttpFailure(response.url, response.status)
         resumed = have > 0 and _resumes(response, have)
         progress(have if resumed else 0)
         with part.open("ab" if resumed else "wb") as out:

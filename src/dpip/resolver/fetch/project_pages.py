@@ -179,8 +179,7 @@ class ProjectPages:
             return
         if is_at_public_index(url) and not is_public_index(chosen):
             raise UsageError(
-                f"{without_credentials(index)} leads to PyPI for {name}, but the setting index_url"
-                " replaces PyPI",
+                f"{index} leads to PyPI for {name}, but the setting index_url replaces PyPI",
                 hint="name your own index; if a dependency names PyPI, run `dpip node start`",
             )
 

@@ -17,6 +17,7 @@ from msgspec.structs import replace
 
 from dpip.base.errors import UsageError
 from dpip.base.hashes import checked_digest
+from dpip.base.url_secrets import expand_variables
 from dpip.resolver import names
 from dpip.resolver.formats.lock_parser import PylockPackage, parse_pylock
 from dpip.resolver.formats.lockfile import REVISION_COMMENT
@@ -26,7 +27,7 @@ from dpip.resolver.formats.requirements_txt import (
     parse_options,
     requirement_in,
 )
-from dpip.resolver.locations import expand_variables, split_revision
+from dpip.resolver.locations import split_revision
 from dpip.resolver.markers.parser import InvalidMarker, check_strings
 
 if TYPE_CHECKING:

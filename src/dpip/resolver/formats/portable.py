@@ -16,14 +16,10 @@ from msgspec.structs import replace
 
 from dpip.base.errors import UsageError
 from dpip.base.http.errors import BadAnswer
-from dpip.base.http.urls import is_on_web, path_of, shown_location, without_credentials
-from dpip.base.requirement_lines import VARIABLE, format_line
-from dpip.resolver.locations import (
-    relative_path,
-    same_place,
-    split_revision,
-    without_password,
-)
+from dpip.base.http.urls import is_on_web, path_of
+from dpip.base.requirement_lines import format_line
+from dpip.base.url_secrets import VARIABLE, with_variables, without_password
+from dpip.resolver.locations import relative_path, same_place, split_revision
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
@@ -48,25 +44,24 @@ def portable(
     indexes = [*inputs.written.values(), *(pin.written for pin in solution.pins if not pin.url)]
     # Credentials are not part of the URLs of files, and a user name may be any short word.
     names = {name for url in indexes for name in VARIABLE.findall(re.sub("//[^/]*@", "//", url))}
-    values = {name: without_credentials(environ.get(name, "")) for name in sorted(names)}
+    values = {name: environ.get(name, "") for name in sorted(names)}
     relative = [
         each for each in inputs.find_links if not _is_absolute(inputs.written.get(each, "."))
     ]
     here = Path.cwd()
     roots = [here, *(Path(os.path.normpath(here / each)) for each in relative)]
 
-    def hidden(url: str) -> str:
-        for name, value in values.items():
-            url = url.replace(value, f"${{{name}}}") if value else url
-        return url
-
     def listed(file: CandidateFile) -> CandidateFile:
         is_local = file.url.startswith("file:")
         if lock_folder is not None and not (is_local or is_on_web(file.url)):
             # In a pylock.toml, a link such as `x:/../etc/…` would become a path.
             raise BadAnswer(f"the index's link to {file.filename} is no HTTP address")
-        url = _unwritten(file.url, roots, lock_folder) if is_local else hidden(file.url)
-        return replace(file, url=url, index=hidden(file.index))
+        url = (
+            _unwritten(file.url, roots, lock_folder)
+            if is_local
+            else with_variables(file.url, values)
+        )
+        return replace(file, url=url, index=with_variables(file.index, values))
 
     def changed(pin: Pin) -> Pin:
         if pin.url:
@@ -189,7 +184,7 @@ def _indexes_of_sources(solution: Solution, listed: Sequence[str]) -> list[str]:
     for pin in unlisted:
         if pin.has_foreign_index and not any(same_place(url, pin.written) for url in own):
             raise UsageError(
-                f"a git dependency takes {pin.name} from {shown_location(pin.written)!a}, and with"
+                f"a git dependency takes {pin.name} from {pin.written!a}, and with"
                 " that index in a requirements file, pip could take any package from there",
                 hint="write a pylock.toml, or use --no-sources; if you trust the index, name it in"
                 " one of your input files",

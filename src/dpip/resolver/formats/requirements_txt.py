@@ -17,14 +17,14 @@ from urllib.parse import unquote, urljoin
 import msgspec
 
 from dpip.base.archive_suffixes import ARCHIVE_SUFFIXES
-from dpip.base.errors import DpipError, UsageError
+from dpip.base.errors import UsageError
 from dpip.base.hashes import checked_digest
-from dpip.base.http.urls import is_on_web, shown_location, without_secrets
+from dpip.base.http.urls import is_on_web
 from dpip.base.pip.option_table import options_of_files
 from dpip.base.pip.options import extra_indexes_in_force
-from dpip.base.requirement_lines import VARIABLE
+from dpip.base.url_secrets import VARIABLE, bare_url, expand_variables
 from dpip.resolver.formats import requirement as requirement_line
-from dpip.resolver.locations import check_fragment, expand_variables, file_url, fragment
+from dpip.resolver.locations import check_fragment, file_url, fragment
 from dpip.resolver.names import normalize
 from dpip.resolver.search.facts import Requirement
 from dpip.resolver.search.request import ALL, UserRequirement
@@ -281,7 +281,7 @@ class RequirementsReader(msgspec.Struct):
             location: A path or a URL, which is passed to `text_of`.
             constraints: Whether its lines only limit versions, as with `-c`.
         """
-        return self._read(_OpenFile(location, shown_location(location)), constraints=constraints)
+        return self._read(_OpenFile(location, bare_url(location)), constraints=constraints)
 
     def _read(self, file: _OpenFile, *, constraints: bool) -> Inputs:
         if any(os.path.normpath(file.location) == os.path.normpath(x.location) for x in self._open):
@@ -289,12 +289,7 @@ class RequirementsReader(msgspec.Struct):
             raise BadLine(f"{file.shown} includes itself: {chain}")
         if len(self._open) == MAX_DEPTH:
             raise BadLine("files are included too deeply")
-        try:
-            text = self.text_of(file.location)
-        except DpipError as error:
-            if "://" in file.location:
-                self._hide_secrets(error, file)
-            raise
+        text = self.text_of(file.location)
         self._open.append(file)
         for number, line in logical_lines(text):
             origin = f"{file.shown}, line {number}"
@@ -307,24 +302,6 @@ class RequirementsReader(msgspec.Struct):
                 self.inputs.problems.append(located.message)
         self._open.pop()
         return self.inputs
-
-    def _hide_secrets(self, error: DpipError, file: _OpenFile) -> None:
-        """Remove the secrets of a URL from an error about it, or about where it redirects to."""
-        values = {f"${{{x}}}": self.environ.get(x, "") for x in VARIABLE.findall(file.shown)}
-
-        def hidden(text: str) -> str:
-            text = text.replace(file.location, file.shown)
-            for variable, value in values.items():
-                if secret := shown_location(value):
-                    text = text.replace(secret, variable)
-            return without_secrets(text)
-
-        error.message = hidden(error.message)
-        error.args = (error.message,)
-        error.context = {
-            key: hidden(value) if isinstance(value, str) else value
-            for key, value in error.context.items()
-        }
 
     def _line(self, line: str, origin: str, *, constraints: bool) -> None:
         if VARIABLE.fullmatch(line) and (value := self._expand(line)).startswith("-"):
@@ -374,7 +351,7 @@ class RequirementsReader(msgspec.Struct):
             included = _included(self._open[-1], value, written)
             if is_on_web(self._open[-1].location) and not is_on_web(included.location):
                 # Any line of a local file could pass for a package, and be sent to an index.
-                raise BadLine(f"a file on the web cannot include {shown_location(written)}")
+                raise BadLine(f"a file on the web cannot include {written}")
             # As in pip, `-r` gives requirements even in a constraints file.
             self._read(included, constraints=option == "--constraint")
         elif option in REQUIREMENT_OPTIONS | {"--editable"}:
@@ -476,7 +453,7 @@ def _included(parent: _OpenFile, value: str, written: str) -> _OpenFile:
     if "://" not in location:
         return _OpenFile(location, location)
     # A variable may put a secret anywhere in a URL, also into its path.
-    shown = shown_location(written).partition("?")[0]
+    shown = bare_url(written).partition("?")[0]
     if "://" in value:
         return _OpenFile(location, shown)
     return _OpenFile(location, _relative(parent.shown, shown))

@@ -18,7 +18,7 @@ from dpip.base.git import RepositoryUnusable, git_in_work_tree
 from dpip.base.git_sources import GitSource
 from dpip.base.http.errors import BadAnswer, HttpFailure, NotOffline
 from dpip.base.http.urls import local_path, path_of, without_credentials
-from dpip.base.requirement_lines import VARIABLE
+from dpip.base.url_secrets import VARIABLE, without_password
 from dpip.resolver.errors import BadMetadata, BuildFailed, BuildsTurnedOff, HashMismatch
 from dpip.resolver.fetch.downloads import check_hashes
 from dpip.resolver.locations import (
@@ -28,7 +28,6 @@ from dpip.resolver.locations import (
     project_folder,
     same_place,
     split_revision,
-    without_password,
 )
 from dpip.resolver.metadata import records
 from dpip.resolver.metadata.sdist import unpack
@@ -196,15 +195,13 @@ class DirectUrlReader:
             repository = stored.as_uri()
         elif self._config.offline:
             raise NotOffline(
-                f"{without_credentials(url)}: with --offline, a repository must be stored by"
+                f"{url}: with --offline, a repository must be stored by"
                 " `dpip prefetch` or a snapshot"
             )
         elif not self._config.may_build and not GitSource(repository, revision).location:
             # For a folder or an unusual URL, git starts programs that may obey a stranger's files.
             reason = self._config.why_no_builds or "builds are turned off"
-            raise BuildFailed(
-                f"{without_credentials(url)}: cloning it could run its code, but {reason}"
-            )
+            raise BuildFailed(f"{url}: cloning it could run its code, but {reason}")
         try:
             commit = check_out(repository, revision, directory)
             folder = project_folder(directory, url)

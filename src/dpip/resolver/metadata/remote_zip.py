@@ -22,7 +22,7 @@ from typing import IO, TYPE_CHECKING
 
 from dpip.base.http.errors import BadAnswer, HttpFailure
 from dpip.base.http.transport import Request, Transport
-from dpip.base.http.urls import origin_of, without_credentials
+from dpip.base.http.urls import origin_of
 from dpip.ipfs.archive.zips import TAIL
 
 if TYPE_CHECKING:
@@ -189,11 +189,9 @@ class RemoteFile:
             self._validator = self._validator or _strong(headers)
             return part
         if status in {401, 403, 404, 410}:
-            raise HttpFailure(without_credentials(response.url), status)
+            raise HttpFailure(response.url, status)
         if self._validator not in {None, _strong(headers)}:
-            raise BadAnswer(
-                f"{without_credentials(self.url)}: the file changed during the download"
-            )
+            raise BadAnswer(f"{self.url}: the file changed during the download")
         if status == 200 and "bytes" not in headers.get("accept-ranges", "").lower():
             self._give_up(RangeMode.ABSOLUTE)
         elif status != 416:  # 416 is about this file, not about the host

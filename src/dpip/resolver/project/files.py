@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import UsageError
-from dpip.base.http.urls import is_on_web, path_of, shown_location
+from dpip.base.http.urls import is_on_web, path_of
 from dpip.resolver.formats.toml_document import TomlDocument
 
 if TYPE_CHECKING:
@@ -83,7 +83,7 @@ class ProjectFiles:
             reason = "no regular file, or too large"
         except (OSError, ValueError, LookupError) as error:
             reason = getattr(error, "strerror", None) or str(error)
-        raise UsageError(f"cannot read {shown_location(name)}: {reason}")
+        raise UsageError(f"cannot read {name}: {reason}")
 
     def includes(self) -> Callable[[str], str]:
         """Return a function like `text`, for one requirements file and those that it includes."""

@@ -24,7 +24,8 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 
 from dpip.base.errors import UsageError
-from dpip.base.http.urls import is_on_web, path_of, shown_location
+from dpip.base.http.urls import is_on_web, path_of
+from dpip.base.url_secrets import bare_url
 from dpip.resolver.formats import pyproject, requirements_txt
 from dpip.resolver.formats.pyproject import PROJECT_FILE
 from dpip.resolver.formats.requirements_txt import Inputs, RequirementsReader
@@ -134,7 +135,7 @@ class ProjectReader:
         # Read as requirements, these would fail with an error about the syntax of some line.
         if is_lock(name) or name == PIPENV.project_file:
             raise UsageError(
-                f"dpip cannot take requirements from {shown_location(location)}",
+                f"dpip cannot take requirements from {location}",
                 hint="export them with the tool that wrote the file",
             )
         before = len(self.inputs.requirements)
@@ -214,7 +215,7 @@ class ProjectReader:
         Args:
             path: A Python file with a `# /// script` block (PEP 723).
         """
-        text, path = self.files.text(path), shown_location(path)
+        text, path = self.files.text(path), bare_url(path)
         document = script_metadata(text, path)
         used = self._use(ProjectFolder(Path(path).parent, self.files, script=document))
         used.requirements += pyproject.listed(document, "dependencies")
@@ -223,9 +224,7 @@ class ProjectReader:
     def _check_readable(self, path: str) -> None:
         """Raise UsageError for a missing file, which `ProjectFolder` takes for an empty one."""
         if is_on_web(path):
-            raise UsageError(
-                f"cannot read {shown_location(path)}: a project must be on this machine"
-            )
+            raise UsageError(f"cannot read {path}: a project must be on this machine")
         self.files.text(path)
 
     def _limit_python(self, path: str, requires_python: str) -> None:

@@ -13,11 +13,12 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from dpip.base.errors import UsageError
+from dpip.base.url_secrets import expand_variables
 from dpip.resolver import dates
 from dpip.resolver.formats import pyproject, requirement
 from dpip.resolver.formats.requirements_txt import apply_names
 from dpip.resolver.formats.toml_document import dotted
-from dpip.resolver.locations import expand_variables, relative_path
+from dpip.resolver.locations import relative_path
 from dpip.resolver.names import normalize
 from dpip.resolver.project.indexes import credentials_of, declared_indexes, with_credentials
 from dpip.resolver.project.workspace import UV

@@ -18,9 +18,10 @@ from dpip.base.errors import UsageError
 from dpip.base.git_sources import requirement_url
 from dpip.base.requires_python import RequiresPython
 from dpip.base.system.names import subdirectory_parts
+from dpip.base.url_secrets import expand_variables
 from dpip.resolver.formats import requirement
 from dpip.resolver.formats.pyproject import all_of
-from dpip.resolver.locations import check_fragment, expand_variables, file_url, relative_path
+from dpip.resolver.locations import check_fragment, file_url, relative_path
 from dpip.resolver.names import normalize
 from dpip.resolver.project.indexes import declared_indexes
 from dpip.resolver.project.workspace import UV, ProjectFolder

@@ -19,7 +19,7 @@ from msgspec.structs import replace
 
 from dpip.base.errors import UsageError
 from dpip.resolver.errors import BadDirect, DirectNeedsBuild
-from dpip.resolver.locations import same_place, without_password
+from dpip.resolver.locations import same_place
 from dpip.resolver.search.environment import Forked
 from dpip.resolver.search.facts import (
     DirectReference,
@@ -152,7 +152,8 @@ class _Walk:
             self.unread[source.url] = None
             return
         if isinstance(direct, UnavailableFact):
-            message = f"cannot use {_shown(source)} ({source.origin}): {_why(direct, source)}"
+            reason = direct.detail or direct.cause
+            message = f"cannot use {_shown(source)} ({source.origin}): {reason}"
             if direct.cause == "needs-build":
                 raise DirectNeedsBuild(message)
             raise BadDirect(message)
@@ -185,16 +186,7 @@ def _written(source: PackageSource, by: DirectReference | None) -> str:
 
 
 def _shown(source: PackageSource) -> str:
-    return without_password(source.written or source.place)
-
-
-def _why(fact: UnavailableFact, source: PackageSource) -> str:
-    """Return why a URL cannot be read, without the values of its variables."""
-    reason = fact.detail or fact.cause
-    if "${" not in source.written:
-        return reason
-    path = source.url.partition("#")[0].split("/", 3)[-1].rsplit("@", 1)[0]
-    return reason.replace(path, "…") if path else reason
+    return source.written or source.place
 
 
 def with_project_extras(request: ResolveRequest, facts: Facts) -> ResolveRequest:

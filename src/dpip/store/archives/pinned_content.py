@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from dpip.base.http.urls import without_credentials
+from dpip.base.url_secrets import bare_url
 from dpip.store.catalog import deletions, pinned_elsewhere
 from dpip.store.catalog.file_records import BY_URL, FOUND_ON_DISK, FileRecord
 from dpip.store.catalog.page_rows import FILE_COLUMNS, OF_PROJECT, PUT_FILE
@@ -71,7 +71,7 @@ def origins_of(catalog: Catalog, sha256: str, *, with_pages: bool) -> Iterator[F
     for row in catalog.read(f"SELECT {FILE_COLUMNS} FROM files WHERE key=?", sha256):
         record = FileRecord(*row)
         # The query of a signed link is a secret. SQLite has the flag as a number.
-        url = without_credentials(record.url).partition("?")[0]
+        url = bare_url(record.url)
         record = record._replace(url=url, provenance=None, sidecar=bool(record.sidecar))
         if record.index_url == FOUND_ON_DISK or (with_pages and record.index_url in BY_URL):
             yield FileOrigin(record)

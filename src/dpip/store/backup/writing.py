@@ -31,6 +31,7 @@ from dpip.base.system.files import open_shared
 from dpip.base.system.names import inside
 from dpip.base.units import counted
 from dpip.base.unpack import unpack_tar
+from dpip.base.url_secrets import bare_url
 from dpip.home import Home, belongs_to_process, from_os
 from dpip.store import team_config
 from dpip.store.archives.content_store import ipfs_errors, open_uploads
@@ -77,7 +78,8 @@ LEFT_OUT = (
 PACKAGES = (Home.catalog, Home.archives, Home.blocks, Home.uploads, Home.state, Home.state_mark)
 """The parts of a home with packages, and the state that says which are private or blocked.
 
-Keys and settings are in none of them, and tokens are deleted from the copy.
+Keys and settings are in none of them, and tokens and the credentials of routes are deleted from
+the copy.
 """
 DISPOSABLE = (Home.whole_archives, Home.blocks, Home.resolver_cache, Home.guard, Home.tools)
 """The folders in which an unreadable file does not stop a backup."""
@@ -272,8 +274,17 @@ def _delete_secrets(copy_of_state: Path) -> None:
         # The log has the names of the tokens, rules and people.
         steps = (Step.ADD_TOKEN, Step.TRUST, Step.REVOKE, Step.READMIT)
         database.executemany("DELETE FROM owner_log WHERE step=?", zip(steps))
-        # Deleted rows stay readable in the file's free pages until it is rewritten.
-        database.executescript(f"{deletions} VACUUM;")
+        database.executescript(deletions)
+    _delete_credentials_of_routes(copy_of_state, "routes")
+
+
+def _delete_credentials_of_routes(copy: Path, table: str) -> None:
+    """Remove them from the column `source` of a table, in the copy of a database."""
+    with closing(sqlite3.connect(copy)) as database:
+        database.create_function("bare_url", 1, bare_url)
+        update = f"UPDATE {table} SET source=bare_url(source) WHERE source LIKE '%@%'"
+        # Old rows stay readable in the file's free pages until it is rewritten.
+        database.executescript(f"{update}; VACUUM;")
 
 
 def _uploads_in(copy_of_state: Path) -> list[UploadRecord]:
@@ -354,6 +365,8 @@ class _Writer:
             copy = Path(folder, "copy")
             try:
                 databases.snapshot(self._home.root / name, copy)
+                if self._packages_only and name == Home.catalog.as_posix():
+                    _delete_credentials_of_routes(copy, "projects")
                 databases.check_integrity(copy)
             except sqlite3.Error as error:
                 if databases.is_full(error, copy):

@@ -10,8 +10,8 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, NotRequired, TypedDict
 
 from dpip.base.errors import DpipError
-from dpip.base.http.urls import without_urls
 from dpip.base.units import counted
+from dpip.base.url_secrets import hide_urls
 from dpip.home import Home
 from dpip.store import team_config
 from dpip.store.checks.damage import DAMAGED_CATALOG, REPLACED_KEY
@@ -66,7 +66,7 @@ class Problem:
     def as_dict(self, *, detailed: bool) -> ProblemJson:
         """Return the JSON form."""
         # The hint may be that of any error.
-        hint = self.hint if detailed else without_urls(self.hint)
+        hint = self.hint if detailed else hide_urls(self.hint)
         fields: ProblemJson = {"part": self.part, "message": self.message, "hint": hint}
         if self.tasks:
             fields["tasks"] = list(self.tasks)

@@ -23,7 +23,7 @@ from filelock import FileLock
 from dpip.base.cache_directory import state
 from dpip.base.errors import DpipError, UsageError
 from dpip.base.http.transport import Request
-from dpip.base.http.urls import is_server_url, local_path, shown_location, without_credentials
+from dpip.base.http.urls import is_server_url, local_path
 from dpip.base.system.files import write_atomically
 from dpip.features.guard.feeds.advisories import (
     FeedCopy,
@@ -83,11 +83,11 @@ def check_feeds(settings: Settings) -> None:
             )
         elif not os.access(place, os.R_OK):
             raise UsageError(
-                f"setting osv_feeds: {shown_location(feed)} does not exist, or cannot be read",
+                f"setting osv_feeds: {feed} does not exist, or cannot be read",
                 hint="create the file first; a relative path begins at the data directory",
             )
         elif not _begins_like_feed(place):
-            raise UsageError(f"setting osv_feeds: {shown_location(feed)} is not a ZIP or JSON file")
+            raise UsageError(f"setting osv_feeds: {feed} is not a ZIP or JSON file")
 
 
 def _begins_like_feed(path: Path) -> bool:
@@ -148,7 +148,7 @@ def _fetch(
             write_atomically(target, msgspec.json.encode(new))
             return new
     except (OSError, DpipError, *_BAD_ZIP, *_INVALID) as error:
-        raise NoOsvData(f"cannot load {without_credentials(feed)}: {error}") from None
+        raise NoOsvData(f"cannot load {feed}: {error}") from None
 
 
 def _share(shared: State, path: Path, new: FeedCopy, *, may_lift_blocks: bool) -> None:

@@ -13,9 +13,9 @@ import logging
 import time
 from typing import TYPE_CHECKING
 
-from dpip.base.http.urls import shown_location
 from dpip.base.system.clock import is_recent
 from dpip.base.units import format_duration
+from dpip.base.url_secrets import hide_secrets
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Collection
@@ -76,7 +76,7 @@ class OverdueFeeds:
         """Return a sentence about each overdue feed."""
         warnings = []
         for feed, fetched_at in self._overdue().items():
-            shown = shown_location(feed)
+            shown = hide_secrets(feed)
             if feed in self.never_loaded:
                 warnings.append(f"the malware feed {shown} is not loaded yet, so it blocks nothing")
                 continue

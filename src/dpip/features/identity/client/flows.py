@@ -27,6 +27,7 @@ import jwt
 import msgspec
 
 from dpip.base.timeouts import Timeouts
+from dpip.cli.streams import verbatim
 from dpip.cli.text import printable
 from dpip.features.identity.client.callback import CallbackServer
 from dpip.features.identity.json_client import JsonClient
@@ -158,11 +159,11 @@ class ProviderClient:
         query = urlencode({"response_type": "code", **request})
         link = endpoint + ("&" if "?" in endpoint else "?") + query
         if opens_browser:
-            _say(f"If no browser opens, use this link, or add --no-browser:\n{link}")
+            _show_link(f"If no browser opens, use this link, or add --no-browser:\n{link}")
             # Some browsers return only when they are closed.
             threading.Thread(target=webbrowser.open, args=[link], daemon=True).start()
         else:
-            _say(f"The provider has no device flow. Open this link on this machine:\n{link}")
+            _show_link(f"The provider has no device flow. Open this link on this machine:\n{link}")
         code = callback.wait_for_code(Timeouts.from_environment().sign_in)
         tokens = self._request_tokens(
             "authorization_code", code=code, code_verifier=verifier, redirect_uri=callback.url
@@ -179,7 +180,9 @@ class ProviderClient:
         except SignInFailed as error:
             error.hint = "if your company allows no device flow, ask for an invitation instead"
             raise
-        _say(printable(f"Open {device.verification_uri} and enter the code {device.user_code}"))
+        _show_link(
+            printable(f"Open {device.verification_uri} and enter the code {device.user_code}")
+        )
         # Status 200 has spent the code, so asking again would not mend an invalid answer.
         return self._poll(device, verifier).decode(ProviderTokens)
 
@@ -216,6 +219,11 @@ def unverified_claims(id_token: str) -> dict[str, Any]:
         return jwt.decode(id_token, options={"verify_signature": False})
     except (jwt.PyJWTError, ValueError):
         raise SignInFailed("the ID token is missing, or is not a JSON Web Token") from None
+
+
+def _show_link(text: str) -> None:
+    verbatim(sys.stderr).write(f"{text}\n")
+    sys.stderr.flush()
 
 
 def _say(text: str) -> None:

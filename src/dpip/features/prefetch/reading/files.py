@@ -13,7 +13,6 @@ from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError, UsageError
 from dpip.base.http.transport import Transport, get
-from dpip.base.http.urls import shown_location, without_credentials
 from dpip.base.pip.config import connection_settings
 from dpip.features.prefetch.reading import conda
 from dpip.resolver.project_files import MAX_SIZE, ProjectFiles, repository_of
@@ -37,7 +36,7 @@ class RemoteIncludes:
             self._answers[url] = self._download(url)
         answer = self._answers[url]
         if isinstance(answer, str):
-            raise UsageError(f"cannot read {shown_location(url)}: {answer}")
+            raise UsageError(f"cannot read {url}: {answer}")
         return answer
 
     def _download(self, url: str) -> bytes | str:
@@ -67,8 +66,7 @@ def files_of(project: LocalProject, remote: RemoteIncludes) -> ProjectFiles:
 def _read_if_named(project: LocalProject, remote: RemoteIncludes, url: str) -> bytes:
     if not project.is_named:
         raise UsageError(
-            f"{shown_location(url)} is read only for a file that you name; give {project.path} as"
-            " an argument"
+            f"{url} is read only for a file that you name; give {project.path} as an argument"
         )
     return remote.read(url)
 
@@ -76,5 +74,5 @@ def _read_if_named(project: LocalProject, remote: RemoteIncludes, url: str) -> b
 def _only_line(project: LocalProject, location: str) -> bytes:
     """Return the value of `--with` as a file. A local project may name other, missing files."""
     if Path(location).name != project.path.name:
-        raise UsageError(f"cannot read {without_credentials(location)}")
+        raise UsageError(f"cannot read {location}")
     return project.requirement.encode()

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
-from dpip.base.http.urls import without_secrets
+from dpip.base.url_secrets import bare_url
 from dpip.features.prefetch.platforms import platform_of
 from dpip.features.prefetch.reading.index_rules import ToolIndexes
 from dpip.features.prefetch.reading.pythons import minor
@@ -73,7 +73,7 @@ class LocalProject:
 
     def __str__(self) -> str:
         if self.requirement:
-            return f"{self.path} {without_secrets(self.requirement)}"
+            return f"{self.path} {bare_url(self.requirement)}"
         if not self.is_additions:
             return str(self.path)
         if self.path == Path():

@@ -12,8 +12,8 @@ from urllib.parse import urlsplit
 
 from dpip.base.errors import DpipError, UsageError
 from dpip.base.git_sources import sources_in
-from dpip.base.http.urls import shown_location
 from dpip.base.pip.config import install_settings
+from dpip.base.url_secrets import bare_url
 from dpip.features.prefetch.concerns import Concern, ConcernKind, uncertain, unsolved
 from dpip.features.prefetch.reading.build_inputs import build_inputs
 from dpip.features.prefetch.reading.files import files_of
@@ -102,7 +102,7 @@ def _read(project: LocalProject, files: ProjectFiles, target: Target, pip: Input
 def _about_remote_file(url: str) -> Concern:
     return Concern(
         ConcernKind.REMOTE_FILE,
-        f"each install reads {shown_location(url)}, which dpip does not keep",
+        f"each install reads {bare_url(url)}, which dpip does not keep",
         "save that file in the project and include it by its path, or make a wheelhouse",
     )
 

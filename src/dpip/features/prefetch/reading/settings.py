@@ -8,7 +8,8 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError, UsageError
-from dpip.base.http.urls import index_root, shown_location
+from dpip.base.http.urls import index_root
+from dpip.base.url_secrets import bare_url
 from dpip.features.prefetch.concerns import unbuilt, uncertain, unsolved
 from dpip.features.prefetch.reading.build_needs import BuildNeeds, build_files, build_needs
 from dpip.features.prefetch.reading.needs import LocalBuild, ToolLimits
@@ -53,7 +54,7 @@ def with_settings(needs: Needs, tool: Tool, settings: Inputs, pip: Inputs) -> Ne
         if index_root(url) and "${" not in url and "?" not in url:
             link_pages.append(url)
         elif "://" in url:
-            ignored.append(f"--find-links {shown_location(url)} is not taken into account")
+            ignored.append(f"--find-links {bare_url(url)} is not taken into account")
     return replace(
         needs,
         indexes=replace(needs.indexes, link_pages=tuple(link_pages), no_index=settings.no_index),

@@ -9,9 +9,10 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from dpip.base.http.urls import index_root, without_secrets
+from dpip.base.http.urls import index_root
 from dpip.base.pip.indexes import pip_index, public_index_url
 from dpip.base.pip.program import PipMissing
+from dpip.base.url_secrets import hide_secrets
 from dpip.resolver.inputs import PROJECT_FILE, is_project, is_script
 from dpip.resolver.without_builds import working_directory
 from dpip.tools import Tool, is_lock, tool_of_file
@@ -78,7 +79,7 @@ def build_command(
         words += map(str, places)
     for option, values in (("--python", pythons), ("--with", requirements)):
         for value in dict.fromkeys(values):
-            words += [option, without_secrets(value)]
+            words += [option, hide_secrets(value)]
     return shlex.join(words)
 
 

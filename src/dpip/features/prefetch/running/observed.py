@@ -11,7 +11,8 @@ from typing import TYPE_CHECKING, NamedTuple
 from msgspec.structs import replace
 
 from dpip.base.errors import DpipError
-from dpip.base.http.urls import location_of, shown_location
+from dpip.base.http.urls import location_of
+from dpip.base.url_secrets import bare_url
 from dpip.cli.output import Progress
 from dpip.client.node import on_demand, queries
 from dpip.features.prefetch.fetching.fetch import print_commits
@@ -56,9 +57,7 @@ class SeenPackage(NamedTuple):
         return TriedPackage(
             self.metadata.name,
             self.metadata.version,
-            tuple(
-                str(replace(each, url=shown_location(each.url))) for each in self.metadata.requires
-            ),
+            tuple(str(replace(each, url=bare_url(each.url))) for each in self.metadata.requires),
             is_local=self.url.startswith("file:"),
             is_from_git=self.is_from_git,
         )

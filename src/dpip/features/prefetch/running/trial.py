@@ -24,11 +24,12 @@ from msgspec.structs import replace
 
 from dpip.base.errors import DpipError, NotRunning, UsageError
 from dpip.base.git_sources import repository_name
-from dpip.base.http.urls import path_of, without_secrets
+from dpip.base.http.urls import path_of
 from dpip.base.pip.program import environment_python
 from dpip.base.safe_path import with_safe_path
 from dpip.base.system.places import PYTHON
 from dpip.base.system.programs import find_program
+from dpip.base.url_secrets import hide_secrets
 from dpip.client.proxy.report import ProxyReport
 from dpip.client.run.tool_environment import open_node_session
 from dpip.features.prefetch.fetching.fetch import plan_without_wheels
@@ -303,7 +304,7 @@ def _run(command: Sequence[str | Path], folder: Path, environ: Mapping[str, str]
     lines = [line for line in lines if line] or [f"exit code {code}"]
     reason = next(filter(_ERROR.search, reversed(lines)), lines[-1])
     # It is stored, and a URL may have a password or a token.
-    return without_secrets(reason)[:MAX_REASON]
+    return hide_secrets(reason)[:MAX_REASON]
 
 
 def _copy(task: InstallTask, target: Path) -> Path:

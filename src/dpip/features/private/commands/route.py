@@ -9,7 +9,6 @@ import sys
 from typing import TYPE_CHECKING
 
 from dpip import settings
-from dpip.base.http.urls import shown_location
 from dpip.base.pip.indexes import is_public_index
 from dpip.cli.arguments import add_json
 from dpip.cli.output import Table, print_result
@@ -44,11 +43,12 @@ def run(args: argparse.Namespace) -> int:
     loaded = settings.load()
     home, user = loaded.home, changes.user_name()
     if args.action == "set":
-        source = shown_location(args.source)
         if changes.change(home, set_route, pattern=args.pattern, source=args.source, user=user):
-            print_summary(f"Routed {args.pattern} to {source}")
+            print_summary(f"Routed {args.pattern} to {args.source}")
         else:
-            sys.stderr.write(f"Nothing has changed: {args.pattern} is already routed to {source}\n")
+            sys.stderr.write(
+                f"Nothing has changed: {args.pattern} is already routed to {args.source}\n"
+            )
         if args.source != PRIVATE:
             _warn_of_uploads(home, args.pattern)
         # A member gets the records about malware from its team server.

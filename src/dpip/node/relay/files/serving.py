@@ -13,7 +13,6 @@ from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
 from dpip.base.handlers.requests import client_address
-from dpip.base.http.urls import without_urls
 from dpip.cache.files.downloads import Waiter
 from dpip.cache.files.hits import counting_hits
 from dpip.node.relay.errors import NotForPackages
@@ -125,7 +124,6 @@ class RelayedFiles:
                 return await self._answer(job.request, job.own, query, job.known)
             case SourceKind.TOOL:
                 reason = job.plan.reason if error is None else error.message
-                reason = without_urls(reason)  # the path of an index may hold a token
                 log.info("%s is left to its host, and not stored: %s", job.request.filename, reason)
                 raise NotForPackages(reason)
         raise AssertionError(f"the source {step} belongs in a Download")

@@ -1,0 +1,329 @@
+"""The one place that decides which parts of a URL are secret, and hides them.
+
+A URL can have a secret as its password or user name, in its query, and in its path or its host, as
+in `https://index.example/TOKEN/simple/`. Code that builds a message need not care: it passes URLs
+as they are, and they are cleaned where text leaves the process.
+
+    text goes to                     through                         which calls
+    an error's message and hint      `DpipError`                     `hide_secrets`
+    standard output and error        `cli/streams.py`                `hide_secrets`
+    the debug log, the node's log    their formatters                `hide_secrets_in_log`
+    other clients of a node          `node/access/error_answers.py`  `hide_urls`
+
+Credentials and queries are always dropped. But nothing tells a token in a path from the name of a
+folder, so only what is known to be harmless is kept, and that depends on the reader. The user at a
+terminal has to tell two indexes apart, and sees short or readable names, unless they come from a
+variable. A log is pasted into reports, and a node does not know the variables of its commands, so a
+log has only usual folders and the name of the project. Other clients see only public hosts.
+
+A URL in a file has to work, so it cannot pass such a filter. Who writes one chooses: `bare_url` for
+dpip's own records, `without_password` and `with_variables` for the user's lock files, and
+`may_hold_token` before it goes to anybody else. `tests/attacks/test_url_secrets.py` searches all
+that each command prints and writes.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from typing import TYPE_CHECKING
+from urllib.parse import unquote, urlsplit
+
+from dpip.base.archive_suffixes import ARCHIVE_SUFFIXES
+
+if TYPE_CHECKING:
+    from collections.abc import Container, Mapping
+
+HIDDEN = "***"
+MASK = "****"
+"""Stands for credentials where it matters that there are some, as in pip's output."""
+VARIABLE = re.compile(r"\$\{([A-Z0-9_]+)\}")
+"""A reference to an environment variable, as pip and uv expand it."""
+
+# The other patterns are compiled on first use, because every command imports this module. No part
+# of a match reaches past the next scheme, so that the time is linear in the length of a hostile
+# text. And none changes where a string ends, so that JSON stays valid.
+_URL = r"""(?x)
+    (?<![\w+])
+    (?P<scheme>
+        [\w+]+://
+      | (?:git\+)?https?:/  # a URL that was taken for a path
+      | (?<!/)/upstream/  # a node has URLs below this path
+    )
+    (?P<rest>
+        (?: (?:(?!:/)\S)*@  # credentials, with any character
+          | [^\s/:@]*:(?!\d) (?:(?!:/)[^\n"@])*@  # a password with a space
+        )?
+        (?:(?![\w+]{1,20}://)[^\s"\\`<>\x1b])* (?<![.,:;')]) (?<!'\])
+    )
+"""
+_RELATIVE_QUERY = r"""(?<=[\w/])\?[\w.-]+=[^\s"\\`]*(?<![.,:;')])"""
+_HOST = r"(?:[\w.${}*…-]*|\[[0-9a-fA-F:.]+\])(?::(?:\d{1,5}|PORT|\$\{\w+\}))?"
+_HARMLESS_CREDENTIALS = r"git|USER:PASSWORD|TOKEN|(?:\w{1,19}:)?(?:\*{4}|\$\{\w+\})"
+"""The user of `ssh://git@host`, the placeholders in dpip's help, and what is hidden already."""
+_HARMLESS_FRAGMENT = r"(?:&?(?:egg|subdirectory|md5|sha\d+)=[\w./\[\],-]*)+"
+_SECRET_VARIABLE = r"(?i)TOKEN|SECRET|PASSW|PASSPHRASE|CREDENTIAL|AUTH|_KEY"
+_NAME = r"[a-z._-]*(?:\d[a-z._-]*){0,4}"
+"""A normalized name. Random tokens have capitals or more digits."""
+_LONG_WORD = r"[a-zA-Z0-9]{20}"
+"""Only a project has such a name. Anywhere else, it is rather a token."""
+_ADVISORY = r"(?:CVE|GHSA|MAL|PYSEC)(?:-[a-z0-9]+){2,3}"
+"""The reason for a block often links to one."""
+
+_LOCAL_SCHEMES = ("file://", "ipfs://", "ipns://", "s3://")
+"""Their paths name files, and grant nothing."""
+_USUAL_FOLDERS = frozenset(
+    {"", "simple", "+simple", "pypi", "packages", "web", "whl", "root", "api", "repository"}
+)
+"""Parts of a path that mirrors and index servers have in common, and so are no token."""
+_NODE_FOLDERS = frozenset(
+    {"admin", "dpip", "files", "healthz", "ipfs", "ipns", "private", "readyz", "team", "upstream"}
+)
+_FOLDERS_OF_NAMES = frozenset({"simple", "+simple", "private", "admin"})
+"""What follows these at the end of a path is the name of a project, or of a query to the node."""
+_FILE_SUFFIXES = (*ARCHIVE_SUFFIXES, ".metadata", ".git", ".txt", ".toml", ".json", ".html", ".car")
+
+_SHORTEST_VALUE = 6
+"""A variable with a shorter value is rather a switch, and hiding each "1" would ruin a text."""
+_SHORTEST_TOKEN = 12
+_SHORTEST_TOKEN_IN_HOST = 16
+_SHORTEST_TOKEN_AS_USER = 20
+"""The tokens of the large hosts have at least this length."""
+_LONGEST_FOR_OTHERS = 1000
+
+_variables_in_urls: set[str] = set()
+"""The names of the variables that this process has expanded in a line with a URL."""
+
+
+# Variables
+
+
+def expand_variables(text: str, environ: Mapping[str, str]) -> str:
+    """Replace each `${NAME}` that has a value, as pip does. In a URL, it counts as a secret."""
+    expanded = VARIABLE.sub(lambda match: environ.get(match[1]) or match[0], text)
+    if "://" in expanded:
+        _variables_in_urls.update(VARIABLE.findall(text))
+    return expanded
+
+
+def secret_variables(environ: Mapping[str, str]) -> dict[str, str]:
+    """Return the variables that are named like secrets, or that a URL has referred to."""
+    # The names count because a shell expands `https://host/$TOKEN/` before dpip sees it.
+    is_secret = re.compile(_SECRET_VARIABLE).search
+    names = [name for name in environ if name in _variables_in_urls or is_secret(name)]
+    return {name: environ[name] for name in names if len(environ[name]) >= _SHORTEST_VALUE}
+
+
+def with_variables(url: str, variables: Mapping[str, str]) -> str:
+    """Return a URL without credentials with `${NAME}` in place of the value of each variable."""
+    # The longest first, because one may be a part of another.
+    for name, value in sorted(variables.items(), key=lambda item: -len(item[1])):
+        if value := bare_url(value):
+            url = url.replace(value, f"${{{name}}}")
+            # An index may repeat its host in lower case.
+            scheme, mark, rest = url.rpartition("://")
+            host, slash, path = rest.partition("/")
+            url = scheme + mark + host.replace(value.lower(), f"${{{name}}}") + slash + path
+    return url
+
+
+# Text for people
+
+
+def hide_secrets(text: str) -> str:
+    """Return any text, also JSON, for the user: its URLs have no secrets. It may be used twice."""
+    return _hide(text, is_for_log=False)
+
+
+def hide_secrets_in_log(text: str) -> str:
+    """Like `hide_secrets`, but of a path only usual folders and the project or file are kept."""
+    return _hide(text, is_for_log=True)
+
+
+def hide_urls(text: str, public_hosts: Container[str] = ()) -> str:
+    """Return a message for others than the node's owner: without URLs and their hosts.
+
+    Of a URL on one of `public_hosts`, which are names without a port, the host is kept.
+    """
+    hosts: set[str] = set()
+
+    def hidden(match: re.Match[str]) -> str:
+        if match["scheme"] == "/upstream/":
+            return match[0]  # the client's own request
+        host = match["rest"].partition("/")[0].rpartition("@")[2]
+        name = re.split("[:?#]", host)[0]
+        if name in public_hosts:
+            return f"{match['scheme']}{name}/{HIDDEN}"
+        hosts.add(name)
+        return "[hidden URL]"
+
+    # After a URL that was hidden whole, nothing tells which word of the reason is its host.
+    if unknown_host := re.search(rf"://{re.escape(HIDDEN)}(?!\.\w)", text):
+        text = text[: unknown_host.end()]
+    # A message may quote a request.
+    text = re.sub(_URL, hidden, text)[: 2 * _LONGEST_FOR_OTHERS]
+    for host in hosts - {"", "["}:
+        if host in text:
+            text = re.sub(rf"(?<!\w){re.escape(host)}(?!\w)", "[hidden host]", text)
+    return text[:_LONGEST_FOR_OTHERS]
+
+
+def mask_credentials(text: str) -> str:
+    """Return a text with `MASK` for the credentials in its URLs, which `hide_secrets` keeps."""
+    return re.sub(r"(?<=://)[^/]*@", f"{MASK}@", text)
+
+
+def _hide(text: str, *, is_for_log: bool) -> str:
+    if ":/" not in text and "?" not in text and "/upstream/" not in text:
+        return text
+    variables = secret_variables(os.environ)
+    hosts: dict[str, str] = {}
+
+    def shown(match: re.Match[str]) -> str:
+        scheme = match["scheme"]
+        if scheme.endswith(_LOCAL_SCHEMES) and match["rest"].startswith("/"):
+            return match[0]
+        if (parts := _split(scheme, match["rest"])) is None:
+            return scheme + HIDDEN
+        credentials, host, path, fragment = parts
+        if not scheme.endswith(_LOCAL_SCHEMES):
+            name = host.partition(":")[0]
+            if (shown_name := _shown_host(name, variables)) != name:
+                hosts[name] = shown_name
+            host = host.replace(name, shown_name, 1)
+            is_repository = "+" in scheme or ".git@" in path
+            path, at, revision = path.partition("@") if is_repository else (path, "", "")
+            path = _shown_path(path, variables, is_for_log=is_for_log)
+            path += at + with_variables(revision, variables)
+        return f"{scheme}{credentials}{host}{path}{fragment}"
+
+    text = re.sub(_RELATIVE_QUERY, "", re.sub(_URL, shown, text))
+    # The reason of an error repeats the host, as in "cannot connect to HOST".
+    for name, shown_name in hosts.items():
+        text = text.replace(name, shown_name).replace(name.lower(), shown_name)
+    return text
+
+
+def _split(scheme: str, rest: str) -> tuple[str, str, str, str] | None:
+    """Return the credentials, host, path and fragment that may be shown, each with its delimiter.
+
+    Returns None if it is not certain where the credentials end.
+    """
+    authority, slash, path = rest.partition("/")
+    credentials, at, host = authority.rpartition("@")
+    if "?" in host or "#" in host:
+        host, slash, path = re.split("[?#]", host)[0], "", ""
+    # An @ after the host names a revision or a view. But if that host is a single word, it may
+    # rather be the beginning of credentials that have a slash.
+    is_cut_off = "@" in path and "." not in host and "+" not in scheme
+    if is_cut_off or "?" in credentials or not re.fullmatch(_HOST, host):
+        return None
+    path, _, fragment = path.partition("#")
+    return (
+        credentials + at if re.fullmatch(_HARMLESS_CREDENTIALS, credentials) else "",
+        host,
+        slash + path.partition("?")[0],
+        f"#{fragment}" if re.fullmatch(_HARMLESS_FRAGMENT, fragment) else "",
+    )
+
+
+def _shown_host(name: str, variables: Mapping[str, str]) -> str:
+    labels = with_variables(name, variables).split(".")
+    return ".".join(HIDDEN if _is_random(label) else label for label in labels)
+
+
+def _is_random(label: str) -> bool:
+    """Return whether a part of a host is a very long word, or mixes letters and digits."""
+    if len(label) < _SHORTEST_TOKEN_IN_HOST or "${" in label:
+        return False
+    changes = re.findall(r"[a-zA-Z]\d|\d[a-zA-Z]", label)
+    return len(changes) >= 3 or re.search(_LONG_WORD, label) is not None
+
+
+def _shown_path(path: str, variables: Mapping[str, str], *, is_for_log: bool) -> str:
+    path = with_variables(path, variables)
+    # A variable may also have the beginning of the URL, with its host.
+    of_variables = {part for value in variables.values() for part in re.split("[/?#@]", value)}
+    # A segment may have parameters, as in `lamp-1.0.tar.gz;signature=…`.
+    segments = [segment.partition(";")[0] for segment in path.split("/")]
+    shown: list[str] = []
+    for position, segment in enumerate(segments):
+        before = segments[position - 1] if position else ""
+        is_last = segments[position + 1 : position + 3] in ([], [""])
+        is_for_user = not is_for_log and segment not in of_variables
+        if _is_harmless(segment, before, is_last=is_last) or (
+            is_for_user and _is_readable(segment, before)
+        ):
+            shown.append(segment)
+        elif shown[-1:] != [HIDDEN]:
+            shown.append(HIDDEN)
+    return "/".join(shown)
+
+
+def _is_harmless(segment: str, before: str, *, is_last: bool) -> bool:
+    """Return whether a part of a path is a usual folder, or the name of a file or a project."""
+    if segment in _USUAL_FOLDERS or segment in _NODE_FOLDERS or VARIABLE.fullmatch(segment):
+        return True
+    if before == "upstream" and re.fullmatch(r"[\w.-]+[.:]\w+", segment):
+        return not any(map(_is_random, segment.split(".")))  # a host
+    if not is_last:
+        return False
+    is_project = before in _FOLDERS_OF_NAMES and re.fullmatch(_NAME, segment) is not None
+    return is_project or segment.endswith(_FILE_SUFFIXES)
+
+
+def _is_readable(segment: str, before: str) -> bool:
+    """Return whether a part of a path is too short for a token, or is words, or names content."""
+    if len(segment) < _SHORTEST_TOKEN or before in {"ipfs", "ipns"}:
+        return True
+    if re.fullmatch(_ADVISORY, segment):
+        return True
+    # Names of people and repositories may begin each word with a capital.
+    words = re.sub(r"(?<![a-zA-Z0-9])[A-Z]", "x", VARIABLE.sub("", segment))
+    return bool(re.fullmatch(_NAME, words)) and not re.search(_LONG_WORD, words)
+
+
+# URLs in files
+
+
+def bare_url(location: str) -> str:
+    """Return a URL, even an invalid one or one in a requirement, without credentials and query.
+
+    The fragment stays, because it may have the hash of the file. A path is returned as it is.
+    """
+    if "://" not in location:
+        return location
+    # The user of `ssh://git@host` is no secret, and the URL does not work without it.
+    return re.sub(r"(?<=://)(?!(?<=ssh://)git@)[^/]*@|\?[^\s#]*", "", location)
+
+
+def without_password(written: str) -> str:
+    """Return a location of the user without literal credentials. User names and variables stay."""
+    found = re.match(r"(?P<scheme>[\w+.-]+://)(?P<user>[^/:@]*)(?::(?P<password>[^/]*))?@", written)
+    if found is None:
+        return written
+    scheme, user, password = found["scheme"], found["user"], found["password"] or ""
+    if len(user) >= _SHORTEST_TOKEN_AS_USER and not VARIABLE.search(user) and "ssh" not in scheme:
+        user = user if VARIABLE.search(password) else ""
+    kept = f"{user}:{password}" if VARIABLE.search(password) else user
+    return f"{scheme}{kept}{'@' if kept else ''}{written[found.end() :]}"
+
+
+def may_hold_token(url: str, index_url: str) -> bool:
+    """Return whether the URL of a file repeats what may be a token in the URL of its index.
+
+    That is a part of its path, unless it is a usual name; or a part of its host that is random, or
+    comes from a variable.
+    """
+    index, text = urlsplit(index_url), unquote(url)
+    host = index.hostname or ""
+    # The index may repeat the token in another host, as in TOKEN.files.example.
+    shown = _shown_host(host, secret_variables(os.environ)).split(".")
+    if any(label not in shown and label in text.lower() for label in host.split(".")):
+        return True
+    # Both are decoded and split alike, because a token may itself have a "=", as base64 does.
+    unusual = set(re.split("[/?&=]", unquote(index.path))) - _USUAL_FOLDERS
+    if not unusual.isdisjoint(re.split("[/?&=]", text)):
+        return True
+    # A long one also counts inside another part, as in /dl-TOKEN/. A short one is there by chance.
+    return any(len(part) >= _SHORTEST_TOKEN and part in text for part in unusual)
