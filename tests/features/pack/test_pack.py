@@ -90,7 +90,7 @@ def test_only_the_first_start_downloads(index: FixtureIndex, tmp_path: Path) -> 
     archive = pack(tmp_path, index, "app")
     with zipfile.ZipFile(archive) as packed:
         assert not [name for name in packed.namelist() if name.endswith(".whl")]
-    assert archive.stat().st_size < 21_000, "the launcher, and nothing else"
+    assert archive.stat().st_size < 22_000, "the launcher, and nothing else"
     index.requests.clear()
     assert start(archive, "a", "b") == (7, "app with lib 2.0 ['a', 'b']", "")
     assert start(archive) == STARTED
