@@ -173,7 +173,11 @@ def linked_project(
             by_version.setdefault(number, {}).update({file.filename: file for file in files})
     versions = tuple(sorted(by_version, key=version, reverse=True))
     merged = [tuple(by_version[each].values()) for each in versions]
-    return ProjectPage(name, versions, merged, listed.index_ranks if listed else None)
+    if listed is None:
+        return ProjectPage(name, versions, merged)
+    return ProjectPage(
+        name, versions, merged, listed.index_ranks, is_index_by_index=listed.is_index_by_index
+    )
 
 
 def metadata_without_build(path: Path, file: CandidateFile) -> bytes:

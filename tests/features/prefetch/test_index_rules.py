@@ -138,10 +138,13 @@ def test_resolve_names_the_hiding_index_and_obeys_a_strategy(indexes: Indexes) -
     assert not indexes.main.count("/simple/desk")
     # The first index has this version too, but not for this machine.
     indexes.extra.add("desk", tagged(wheel("desk", "2.0"), "cp27-none-win32"))
+    indexes.extra.add("desk", wheel("desk", "1.2b1"))
+    indexes.main.add("desk", wheel("desk", "1.5"))
     for strategy, wanted, version in (
         ("unsafe-best-match", "desk", "2.0"),
         ("unsafe-first-match", "desk", "1.0"),
-        ("unsafe-first-match", "desk>1", "2.0"),
+        ("unsafe-first-match", "desk>1", "1.2b1"),
+        ("unsafe-first-match", "desk>1.3", "1.5"),
     ):
         done = dpip("resolve", wanted, *options, "--index-strategy", strategy, "--generate-hashes")
         assert f"desk=={version}" in done.stdout

@@ -130,9 +130,17 @@ class Candidates:
         files = self._page.files[len(self.universe) - number]
         if self._page.index_ranks:
             for first in files:
-                if self._rank(first) < INCOMPATIBLE and not self._reason_against(number, first):
+                if self._decides_index(number, first):
                     return tuple(file for file in files if file.index == first.index)
         return files
+
+    def _decides_index(self, number: int, file: CandidateFile) -> bool:
+        """Return whether a version comes from the index of this file, and not from a later one."""
+        reason = self._reason_against(number, file)
+        if self._page.is_index_by_index and file.index in (self._page.index_ranks or ()):
+            # For uv, a file that is too new does not exist.
+            return reason is None or reason.obstacle != "date"
+        return reason is None and self._rank(file) < INCOMPATIBLE
 
     def installable(self, number: int) -> tuple[CandidateFile, ...]:
         """Return the compatible files of a usable version, best first."""
@@ -213,7 +221,10 @@ class Candidates:
         preferred = self._preferred() & allowed
         rest = allowed & ~preferred
         last_resort = 0 if self._prereleases_allowed else rest & self.universe.prereleases
-        for part in (preferred, rest & ~last_resort, last_resort):
+        parts = [preferred]
+        for group in self._by_index(rest) if self._page.is_index_by_index else [rest]:
+            parts += [group & ~last_resort, group & last_resort]
+        for part in parts:
             ordered: Iterable[int] = self.universe.members(part)
             if self._lowest:
                 ordered = reversed(list(ordered))
@@ -226,6 +237,14 @@ class Candidates:
             if self.request.tries_yanked:
                 ordered = self._yanked_last(ordered)
             yield from ordered
+
+    def _by_index(self, versions: Versions) -> list[Versions]:
+        """Split versions by the index from which they would be installed, the first index first."""
+        groups: dict[int, Versions] = {}
+        for number in self.universe.members(versions):
+            rank = self._index_rank(number)
+            groups[rank] = groups.get(rank, 0) | 1 << number
+        return [groups[rank] for rank in sorted(groups)]
 
     def _index_rank(self, number: int) -> int:
         """Return the rank of the index from which a version would be installed."""

@@ -86,6 +86,9 @@ class ProjectPage(msgspec.Struct, frozen=True):
     tried first, and each version comes from one index. None if indexes do not matter."""
     dropped: tuple[DroppedFile, ...] = ()
     """The files that are listed with an invalid hash. Their versions are valid and normalized."""
+    is_index_by_index: bool = False
+    """Whether all versions of an index are tried before the next index, even its pre-releases. A
+    version then comes from the first index that lists it, even if it is unusable there."""
 
 
 class Requirement(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True):

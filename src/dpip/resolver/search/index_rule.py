@@ -5,7 +5,8 @@ preferred. The strategies have uv's names, and those of the other tools are vari
 
     first-index           Only the first index that has the project counts. The others never learn
                           its name, so a stranger cannot replace it (dependency confusion).
-    unsafe-first-match    All are asked. The versions of an earlier index are tried first.
+    unsafe-first-match    All are asked. The versions of an earlier index are tried first, even its
+                          pre-releases. One that is unusable there is not taken from a later index.
     unsafe-best-match     All are asked, and the best version wins, as with pip.
 
 The solver reads one page for each project. So the pages of all indexes that were asked are merged,
@@ -128,4 +129,5 @@ class IndexRule(msgspec.Struct, frozen=True):
             [tuple(by_version[each].values()) for each in versions],
             index_ranks=None if self.mixes_files else ranks,
             dropped=tuple(file for page in pages.values() for file in page.dropped),
+            is_index_by_index=self.strategy == "unsafe-first-match",
         )
