@@ -21,7 +21,7 @@ from dpip.features.prefetch.fetching.check import checked
 from dpip.features.prefetch.fetching.kept import keep
 from dpip.features.prefetch.fetching.node_client import PrefetchClient
 from dpip.features.prefetch.fetching.node_view import NodeView
-from dpip.features.prefetch.planning.locked import files_with_other_metadata
+from dpip.features.prefetch.planning.locked import files_with_other_metadata, wheels_beside_sources
 from dpip.features.prefetch.planning.plan import Plan
 from dpip.features.prefetch.planning.planner import Planner
 from dpip.features.prefetch.stored.packages import extra_indexes_of, stored_packages
@@ -98,7 +98,7 @@ def fetch(
                 keep(settings.home, tasks, plans, is_final=False)
             if not downloads.get(Plan.sum(plans).files):
                 break
-        for_locking = downloads.get_other_metadata(tasks) if for_this_home else []
+        for_locking = downloads.get_other_metadata(tasks, plans) if for_this_home else []
         records = downloads.records_of(Plan.sum(plans).files)
         plans = [downloads.checked(plan, records) for plan in plans]
         downloaded = downloads.arrived(records, began)
@@ -158,16 +158,19 @@ class _Downloads:
             self._errors[file.url] = why
         return True
 
-    def get_other_metadata(self, tasks: Sequence[InstallTask]) -> list[Plan]:
+    def get_other_metadata(
+        self, tasks: Sequence[InstallTask], installs: Sequence[Plan]
+    ) -> list[Plan]:
         """Store what `uv add` and `poetry add` read, because they resolve for all environments.
 
-        Returns the wheels and the source archives for each task. uv reads the latter itself, even
-        if the index has a metadata file.
+        `installs` has the plan of each task. Returns the wheels and the source archives for each.
+        uv reads the latter itself, even if the index has a metadata file.
         """
         plans = []
-        for task in tasks:
+        for task, install in zip(tasks, installs, strict=True):
             self._planner.store_answers_for_locking(task)
             files = list(files_with_other_metadata(self._view, task))
+            files += wheels_beside_sources(self._view, task, install)
             wheels = tuple(file for file in files if file.kind == "wheel")
             sources = tuple(file for file in files if file.kind == "sdist")
             plans.append(Plan(other_files=sources, for_metadata=wheels))

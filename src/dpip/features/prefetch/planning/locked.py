@@ -15,12 +15,15 @@ from dpip.features.prefetch.concerns import Concern, ConcernKind, missing
 from dpip.features.prefetch.planning.plan import PackageSet, Plan, PlannedPackage, by_filename
 from dpip.features.prefetch.planning.view import order_for_locked
 from dpip.features.prefetch.reading.pythons import without_stand_ins
+from dpip.features.prefetch.reading.tools import tool_of
 from dpip.features.prefetch.stored.index import project_for_hash
+from dpip.features.prefetch.stored.offered import IndexOrder
 from dpip.resolver.inputs import fragment
 from dpip.resolver.search.facts import ProjectPage, UnavailableFact
 from dpip.resolver.stored import linked_project, locked_files, locked_request
 from dpip.resolver.without_builds import not_fetched
 from dpip.simple.model import File
+from dpip.tools import IndexChoice
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
@@ -28,7 +31,6 @@ if TYPE_CHECKING:
     from dpip.features.prefetch.planning.repositories import GitDependencies
     from dpip.features.prefetch.planning.view import IndexView
     from dpip.features.prefetch.reading.needs import InstallTask
-    from dpip.features.prefetch.stored.offered import IndexOrder
     from dpip.resolver.search.facts import CandidateFile
     from dpip.resolver.without_builds import LockedPackage
 
@@ -71,6 +73,27 @@ def files_with_other_metadata(view: IndexView, task: InstallTask) -> Iterator[Ca
             files = page.files[page.versions.index(package.version)]
             wheels = [file for file in files if file.kind == "wheel"]
             yield from sorted(wheels or files, key=lambda file: file.upload_time or 0)[:1]
+
+
+def wheels_beside_sources(
+    view: IndexView, task: InstallTask, plan: Plan
+) -> Iterator[CandidateFile]:
+    """Yield a wheel of each planned release that is built only because its wheels are forbidden.
+
+    When uv locks, it reads the metadata of a wheel even then.
+    """
+    if tool_of(task.project.path).index_choice is not IndexChoice.BY_STRATEGY:
+        return
+    wanted = task.needs.requirements
+    formats = (wanted.everything if wanted else task.needs.limits).formats
+    for package in plan.packages:
+        if formats.allows_wheels(package.name):
+            continue
+        for index in {file.index for file in package.files if file.index}:
+            page = view.page(package.name, IndexOrder((view.stored.index_at(index),)))
+            if isinstance(page, ProjectPage) and package.version in page.versions:
+                files = page.files[page.versions.index(package.version)]
+                yield from [file for file in files if file.kind == "wheel"][:1]
 
 
 def chosen_files(
