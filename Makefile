@@ -231,12 +231,16 @@ parity: installation ## long: Compare them for bug reports, and for COUNT=1000 r
 	$(WITH_INSTALLED) $(BIN)/python -m tests.parity --count $(COUNT) --seed $(SEED)
 
 # Installs on random indexes, by dpip and by the oldest and the newest pip.
-.PHONY: oracle oracle-resolve oracle-air-gap
+.PHONY: oracle oracle-resolve oracle-uv oracle-air-gap
 oracle: $(STAMP) ## long: Compare dpip install with pip on random indexes
 	$(BIN)/python -m tests.features.install.oracle --count $(COUNT) --seed $(SEED) $(OPTIONS)
 
 oracle-resolve: $(STAMP) ## long: Compare dpip resolve with pip-compile on random indexes
 	$(BIN)/python -m tests.features.resolve.oracle --count $(COUNT) --seed $(SEED)
+
+oracle-uv: COUNT = 200
+oracle-uv: $(STAMP) ## long: Compare dpip resolve and dpip prefetch with uv on random projects
+	$(BIN)/python -m tests.features.resolve.uv_oracle --count $(COUNT) --seed $(SEED) $(OPTIONS)
 
 oracle-air-gap: COUNT = 200
 oracle-air-gap: $(STAMP) ## long: Install random projects from snapshots and wheelhouses

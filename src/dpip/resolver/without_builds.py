@@ -115,9 +115,10 @@ def read_everything(
         parts += [([], [each]) for each in groups]
         parts = parts if len(parts) <= MAX_PARTS else parts[:2]
     directory = working_directory(path)
+    for_uv_pip = not (is_project(path) or is_script(path))
     results = []
     for extras, groups in parts:
-        reader = ProjectReader(files, directory, {}, keep_going=True)
+        reader = ProjectReader(files, directory, {}, keep_going=True, for_uv_pip=for_uv_pip)
         if is_project(path):
             reader.add_project(str(path), extras, may_build=False)
         elif is_script(path):

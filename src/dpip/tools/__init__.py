@@ -29,7 +29,8 @@ import-contracts.toml keeps all others private.
     pip_cache                       the downloads in pip's cache
     pip_versions                    the versions of pip whose behaviour differs
     uv_folders                      the folders in which uv works and looks for its project
-    uv_settings                     the configuration that uv uses
+    uv_settings, uv_merge           the files with uv's settings, and how uv merges them
+    uv_workspace                    the workspace that a folder is in
     uv_pythons                      the names of the archives from which uv installs Python
 
 Each command imports all of this before it starts its tool. So nothing here does any work when it is

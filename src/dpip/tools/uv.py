@@ -3,17 +3,19 @@
 from __future__ import annotations
 
 import contextlib
+import os
 import re
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
 
 from dpip.tools.calls import UV_PROGRAMS
-from dpip.tools.files import PROJECT_FILE, Table, rows, table
+from dpip.tools.files import PROJECT_FILE, Table, table
 from dpip.tools.model import CommandLine, IndexChoice, Tool, UserAgent
 from dpip.tools.uv_commands import SUBCOMMANDS, UNKNOWN, advice_for, group_of
 from dpip.tools.uv_folders import possible_folders, project_of
-from dpip.tools.uv_settings import readings, settings_of_uv, workspace_root
+from dpip.tools.uv_settings import readings, settings_of_uv
+from dpip.tools.uv_workspace import workspace_root
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping
@@ -31,7 +33,6 @@ class _Uv(Tool):
 
     programs = UV_PROGRAMS
     timeout_variables = ("UV_HTTP_TIMEOUT",)
-    index_variables = ("UV_INDEX", "UV_INDEX_URL", "UV_EXTRA_INDEX_URL", "UV_DEFAULT_INDEX")
     is_set_up = True
     reads_uv_settings = True
 
@@ -89,7 +90,7 @@ class _Uv(Tool):
         if call.subcommand in {"pip compile", "export"}:
             # Of their formats, only requirements.txt is known to have no URLs.
             settings = settings_of_uv(command.argv, command.folder, command.environ)
-            outputs = (call.value("output-file"), str(settings.value("pip", "output-file")))
+            outputs = (call.value("output-file"), str(settings.value("output-file")))
             has_other_format = call.value("format") not in {
                 "",
                 "requirements.txt",
@@ -109,7 +110,6 @@ class _Uv(Tool):
     def trusted_hosts(self, command: CommandLine) -> list[str]:
         calls = command.certain_calls(self)
         named = [host for call in calls for host in call.values("allow-insecure-host")]
-        named += command.environ.get("UV_INSECURE_HOST", "").split()
         settings = settings_of_uv(command.argv, command.folder, command.environ)
         in_files = settings.joined("allow-insecure-host")
         if not all(call.is_certain for call in command.calls_of(self)):
@@ -153,19 +153,15 @@ class _Uv(Tool):
         return named_tools(words, command.environ)
 
     def default_indexes(self, folder: Path, environ: Mapping[str, str]) -> list[Any]:
-        named: list[Any] = [environ.get("UV_DEFAULT_INDEX", "").rpartition("=")[2]]
-        named += [environ.get("UV_INDEX_URL")]
-        for document in settings_of_uv((), folder, environ).files.values():
-            named += [row.get("url") for row in rows(document, "index") if row.get("default")]
-            named += [document.get("index-url")]
-        return named
+        default = settings_of_uv((), folder, environ).default_index
+        return [default.url] if default else []
 
     def settings_beside(self, path: Path, environ: Mapping[str, str]) -> dict[Path, Table]:
-        folder = path.absolute().parent
-        # A project is read with the settings of its workspace.
-        read = {folder, workspace_root(folder) if path.name == PROJECT_FILE else None}
+        folder = Path(os.path.normpath(path.absolute().parent))
+        # A project is read with the settings of its workspace, and a script only with its own.
+        read = (workspace_root(folder) or folder) if path.name == PROJECT_FILE else None
         files = settings_of_uv((), folder, environ).files
-        return {each: settings for each, settings in files.items() if each.parent not in read}
+        return {each: settings for each, settings in files.items() if each.parent != read}
 
     def how_to_name_index(self, team: Invitation) -> str:
         return (

@@ -1,11 +1,12 @@
 from __future__ import annotations
 
-import tomllib
+from pathlib import Path
 
 import pytest
 
 from dpip.base.pip.config import PipSettings
 from dpip.client.setup.plain_tools import plain_pip, plain_poetry, plain_uv
+from dpip.tools.uv_settings import settings_of_uv
 
 NODE = "http://127.0.0.1:24747"
 PUBLIC = "https://index.example/simple"
@@ -51,8 +52,15 @@ def test_pip(values: dict[str, str], uses_node: bool, reason: str) -> None:
         ([f'index-url = "{NODE}/simple"'], {}, True, "lock files"),
     ],
 )
-def test_uv(texts: list[str], environ: dict[str, str], uses_node: bool, reason: str) -> None:
-    found = plain_uv([tomllib.loads(text) for text in texts], environ, NODE)
+def test_uv(
+    texts: list[str], environ: dict[str, str], uses_node: bool, reason: str, tmp_path: Path
+) -> None:
+    (tmp_path / "uv").mkdir()
+    for name, text in zip(("uv.toml", "uv/uv.toml"), texts, strict=False):
+        (tmp_path / name).write_text(text)
+    places = dict.fromkeys(("XDG_CONFIG_HOME", "APPDATA"), str(tmp_path))
+    environ = environ | places | {"UV_NO_SYSTEM_CONFIG": "1"}
+    found = plain_uv(settings_of_uv((), tmp_path, environ), environ, NODE)
     assert found.uses_node is uses_node
     assert reason in found.reason
     assert bool(reason) is bool(found.reason)

@@ -19,7 +19,7 @@ from tests.lib.wheels import wheel
 from dpip import settings
 from dpip.base.pip.indexes import public_index_url
 from dpip.client.setup import setup
-from dpip.tools.uv_settings import VARIABLES
+from dpip.tools.uv_merge import VARIABLES
 
 pytestmark = pytest.mark.process
 

@@ -235,7 +235,7 @@ def test_indexes_are_found_in_variables_arguments_and_files(tmp_path: Path) -> N
     command = ["pip", "install", "-r", "outer.txt", "--index-url=https://known.invalid/simple"]
     environ = {"UV_INDEX": "a=https://me:x@A.invalid:443/", "PIP_CONFIG_FILE": os.devnull}
     assert extra_indexes(ToolCommand(command, tmp_path, environ)) == [
-        NamedIndex("https://a.invalid/", for_all_names=True, read_by="uv"),
+        NamedIndex("https://a.invalid/", for_all_names=True, name="a", read_by="uv"),
         NamedIndex("https://known.invalid/simple/"),
         NamedIndex("https://inner.invalid/simple/", for_all_names=True),
         NamedIndex("https://locked.invalid/cpu/", file_origin="https://files.invalid/"),

@@ -12,7 +12,7 @@ from __future__ import annotations
 import os
 import re
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from dpip.base.errors import UsageError
 from dpip.base.http.urls import index_root
@@ -29,7 +29,9 @@ from dpip.tools.calls import possible_installer_options
 from dpip.tools.files import PROJECT_FILE, read_toml, table
 from dpip.tools.pip import PIP
 from dpip.tools.uv import UV
-from dpip.tools.uv_settings import UvSettings, possible_settings, settings_of_uv
+from dpip.tools.uv_merge import UvSettings
+from dpip.tools.uv_settings import possible_settings, settings_of_uv
+from dpip.tools.uv_workspace import workspace_root
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping
@@ -67,42 +69,35 @@ def extra_indexes(command: ToolCommand) -> list[NamedIndex]:
 def find_links(command: ToolCommand) -> list[str]:
     """Return the URLs of the pages with links that a command may use besides its indexes."""
     environ = command.environ
-    strings = [environ.get(name, "") for name in ("PIP_FIND_LINKS", "UV_FIND_LINKS")]
+    strings = [environ.get("PIP_FIND_LINKS", "")]
     strings += [x.value for x in possible_installer_options(command.argv) if x.name == "find-links"]
     strings += command.files.find_links
-    sections: list[Mapping[str, Any]] = [*settings_on(["find-links"], environ).values.values()]
-    uv_settings = possible_settings(command.argv, command.folder, environ)
-    for document in uv_settings.files.values():
-        sections += [document, table(document, "pip")]
-    # uv calls a page with links a flat index.
-    strings += [str(row.get("url")) for row in uv_settings.indexes if row.get("format") == "flat"]
     # A value may be a string, a list or missing. `_URL` finds the URLs in the `str` of any of them.
-    strings += [str(section.get("find-links")) for section in sections]
+    for section in settings_on(["find-links"], environ).values.values():
+        strings.append(str(section.get("find-links")))
+    uv_settings = possible_settings(command.argv, command.folder, environ)
+    strings += [str(each.value) for each in uv_settings.written if each.key == "find-links"]
+    # uv calls a page with links a flat index.
+    strings += [index.url for index in uv_settings.written_indexes if index.is_flat]
     return [url for url in _URL.findall(" ".join(strings)) if index_root(url)]
 
 
 def user_indexes(folder: Path, environ: Mapping[str, str]) -> Iterator[NamedIndex]:
     """Yield the indexes in the user's variables and configuration. URLs keep their passwords."""
-    yield from uv_indexes(settings_of_uv((), folder, environ), environ)
+    yield from _uv_indexes(settings_of_uv((), folder, environ))
     yield from _non_uv_indexes(environ)
 
 
-def uv_indexes(settings: UvSettings, environ: Mapping[str, str]) -> Iterator[NamedIndex]:
-    """Yield the indexes in uv's variables and settings, including those in the `pip` table."""
-    for row in settings.indexes:
-        url, name = str(row.get("url")), str(row.get("name", ""))
-        yield NamedIndex(url, for_all_names=not row.get("explicit"), name=name, read_by=UV.name)
-    strings = [(UV.name, environ.get(name, "")) for name in UV.index_variables]
-    for document in settings.files.values():
-        for reader, section in ((UV.name, document), ("uv pip", table(document, "pip"))):
-            strings += [(reader, str(section.get(key))) for key in _PIP_OPTIONS]
-    yield from _indexes_in_strings(strings)
+def _uv_indexes(settings: UvSettings) -> Iterator[NamedIndex]:
+    """Yield every index in uv's variables and settings, whichever subcommand would use it."""
+    for index in settings.written_indexes:
+        is_for_all = not index.is_explicit
+        yield NamedIndex(index.url, for_all_names=is_for_all, name=index.name, read_by=UV.name)
 
 
 def _non_uv_indexes(environ: Mapping[str, str]) -> Iterator[NamedIndex]:
-    tools = (tool for tool in TOOLS if not tool.reads_uv_settings)
     strings = [
-        (tool.name, environ.get(name, "")) for tool in tools for name in tool.index_variables
+        (tool.name, environ.get(name, "")) for tool in TOOLS for name in tool.index_variables
     ]
     for section in settings_on(_PIP_OPTIONS, environ).values.values():
         strings += [(PIP.name, str(section.get(key))) for key in _PIP_OPTIONS]
@@ -122,15 +117,13 @@ def credentials_in_variables(
     folder: Path, environ: Mapping[str, str]
 ) -> dict[str, tuple[str, str]]:
     """Map each index URL to the user name and password that uv or poetry would use for it."""
-    # These variables may name their indexes, as in UV_INDEX="acme=https://index.example/simple".
-    uv_variables = f"{environ.get('UV_INDEX', '')} {environ.get('UV_DEFAULT_INDEX', '')}"
     # Passwords are set by an index's name. If the project and the user give the same name to an
     # index, only the user's may get the password. So the user's come later, and win in `urls`.
-    indexes = (*project_indexes(folder), *user_indexes(folder, environ))
-    pairs = [(index.name, index.url) for index in indexes]
-    pairs += re.findall(r"(\S+?)=(\S+)", uv_variables)
+    declared = settings_of_uv((), folder, environ).written_indexes
+    of_uv = sorted(declared, key=lambda each: each.setting.file is None)
     # `Acme` and `acme` have the same variables, so they count as one name.
-    urls = {name_in_variables(name): url for name, url in pairs}
+    urls = {name_in_variables(each.name): each.url for each in project_indexes(folder)}
+    urls |= {name_in_variables(each.name): each.url for each in of_uv}
     by_index = {}
     for name, url in urls.items():
         if (credentials := credentials_of(name, url, environ)) and (root := index_root(url)):
@@ -140,8 +133,7 @@ def credentials_in_variables(
 
 def _all_indexes(command: ToolCommand) -> Iterator[NamedIndex]:
     """Yield every index that is configured for a command, with duplicates."""
-    uv_settings = possible_settings(command.argv, command.folder, command.environ)
-    yield from uv_indexes(uv_settings, command.environ)
+    yield from _uv_indexes(possible_settings(command.argv, command.folder, command.environ))
     yield from _non_uv_indexes(command.environ)
     yield from project_indexes(command.project)
     for tool in TOOLS:
@@ -154,17 +146,11 @@ def _all_indexes(command: ToolCommand) -> Iterator[NamedIndex]:
             urls = _URL.findall(option.value)
             yield from (NamedIndex(url, for_all_names=is_additional) for url in urls)
     yield from (NamedIndex(url, for_all_names=True) for url in command.files.index_urls)
-    for script in command.script_metadata().values():
-        yield from _indexes_in_script(script)
+    for path, script in command.script_metadata().items():
+        of_script = UvSettings({path: table(script.data, "tool", "uv")}, {})
+        yield from (index._replace(tool=UV.name) for index in _uv_indexes(of_script))
     for lock in command.summaries([*command.files.locks, command.uv_lock()]):
         yield from (NamedIndex(url, file_origin=origin) for url, origin in lock.indexes)
-
-
-def _indexes_in_script(document: TomlDocument) -> Iterator[NamedIndex]:
-    with suppress(UsageError):
-        yield from _indexes_in_document(document, PROJECT_FILE)
-        settings = " ".join(str(document.find("tool", "uv", key)) for key in _PIP_OPTIONS)
-        yield from (NamedIndex(url, UV.name, for_all_names=True) for url in _URL.findall(settings))
 
 
 def _indexes_in_document(document: TomlDocument, filename: str) -> Iterator[NamedIndex]:
@@ -180,19 +166,21 @@ def _indexes_in_document(document: TomlDocument, filename: str) -> Iterator[Name
 
 def project_indexes(folder: Path) -> Iterator[NamedIndex]:
     """Yield the indexes for a folder, from the nearest project above it and from its workspace."""
-    has_found_project = False
     for parent in (folder, *folder.parents):
-        indexes: list[NamedIndex] = []
-        is_workspace_root = "workspace" in table(read_toml(parent / PROJECT_FILE), "tool", "uv")
-        for name in _FILES_WITH_INDEXES:
-            if data := read_toml(parent / name):
-                # The tools report invalid files themselves.
-                with suppress(UsageError):
-                    indexes += _indexes_in_document(TomlDocument.of(data), name)
-        if is_workspace_root:
+        indexes = _indexes_in_folder(parent)
+        if indexes or os.path.isfile(parent / PROJECT_FILE):  # noqa: PTH113
             yield from indexes
+            root = workspace_root(parent.absolute())
+            if root is not None and root != parent.absolute():
+                yield from _indexes_in_folder(root)
             return
-        # Above the nearest project, only the root of a uv workspace still counts.
-        if not has_found_project:
-            yield from indexes
-            has_found_project = bool(indexes) or os.path.isfile(parent / PROJECT_FILE)  # noqa: PTH113
+
+
+def _indexes_in_folder(folder: Path) -> list[NamedIndex]:
+    indexes: list[NamedIndex] = []
+    for name in _FILES_WITH_INDEXES:
+        if data := read_toml(folder / name):
+            # The tools report invalid files themselves.
+            with suppress(UsageError):
+                indexes += _indexes_in_document(TomlDocument.of(data), name)
+    return indexes

@@ -35,7 +35,8 @@ from dpip.tools.calls import possible_variables
 from dpip.tools.files import Table, read_toml, table
 from dpip.tools.uv import UV
 from dpip.tools.uv_folders import possible_folders
-from dpip.tools.uv_settings import is_variable_on, readings
+from dpip.tools.uv_merge import is_variable_on
+from dpip.tools.uv_settings import readings
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping, Sequence

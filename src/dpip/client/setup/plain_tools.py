@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from dpip.base.http.connection_settings import from_environment
 from dpip.base.http.urls import origin_of, without_credentials
-from dpip.tools.files import rows, table
-from dpip.tools.uv_settings import is_variable_on
+from dpip.tools.files import table
+from dpip.tools.uv_merge import UvSettings, is_variable_on
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -113,7 +113,7 @@ def plain_pip(pip: PipSettings, node_url: str, *, overridden_by: str = "") -> To
 
 
 def plain_uv(
-    documents: Sequence[Mapping[str, Any]],
+    settings: UvSettings,
     environ: Mapping[str, str],
     node_url: str,
     *,
@@ -122,29 +122,25 @@ def plain_uv(
 ) -> ToolVerdict:
     """Return whether uv uses the node.
 
-    `documents` are uv's parsed configuration files, in order of falling priority. `source_command`
-    is the shell command that sets the variables of `dpip setup`, or "" if it has written no
-    variables.
+    `source_command` is the shell command that sets the variables of `dpip setup`, or "" if it has
+    written no variables.
     """
     proxies: list[dict[str, Any]] = []
     for entry in environ.get(PROXY_VARIABLE, "").split():
         name, _, url = entry.partition("=")
         proxies.append({"url": url, "proxy-for": environ.get(proxy_variable(name, "proxy-for"))})
-    if is_variable_on(environ, "UV_NO_CONFIG"):
+    if is_variable_on(environ, "UV_NO_CONFIG") and len(proxies) != 1:
         # Without its configuration files, uv knows only the public index, and fails on a proxy for
         # any other. So only a single proxy can work.
-        if len(proxies) != 1:
-            reason = "UV_NO_CONFIG turns its configuration off"
-            return ToolVerdict("uv", uses_node=False, reason=reason)
-        documents = ()
-    proxies += [row for document in documents for row in rows(document, "proxy-index")]
+        return ToolVerdict("uv", uses_node=False, reason="UV_NO_CONFIG turns its configuration off")
+    proxies += map(table, settings.joined("proxy-index"))
     proxied_indexes = {
         str(row.get("proxy-for")).rstrip("/")
         for row in proxies
         if _is_url_of_node(node_url, str(row.get("url")))
     }
-    default_index = _default_index_of_uv(documents, environ)
-    if default_index is not None and default_index.rstrip("/") not in proxied_indexes:
+    default_index = settings.default_index.url if settings.default_index else ""
+    if default_index and default_index.rstrip("/") not in proxied_indexes:
         # The user has chosen a default index for which the node is no proxy.
         if _is_url_of_node(node_url, default_index):
             reason = "its lock files will name the node: use `dpip run -- uv` instead"
@@ -164,17 +160,6 @@ def plain_uv(
     else:
         reason = f"it is not set up: {SETUP}, or use `dpip run -- uv`"
     return ToolVerdict("uv", uses_node=not reason, reason=reason)
-
-
-def _default_index_of_uv(
-    documents: Sequence[Mapping[str, Any]], environ: Mapping[str, str]
-) -> str | None:
-    """Return the URL that uv's settings name as its default index; None if they name none."""
-    urls = [environ.get("UV_DEFAULT_INDEX"), environ.get("UV_INDEX_URL")]
-    for document in documents:
-        urls += [row.get("url") for row in rows(document, "index") if row.get("default")]
-        urls.append(document.get("index-url"))
-    return next((str(url) for url in urls if url), None)
 
 
 def plain_poetry(document: Mapping[str, Any], node_url: str, *, has_plugin: bool) -> ToolVerdict:

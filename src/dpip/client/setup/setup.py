@@ -536,18 +536,18 @@ def _plain_uvs(folder: Path, environ: Mapping[str, str], node_url: str) -> Itera
 
     If that one uses the node, also yield a verdict for each other uv that is too old to use it.
     """
-    documents = [*settings_of_uv((), folder, environ).files.values()]
+    uv_settings = settings_of_uv((), folder, environ)
     on_path = uv_programs(environ)
     programs = [*on_path, *project_uvs(folder)]
     # An old uv that was installed after `dpip setup --uv file` stops at the settings. That is
     # reported first, even if the shell runs a newer one.
     for uv in programs:
-        if broken := broken_uv(uv, documents):
+        if broken := broken_uv(uv, [*uv_settings.files.values()]):
             yield broken
             return
     shell_uv = on_path[0] if on_path else None
     script = _command_for_variables(environ)
-    verdict = plain_uv(documents, environ, node_url, program=shell_uv, source_command=script)
+    verdict = plain_uv(uv_settings, environ, node_url, program=shell_uv, source_command=script)
     yield verdict
     if verdict.uses_node:
         yield from (bypassing_uv(uv) for uv in programs if uv.is_older_than(FIRST_UV_WITH_PROXIES))

@@ -76,7 +76,7 @@ from dpip.resolver.locking import (
     with_kept_versions,
 )
 from dpip.simple.names import normalize
-from dpip.tools import uv_settings
+from dpip.tools import uv_merge, uv_settings
 
 if TYPE_CHECKING:
     import argparse
@@ -87,7 +87,7 @@ if TYPE_CHECKING:
     from dpip.resolver import Explanation, Pin, Resolver, ResolveRequest, Solution
 
 FORMATS = ("requirements", "pylock", "json")
-_UV_VARIABLES = (*uv_settings.VARIABLES, *uv_settings.FILE_VARIABLES)
+_UV_VARIABLES = (*uv_merge.VARIABLES, *uv_settings.FILE_VARIABLES)
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:

@@ -15,7 +15,7 @@ import re
 import shlex
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
 
 from dpip import settings
@@ -32,8 +32,9 @@ from dpip.ipc.relay_protocol import SETUP_PREFIX
 from dpip.resolver.inputs import ALL, parse_dependency
 from dpip.resolver.markers.environment import target
 from dpip.simple.names import normalize
-from dpip.tools.files import rows, table, why_not_understood
-from dpip.tools.uv_settings import VARIABLES, settings_of_uv, value_of_variable
+from dpip.tools.files import table, why_not_understood
+from dpip.tools.uv_merge import UvSettings
+from dpip.tools.uv_settings import settings_of_uv
 
 if TYPE_CHECKING:
     import argparse
@@ -41,6 +42,7 @@ if TYPE_CHECKING:
 
     from dpip.features.resolve.inputs import CommandInputs
     from dpip.resolver import UserRequirement
+    from dpip.tools.uv_merge import UvIndex, UvSetting
 
 _WITH_ONE_VALUE = frozenset(
     {"exclude-newer", "resolution", "prerelease", "index-strategy"}
@@ -65,68 +67,32 @@ _DEFAULTS = {
 _NO_OPTION = "dpip has no option for this"
 
 
-class _Setting(NamedTuple):
-    """A key of uv with its value, which may have any type."""
-
-    key: str
-    value: Any
-    place: str
-    """For the user, such as "pip.universal in uv.toml" or "the variable UV_RESOLUTION"."""
-    file: Path | None = None
-
-    def items(self) -> list[Any]:
-        """Return the value as a list. A table gives `NAME=VALUE` for each of its keys."""
-        if isinstance(self.value, dict):
-            return [f"{name}={_text(value)}" for name, value in self.value.items()]
-        return self.value if isinstance(self.value, list) else [self.value]
-
-    def location(self, written: str) -> str:
-        """Return a URL as it is, and a path as it has to be written in the working directory."""
-        if "://" in written or self.file is None:
-            return written
-        return _short_path(self.file.parent / written)
-
-
-class _Index(NamedTuple):
-    """An index that uv would ask for any package."""
-
-    url: str
-    is_default: bool
-    """Whether it takes the place of the public index, and so is asked last."""
-    is_flat: bool
-    """Whether it is one page or folder with the files of all its projects."""
-    setting: _Setting
-
-    @property
-    def option(self) -> str:
-        """The option that makes dpip ask it."""
-        if self.is_flat:
-            return "--find-links"
-        return "--index-url" if self.is_default else "--extra-index-url"
-
-
 def check(given: CommandInputs, args: argparse.Namespace, environ: Mapping[str, str]) -> str:
     """Return one warning for all settings of uv that are ignored; "" if there are none.
 
     Raises UsageError if they name an index that dpip would not ask. No index gets a request.
     """
-    files = settings_of_uv((), Path.cwd(), environ).files
-    in_force = list(_without_overridden(_settings(files, environ)))
-    obeyed = set(map(os.path.realpath, given.inputs.uv_settings_files))
+    merged = settings_of_uv((), Path.cwd(), environ).for_pip()
+    files, obeyed = merged.files, set(map(os.path.realpath, given.inputs.uv_settings_files))
+    own = {path: each for path, each in files.items() if os.path.realpath(path) in obeyed}
 
-    def is_ignored(setting: _Setting) -> bool:
-        return setting.file is None or os.path.realpath(setting.file) not in obeyed
+    def is_ignored(setting: UvSetting) -> bool:
+        return setting.file not in own
 
-    indexes = _indexes(in_force, given)
+    indexes = _indexes(merged, given)
     ignored = [each for each in indexes if is_ignored(each.setting)]
     lacking = [each for each in ignored if not _is_asked(each, given)]
     if not _names_index(given):
         _refuse([each for each in lacking if not _is_expected(each.url, given)], indexes, given)
     advice = []
     if lacking or (ignored and not _has_same_order(indexes, given)):
-        places = dict.fromkeys(each.setting.place for each in lacking or ignored)
+        places = dict.fromkeys(_place(each.setting) for each in lacking or ignored)
         advice.append((", ".join(places), _how_to_add(indexes, given)))
-    advice += [(each.place, _advice(each, given, args)) for each in filter(is_ignored, in_force)]
+    advice += [
+        (_place(each), _advice(each, given, args)) for each in filter(is_ignored, merged.in_force)
+    ]
+    replacing = _replacing(merged, UvSettings(own, {}, is_for_pip=True), given)
+    advice += [(_place(each), text) for each, text in replacing if is_ignored(each)]
     advice += [(_short_path(path), "cannot be read") for path in files if why_not_understood(path)]
     parts = [f"{place} ({text})" for place, text in advice if text]
     if not parts:
@@ -135,76 +101,80 @@ def check(given: CommandInputs, args: argparse.Namespace, environ: Mapping[str, 
     return printable(f"uv's settings are ignored: {listed}; --no-config ends this warning")
 
 
-def _settings(files: Mapping[Path, dict[str, Any]], environ: Mapping[str, str]) -> list[_Setting]:
-    """Return the settings in uv's order: variables, the tables `pip` of all files, the rest."""
-    found = [
-        _Setting(key, value_of_variable(name, environ), f"the variable {name}")
-        for name, key in VARIABLES.items()
-        if environ.get(name)
-    ]
-    for keys in (("pip",), ()):
-        for path, document in files.items():
-            for key, value in table(document, *keys).items():
-                place = f"{'.'.join((*keys, key))} in {_short_path(path)}"
-                found.append(_Setting(key, value, place, path))
-    return found
+def _replacing(
+    merged: UvSettings, own: UvSettings, given: CommandInputs
+) -> Iterator[tuple[UvSetting, str]]:
+    """Yield the settings that seem to have no effect, but undo one of the project's `own`."""
+    for setting in merged.in_force:
+        if not (_is_neutral(setting) or ":none:" in _items(setting)):
+            continue
+        key = "no-build" if setting.key == "only-binary" else setting.key
+        if key in {"no-binary", "no-build", "no-sources"}:
+            left = merged.packages(key)
+            is_undone = ALL not in left and not set(own.packages(key)).issubset(left)
+        else:
+            is_single = not isinstance(setting.value, list | dict)
+            is_undone = is_single and own.value(setting.key) not in (None, setting.value)
+        if is_undone:
+            yield setting, "it turns off a setting of the project"
+    for index in own.declared_indexes:
+        is_default = index == own.default_index and not given.options.index_url
+        for other in merged.declared_indexes:
+            if (index.name and index.name == other.name) or (is_default and other.is_default):
+                if (other.url, other.is_default) != (index.url, index.is_default):
+                    yield other.setting, "it replaces an index of the project"
+                break
 
 
-def _without_overridden(found: Iterable[_Setting]) -> Iterator[_Setting]:
-    """Yield the settings that count: uv joins lists and tables, and takes the first of the rest."""
-    seen: set[str] = set()
-    for setting in found:
-        if isinstance(setting.value, list | dict) or setting.key not in seen:
-            yield setting
-        seen.add(setting.key)
+def _is_neutral(setting: UvSetting) -> bool:
+    """Return whether a setting has the value that uv has without it."""
+    return setting.value in (False, "", [], {}, *_DEFAULTS.get(setting.key, ()))
+
+
+def _place(setting: UvSetting) -> str:
+    """Return words such as "pip.universal in uv.toml" or "the variable UV_RESOLUTION"."""
+    if setting.file is None:
+        return f"the variable {setting.variable}"
+    return f"{'.'.join(setting.keys)} in {_short_path(setting.file)}"
+
+
+def _items(setting: UvSetting) -> list[Any]:
+    """Return a value as a list. A table gives `NAME=VALUE` for each of its keys."""
+    if isinstance(setting.value, dict):
+        return [f"{name}={_text(value)}" for name, value in setting.value.items()]
+    return setting.value if isinstance(setting.value, list) else [setting.value]
+
+
+def _location(setting: UvSetting, written: str) -> str:
+    """Return a URL as it is, and a path as it has to be written in the working directory."""
+    if "://" in written or setting.file is None:
+        return written
+    return _short_path(setting.file.parent / written)
 
 
 # -- indexes
 
 
-def _indexes(in_force: list[_Setting], given: CommandInputs) -> list[_Index]:
+def _indexes(merged: UvSettings, given: CommandInputs) -> list[UvIndex]:
     """Return the indexes that uv would ask with this command line, in its order."""
-    no_index = any(each.key == "no-index" and each.value is True for each in in_force)
-    if no_index or given.options.no_index:
+    if given.options.no_index:
         return []
-    # Variables come first. In files, the rows of `[[index]]` come before the two older keys.
-    ordered = sorted(in_force, key=lambda each: (each.file is not None, each.key != "index"))
-    listed = [(each, row) for each in ordered for row in _index_rows(each)]
-    has_default = bool(given.options.index_url)
-    names: set[str] = set()
-    found = []
-    for setting, row in listed:
-        url, name = str(row.get("url", "")), str(row.get("name", ""))
-        if setting.file is None:
-            # A variable may have the name of an index in a file, even that of an explicit one.
-            url = next((str(each.get("url")) for _, each in listed if each.get("name") == url), url)
-        is_default = bool(row.get("default"))
-        is_replaced = name in names or (has_default and is_default)
-        if name:
-            names.add(name)
-        if is_replaced or not url:
-            continue
-        has_default |= is_default
-        if not row.get("explicit"):
-            is_flat = row.get("format") == "flat"
-            found.append(_Index(setting.location(url), is_default, is_flat, setting))
-    found.sort(key=lambda each: each.is_default)
+    found = [
+        each._replace(url=_location(each.setting, each.url))
+        for each in merged.indexes
+        if not (each.is_default and given.options.index_url)
+    ]
     # In the last place, such an index changes nothing. Before another one, it hides packages.
     while found and _stands_for_default(found[-1].url, given):
         found.pop()
     return found
 
 
-def _index_rows(setting: _Setting) -> Iterator[dict[str, Any]]:
-    """Yield the indexes of a setting in the form of `[[index]]`."""
-    if setting.key == "index" and setting.file is not None:
-        yield from rows({"index": setting.value}, "index")
-    elif setting.key in {"index", "index-url", "extra-index-url"}:
-        for text in map(str, setting.items()):
-            name, url = "", text
-            if named := re.fullmatch(r"([\w.-]+)=(.*)", text):
-                name, url = named.groups()
-            yield {"name": name, "url": url, "default": setting.key == "index-url"}
+def _option(index: UvIndex) -> str:
+    """Return the option that makes dpip ask an index."""
+    if index.is_flat:
+        return "--find-links"
+    return "--index-url" if index.is_default else "--extra-index-url"
 
 
 def _stands_for_default(url: str, given: CommandInputs) -> bool:
@@ -224,7 +194,7 @@ def _is_own_node(url: str, given: CommandInputs) -> bool:
     return given.node is not None and is_on_node(url, given.node.url)
 
 
-def _is_asked(index: _Index, given: CommandInputs) -> bool:
+def _is_asked(index: UvIndex, given: CommandInputs) -> bool:
     """Return whether the command gets the packages of an index, or those of its own mirror."""
     config = given.index_config
     places = config.find_links if index.is_flat else config.indexes
@@ -237,8 +207,11 @@ def _is_asked(index: _Index, given: CommandInputs) -> bool:
     return index_root(index.url) in given.node.served_index_urls() - {None}
 
 
-def _has_same_order(indexes: list[_Index], given: CommandInputs) -> bool:
-    """Return whether no index comes before those that uv prefers. The first with a name wins."""
+def _has_same_order(indexes: list[UvIndex], given: CommandInputs) -> bool:
+    """Return whether no index comes before those that uv prefers, or after its default one.
+
+    `indexes` is not empty. The first index that has a name wins.
+    """
     if any(each.is_flat for each in indexes):
         return False  # The files of --find-links only join those of the index.
     preferred = [index_root(each.url) for each in indexes if not each.is_default]
@@ -246,6 +219,11 @@ def _has_same_order(indexes: list[_Index], given: CommandInputs) -> bool:
     named = (*given.options.extra_index_url, *given.own_inputs.extra_index_urls)
     further = set(map(index_root, named)).difference(preferred)
     asked = [url for url in map(index_root, given.index_config.indexes) if url not in further]
+    if indexes[-1].is_default:
+        # uv asks no other default index, where a stranger may have published the same names.
+        others = set(asked).difference(index_root(each.url) for each in indexes)
+        if any(url and not _is_own_node(url, given) for url in others):
+            return False
     preferred = list(dict.fromkeys(preferred))
     return list(dict.fromkeys(asked))[: len(preferred)] == preferred
 
@@ -272,23 +250,23 @@ def _names_index(given: CommandInputs) -> bool:
     return not given.index_config.indexes
 
 
-def _refuse(lacking: list[_Index], indexes: list[_Index], given: CommandInputs) -> None:
+def _refuse(lacking: list[UvIndex], indexes: list[UvIndex], given: CommandInputs) -> None:
     if not lacking:
         return
-    named = (f"{each.url} ({each.setting.place})" for each in lacking)
+    named = (f"{each.url} ({_place(each.setting)})" for each in lacking)
     raise UsageError(
         printable(f"uv's settings name an index that dpip would not ask: {', '.join(named)}"),
         hint=printable(f"{_how_to_add(indexes, given)}; to resolve without it, add --no-config"),
     )
 
 
-def _how_to_add(indexes: list[_Index], given: CommandInputs) -> str:
+def _how_to_add(indexes: list[UvIndex], given: CommandInputs) -> str:
     """Return the options for all of uv's indexes: adding only some would change their order."""
     if any(not (each.is_flat or is_on_web(each.url)) for each in indexes):
         return "dpip reads no index in a folder, so serve it over HTTP, and add its URL"
     if all(each.is_flat for each in indexes) and indexes[-1].is_default:
-        return f"add `--no-index {_as_arguments((each.option, each.url) for each in indexes)}`"
-    advice = _add((each.option, each.url) for each in indexes)
+        return f"add `--no-index {_as_arguments((_option(each), each.url) for each in indexes)}`"
+    advice = _add((_option(each), each.url) for each in indexes)
     if given.options.extra_index_url:
         advice += " in place of your other --extra-index-url, or before them"
     if any(bare_url(each.url) != each.url for each in indexes):
@@ -310,10 +288,10 @@ def _normal_location(location: str) -> str:
 # -- other settings
 
 
-def _advice(setting: _Setting, given: CommandInputs, args: argparse.Namespace) -> str:
+def _advice(setting: UvSetting, given: CommandInputs, args: argparse.Namespace) -> str:
     """Return how to get the effect of a setting; "" if it has none, or the command has it."""
-    key, value = setting.key, setting.value
-    if value in (False, "", [], {}) or value in _DEFAULTS.get(key, ()):
+    key = setting.key
+    if _is_neutral(setting):
         return ""
     if key in _WITHOUT_OPTION:
         return _NO_OPTION
@@ -341,16 +319,16 @@ def _advice(setting: _Setting, given: CommandInputs, args: argparse.Namespace) -
     if key in requirements:
         option, files, present = requirements[key]
         if setting.file is None:
-            return _add_missing(option, setting.items(), files)
-        if all(_has_requirement(present, each) for each in setting.items()):
+            return _add_missing(option, _items(setting), files)
+        if all(_has_requirement(present, each) for each in _items(setting)):
             return ""
         return f"write them to a file, and add `{option} FILE`"
     return _advice_for_list(setting, given, args)
 
 
-def _advice_for_rows(setting: _Setting, given: CommandInputs) -> str:
+def _advice_for_rows(setting: UvSetting, given: CommandInputs) -> str:
     """As `_advice`, for what the rows of `[[index]]` say besides where an index is."""
-    for row in _index_rows(setting):
+    for row in map(table, _items(setting)):
         if row.get("explicit") and row.get("default") and not _names_index(given):
             return "it turns the public index off; name your indexes with `--index-url`"
         keys = [key for key in ("exclude-newer", "ignore-error-codes") if row.get(key)]
@@ -359,7 +337,7 @@ def _advice_for_rows(setting: _Setting, given: CommandInputs) -> str:
     return ""
 
 
-def _advice_for_value(setting: _Setting, given: CommandInputs, args: argparse.Namespace) -> str:
+def _advice_for_value(setting: UvSetting, given: CommandInputs, args: argparse.Namespace) -> str:
     """As `_advice`, for a single value. An option replaces it, for uv as well."""
     key, value = setting.key, _text(setting.value)
     match key:
@@ -381,7 +359,7 @@ def _advice_for_value(setting: _Setting, given: CommandInputs, args: argparse.Na
             except UsageError:
                 return "dpip does not know that platform"
         case "output-file":
-            return "" if args.output else _add([("--output-file", setting.location(value))])
+            return "" if args.output else _add([("--output-file", _location(setting, value))])
         case "http-proxy" | "https-proxy":
             return "" if args.proxy else "add `--proxy URL`"
         case "torch-backend":
@@ -405,17 +383,17 @@ def _advice_for_python(wanted: str, given: CommandInputs) -> str:
     return "add `--python-version` with its version"
 
 
-def _advice_for_list(setting: _Setting, given: CommandInputs, args: argparse.Namespace) -> str:
+def _advice_for_list(setting: UvSetting, given: CommandInputs, args: argparse.Namespace) -> str:
     """As `_advice`, for a list or a table. Returns "" for a key that changes no result."""
     inputs = given.inputs
     # `true` stands for all packages, as in `no-binary = true`.
-    items = [ALL] if setting.value is True else setting.items()
+    items = [ALL] if setting.value is True else _items(setting)
     if ":none:" in items:
         # It empties the list so far.
         items = items[items.index(":none:") + 1 :]
     if setting.key == "find-links":
         present = set(map(_normal_location, given.index_config.find_links))
-        places = (setting.location(_text(each)) for each in items)
+        places = (_location(setting, _text(each)) for each in items)
         return _add(("--find-links", x) for x in places if _normal_location(x) not in present)
     if setting.key == "exclude-dependencies" and setting.file is None:
         return _add_missing("--excludes", items, args.excludes)

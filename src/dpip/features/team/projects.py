@@ -69,9 +69,9 @@ def problems_in(
     if not tool.reads_uv_settings:
         return
     settings = settings_of_uv((), folder, environ)
-    if all(row.get("url") != credentials_url(team) for row in settings.indexes):
+    if all(index.url != credentials_url(team) for index in settings.written_indexes):
         yield "plain uv has no credentials for the team's index: run `dpip setup`"
-    strategy = environ.get("UV_INDEX_STRATEGY") or settings.value("index-strategy") or "first-index"
+    strategy = settings.value("index-strategy") or "first-index"
     if strategy != "first-index" and _asks_team_first(folder, team):
         yield "index-strategy makes uv ask PyPI for private names too: unset it"
 

@@ -87,9 +87,7 @@ def credentials_of(name: str, url: str, environ: Mapping[str, str]) -> tuple[str
 def _is_users_name_for_other_host(name: str, url: str, environ: Mapping[str, str]) -> bool:
     # At the root of the file system, uv finds no project, and reads only the user's files.
     settings = settings_of_uv((), Path(Path.cwd().anchor), environ)
-    pairs = [(str(row.get("name", "")), str(row.get("url"))) for row in settings.indexes]
-    for variable in ("UV_INDEX", "UV_DEFAULT_INDEX"):
-        pairs += re.findall(r"(\S+?)=(\S+)", environ.get(variable, ""))
+    pairs = [(index.name, index.url) for index in settings.written_indexes]
     of_poetry = table(read_toml(poetry_folder(environ) / "config.toml"), "repositories")
     pairs += [(other, str(table(of_poetry, other).get("url"))) for other in of_poetry]
     if in_variable := environ.get(f"POETRY_REPOSITORIES_{name_in_variables(name)}_URL"):

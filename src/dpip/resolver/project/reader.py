@@ -87,6 +87,7 @@ class ProjectReader:
         environ: The environment variables, for references such as `${TOKEN}`.
         keep_going: Whether errors in lines of requirements files are added to `inputs.problems`, so
             that the other lines are still read.
+        for_uv_pip: Whether uv's settings are read as by `uv pip compile`, or else as by `uv sync`.
     """
 
     def __init__(
@@ -96,12 +97,14 @@ class ProjectReader:
         environ: Mapping[str, str],
         *,
         keep_going: bool = False,
+        for_uv_pip: bool = True,
     ) -> None:
         self.inputs = Inputs()
         self.files = files
         self._directory = directory.absolute()
         self._environ = environ
         self._keep_going = keep_going
+        self._for_uv_pip = for_uv_pip
         self._projects: dict[tuple[Path, str], _UsedParts] = {}
         """By folder, and by the name of a script: each script is a project of its own."""
         self._configured: set[tuple[Path, str]] = set()
@@ -244,7 +247,7 @@ class ProjectReader:
         inputs = self.inputs
         lists = inputs.constraints, inputs.overrides, inputs.build_constraints
         lengths_before = list(map(len, lists))
-        apply_settings(project, inputs, self._environ)
+        apply_settings(project, inputs, self._environ, for_uv_pip=self._for_uv_pip)
         # The constraints and overrides that this has added may have relative paths. These start at
         # the root, whose file has them, and not at the member that was named.
         for listed, start in zip(lists, lengths_before, strict=True):
@@ -268,7 +271,19 @@ class ProjectReader:
                 self._located(each, project, sources) for each in used.requirements
             )
         self._projects.clear()
+        if self._for_uv_pip:
+            self._warn_of_overridden_sources()
         return inputs
+
+    def _warn_of_overridden_sources(self) -> None:
+        """Warn where dpip keeps a source. uv would look for a private name on the other indexes."""
+        for override in self.inputs.overrides:
+            name = override.requirement.name
+            if not override.requirement.url and sources_of(name, self.inputs.sources):
+                self.inputs.warnings.append(
+                    f"{override.origin}: {name} still comes from its source; for `uv pip compile`,"
+                    " this override cancels the source"
+                )
 
     def add_dependencies(self, folder: Path, extras: Collection[str]) -> str:
         """Add the dependencies of a project that is required, with their sources. No build runs.

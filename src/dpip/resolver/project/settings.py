@@ -1,5 +1,8 @@
 """The settings of a project that change which versions are chosen.
 
+`tools/uv_merge.py` says which of uv's keys count, and in which order its indexes are asked. This
+module checks their values, and turns them into `Inputs`.
+
 Each key of uv is obeyed, or has no effect on a resolution, or gives a warning that names it. A key
 that is not named here is of the third kind, so new keys of uv are not ignored in silence.
 docs/reference/project-files.md lists them.
@@ -11,12 +14,13 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 import msgspec
+from msgspec.structs import replace
 
 from dpip.base.errors import UsageError
 from dpip.base.url_secrets import expand_variables
 from dpip.resolver import dates
 from dpip.resolver.formats import pyproject, requirement
-from dpip.resolver.formats.requirements_txt import apply_names
+from dpip.resolver.formats.requirements_txt import Inputs, apply_names
 from dpip.resolver.formats.toml_document import dotted
 from dpip.resolver.locations import relative_path
 from dpip.resolver.names import normalize
@@ -25,11 +29,12 @@ from dpip.resolver.project.workspace import UV
 from dpip.resolver.search.index_rule import INDEX_STRATEGIES
 from dpip.resolver.search.request import ALL, NEVER, RESOLUTIONS
 from dpip.tools import IndexChoice
+from dpip.tools.uv_merge import OF_PROJECTS, UvSettings
+from dpip.tools.uv_settings import settings_file_in
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-    from dpip.resolver.formats.requirements_txt import Inputs
     from dpip.resolver.formats.toml_document import Keys, TomlDocument
     from dpip.resolver.project.indexes import DeclaredIndex
     from dpip.resolver.project.workspace import ProjectFolder
@@ -38,17 +43,6 @@ if TYPE_CHECKING:
 READ_ELSEWHERE = frozenset(
     {"sources", "workspace", "package", "dev-dependencies", "dependency-groups", "index", "pip"}
 )
-OF_PROJECTS = frozenset(
-    [
-        "constraint-dependencies",
-        "override-dependencies",
-        "exclude-dependencies",
-        "build-constraint-dependencies",
-        "environments",
-        "required-environments",
-    ]
-)
-"""The keys that count in pyproject.toml even if there is a uv.toml."""
 WITHOUT_EFFECT = frozenset(
     [
         "add-bounds",
@@ -97,6 +91,10 @@ WITHOUT_EFFECT = frozenset(
         "verify-hashes",
     ]
 )
+_LISTS = frozenset(
+    {"extra-index-url", "no-binary", "only-binary"}
+    | {"no-binary-package", "no-build-package", "no-sources-package"}
+)
 _AS_DPIP_DOES = {"fork-strategy": "requires-python"}
 INDEX_KEYS = frozenset(
     [
@@ -119,33 +117,52 @@ INDEX_KEYS = frozenset(
 """The keys of an index that are obeyed, or have no effect."""
 
 
-def apply_settings(project: ProjectFolder, inputs: Inputs, environ: Mapping[str, str]) -> None:
+def apply_settings(
+    project: ProjectFolder, inputs: Inputs, environ: Mapping[str, str], *, for_uv_pip: bool
+) -> None:
     """Add the settings of a project's workspace to `inputs`. Raises BadProject.
 
     Args:
         project: Any member of the workspace, or a project without one.
         inputs: The options so far, which are changed in place.
         environ: The environment variables, which may have credentials for indexes.
+        for_uv_pip: Whether to read uv's settings as `uv pip compile` does, or else as `uv sync`.
     """
     root = project.root
-    document, table = root.uv_settings
+    own_path = path = root.folder / pyproject.PROJECT_FILE
     if not root.is_script:
-        name = pyproject.PROJECT_FILE if document is root.document else "uv.toml"
-        inputs.uv_settings_files.append(str(root.folder / name))
-    own = _Settings(root.folder, root.document, inputs, environ)
-    settings = _Settings(root.folder, document, inputs, environ)
-    if document is not root.document:
-        for key in sorted(OF_PROJECTS & root.document.get(dict, *UV).keys()):
-            own.apply((*UV, key))
-    for keys in (table, (*table, "pip")):
-        for key in document.get(dict, *keys):
-            settings.apply((*keys, key))
+        path = settings_file_in(root.folder)
+        inputs.uv_settings_files.append(str(path))
+    document, table = (root.document, UV) if path == own_path else (root.files.document(path), ())
+    merged = UvSettings(
+        {path: document.get(dict, *table)},
+        {},
+        is_for_pip=for_uv_pip,
+        root={own_path: root.document.get(dict, *UV)},
+    )
+    own = _Settings(root.folder, root.document, inputs, environ, merged)
+    settings = replace(own, document=document)
+    in_force = {(each.file, each.keys) for each in merged.in_force}
+    for setting in merged.written:
+        reader, start = (settings, table) if setting.file == path else (own, UV)
+        keys = (*start, *setting.keys)
+        # uv.toml cannot have the environments, so they count beside it, as for `uv lock`.
+        is_environments = setting.key.endswith("environments") and reader is own
+        if is_environments or (setting.file, setting.keys) in in_force:
+            reader.apply(keys)
+            continue
+        # uv refuses an invalid value even if another one overrides it.
+        replace(reader, inputs=Inputs()).apply(keys)
+        if setting.key in OF_PROJECTS and setting.file != path:
+            own.warn(keys, "is ignored: as for `uv pip compile`, uv.toml replaces [tool.uv]")
+    settings.add_formats(table)
     if project is not root:
-        member = _Settings(project.folder, project.document, inputs, environ)
+        member = replace(own, folder=project.folder, document=project.document)
         member.add_indexes("pyproject.toml", has_uv_settings=False)
-    if document is not root.document:
+    settings.add_uv_indexes(table)
+    if path != own_path:
         settings.add_indexes("uv.toml")
-    own.add_indexes("pyproject.toml", has_uv_settings=document is root.document)
+    own.add_indexes("pyproject.toml", has_uv_settings=path == own_path)
     for key in root.document.get(dict, "tool", "pdm", "resolution"):
         if key != "respect-source-order":
             own.warn(("tool", "pdm", "resolution", key))
@@ -158,6 +175,7 @@ class _Settings(msgspec.Struct):
     document: TomlDocument
     inputs: Inputs
     environ: Mapping[str, str]
+    merged: UvSettings
 
     def apply(self, keys: Keys) -> None:
         try:
@@ -167,7 +185,7 @@ class _Settings(msgspec.Struct):
                 raise
             raise self.document.error(keys, error.message) from None
 
-    def _obey(self, keys: Keys) -> None:  # noqa: PLR0912, PLR0915 - one for each key
+    def _obey(self, keys: Keys) -> None:  # noqa: PLR0912 - one for each key
         inputs, document, value = self.inputs, self.document, self.document.find(*keys)
         match keys[-1]:
             case "constraint-dependencies":
@@ -182,10 +200,14 @@ class _Settings(msgspec.Struct):
                 inputs.environments += self.markers(keys)
             case "required-environments":
                 inputs.required_environments += self.markers(keys)
+            # The next three only check types: these keys count together, in `add_uv_indexes` and
+            # `add_formats`.
             case "index-url":
-                inputs.index_url = document.get(str, *keys)
-            case "extra-index-url":
-                inputs.extra_index_urls += self.strings(keys)
+                document.get(str, *keys)
+            case "no-binary" | "no-build" | "no-sources" if not isinstance(value, list):
+                document.get(bool, *keys)
+            case key if key in _LISTS:
+                self.strings(keys)
             case "index-strategy" if value in INDEX_STRATEGIES:
                 inputs.index_strategy = value
             case "find-links":
@@ -194,12 +216,6 @@ class _Settings(msgspec.Struct):
                 inputs.no_index |= document.get(bool, *keys)
             case "allow-insecure-host":
                 inputs.trusted_hosts += self.strings(keys)
-            case "no-binary" | "no-binary-package":
-                inputs.apply("--no-binary", self.names(keys))
-            case "no-build" | "no-build-package" | "only-binary":
-                inputs.apply("--only-binary", self.names(keys))
-            case "no-sources" | "no-sources-package":
-                apply_names(self.names(keys), inputs.no_sources, [])
             case "prerelease":
                 self.prerelease(keys, ALL)
             case "prerelease-package":
@@ -214,7 +230,7 @@ class _Settings(msgspec.Struct):
             case "exclude-newer-package":
                 for name, date in document.get(dict, *keys).items():
                     limit = NEVER if date is False else dates.date(str(date))
-                    inputs.exclude_newer_packages[normalize(name)] = limit
+                    inputs.exclude_newer_packages.setdefault(normalize(name), limit)
             case "config-settings":
                 for name, given in document.get(dict, *keys).items():
                     values = given if isinstance(given, list) else [given]
@@ -232,10 +248,22 @@ class _Settings(msgspec.Struct):
     def strings(self, keys: Keys) -> list[str]:
         return [text for _, text in self.document.items(str, *keys)]
 
-    def names(self, keys: Keys) -> str:
-        """Return a list of packages, or all of them for `true`, as pip's options have it."""
-        value = self.document.find(*keys)
-        return (ALL if value else "") if isinstance(value, bool) else ",".join(self.strings(keys))
+    def add_formats(self, table: Keys) -> None:
+        """Add which packages have no wheels, no builds or no sources. `table` has uv's keys."""
+        no_binary, no_build, no_sources = (
+            [name if name == ALL else normalize(name) for name in self.merged.packages(key)]
+            for key in ("no-binary", "no-build", "no-sources")
+        )
+        apply_names(",".join(no_sources), self.inputs.no_sources, [])
+        # For uv, a name always comes before all packages. For pip, the later option wins.
+        options = [("--only-binary", no_build), ("--no-binary", no_binary)]
+        for option, names in sorted(options, key=lambda each: ALL not in each[1]):
+            self.inputs.apply(option, ",".join(names))
+        if both := sorted({*no_binary} & {*no_build}):
+            effect = f"is ignored for {', '.join(both)}: with no-binary, it would leave no file"
+            for setting in self.merged.in_force:
+                if setting.key in {"no-build", "no-build-package", "only-binary"} and setting.value:
+                    self.warn((*table, *setting.keys), effect)
 
     def requirements(self, keys: Keys) -> list[UserRequirement]:
         """Return a list of requirements. Tables, which are for one dependent, give a warning."""
@@ -262,14 +290,37 @@ class _Settings(msgspec.Struct):
             (inputs.all_releases if mode == "allow" else inputs.only_final).append(name)
         elif mode not in {"if-necessary", "if-necessary-or-explicit"}:
             self.warn(keys)
+        elif name != ALL and self.merged.value("prerelease") in ("allow", "disallow"):
+            # pip's options cannot except a package from their rule without giving it the other one.
+            self.warn(keys)
 
     # -- indexes
 
+    def add_uv_indexes(self, table: Keys) -> None:
+        """Add the indexes that uv asks for any package. `table` has uv's keys."""
+        inputs = self.inputs
+        for index in self.merged.indexes:
+            if index.is_flat:
+                inputs.find_links.append(self.place(index.url))
+            elif not index.is_default:
+                inputs.extra_index_urls.append(index.url)
+        default = self.merged.default_index
+        if default is None or default.is_flat:
+            return
+        inputs.index_url = inputs.index_url or default.url
+        if inputs.index_url != default.url:
+            keys = (*table, *default.setting.keys)
+            self.warn(keys, "is ignored as the default index: an earlier input names another one")
+
     def add_indexes(self, kind: str, *, has_uv_settings: bool = True) -> None:
-        """Add the document's indexes. Unless it `has_uv_settings`, uv's are only for sources."""
+        """Check the document's rows of indexes, add their credentials, and add poetry's and pdm's.
+
+        Unless it `has_uv_settings`, those of uv are only for sources.
+        """
         indexes = list(declared_indexes(self.document, kind))
+        priorities = {x.keys: self.document.get(str, *x.keys, "priority") for x in indexes}
         ranked = [each for each in indexes if each.tool.index_choice is IndexChoice.BY_PRIORITY]
-        primary = [each for each in ranked if each.row.get("priority", "primary") == "primary"]
+        primary = [each for each in ranked if priorities[each.keys] in {"", "primary"}]
         # With a primary source, poetry asks the default index only if that is listed, too.
         has_default = any(not each.url for each in ranked)
         last = primary[-1] if primary and not has_default else None
@@ -277,7 +328,7 @@ class _Settings(msgspec.Struct):
             for key in sorted(index.row.keys() - INDEX_KEYS):
                 if (key, index.row[key]) != ("verify_ssl", True):
                     self.warn((*index.keys, key))
-            if index.row.get("priority") in {"supplemental", "secondary"} and index.url:
+            if priorities[index.keys] in {"supplemental", "secondary"} and index.url:
                 self.warn((*index.keys, "priority"), "is ignored: this index is asked first")
             if index.tool.reads_uv_settings and not (has_uv_settings or index.is_explicit):
                 why = "uv takes its settings from another file"
@@ -305,10 +356,12 @@ class _Settings(msgspec.Struct):
         if index.is_explicit:
             if is_default:
                 self.warn((*index.keys, "default"), "is ignored for an explicit index")
+        elif not (index.is_flat or url.startswith(("http://", "https://", "${"))):
+            raise self.document.error(index.keys, f"dpip cannot read the index {index.name!r}")
+        elif index.tool.reads_uv_settings:
+            return  # `add_uv_indexes` has put it in its place.
         elif index.is_flat:
             inputs.find_links.append(self.place(url))
-        elif not url.startswith(("http://", "https://", "${")):
-            raise self.document.error(index.keys, f"dpip cannot read the index {index.name!r}")
         elif is_default:
             inputs.index_url = inputs.index_url or url
         else:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import glob
 import os
-from fnmatch import fnmatch
 from functools import cached_property, lru_cache
 from itertools import islice
 from pathlib import Path
@@ -12,6 +11,7 @@ from typing import TYPE_CHECKING
 
 from dpip.resolver.formats.pyproject import PROJECT_FILE
 from dpip.resolver.names import normalize
+from dpip.tools.uv_workspace import is_excluded, workspace_root
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -75,26 +75,22 @@ class ProjectFolder:
     @cached_property
     def root(self) -> ProjectFolder:
         """The root of its workspace; itself, if it belongs to none."""
-        for folder in () if self.is_script else (self.folder, *self.folder.parents):
-            if self.top is not None and not folder.is_relative_to(self.top):
-                break
-            above = self if folder == self.folder else _shared(folder, self.files, self.top)
-            if above.document.find(*_WORKSPACE) is not None:
-                return above if above is self or self.folder in above.member_folders else self
-        return self
+        if self.is_script or not self.document.data:
+            return self
+        root = workspace_root(self.folder, top=self.top, read=lambda x: self.files.document(x).data)
+        return self if root is None or root == self.folder else _shared(root, self.files, self.top)
 
     @cached_property
     def member_folders(self) -> list[Path]:
         """The folders of the workspace whose root this is, with itself; else empty."""
         if self.document.find(*_WORKSPACE) is None:
             return []
-        excluded = [
-            self.folder / each for _, each in self.document.items(str, *_WORKSPACE, "exclude")
-        ]
+        workspace = self.document.get(dict, *_WORKSPACE)
+        self.document.get(list, *_WORKSPACE, "exclude")  # Raises an error for another type.
         return [self.folder] + [
             folder
             for folder in islice(self._matches(), MAX_MEMBERS)
-            if not any(fnmatch(str(folder), os.path.normpath(each)) for each in excluded)
+            if not is_excluded(folder, self.folder, workspace)
             and os.path.isfile(folder / PROJECT_FILE)  # noqa: PTH113 - a folder may be unreadable
         ]
 
@@ -111,12 +107,6 @@ class ProjectFolder:
         """The projects of the workspace whose root this is, by name."""
         projects = (ProjectFolder(each, self.files, top=self.top) for each in self.member_folders)
         return {member.name: member for member in projects if member.name}
-
-    @property
-    def uv_settings(self) -> tuple[TomlDocument, tuple[str, ...]]:
-        """The document with uv's settings, and their table: uv.toml replaces `[tool.uv]`."""
-        own_file = self.files.document(self.folder / "uv.toml")
-        return (own_file, ()) if own_file.data and not self.is_script else (self.document, UV)
 
 
 @lru_cache(maxsize=64)

@@ -31,7 +31,7 @@ from dpip.features.guard.copies.installs import (
 from dpip.features.guard.copies.uv_cache import UvCache, UvCacheNotCleaned, urls_in
 from dpip.features.guard.rules import PackageBlocked, short_line
 from dpip.tools.calls import UV_PROGRAMS, calls_of
-from dpip.tools.uv_settings import settings_of_uv, value_of_variable
+from dpip.tools.uv_settings import settings_of_uv
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterator, Sequence
@@ -197,8 +197,6 @@ def _is_offline(command: Sequence[str]) -> bool:
         return True
     if any(call.has("no-offline") for call in calls):
         return False
-    if os.environ.get("UV_OFFLINE"):
-        return bool(value_of_variable("UV_OFFLINE", os.environ))
     return settings_of_uv(command, Path.cwd(), os.environ).value("offline") is True
 
 

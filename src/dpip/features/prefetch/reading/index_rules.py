@@ -22,13 +22,13 @@ from dpip.simple.names import normalize
 from dpip.tools.files import read_toml, rows, table
 from dpip.tools.pdm import pdm_sources
 from dpip.tools.pipenv import PIPENV
-from dpip.tools.uv_settings import settings_of_uv
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
     from pathlib import Path
 
     from dpip.resolver.inputs import IndexStrategy
+    from dpip.tools.uv_merge import UvSettings
 
 PIP_RULE = IndexRule("unsafe-best-match", mixes_files=True, skips_forbidden=True)
 
@@ -43,16 +43,9 @@ class ToolIndexes(NamedTuple):
     """Whether locked packages are looked for on these indexes too."""
 
 
-def uv_strategy(
-    folder: Path, environ: Mapping[str, str], *, for_uv_pip: bool, of_script: str | None = None
-) -> IndexStrategy | None:
-    """Return the `index-strategy` that uv has in a folder; None if it is not set, or invalid."""
-    values = [environ.get("UV_INDEX_STRATEGY"), of_script]
-    settings = settings_of_uv((), folder, environ)
-    if for_uv_pip:
-        values.append(settings.value("pip", "index-strategy"))
-    values.append(settings.value("index-strategy"))
-    value = next(filter(None, values), None)
+def uv_strategy(settings: UvSettings) -> IndexStrategy | None:
+    """Return uv's `index-strategy`; None if it is not set, or invalid."""
+    value = settings.value("index-strategy")
     return next((each for each in INDEX_STRATEGIES if each == value), None)
 
 

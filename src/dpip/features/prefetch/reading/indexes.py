@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 import os
+from contextlib import suppress
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
+from dpip.base.errors import UsageError
 from dpip.base.http.urls import index_root, split_credentials
 from dpip.client.command.project_indexes import (
     SETUP_INDEX_PREFIX,
     project_indexes,
     user_indexes,
-    uv_indexes,
 )
 from dpip.features.prefetch.reading.index_rules import (
     PIP_RULE,
@@ -24,9 +25,12 @@ from dpip.features.prefetch.reading.index_rules import (
 )
 from dpip.features.prefetch.reading.tools import default_index, tool_of
 from dpip.resolver.inputs import IndexRule, is_script
+from dpip.resolver.project_files import ProjectFiles, script_metadata
 from dpip.tools import IndexChoice, is_lock
+from dpip.tools.files import table
 from dpip.tools.pdm import pdm_sources
 from dpip.tools.uv import UV
+from dpip.tools.uv_merge import UvSettings
 from dpip.tools.uv_settings import settings_of_uv
 
 if TYPE_CHECKING:
@@ -79,7 +83,7 @@ def with_indexes_of_tool(
             of_pip = [x for x in of_pip if index_root(x) not in of_file.turned_off_in_settings]
             indexes, more = _as_pip(indexes, folder, of_pip)
         case IndexChoice.BY_STRATEGY:
-            indexes = _as_uv(indexes, project, more)
+            return _as_uv(indexes, project)
         case IndexChoice.BY_PRIORITY:
             public = default_index(tool, folder, os.environ)
             indexes = replace(indexes, of_tool=of_poetry(folder, public))
@@ -112,20 +116,29 @@ def _with_rule_of_uv_pip(indexes: IndexSettings, strategy: IndexStrategy) -> Ind
     )
 
 
-def _as_uv(indexes: IndexSettings, project: LocalProject, more: Sequence[str]) -> IndexSettings:
-    """Add uv's rule. Of `more` indexes, it asks those in its variables before all others."""
-    of_script = None
-    if is_script(project.path):
-        of_script = indexes.strategy
+def _as_uv(indexes: IndexSettings, project: LocalProject) -> IndexSettings:
+    """Return the indexes and the rule of `uv sync`. They replace those of the file alone."""
     folder = project.folder.absolute()
-    strategy = uv_strategy(folder, os.environ, for_uv_pip=False, of_script=of_script)
-    variables = " ".join(os.environ.get(name, "") for name in ("UV_INDEX", "UV_EXTRA_INDEX_URL"))
-    first = [url for url in more if url in variables]
-    return replace(
-        indexes,
-        of_tool=ToolIndexes(IndexRule(strategy or "first-index")),
-        extra=index_roots([*first, *indexes.extra]),
+    settings = settings_of_uv((), folder, os.environ)
+    script = project.path.with_name(project.path.name.removesuffix(".lock"))
+    if is_script(script):
+        # Its own table comes before all files.
+        with suppress(UsageError):
+            own = table(script_metadata(ProjectFiles().text(script), "").data, "tool", "uv")
+            settings = UvSettings({script: own, **settings.files}, os.environ)
+    named = settings.default_index
+    default = (named and index_root(named.url)) or default_index(UV, folder, os.environ)
+    urls = index_roots(each.url for each in settings.indexes if not each.is_flat)
+    # The default index is not asked last if it is also an earlier one, as PyPI often is.
+    order = urls if default in urls[:-1] else ()
+    indexes = replace(
+        _with_credentials(indexes, [each.url for each in settings.indexes]),
+        default=default,
+        of_tool=ToolIndexes(IndexRule(uv_strategy(settings) or "first-index"), order),
     )
+    if is_lock(project.path.name):
+        return replace(indexes, for_builds=urls)
+    return replace(indexes, extra=urls)
 
 
 def _as_pip(
@@ -136,16 +149,19 @@ def _as_pip(
     `uv pip` installs such files too. It is taken to be the tool if uv has a strategy or an extra
     index, because pip's rule could replace a package of that index by a stranger's.
     """
-    configured = uv_indexes(settings_of_uv((), folder, os.environ), os.environ)
-    of_uv = [each for each in configured if each.for_all_names]
+    settings = settings_of_uv((), folder, os.environ).for_pip()
+    of_uv = settings.indexes
     defaults = {indexes.default, default_index(UV, folder, os.environ)}
     has_extra_index = any(
         index_root(each.url) not in defaults and not each.name.startswith(SETUP_INDEX_PREFIX)
         for each in of_uv
     )
-    strategy = uv_strategy(folder, os.environ, for_uv_pip=True)
+    strategy = uv_strategy(settings)
     if strategy or has_extra_index:
         indexes = _with_rule_of_uv_pip(indexes, strategy or "first-index")
+        # uv asks the extra indexes of its settings before those of the file.
+        first = [each.url for each in of_uv if not each.is_default]
+        indexes = replace(indexes, extra=index_roots([*first, *indexes.extra]))
     else:
         # Among equal files, pip takes that of its last index.
         indexes = replace(indexes, of_tool=ToolIndexes(PIP_RULE), extra=indexes.extra[::-1])

@@ -42,10 +42,10 @@ from dpip.resolver.inputs import (
     group_names,
     sources_of_project,
 )
-from dpip.resolver.project_files import declared_indexes
 from dpip.resolver.without_builds import Lock, read_lock
 from dpip.tools.files import array, read_toml, rows, table
 from dpip.tools.uv import UV
+from dpip.tools.uv_settings import settings_file_in, settings_of_uv
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
@@ -192,15 +192,18 @@ def _is_locked(wanted: Requirement, lock: Lock) -> bool:
 def _from_other_sources(project: ProjectFolder, lock: Lock, settings: Inputs) -> Iterator[str]:
     """Name each package that uv.lock has from elsewhere than the project now says."""
     sources = sources_of_project(project, os.environ, group_names(project.document))
-    declared = [*declared_indexes(project.root.document, tools=[UV])]
-    has_own_default = any(each.is_default for each in declared)
+    of_uv = settings_of_uv((), project.root.folder, os.environ)
+    default = of_uv.default_index
+    has_own_default = default and default.setting.file == settings_file_in(project.root.folder)
+    declared = [each.url for each in of_uv.declared_indexes]
+    declared += (each.url for each in project_indexes(project.root.folder))
     for package in lock.packages:
         own = [each for each in sources if each.name == package.name]
         # With a marker, a source holds for some environments only.
         if any(not each.marker for each in own):
             urls = [each.index for each in own]
         elif has_own_default:
-            urls = [*(each.url for each in declared), *settings.find_links]
+            urls = [*declared, *settings.find_links]
         else:
             continue
         if package.index and index_root(package.index) not in map(index_root, urls):

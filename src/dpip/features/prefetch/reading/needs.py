@@ -121,8 +121,6 @@ class IndexSettings:
     """More of those, which it asks only for the requirements of builds."""
     of_tool: ToolIndexes = field(default_factory=ToolIndexes)
     """How it chooses among them."""
-    strategy: str | None = None
-    """The `index-strategy` in the file itself, which a script can have."""
     is_for_pip: bool = False
     """Whichever index pip asks, the node answers for the names that have another source."""
     sources: frozenset[str] = frozenset()

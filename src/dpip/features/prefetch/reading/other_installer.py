@@ -51,16 +51,17 @@ def about_settings_of_pip(path: Path, files: ProjectFiles) -> Iterator[Concern]:
 
 def older_choices_of_uv_pip(path: Path) -> Iterator[str]:
     """Yield the names of the settings with which `uv pip` takes older releases than pip does."""
-    settings = settings_of_uv((), path.absolute().parent, os.environ)
-    for key, variable in (("exclude-newer", "UV_EXCLUDE_NEWER"), ("resolution", "UV_RESOLUTION")):
-        value = os.environ.get(variable) or settings.value("pip", key) or settings.value(key)
-        if value and value != "highest":
+    settings = settings_of_uv((), path.absolute().parent, os.environ).for_pip()
+    for key in ("exclude-newer", "resolution"):
+        if (value := settings.value(key)) and value != "highest":
             yield key
 
 
 def limits_of_uv_pip(path: Path) -> Iterator[Requirement]:
     """Yield the constraints and overrides with which `uv pip` would install a file."""
-    settings = settings_of_uv((), path.absolute().parent, os.environ)
+    # The variables name files, which `ignored_settings` reports.
+    environ = {**os.environ, "UV_CONSTRAINT": "", "UV_OVERRIDE": ""}
+    settings = settings_of_uv((), path.absolute().parent, environ).for_pip()
     for key in ("constraint-dependencies", "override-dependencies"):
         for line in settings.joined(key):
             with suppress(UsageError):  # uv reports invalid settings itself.

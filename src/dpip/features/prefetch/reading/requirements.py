@@ -124,7 +124,6 @@ def _indexes(parts: Sequence[Inputs], of_pip: Sequence[str]) -> IndexSettings:
         named_as_extra=frozenset(index_roots([*only_for_uv, *extra])),
         only_for_uv=index_roots(only_for_uv),
         turned_off_in_settings=frozenset(index_roots(turned_off)),
-        strategy=everything.index_strategy,
         credentials=credentials_in([*sources, *only_for_uv]),
     )
     return with_extra_indexes(indexes, [*extra, everything.index_url or ""])

@@ -40,7 +40,7 @@ def settings_for(path: Path, files: ProjectFiles, pip: Inputs) -> Inputs:
     if path.name == PROJECT_FILE or (tool.reads_uv_settings and path.name == tool.lock_name):
         # uv reports invalid settings itself.
         with suppress(UsageError):
-            apply_settings(ProjectFolder(path.parent, files), settings, {})
+            apply_settings(ProjectFolder(path.parent, files), settings, {}, for_uv_pip=False)
     if tool.reads_pdm_settings:
         apply_pdm_cutoff(path.parent, os.environ, settings)
     return with_pip_settings(settings, pip)

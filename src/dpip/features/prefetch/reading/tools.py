@@ -13,11 +13,13 @@ from dpip.base.http.urls import index_root
 from dpip.base.pip.indexes import pip_index, public_index_url
 from dpip.base.pip.program import PipMissing
 from dpip.base.url_secrets import hide_secrets
+from dpip.client.command.project_indexes import project_indexes
 from dpip.resolver.inputs import PROJECT_FILE, is_project, is_script
 from dpip.resolver.without_builds import working_directory
 from dpip.tools import Tool, is_lock, tool_of_file
 from dpip.tools.files import read_toml, table
-from dpip.tools.uv_settings import settings_of_uv
+from dpip.tools.uv_settings import settings_file_in, settings_of_uv
+from dpip.tools.uv_workspace import workspace_root
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -29,6 +31,7 @@ _DECIDING = (
 )
 """Parts of the names of settings that change which files a tool asks for."""
 _DECIDING_NAMES = frozenset({"pre", "python", "upgrade", "platform", "python-version"})
+_CONFIG_VARIABLES = ("UV_NO_CONFIG", "UV_CONFIG_FILE")
 
 
 def tool_of(path: Path) -> Tool:
@@ -112,6 +115,8 @@ def ignored_settings(path: Path, environ: Mapping[str, str]) -> Iterator[tuple[s
             yield f"the variable {name}", value
     if not tool.project_file:
         yield from _of_uv_pip(folder, environ)
+    elif tool.reads_uv_settings:
+        yield from _of_uv_sync(folder, environ)
     # A lock file is read with the project beside it.
     read = folder / (PROJECT_FILE if path.name == tool.lock_name else path.name)
     for place, document in tool.settings_beside(read, environ).items():
@@ -126,13 +131,28 @@ def ignored_settings(path: Path, environ: Mapping[str, str]) -> Iterator[tuple[s
 
 def _of_uv_pip(folder: Path, environ: Mapping[str, str]) -> Iterator[tuple[str, Any]]:
     """Yield the settings with which `uv pip`, installing pip's files, asks for other files."""
-    documents = settings_of_uv((), folder, environ).files
-    for name in ("UV_FIND_LINKS", "UV_CONSTRAINT", "UV_OVERRIDE"):
-        if value := environ.get(name):
-            yield f"the variable {name}", value
-    for path, document in documents.items():
-        if value := table(document, "pip").get("find-links", document.get("find-links")):
-            yield f"find-links in {path}", value
+    for setting in settings_of_uv((), folder, environ).for_pip().in_force:
+        if setting.variable in {"UV_FIND_LINKS", "UV_CONSTRAINT", "UV_OVERRIDE"}:
+            yield f"the variable {setting.variable}", setting.value
+        elif setting.key == "find-links" and setting.value:
+            yield f"find-links in {setting.file}", setting.value
+
+
+def _of_uv_sync(folder: Path, environ: Mapping[str, str]) -> Iterator[tuple[str, Any]]:
+    """Yield what makes uv depart from the files of a project, in a way that dpip cannot follow."""
+    settings, root = settings_of_uv((), folder, environ), workspace_root(folder) or folder
+    own = settings_of_uv((), folder, {**environ, **dict.fromkeys(_CONFIG_VARIABLES, "")}).files
+    own_file = settings_file_in(root)
+    if own_file not in settings.files and any(map(is_deciding, own.get(own_file, ()))):
+        yield from ((f"the variable {x}", environ[x]) for x in _CONFIG_VARIABLES if environ.get(x))
+    for index in settings.declared_indexes:
+        file, variable = index.setting.file, index.setting.variable
+        if index.is_flat and not index.is_explicit and file != own_file:
+            yield f"the flat index in {file or variable}", index.url
+        # Such a variable also moves the packages that have this index as their source.
+        named = (each for each in project_indexes(folder) if each.name == index.name)
+        if variable and index.name and any(each.url != index.url for each in named):
+            yield f"the index {index.name} in the variable {variable}", index.url
 
 
 def is_deciding(key: str) -> bool:

@@ -1,0 +1,127 @@
+"""`dpip resolve` merges the settings of a project as `uv pip compile` does."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from tests.features.install.sides import Sides
+from tests.features.resolve.resolving import Printed, Resolve
+from tests.features.resolve.uv_oracle import READY, SAME, try_seed
+from tests.lib.fixture_index import FixtureIndex
+from tests.lib.wheels import sdist, wheel
+
+from dpip.base.pip.indexes import public_index_url
+
+pytestmark = pytest.mark.process
+
+PROJECT = '[project]\nname = "{}"\nversion = "1"\ndependencies = ["lamp"]\n[tool.uv]\n'
+SOURCE = "index = [{name = 'a', url = OWN, explicit = true}]; sources.lamp.index = 'a'"
+
+
+@pytest.fixture(scope="module")
+def pip(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Sides]:
+    with Sides(tmp_path_factory.mktemp("pip"), "pip") as sides:
+        yield sides
+
+
+@pytest.mark.parametrize("seed", [1, 287, 448, 950])
+def test_random_projects(seed: int, pip: Sides, tmp_path: Path) -> None:
+    """These have mixed spellings, both tables, variables and builds. `make oracle-uv` has more."""
+    assert try_seed(seed, tmp_path.resolve(), pip) == ([SAME, READY], [])
+
+
+@pytest.fixture
+def company(resolve: Resolve) -> Iterator[FixtureIndex]:
+    """Its `lamp` is 0.5. The public one is 2.0, or 1.0 as a source archive, or 3.0b1."""
+    resolve.index.add("lamp", sdist("lamp", "1.0"), wheel("lamp", "2.0"), wheel("lamp", "3.0b1"))
+    with FixtureIndex() as index:
+        index.add("lamp", wheel("lamp", "0.5"))
+        yield index
+
+
+def resolved(resolve: Resolve, company: FixtureIndex, settings: str) -> Printed:
+    text = settings.replace("OWN", repr(company.url)).replace("PUBLIC", repr(resolve.index.url))
+    Path("pyproject.toml").write_text(PROJECT.format("app") + text.replace("; ", "\n"))
+    return resolve("pyproject.toml")
+
+
+@pytest.mark.parametrize(
+    ("settings", "version"),
+    [
+        ("extra-index-url = [PUBLIC]; index = [{url = OWN}]", "0.5"),
+        ("index-url = PUBLIC; index = [{url = OWN, default = true}]", "0.5"),
+        ("extra-index-url = [PUBLIC]; pip.extra-index-url = [OWN]", "0.5"),
+        ("index = [{name = 'a', url = OWN, explicit = true}, {name = 'a', url = OWN}]", "2.0"),
+        ("no-binary-package = ['Lamp']; no-build = true", "1.0"),
+        ("no-build = true; no-binary-package = ['lamp']", "1.0"),
+        ("no-binary = false; no-binary-package = ['lamp']", "2.0"),
+        ("no-binary = true; pip.no-binary = [':none:']", "1.0"),
+        ("prerelease = 'allow'; pip.prerelease = 'if-necessary'", "2.0"),
+        ("prerelease = 'disallow'; pip.prerelease = 'allow'", "3.0b1"),
+    ],
+)
+def test_spellings_and_tables_are_merged(
+    resolve: Resolve, company: FixtureIndex, settings: str, version: str
+) -> None:
+    printed = resolved(resolve, company, settings)
+    assert (printed.pins, printed.err) == ({"lamp": version}, "")
+
+
+@pytest.mark.parametrize(
+    ("settings", "variable", "warning"),
+    [
+        ("no-binary-package = ['lamp']; pip.only-binary = ['lamp']", "", "only-binary is ignored"),
+        ("prerelease = 'allow'; prerelease-package.lamp = 'if-necessary'", "", "lamp is ignored"),
+        (f"{SOURCE}; override-dependencies = ['lamp>0']", "", "lamp still comes from its source"),
+        ("prerelease = 'allow'", "UV_PRERELEASE=if-necessary", "UV_PRERELEASE (it turns off"),
+        ("index-url = OWN", "UV_INDEX_URL=PUBLIC", "UV_INDEX_URL (it replaces an index"),
+    ],
+)
+def test_what_dpip_cannot_follow_is_named(
+    resolve: Resolve, company: FixtureIndex, settings: str, variable: str, warning: str
+) -> None:
+    with pytest.MonkeyPatch.context() as patch:
+        if variable:
+            # uv would ask the public index, for which the fixture stands in.
+            patch.setenv(*variable.replace("PUBLIC", public_index_url()).split("="))
+        assert warning in resolved(resolve, company, settings).err
+
+
+@pytest.mark.parametrize(
+    ("settings", "of_user", "warning"),
+    [
+        ("pip.no-binary = [':all:']", "pip.no-binary = [':none:']", "it turns off"),
+        ("pip.only-binary = ['lamp']", "pip.only-binary = [':none:']", "it turns off"),
+        # dpip asks this index anyway, but uv would not go on to the public one.
+        ("extra-index-url = [OWN]", "index-url = OWN", "--index-url"),
+    ],
+)
+def test_what_the_users_file_takes_away_is_named(
+    resolve: Resolve, company: FixtureIndex, settings: str, of_user: str, warning: str
+) -> None:
+    Path("uv").mkdir()
+    Path("uv/uv.toml").write_text(of_user.replace("OWN", repr(company.url)))
+    with pytest.MonkeyPatch.context() as patch:
+        for name in ("XDG_CONFIG_HOME", "APPDATA"):
+            patch.setenv(name, str(Path.cwd()))
+        assert warning in resolved(resolve, company, settings).err
+
+
+def test_an_empty_uv_toml_hides_the_table_of_uv(resolve: Resolve, company: FixtureIndex) -> None:
+    Path("uv.toml").touch()
+    printed = resolved(resolve, company, "index-url = OWN; constraint-dependencies = ['lamp<2']")
+    assert printed.pins == {"lamp": "2.0"}
+    assert "tool.uv.constraint-dependencies is ignored" in printed.err
+
+
+def test_a_member_inside_a_member_is_its_own_root(resolve: Resolve, company: FixtureIndex) -> None:
+    Path("a/b").mkdir(parents=True)
+    Path("pyproject.toml").write_text(PROJECT.format("top") + "workspace.members = ['a', 'a/b']")
+    for name in ("a", "a/b"):
+        Path(name, "pyproject.toml").write_text(
+            f"{PROJECT}index-url = '{company.url}'".format(name[-1])
+        )
+    assert resolve("a/pyproject.toml").pins == {"lamp": "2.0"}
+    assert resolve("a/b/pyproject.toml").pins == {"lamp": "0.5"}
