@@ -187,21 +187,20 @@ class Inbox:
             if lane is self._main:
                 forwarded = [kobj for kobj in kobjs if self.is_forwarded(kobj)]
                 kobjs = [kobj for kobj in kobjs if not self.is_forwarded(kobj)]
-            rows = [(lane, self._encode_within_quota(kobjs, lane))]
+            rows = [(lane, kobjs, self._encode_within_quota(kobjs, lane))]
             # Without room they are dropped, or their sender could not deliver its own events.
             with contextlib.suppress(QueueFull):
-                rows.append(
-                    (self._strangers, self._encode_within_quota(forwarded, self._strangers))
-                )
+                blobs = self._encode_within_quota(forwarded, self._strangers)
+                rows.append((self._strangers, forwarded, blobs))
             with self._store.change(later=later) as connection:
                 if token:
                     self._store_token(connection, token)
                 if batch is not None:
                     row = (batch.queue, batch.last)
                     connection.execute("INSERT OR REPLACE INTO mark VALUES (?, ?)", row)
-                for lane, blobs in rows:
+                for lane, _, blobs in rows:
                     lane.insert(connection, blobs)
-            for (lane, blobs), added in zip(rows, (kobjs, forwarded), strict=False):
+            for lane, added, blobs in rows:
                 lane.size += len(blobs)
                 lane.bytes += sum(map(len, blobs))
                 lane.of_sender.update(kobj.sender for kobj in added if kobj.sender is not None)

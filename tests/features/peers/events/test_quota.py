@@ -70,6 +70,7 @@ def test_full_quota_only_affects_new_nodes(monkeypatch: pytest.MonkeyPatch) -> N
     profile = {"x": "x" * 1000}
     assert home.hears(FRIEND, profile, FRIEND)
     assert home.hears(COLLEAGUE, profile, FRIEND), "a listed node may introduce another one"
+    assert not home.hears(KoiNetNode("alias", COLLEAGUE.id), profile, FRIEND), "under one name"
     assert not home.hears(KoiNetNode("new", "f" * 64), profile, FRIEND), "but not a stranger"
     for number in range(5):
         assert home.meets(number, event="FORGET")

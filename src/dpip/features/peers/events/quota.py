@@ -55,6 +55,14 @@ class UnlistedNodeQuota:
         self._clock = clock
         self._taken = 2 * MAX_TOTAL  # until it is counted for the first time
         self._counted = float("-inf")
+        self._reserved: dict[str, KoiNetNode] = {}
+
+    def reserve_for(self, node: KoiNetNode) -> bool:
+        """Return whether a trusted node's profile gets the one place that its key has anyway.
+
+        The key is public, so a stranger can make up any number of other names for it.
+        """
+        return self._reserved.setdefault(node.id, node) == node
 
     def may_store(self, kobj: KnowledgeObject, facts: Facts) -> bool:
         """Return True for nodes and edges of normal size while the quota is not exhausted."""

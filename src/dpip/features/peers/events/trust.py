@@ -158,7 +158,7 @@ class TrustPolicy:
         if not isinstance(kobj.rid, PypiProject | PypiFile):
             if not self.others.admits(kobj, facts):
                 return False
-            if self.quota is None or self._is_exempt_from_quota(kobj, facts):
+            if self.quota is None or self._is_exempt_from(self.quota, kobj, facts):
                 return True
             return self.quota.may_store(kobj, facts)
         if (
@@ -168,13 +168,17 @@ class TrustPolicy:
             return False
         return SourcePolicy(frozenset({kobj.sender})).admits(kobj, facts)
 
-    def _is_exempt_from_quota(self, kobj: KnowledgeObject, facts: Facts) -> bool:
+    def _is_exempt_from(
+        self, quota: UnlistedNodeQuota, kobj: KnowledgeObject, facts: Facts
+    ) -> bool:
         if not self.trust.trusts(kobj.sender):
             return False
+        if not is_forwarded(kobj, facts.me):
+            return True
         # A trusted node forwards the profiles and edges of all strangers that it meets, and those
         # count. But it must be able to introduce another trusted node when the quota is full.
-        is_about_trusted_node = isinstance(kobj.rid, KoiNetNode) and self.trust.trusts(kobj.rid)
-        return is_about_trusted_node or not is_forwarded(kobj, facts.me)
+        rid = kobj.rid
+        return isinstance(rid, KoiNetNode) and self.trust.trusts(rid) and quota.reserve_for(rid)
 
     def _is_forbidden_change_of_profile(self, kobj: KnowledgeObject, facts: Facts) -> bool:
         """Return whether a stranger does more with a trusted node's profile than to introduce it.
