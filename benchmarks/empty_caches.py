@@ -4,14 +4,19 @@ This is the part `empty-caches` of `benchmarks.install`. As in a Docker build, e
 with no cache, and dpip has to start its node. The same command then runs twice more, and the last
 run counts as the one with warm caches. Each environment is deleted after it was measured, because
 one with PyTorch has several gigabytes. That case needs about 30 GB of free disk space.
+
+The part `new-machine` measures the install alone, where dpip has no data directory and no settings.
 """
 
 from __future__ import annotations
 
+import os
 import shutil
 import subprocess
 import sys
 import tempfile
+import time
+import venv
 from collections import defaultdict
 from pathlib import Path
 from statistics import median
@@ -19,9 +24,15 @@ from typing import NamedTuple
 
 from benchmarks import first_start
 from benchmarks.first_start import DEFAULT, FILLING_ROUNDS, PLAIN_UV, Program
-from benchmarks.runs import DPIP, Bench
+from benchmarks.runs import DPIP, UV, Bench
 
-COMMANDS = (PLAIN_UV, "uv pip install --compile-bytecode", DEFAULT, "dpip install --no-compile")
+COMPILING_UV, NO_CACHE = "uv pip install --compile-bytecode", "dpip install --no-cache-dir"
+COMMANDS = (PLAIN_UV, COMPILING_UV, DEFAULT, "dpip install --no-compile")
+TARGETS = {
+    NO_CACHE: {"httpie": 1.25, "web-service": 1.3},
+    DEFAULT: {"httpie": 1.8, "web-service": 1.35},
+}
+"""On a new machine, as a share of the time of a uv that compiles."""
 PROGRAMS = first_start.PROGRAMS | {"pytorch": Program("torch numpy", "torch", {})}
 
 
@@ -94,3 +105,50 @@ def _columns(runs: list[Run], *, of_uv: list[Run]) -> str:
         f"{typical.install:.2f} + {typical.first_import:.2f} s | {share:.2f}"
         f" | {typical.environment:,.0f} MB | {typical.with_cache:,.0f} MB"
     )
+
+
+def print_new_machine(bench: Bench, names: list[str], rounds: int) -> None:
+    """Print the rows for the install alone. Raises CalledProcessError."""
+    print(f"The install alone, without a data directory or settings; rounds: {rounds}.\n")
+    print("| project | command | install | share of uv's time | target |")
+    print("|---" * 5 + "|")
+    for name in names:
+        times = defaultdict(list)
+        with tempfile.TemporaryDirectory() as folder:
+            pins = first_start.pins_of(bench, name, PROGRAMS[name], Path(folder))
+            # The debug log would slow the counted runs.
+            _, log = on_new_machine(bench, f"{NO_CACHE} -vv", pins)
+            if "starting no node" not in log or "starting again with a node" in log:
+                raise SystemExit(f"`{NO_CACHE}` has started a node")
+            for _ in range(rounds):
+                for command in (COMPILING_UV, *TARGETS):
+                    times[command].append(on_new_machine(bench, command, pins)[0])
+        for command, runs in times.items():
+            share = median(x / uv for x, uv in zip(runs, times[COMPILING_UV], strict=True))
+            target = TARGETS.get(command, {}).get(name)
+            verdict = f"≤ {target}: {'met' if share <= target else 'missed'}" if target else ""
+            print(f"| {name} | `{command}` | {median(runs):.2f} s | {share:.2f} | {verdict} |")
+
+
+def on_new_machine(bench: Bench, command: str, pins: Path, dpip: str = DPIP) -> tuple[float, str]:
+    """Return the seconds of an install, and its standard error."""
+    tool, *arguments = command.split()
+    with tempfile.TemporaryDirectory(dir=pins.parent) as folder:
+        environment, cache = Path(folder, "environment"), f"{folder}/cache"
+        venv.create(environment, symlinks=True)
+        environ = bench.environ | {"VIRTUAL_ENV": str(environment), "DPIP_PORT": "0"}
+        environ |= {"DPIP_HOME": cache, "UV_CACHE_DIR": cache, "UV_DEFAULT_INDEX": bench.index}
+        del environ["DPIP_INDEX_URL"]
+        argv = [dpip if tool == "dpip" else UV, *arguments, "-r", str(pins)]
+        os.sync()  # Otherwise a command would wait for the writes of the one before.
+        began = time.perf_counter()
+        try:
+            done = subprocess.run(argv, env=environ, cwd=folder, capture_output=True, check=True)
+            seconds = time.perf_counter() - began
+        finally:
+            if command == DEFAULT:
+                subprocess.run(
+                    [dpip, "node", "stop"], env=environ, capture_output=True, check=False
+                )
+        first_start.require_installer(environment, command)
+    return seconds, done.stderr.decode()

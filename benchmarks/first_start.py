@@ -140,10 +140,15 @@ def install_and_import(
         return time.perf_counter() - began
 
     install = seconds_of(DPIP if tool == "dpip" else UV, *arguments, "-q", "-r", pins)
-    installers = {path.read_text().strip() for path in environment.glob("lib/*/*/*/INSTALLER")}
-    if installers != {tool}:
-        raise SystemExit(f"`{command}` has left the job to pip; add -v to see why")
+    require_installer(environment, command)
     return install, seconds_of(environment / "bin" / "python", "-c", f"import {imports}")
+
+
+def require_installer(environment: Path, command: str) -> None:
+    """Exit unless the tool of a command has installed all packages itself."""
+    installers = {path.read_text().strip() for path in environment.glob("lib/*/*/*/INSTALLER")}
+    if installers != {"dpip" if "dpip" in command else "uv"}:
+        raise SystemExit(f"`{command}` has left the job to pip; add -v to see why")
 
 
 def megabytes(*folders: Path | str) -> float:

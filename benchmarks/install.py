@@ -17,6 +17,7 @@ has chosen other files through a node. Linux only.
 
 The part `first-start` has a table of its own, with warm caches: see `first_start.py`. So has the
 part `empty-caches` (`empty_caches.py`). Its case `pytorch` needs about 30 GB of disk space.
+The part `new-machine` is in that module too, and also measures `--no-cache-dir`.
 
 `make bench-install OPTIONS="…"` installs uv first, and then runs this module with those options.
 
@@ -102,6 +103,7 @@ MEDIAN_BUDGETS = {"dpip download": (0.8, 0.5), "dpip install": (0.7, 0.2)}
 """For the median of all projects on the near index. Those in `PARTS` are for the web service."""
 FIRST_START = "first-start"
 EMPTY_CACHES = "empty-caches"
+NEW_MACHINE = "new-machine"
 SHORT = {"cases": "web-service", "rounds": 1}
 BIG5_BYTECODE = "joblib/test/__pycache__/test_func_inspect_special_encoding."
 IDLE_ROUNDS = 21
@@ -314,11 +316,13 @@ def main() -> int:
         opened = live(args.recording) if index == "near" else recorded(args.recording, "50", "100")
         with opened as bench:
             parts = set(args.parts.split(","))
-            if parts - {FIRST_START, EMPTY_CACHES}:
+            if parts - {FIRST_START, EMPTY_CACHES, NEW_MACHINE}:
                 is_same &= report(bench, index, args)
+            names = [name for name in args.cases.split(",") if name in empty_caches.PROGRAMS]
             if EMPTY_CACHES in parts:
-                names = [name for name in args.cases.split(",") if name in empty_caches.PROGRAMS]
                 empty_caches.print_table(bench, names, args.rounds)
+            if NEW_MACHINE in parts:
+                empty_caches.print_new_machine(bench, names, args.rounds)
             if FIRST_START in parts and index == "near":
                 named = args.cases.split(",")
                 is_all = named == list(APPLICATIONS)

@@ -10,7 +10,7 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from tests.features.install.sides import Sides, past_the_node
+from tests.features.install.sides import Sides, without_node
 from tests.lib.fixture_index import FixtureIndex
 from tests.lib.programs import require
 from tests.lib.wheels import Archive, wheel
@@ -192,6 +192,6 @@ def test_a_wheel_that_forces_the_fallback_to_pip_is_still_refused(
         python = require(pip, f"{pip}/bin/python")
         start = [str(python), "-m", "pip", "--python", str(sides.python), command]
         with pytest.raises(UnsafeWheel, match="would replace the environment's Python"):
-            commands.run([*start, "lamp", "-i", index.url], past_the_node(sides.environ))
+            commands.run([*start, "lamp", "-i", index.url], without_node(sides.environ))
     assert sides.files() == before
     assert not list(tmp_path.glob("lamp-*"))

@@ -188,6 +188,8 @@ class FixtureIndex:
 
     def _html(self, name: str) -> tuple[str, bytes]:
         lines = []
+        if name in self.status:
+            lines.append(f'<meta name="pypi:project-status" content="{self.status[name][0]}">')
         for archive in self.projects[name]:
             fragment = f"#sha256={archive.sha256}" if self.switches.hashes else ""
             extra = ""

@@ -38,7 +38,7 @@ if TYPE_CHECKING:
 def for_command(name: str, args: argparse.Namespace, table: CommandTable) -> Iterator[None]:
     """Run a block as the right user for one of dpip's own commands. Raises HomeOfAnotherUser."""
     if name in {"resolve", "pack"}:
-        with in_own_directories(table, starts_node=False):
+        with in_own_directories(table, installs=False):
             yield
         return
     home = settings.named_home().absolute()
@@ -123,10 +123,10 @@ def _stop_node_of_root(home: Path) -> bool:
 
 
 @contextlib.contextmanager
-def in_own_directories(table: CommandTable, *, starts_node: bool = True) -> Iterator[None]:
+def in_own_directories(table: CommandTable, *, installs: bool = True) -> Iterator[None]:
     """Keep a block of root out of another user's data directory, and out of their cache of uv.
 
-    `starts_node` says that the block is certain to need a node. Raises HomeOfAnotherUser if the
+    `installs` says that the block runs a package tool. Raises HomeOfAnotherUser if the
     block would ignore that directory's index, team or rules, or depends on it.
     """
     if users.is_root():
@@ -143,12 +143,10 @@ def in_own_directories(table: CommandTable, *, starts_node: bool = True) -> Iter
     with temporary_home.temporary_home():
         if problem := without_node.why_root_needs_home(home, owner, table):
             raise _refusal(home, owner, problem)
-        if starts_node and settings.load().offline:
+        if installs and settings.load().offline:
             raise _refusal(home, owner, "root cannot install offline what that user has stored")
         name = users.name_of(owner)
         sys.stderr.write(f"dpip: not cached: root does not use {home}, which belongs to {name}\n")
-        if starts_node:
-            temporary_home.start_node()
         yield
 
 

@@ -58,7 +58,7 @@ def download(
         target = inside(directory, pin.file.filename)
         try:
             downloads.copy_to(pin.file, target, count)
-            _verify(pin, target)
+            _verify(pin, target, downloads)
         except OSError as error:
             raise CannotWrite.because(error, target) from None
         except (MetadataDiffers, BadMetadata):
@@ -86,7 +86,7 @@ def _require_distinct_names(pins: Sequence[Pin]) -> None:
             )
 
 
-def _verify(pin: Pin, path: Path) -> None:
+def _verify(pin: Pin, path: Path, downloads: Downloads) -> None:
     """Compare a downloaded file with the metadata that was used to resolve.
 
     Raises MetadataDiffers, or BadMetadata for a zip archive that different programs would read
@@ -95,7 +95,7 @@ def _verify(pin: Pin, path: Path) -> None:
     if pin.file.kind != "wheel":
         local_archives.check_source(path, pin.file.filename)
         return
-    text = local_archives.wheel_metadata(path, pin.file.filename)
+    text = local_archives.metadata_of_download(path, pin.file, downloads)
     if pin.read_from.kind != "wheel":
         return
     downloaded = records.from_metadata(sources.identified(text, pin.file), pin.file.filename)

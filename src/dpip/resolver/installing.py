@@ -9,7 +9,7 @@ from dpip.resolver.fetch.page_parser import is_standard as is_standard_page
 from dpip.resolver.formats.requirement import parse as parse_dependency
 from dpip.resolver.metadata.core_metadata import CoreMetadata, parse_requires_txt
 from dpip.resolver.metadata.core_metadata import parse as parse_metadata
-from dpip.resolver.metadata.local_archives import wheel_metadata
+from dpip.resolver.metadata.local_archives import metadata_of_download, wheel_metadata
 from dpip.resolver.metadata.records import from_metadata as dependencies_in
 from dpip.resolver.search.like_pip import PipChoice, PipSearch
 from dpip.resolver.search.pip_candidates import PipMayDiffer, PipRequest, admits, applies
@@ -26,6 +26,7 @@ __all__ = [
     "dependencies_in",
     "hash_of",
     "is_standard_page",
+    "metadata_of_download",
     "parse_dependency",
     "parse_metadata",
     "parse_requires_txt",

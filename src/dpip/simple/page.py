@@ -218,6 +218,11 @@ class PageResponse(msgspec.Struct, frozen=True):
         codec = json_codec if self.is_json else html_codec
         return msgspec.structs.replace(self, body=codec.with_files_named(self.body, filename))
 
+    def without_other_hashes(self, start: str) -> PageResponse:
+        """Return the response with the files whose SHA-256 may begin with `start`; all, if HTML."""
+        body = json_codec.without_other_hashes(self.body, start) if self.is_json else self.body
+        return msgspec.structs.replace(self, body=body)
+
     def decode(self, name: str) -> Project:
         """Return the page of the project `name`, with absolute URLs. Raises UpstreamInvalid."""
         if not self.body.strip():

@@ -6,8 +6,9 @@
 Each seed gives two small indexes, an environment and a sequence of commands, each of which starts
 with what the one before has left. They have caps, extras, markers, pre-releases, yanks, installed
 packages and shared files far more often than real ones. Each is tried with the oldest and the
-newest pip, and with each kind of target. dpip does each command with an empty cache. It repeats
-each install from the cache, in each link mode, with another umask and another path of Python.
+newest pip, and with each kind of target. dpip does each command with an empty cache, and as with
+`--no-cache-dir` on a new machine, where it starts no node. It repeats each install from the cache,
+in each link mode, with another umask and another path of Python.
 Clones are real only if TMPDIR is on a file system that has them, such as XFS.
 """
 

@@ -31,17 +31,17 @@ import certifi
 import pytest
 from packaging.markers import default_environment
 from packaging.requirements import Requirement
-from tests.client.proxy.routings import node_access
 from tests.lib import programs
 from tests.lib.stand_ins import recorded_calls, returning
 
 from dpip import command_table
+from dpip.base.cache_directory import FILE_NAME
 from dpip.base.http.connection_settings import from_environment
 from dpip.base.pip.program import pip_of
 from dpip.client.command.tool_settings import ToolSettings
 from dpip.client.proxy.report import ProxyReport
-from dpip.client.proxy.routing import Routing
 from dpip.client.run.node_session import NodeSession
+from dpip.client.run.temporary_home import temporary_home
 from dpip.client.run.tool_environment import open_node_session
 from dpip.features.install import commands
 from dpip.features.install.environment import (
@@ -110,11 +110,9 @@ _WARNINGS = re.compile(
 )
 
 
-def past_the_node(environ: Mapping[str, str]) -> NodeSession:
-    """Return a session with a node that answers for no host: indexes are asked directly."""
-    node = node_access("http://127.0.0.1:9", "token")
-    routing = Routing(node, (), ToolSettings(from_environment(environ)))
-    return NodeSession(environ, routing)
+def without_node(environ: Mapping[str, str]) -> NodeSession:
+    """Return a session in which indexes are asked directly."""
+    return NodeSession(environ, ToolSettings(from_environment(environ)))
 
 
 class Bytecode(NamedTuple):
@@ -182,7 +180,7 @@ def examined(*arguments: str) -> ExaminedCommand:
     """Return a `pip install` with made-up facts, so that no Python has to be asked."""
     environ = {**os.environ, "REQUESTS_CA_BUNDLE": certifi.where()}
     argv = [sys.executable, "-m", "pip", "install", *arguments]
-    command = PipCommand(argv, past_the_node(environ))
+    command = PipCommand(argv, without_node(environ))
     return ExaminedCommand(command, parse_arguments(command.arguments), PYTHON, PIP)
 
 
@@ -223,6 +221,8 @@ class Sides:
         """How often dpip has given some sources to a worker."""
         self.uses_node = False
         """Whether dpip's requests go through a real node, as those of users do. That is slower."""
+        self.has_temporary_home = False
+        """Whether dpip gets a data directory as for `--no-cache-dir`, and so skips the node."""
         self._ignored = ""
         self._facts: dict[str, PythonFacts] = {}
         if not is_virtual:
@@ -325,19 +325,27 @@ class Sides:
 
     @contextlib.contextmanager
     def _session(self, command: Sequence[str], environ: Mapping[str, str]) -> Iterator[NodeSession]:
-        if not self.uses_node:
-            yield past_the_node(environ)
+        if not (self.uses_node or self.has_temporary_home):
+            yield without_node(environ)
             return
         with (
             patch.dict(os.environ, environ, clear=True),
-            open_node_session(command, "", {}, ProxyReport(), command_table) as session,
+            temporary_home() if self.has_temporary_home else contextlib.nullcontext(),
+            open_node_session(
+                command, "", {}, ProxyReport(), command_table, may_skip_node=True
+            ) as session,
         ):
             assert session is not None, "the node does not run"
+            assert (session.routing is None) == self.has_temporary_home
             yield session
+            if self.has_temporary_home:
+                home = Path(os.environ["DPIP_HOME"])
+                assert not any(InstallCache(home).size())
+                assert not list(home.rglob(FILE_NAME))
 
     def _probe(self, command: PipCommand, options: PipOptions) -> SimpleNamespace:
         """Ask the Python each question only once: that would be most of the time of a command."""
-        environ = {**command.environ, "DPIP_LINK_MODE": ""}
+        environ = {**command.environ, "DPIP_LINK_MODE": "", "DPIP_HOME": ""}
         question = repr([*map(options.values, FOR_TAGS), sorted(environ.items())])
         if question not in self._facts:
             self._facts[question] = PythonProbe(command, options).answer()
@@ -450,7 +458,8 @@ class Twins:
     def compare(self, *argv: str, **variables: str) -> str:
         """Assert that dpip leaves what pip leaves, with an empty cache and from the cache.
 
-        Each link mode is tried. Returns the reason if dpip has left the job to pip.
+        Each link mode is tried, and a temporary data directory, which gets no node. Returns the
+        reason if dpip has left the job to pip.
         """
         first, second = self.both
 
@@ -465,6 +474,8 @@ class Twins:
         if reason := in_first[0].fallback_to_pip:
             assert in_first[0].files == before, "dpip has changed something before it gave up"
             return reason
+        with patch.object(first, "has_temporary_home", new=True):
+            in_first.append(run(first, "copy"))
         is_install = argv[0] == "install" and in_first[0].files != before
         for link_mode in ("copy", "clone", "hardlink") if is_install else ():
             if link_mode != "copy":

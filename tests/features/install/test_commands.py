@@ -238,7 +238,8 @@ def test_a_signal_while_its_node_starts_leaves_no_temporary_home(
         "runpy.run_module('dpip', run_name='__main__')"
     )
     argv = [sys.executable, "-c", code, "install", "--no-cache-dir", "--no-index", "lamp"]
-    command = subprocess.run(argv, env={**os.environ, "TMPDIR": str(tmp_path)}, check=False)
+    variables = {"TMPDIR": str(tmp_path), "DPIP_COOLDOWN": "7 days"}
+    command = subprocess.run(argv, env=os.environ | variables, check=False)
     assert command.returncode == 128 + number
     assert not any(tmp_path.glob("dpip-home*"))
 

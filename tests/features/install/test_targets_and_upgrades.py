@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 from tests.features.install.projects import FILES, project_files, source_archive, with_modes
-from tests.features.install.sides import PIPS, Sides, past_the_node
+from tests.features.install.sides import PIPS, Sides, without_node
 from tests.lib import programs
 from tests.lib.fixture_index import FixtureIndex
 from tests.lib.stand_ins import recorded_calls
@@ -170,7 +170,7 @@ def test_a_build_is_not_repeated_when_pip_takes_over(sides: Sides, pip: str, wan
     (sides.folder / "room/builds").unlink()
     start = [f"{programs.directory()}/{pip}/bin/python", "-m", "pip", "--python", str(sides.python)]
     with contextlib.chdir(sides.folder):
-        assert commands.run([*start, *argv], past_the_node(sides.environ)) == 0
+        assert commands.run([*start, *argv], without_node(sides.environ)) == 0
     assert (sides.site / "room-1.0.dist-info/INSTALLER").read_text() == "pip\n"
     assert (sides.folder / "room/builds").read_text() == "x"
     assert sides.files() == expected

@@ -13,7 +13,7 @@ import zipfile
 from pathlib import Path
 
 import pytest
-from tests.features.install.sides import past_the_node
+from tests.features.install.sides import without_node
 from tests.lib.wheels import wheel, zip_bytes
 
 from dpip.base.system.children import Children
@@ -258,7 +258,7 @@ def test_scripts_spell_a_relative_python_as_pip_does(
     expected = [path.read_bytes() for path in scripts]
     venv.create(tmp_path / "venv", symlinks=True, clear=True)
 
-    assert run_pip(command, past_the_node(environ), use_pip=installer == "pip") == 0
+    assert run_pip(command, without_node(environ), use_pip=installer == "pip") == 0
     assert [path.read_bytes() for path in scripts] == expected
     [said] = tmp_path.glob("venv/lib/*/site-packages/demo-1.0.dist-info/INSTALLER")
     assert said.read_text() == f"{installer}\n"

@@ -1,12 +1,14 @@
 from __future__ import annotations
 
 import hashlib
+import json
 import sqlite3
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 from tests.cache.fakes import busy_writer
 
 from dpip.simple.codecs.rendering import render
@@ -177,6 +179,34 @@ def test_damaged_page_is_requested_again(catalog: Catalog) -> None:
     with closing(Catalog(catalog.path)) as other:
         assert other.page("a") is None
     assert catalog.page_record("a") == PageRecord("a", 0.0)
+
+
+@pytest.mark.parametrize(
+    "hashes",
+    [
+        {"sha256": key(1)},
+        {"sha256": key(1).upper()},
+        {"SHA256": key(1)},
+        {"sha256": key(2), "SHA256": key(1)},
+        {"md5": "0" * 32},
+        {},
+    ],
+)
+def test_one_file_is_found_without_decoding_all_others(
+    catalog: Catalog, monkeypatch: pytest.MonkeyPatch, hashes: dict[str, str]
+) -> None:
+    plain = PageResponse.of_project(OTHER, page_of("a", 1, 2))
+    body = json.loads(plain.body)
+    body["files"][0]["hashes"] = hashes
+    response = replace(plain, body=json.dumps(body).encode())
+    project = response.decode("a")
+    catalog.put_page(PageRecord("a", 1.0), project, response=response).result(60)
+    (expected,) = to_records(project, "a-1.tar.gz")
+
+    monkeypatch.setattr(catalog_module, "project_in", lambda *_: pytest.fail("decoded"))
+    with closing(Catalog(catalog.path)) as restarted:
+        assert restarted.files_named("a", "a-1.tar.gz", listed=True) == [expected]
+        assert restarted.files_with_key(expected.key) == [expected]
 
 
 def test_a_file_is_found_again_without_decoding_its_page(

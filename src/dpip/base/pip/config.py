@@ -18,7 +18,7 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
-from dpip.base.config_lines import restore
+from dpip.base.config_lines import ADDED, restore
 from dpip.base.errors import UsageError
 from dpip.base.http.connection_settings import ConnectionSettings, from_environment
 from dpip.base.http.urls import index_root, origin_of
@@ -298,6 +298,14 @@ def settings_on(
             if any(option in text for option in undecided):
                 return pip_settings(environ)
     return PipSettings()
+
+
+def is_set_up(environ: Mapping[str, str]) -> bool:
+    """Return whether `dpip setup` has written to a file that pip may read."""
+    with contextlib.suppress(PipMissing):
+        paths = configuration(environment_python(environ), environ)
+        return any(ADDED in _text(path) for path in paths)
+    return False
 
 
 def _text(path: Path) -> str:

@@ -10,14 +10,17 @@ from __future__ import annotations
 import os
 import sys
 from contextlib import nullcontext
+from functools import partial
 from typing import TYPE_CHECKING
 
+from dpip.base import debug_log
 from dpip.base.errors import UsageError
 from dpip.base.system.children import run
 from dpip.cli.as_root import in_own_directories
 from dpip.cli.verbosity import start_debug_log, verbosity_in
 from dpip.client.command.pip_commands import INSTALLS, LOCAL, command_name
 from dpip.client.environments.target_environment import pip_command, pip_process
+from dpip.client.run.node_session import NodeNeeded
 from dpip.client.run.temporary_home import without_new_home
 from dpip.client.run.tool_run import run_through_node
 from dpip.client.run.without_node import NO_NODE
@@ -31,6 +34,7 @@ if TYPE_CHECKING:
 
 USE_PIP = "--use-pip"
 """The option with which pip does an install or a download that dpip could do by itself."""
+_WITHOUT_NODE = "pip runs with your own settings"
 _HELP = """\
 usage: dpip {name} [--use-pip] [--no-node] [pip's options] REQUIREMENT...
 
@@ -84,5 +88,10 @@ def run_raw(argv: Sequence[str], command_table: CommandTable) -> int:
 
     wants_no_cache = name == "install" and call.has("no-cache-dir")
     home_for_no_cache = without_new_home() if wants_no_cache else nullcontext()
+    run_pip = partial(run_through_node, command, _WITHOUT_NODE, command_table, launch)
     with in_own_directories(command_table), home_for_no_cache:
-        return run_through_node(command, "pip runs with your own settings", command_table, launch)
+        try:
+            return run_pip(may_skip_node=name in INSTALLS)
+        except NodeNeeded as reason:
+            debug_log.debug("starting again with a node: %s", reason)
+            return run_pip()

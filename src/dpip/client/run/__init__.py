@@ -12,5 +12,5 @@
    tool has named (`node/relay/relay.py`).
 5. If the tool has failed, `failure.py` asks the node why.
 
-`temporary_home.py` is for `--no-cache-dir`.
+`temporary_home.py` is for `--no-cache-dir`, with which an install may need no node at all.
 """

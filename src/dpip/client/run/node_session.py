@@ -7,7 +7,15 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
 
+    from dpip.client.command.tool_settings import ToolSettings
     from dpip.client.proxy.routing import Routing
+
+
+class NodeNeeded(Exception):
+    """An install has skipped the node, and has met something that only a node can judge.
+
+    It has changed nothing, and starts again with a node.
+    """
 
 
 class NodeSession:
@@ -19,6 +27,8 @@ class NodeSession:
 
     Args:
         environ: The command's environment variables, without those that name the proxy.
+        connections: The proxies and certificates of the user's tools. None if dpip cannot connect
+            as the tool would, as with `pip --proxy`, or if the node has failed.
         routing: Which hosts the command reaches through the node; None if it runs without a node.
         start_proxy: Starts the proxy, and returns the environment for the programs that use it.
             Its argument is `may_fork`.
@@ -27,10 +37,12 @@ class NodeSession:
     def __init__(
         self,
         environ: Mapping[str, str],
+        connections: ToolSettings | None = None,
         routing: Routing | None = None,
         start_proxy: Callable[[bool], Mapping[str, str]] | None = None,
     ) -> None:
         self.environ = environ
+        self.connections = connections
         self.routing = routing
         self._start_proxy = start_proxy
         self._environ_for_tools = environ

@@ -6,6 +6,10 @@ command gets a temporary home. Emptying the real home afterwards would be worse:
 what another command has stored meanwhile, and the next line of the Dockerfile would find a home.
 
 Root also gets a temporary home in place of another user's home: see `cli/as_root.py`.
+
+Whatever a node stores in such a home is deleted a moment later. So an install starts one only if
+`needs_node` finds another reason for it. docs/reference/installer.md lists what a node without
+settings does for an install, and who does that in its place.
 """
 
 from __future__ import annotations
@@ -16,24 +20,54 @@ import tempfile
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from dpip import settings
 from dpip.base.errors import DpipError, NotRunning
+from dpip.base.pip.config import is_set_up
 from dpip.base.system.children import Children
 from dpip.base.system.files import is_mount_point
+from dpip.client.command.named_files import named_files
 from dpip.client.node import control, on_demand
-from dpip.settings import find_home, load
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Iterator, Mapping
+
+    from dpip.client.command.command_files import ToolCommand
+
+_FOR_A_CACHE_ONLY = frozenset({
+    "home", "port", "name", "log_level", "link_mode", "page_max_age", "cache_extra_indexes",
+    "store_size", "deduplicate", "deduplicate_beyond", "stop_timeout",
+})  # fmt: skip
+"""The settings that cannot change what an install gets from a node whose cache is empty."""
+_in_use: set[Path] = set()
+"""The temporary homes of this process."""
+
+
+def is_temporary(environ: Mapping[str, str] = os.environ) -> bool:
+    """Return whether the home is deleted after this command, so that nothing is worth caching."""
+    return settings.named_home(environ=environ) in _in_use
+
+
+def needs_node(command: ToolCommand, effective: settings.Settings) -> bool:
+    """Return whether the node of an empty home would be more than a cache for an install."""
+    # A setting that a distribution of dpip has built in, such as an index to follow, differs too.
+    defaults = settings.Settings(effective.home)
+    for name in settings.names():
+        if name not in _FOR_A_CACHE_ONLY and getattr(effective, name) != getattr(defaults, name):
+            return True
+    if is_set_up(command.environ):
+        return True
+    # An install reads no page for a file that it knows by its URL, as from pylock.toml. The node
+    # does, and warns if the project is in quarantine.
+    return bool(named_files(command).origins)
 
 
 @contextlib.contextmanager
 def without_new_home() -> Iterator[None]:
     """Give this process a temporary home for a block, unless it has a home or a mount for one."""
-    if _exists_or_is_in_mount(find_home().absolute()):
+    if _exists_or_is_in_mount(settings.find_home().absolute()):
         yield
         return
     with temporary_home():
-        start_node()
         yield
 
 
@@ -44,9 +78,11 @@ def temporary_home() -> Iterator[None]:
         variables = {"DPIP_HOME": folder, "DPIP_PORT": "0"}
         old_values = {name: os.environ[name] for name in variables if name in os.environ}
         os.environ.update(variables)
+        _in_use.add(Path(folder))
         try:
             yield
         finally:
+            _in_use.remove(Path(folder))
             for name in variables:
                 del os.environ[name]
             os.environ.update(old_values)
@@ -62,7 +98,7 @@ def start_node() -> None:
     # `Children` collects the signals. An error is ignored here, because the command tries to start
     # the node again, and decides then what a failure means.
     with Children() as children, contextlib.suppress(DpipError):
-        on_demand.ensure_running(load(for_node=True))
+        on_demand.ensure_running(settings.load(for_node=True))
     if children.signals:
         raise SystemExit(128 + children.signals[0])
 

@@ -31,6 +31,7 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
+from dpip.base import debug_log
 from dpip.base.errors import DpipError
 from dpip.base.http.public_hosts import PublicHosts
 from dpip.base.http.urls import index_root, origin_of
@@ -54,6 +55,7 @@ from dpip.client.proxy.environment import (
     with_file_hosts,
 )
 from dpip.client.proxy.routing import NodeAccess, Routing
+from dpip.client.run import temporary_home
 from dpip.client.run.failure import command_to_prefetch
 from dpip.client.run.node_session import NodeSession
 from dpip.client.run.tool_additions import ToolAdditions, ToolRun
@@ -122,6 +124,8 @@ def open_node_session(
     variables: Mapping[str, str],
     report: ProxyReport,
     additions: ToolAdditions,
+    *,
+    may_skip_node: bool = False,
 ) -> Iterator[NodeSession | None]:
     """Yield the `NodeSession` with which the command `argv` uses the node.
 
@@ -131,6 +135,9 @@ def open_node_session(
     The node is started if necessary. If it cannot be used, print a warning that ends with the text
     `fallback_message`, and yield None. But if the user has rules or settings that only the node
     applies, raise the error instead.
+
+    With `may_skip_node`, no node is started that would only be the cache of a temporary home. The
+    session then has no `routing`.
     """
     settings = load_settings(for_node=True)
     # A pip reads the pip.conf of its own environment, even if that environment is not active.
@@ -140,7 +147,12 @@ def open_node_session(
     try:
         connection_settings = tool_settings(command)
         check_bypasses(command, connection_settings, settings, additions)
-        node = _ask_node(command, settings, additions)
+        skips_node = (
+            may_skip_node
+            and temporary_home.is_temporary()
+            and not temporary_home.needs_node(command, settings)
+        )
+        node = None if skips_node else _ask_node(command, settings, additions)
     except DpipError as error:
         go_without_node_or_raise(settings, additions, error, fallback_message)
         yield None
@@ -148,6 +160,10 @@ def open_node_session(
     # pip fails if a configured CA bundle is missing. dpip's own installer must then fail too,
     # although it never starts the proxy, which would notice that.
     check_certificates(user_environ)
+    if node is None:
+        debug_log.debug("starting no node, because its data directory would be deleted")
+        yield NodeSession(user_environ, connection_settings)
+        return
     _note_snapshots(command, node, report)
     choices = _choose_routing(command, settings, node, is_recording=report.is_recording)
     run = ToolRun(
@@ -196,7 +212,8 @@ def open_node_session(
             environ |= stack.enter_context(_git_variables(command, settings, node, report))
             return environ | run.variables
 
-        yield NodeSession({**user_environ, **run.variables}, routing, start_proxy)
+        environ = {**user_environ, **run.variables}
+        yield NodeSession(environ, connection_settings, routing, start_proxy)
 
 
 # Asking the node
@@ -243,6 +260,8 @@ def _ask_what_was_prefetched(
 
 def _link_to_node(settings: Settings, additions: ToolAdditions) -> NodeLink:
     """Find or start the node, and let the features check it. Raises DpipError."""
+    if temporary_home.is_temporary():
+        temporary_home.start_node()
     node = on_demand.ensure_running(settings)
     for check in additions.node_checks(settings):
         check(settings, node)

@@ -44,6 +44,7 @@ def run_through_node(
     *,
     variables: Mapping[str, str] | None = None,
     report: ProxyReport | None = None,
+    may_skip_node: bool = False,
 ) -> int:
     """Run a command in an environment that uses the node; returns its exit code.
 
@@ -57,6 +58,7 @@ def run_through_node(
         launch: Runs the command in place of `children.run`, and returns its exit code.
         variables: Additional environment variables for a command that uses the node.
         report: Receives the notes about the node's answers, for a caller that needs them.
+        may_skip_node: Whether `launch` can do without a node that would be deleted afterwards.
     """
     parsed = ToolCommand(command, Path.cwd(), os.environ)
     tool_variables = parsed.tool.variables  # The tool gets these with and without the node.
@@ -66,7 +68,9 @@ def run_through_node(
     report = report or ProxyReport()
     start = launch or _run_behind_proxy
     locks_before = _lock_texts(parsed)
-    with open_node_session(arguments, fallback_message, variables, report, additions) as session:
+    with open_node_session(
+        arguments, fallback_message, variables, report, additions, may_skip_node=may_skip_node
+    ) as session:
         began = time.time()
         if session:
             code = start(arguments, session)
@@ -74,7 +78,7 @@ def run_through_node(
             # Without the node, the command runs as it was given, with any `--cert`.
             code = start(command, NodeSession({**os.environ, **tool_variables}))
     reason = ""
-    if code != 0 and code not in _STOPPED and session:
+    if code != 0 and code not in _STOPPED and session and session.routing:
         report.offline_message = offline_message(began, parsed)
         reason = mirror_hint(report) or failure_reason(
             began, should_mention_offline=not report.offline_message

@@ -30,6 +30,7 @@ import struct
 from typing import TYPE_CHECKING
 
 from dpip.base import debug_log
+from dpip.client.run.temporary_home import is_temporary
 from dpip.installer.wheel_install import write_file
 from dpip.settings import find_home
 
@@ -130,6 +131,7 @@ class Compiler:
         self.uses_timestamps = not environ.get("SOURCE_DATE_EPOCH")
         """Whether headers have the time of the source, and not its hash."""
         self._cache = InstallCache(find_home(environ=environ))
+        self._stores_bytecode = not is_temporary(environ)
 
     def compile(self, files: InstalledFiles) -> None:
         """Write the bytecode of a distribution, and add it to its list of files. Raises OSError."""
@@ -178,7 +180,7 @@ class Compiler:
         for names, task in zip(batches, tasks, strict=True):
             compiled.update(zip(names, task.result(), strict=True))
         new = {name: compiled[name] for name in missing if name not in uncached_sources}
-        if new:
+        if new and self._stores_bytecode:
             before_storing()
             self._cache.put_bytecode(key, self._facts.identity, stored | new)
         stored |= compiled

@@ -5,7 +5,8 @@ only if it is certain to get pip's result. Each check raises FallbackToPip other
 runs the command (`with_pip.py`).
 
 `client/run/tool_run.py` calls `run` at the point where it would start pip. The command's node
-(dpip's caching server) is ready by then, so its rules and warnings apply in both cases.
+(dpip's caching server) is ready by then, so its rules and warnings apply in both cases. There is
+none if it would be deleted after the command, and has no settings (`client/run/temporary_home.py`).
 
 The cheap checks come first, so that a command that needs pip is hardly delayed.
 """
@@ -46,7 +47,8 @@ USE_PIP = "DPIP_USE_PIP"
 def run(argv: Sequence[str], session: NodeSession, *, use_pip: bool = False) -> int:
     """Do the job of `PYTHON -m pip install …` or `download …`, and return its exit code.
 
-    Raises the errors that `fast_path.py` does not leave to pip; the environment is then as it was.
+    Raises the errors that `fast_path.py` does not leave to pip, and NodeNeeded. The environment is
+    then as it was.
     """
     use_pip = use_pip or session.environ.get(USE_PIP, "0").lower() not in {"", *OFF}
     try:
@@ -94,7 +96,7 @@ def _run_fast_path_or_pip(command: PipCommand, builds: KeptBuilds, *, use_pip: b
 def _check_arguments(command: PipCommand, arguments: PipOptions, *, use_pip: bool) -> None:
     if use_pip:
         raise FallbackToPip(f"--use-pip or {USE_PIP} says so")
-    if command.session.routing is None:
+    if command.session.connections is None:
         raise FallbackToPip("there is no node")
     decision.check_options(arguments)
 

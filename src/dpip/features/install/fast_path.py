@@ -101,7 +101,8 @@ def run(examined: ExaminedCommand, kept_builds: KeptBuilds) -> None:
     `kept_builds` keeps the wheels that pip builds, so that a fallback to pip need not build them
     again.
 
-    Raises FallbackToPip, CannotWrite, RepairFailed, UnsafeWheel, InvalidHash and UnsafePath.
+    Raises FallbackToPip, CannotWrite, RepairFailed, UnsafeWheel, InvalidHash, UnsafePath and
+    NodeNeeded.
     """
     start_time = time.monotonic()
     options = examined.options

@@ -11,9 +11,10 @@ Steps 1 and 2 may download whole wheels before it is known that they will be cho
 
 Requests go through the node, dpip's caching server. They have pip's indexes, credentials and
 User-Agent, so the node applies the same rules and returns the same pages as it would for pip.
+If the command has skipped the node (`client/run/temporary_home.py`), they go to the indexes.
 
-The fetcher never retries and asks no keyring. After any failure pip runs the command instead, with
-its own retries, prompts and error messages.
+The fetcher asks no keyring. After any failure pip runs the command instead, with its own retries,
+prompts and error messages.
 """
 
 from __future__ import annotations
@@ -40,6 +41,8 @@ from dpip.base.threads import in_parallel
 from dpip.base.units import format_size
 from dpip.cli.output import Progress
 from dpip.client.proxy.direct import NodeRelay
+from dpip.client.run.node_session import NodeNeeded
+from dpip.client.run.temporary_home import is_temporary
 from dpip.features.install.decision import must_revalidate_pages
 from dpip.features.install.option_names import Option
 from dpip.features.install.options import FallbackToPip
@@ -50,7 +53,7 @@ from dpip.resolver.installing import (
     PipSearch,
     hash_of,
     is_standard_page,
-    wheel_metadata,
+    metadata_of_download,
 )
 from dpip.resolver.search.facts import FactRequest, split_page_key
 from dpip.settings import find_home
@@ -61,7 +64,6 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from dpip.base.http.transport import Response
-    from dpip.client.proxy.routing import Routing
     from dpip.features.install.environment import ExaminedCommand
     from dpip.features.install.options import PipOptions
     from dpip.resolver.installing import PipChoice, PipRequest
@@ -72,6 +74,8 @@ if TYPE_CHECKING:
 Result = TypeVar("Result")
 PIP_TIMEOUT = "15"
 """pip's default, in seconds."""
+MAX_RETRIES = 2
+"""Few, because pip takes over after the last one, and tries as often as the user has told it."""
 MAX_FULL_DOWNLOAD_SIZE = 16 * 2**20
 """If an index has no metadata file for a wheel, a wheel of up to this many bytes is downloaded
 whole: it will probably be installed anyway. The metadata of a larger wheel is read with range
@@ -142,25 +146,26 @@ class _PipTransport(Transport):
         return response
 
 
-def _pip_transport(
-    examined: ExaminedCommand, indexes: Sequence[str], routing: Routing
-) -> _PipTransport:
-    """Return an HTTP client with pip's settings. `routing` says which requests go to the node."""
-    options = examined.options
+def _pip_transport(examined: ExaminedCommand, indexes: Sequence[str]) -> _PipTransport:
+    """Return an HTTP client with pip's settings, which asks the command's node, if it has one."""
+    options, session = examined.options, examined.command.session
+    assert session.connections is not None, "`commands.py` has left such a command to pip"
     agent = f"pip/{examined.pip.version} dpip/{__version__}"
     # pip's TLS options apply to the hosts that are contacted directly, not through the node.
-    connection = routing.settings.of(agent)._replace(
+    connection = session.connections.of(agent)._replace(
         client_certificate=options.get(Option.CLIENT_CERT),
         trusted_hosts=tuple(options.values(Option.TRUSTED_HOST)),
     )
+    # A node repeats a failed request by itself.
+    retries = 0 if session.routing else min(int(options.get(Option.RETRIES, "5")), MAX_RETRIES)
     transport = _PipTransport(
         indexes,
         connection,
         timeout=float(options.get(Option.TIMEOUT, PIP_TIMEOUT)),
-        attempts=1,
+        attempts=1 + retries,
         use_keyring=False,
         user_agent=agent,
-        relay=NodeRelay(routing),
+        relay=NodeRelay(session.routing) if session.routing else None,
     )
     transport.needs_upload_times = bool(options.get(Option.UPLOADED_PRIOR_TO))
     return transport
@@ -192,16 +197,16 @@ class PipFetcher:
         self.sources = ("", *indexes) if find_links else tuple(indexes)
         """The URLs of the indexes in pip's order. An empty string stands for all `--find-links`."""
         routing = examined.command.session.routing
-        assert routing is not None, "without a node, pip does the job"
-        transport = _pip_transport(examined, indexes, routing)
-        refresh = must_revalidate_pages(options, pip, has_rules=routing.has_rules)
+        self._has_node = routing is not None
+        transport = _pip_transport(examined, indexes)
+        refresh = must_revalidate_pages(options, pip, has_rules=bool(routing and routing.has_rules))
         # No default indexes are needed: the search names the index in each request for a page.
         config = IndexConfig(
             indexes=(),
             find_links=tuple(find_links),
             refresh=refresh,
-            relay_kind=RelayKind.FILTER,
-            sources_digest=routing.node.sources_digest,
+            relay_kind=RelayKind.FILTER if routing else RelayKind.NONE,
+            sources_digest=routing.node.sources_digest if routing else "",
             may_build=False,
             whole_up_to=MAX_FULL_DOWNLOAD_SIZE,
         )
@@ -210,7 +215,8 @@ class PipFetcher:
         # revalidated with a 304, which has no Content-Type for `_PipTransport` to reject. So
         # commands with that option use a separate cache file.
         filename = f"json-{FILE_NAME}" if transport.needs_upload_times else FILE_NAME
-        cache = ResolveCache(home.resolver_cache / filename, warn=lambda _line: None)
+        cache_file = None if is_temporary(environ) else home.resolver_cache / filename
+        cache = ResolveCache(cache_file, warn=lambda _line: None)
         self._resolve_progress = progress(options, "resolving")
         self._request_counts = (0, 0)
         """How many pages and metadata files the resolver has asked for, and how many it has."""
@@ -253,7 +259,7 @@ class PipFetcher:
         with self._resolve_progress:
             # The search does no I/O. It returns a FactRequest whenever it lacks pages or metadata,
             # and is run again when they are there.
-            while isinstance(result := search.run(), FactRequest):
+            while isinstance(result := self._search_on(search), FactRequest):
                 if result.metadata and result.metadata[0].kind == "sdist":
                     # The search asks for source archives in a request of their own.
                     search.built.update(build(result.metadata))
@@ -269,6 +275,15 @@ class PipFetcher:
                 # pip takes the name, version and tags from the URL, not from the page's file name.
                 raise FallbackToPip(f"the URL of {file.filename} has another name")
         return result
+
+    def _search_on(self, search: PipSearch) -> list[PipChoice] | FactRequest:
+        """Continue a search. Raises NodeNeeded before anything of a quarantine can be used."""
+        try:
+            return search.run()
+        finally:
+            # This also replaces an error, after which pip would take over without a node.
+            if self._resolver.indexes.has_seen_quarantine and not self._has_node:
+                raise NodeNeeded("an index has put a project in quarantine")
 
     def download_locked(
         self, request: PipRequest, is_prepared: Callable[[CandidateFile], bool] = lambda _: False
@@ -290,7 +305,7 @@ class PipFetcher:
             file = wheels[name]
             path, _ = self._resolver.downloads.get(file.url, file.filename, file.sha256)
             # This raises for an ambiguous zip archive, which installers would read differently.
-            wheel_metadata(path, file.filename)
+            metadata_of_download(path, file, self._resolver.downloads)
             self.on_early_wheel(file, path)
 
         self._in_parallel(wheels, download_wheel)
@@ -332,7 +347,7 @@ class PipFetcher:
         """Download a file into `chosen_folder`, verify its hash, and return its path.
 
         `dest` is the folder of `pip download --dest`. If the file is there already, that path is
-        returned instead.
+        returned instead. Without `dest`, an early wheel stays where it is.
         """
         if dest is not None:
             existing = inside(dest, file.filename)
@@ -350,7 +365,10 @@ class PipFetcher:
             read_from=file,
         )
         on_progress = partial(self._on_download_progress, name)
-        (path,) = self._resolver.download([pin], self.chosen_folder, on_progress)
+        folder = self.chosen_folder
+        if dest is None and (early := self._resolver.downloads.cached(file.sha256, file.filename)):
+            folder = early.parent
+        (path,) = self._resolver.download([pin], folder, on_progress)
         return path
 
     def node_would_serve(self, file: CandidateFile) -> bool:

@@ -25,6 +25,7 @@ from dpip.base import debug_log
 from dpip.base.errors import DpipError
 from dpip.base.system.files import inherited_ownership
 from dpip.client.node import queries
+from dpip.client.run.temporary_home import is_temporary
 from dpip.features.install.option_names import Option
 from dpip.features.install.wheels import encode_metadata
 from dpip.ipc.admin import STORE_USE
@@ -62,7 +63,8 @@ class WheelReuse:
     ) -> None:
         self._settings = settings.load(environ=examined.command.environ)
         self.cache = InstallCache(self._settings.home)
-        self._is_enabled = not examined.options.has_no_cache and self.cache.open_prepared()
+        is_off = examined.options.has_no_cache or is_temporary(examined.command.environ)
+        self._is_enabled = not is_off and self.cache.open_prepared()
         configured_mode = self._settings.link_mode
         self.link_mode = "copy"
         """The link mode in use: the configured one if it works for this destination."""

@@ -51,6 +51,8 @@ class Downloads:
         """Called, in any thread, as the bytes of a download into the cache arrive."""
         self._hash_by_url: dict[str, str] = {}
         """Of this run's downloads whose hash was not known, so that each is made only once."""
+        self.checked_metadata: dict[tuple[str, str], bytes] = {}
+        """The METADATA of the wheels that this run has checked, by SHA-256 and file name."""
 
     def cached(self, digest: str | None, filename: str) -> Path | None:
         """Return the path of a cached file, or None."""
@@ -75,10 +77,10 @@ class Downloads:
     ) -> None:
         """Copy a file from the cache to `target`, or download it there."""
         digest = file.sha256
-        if digest is not None and target.is_file() and hash_of(target) == digest:
+        cached = self.cached(digest, file.filename)
+        if target == cached or (digest and target.is_file() and hash_of(target) == digest):
             progress(target.stat().st_size)
             return
-        cached = self.cached(digest, file.filename)
         debug_log.cache_lookup("download", file.filename, is_hit=cached is not None)
         if cached is not None or file.url.startswith("file:") or self._offline:
             part = _part_of(target)

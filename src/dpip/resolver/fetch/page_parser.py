@@ -72,6 +72,8 @@ class ParsedPage(msgspec.Struct, frozen=True, array_like=True, gc=False):
     versions: list[str]
     files: list[msgspec.Raw]
     dropped: tuple[DroppedFile, ...] = ()
+    status: str = "active"
+    """The project's status (PEP 792), such as "quarantined"."""
 
 
 class ListedFiles(NamedTuple):
@@ -80,6 +82,7 @@ class ListedFiles(NamedTuple):
     rows: list[FileRow]
     dropped: list[DroppedFile]
     base: str = ""
+    status: str = "active"
 
 
 encode = msgspec.msgpack.Encoder().encode
@@ -103,22 +106,23 @@ def parse(body: bytes, content_type: str, name: str, url: str, index: str) -> Pa
     if not is_json and body.lstrip()[:1] != b"<" and b"<a" not in body:
         raise BadAnswer(f"{url}: the project page is neither JSON nor HTML")
     listed = read_rows(body, url, is_json=is_json)
-    return group(listed.rows, name, listed.base, index, listed.dropped)
+    page = group(listed.rows, name, listed.base, index, listed.dropped)
+    return msgspec.structs.replace(page, status=listed.status)
 
 
 def read_rows(body: bytes, url: str, *, is_json: bool) -> ListedFiles:
     """Return the files of the page at `url`. Raises BadAnswer."""
     try:
         if is_json:
-            files, dropped = decode_files(body)
-            return ListedFiles([row_of(file) for file in files], dropped, url)
+            files, dropped, status = decode_files(body)
+            return ListedFiles([row_of(file) for file in files], dropped, url, status)
         from dpip.simple.codecs import HtmlPage  # noqa: PLC0415 - rarely needed
 
         page = HtmlPage(body.decode("utf-8", "replace"))
     except UpstreamInvalid as error:
         raise BadAnswer(f"{url}: {error.message}") from None
     base = absolute_url(url, page.base or "")
-    return ListedFiles([row_of(file) for file in page.files], page.dropped, base)
+    return ListedFiles([row_of(file) for file in page.files], page.dropped, base, page.status)
 
 
 def row_of(file: File) -> FileRow:

@@ -80,6 +80,8 @@ class ProjectPages:
         """All that was returned, also from the cache."""
         self._hidden: dict[str, tuple[str, list[str]]] = {}
         self._lock = threading.Lock()
+        self.has_seen_quarantine = False
+        """Whether a page has said that its project is in quarantine (PEP 792)."""
         self.fresh_until = inf
         """When the first of the pages that were read expires, in seconds since the epoch."""
 
@@ -207,6 +209,8 @@ class ProjectPages:
 
     def _fact(self, name: str, source: str, record: bytes) -> ProjectPage | UnavailableFact:
         page = page_parser.decode(record) if record != NOT_FOUND else None
+        if page is not None and page.status == "quarantined":
+            self.has_seen_quarantine = True
         if page is not None and b"file:" in record.lower():
             page = _without_local(page)
         if not source:

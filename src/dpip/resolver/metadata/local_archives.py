@@ -11,6 +11,9 @@ from dpip.simple import archive_metadata
 if TYPE_CHECKING:
     from pathlib import Path
 
+    from dpip.resolver.fetch.downloads import Downloads
+    from dpip.resolver.search.facts import CandidateFile
+
 
 def wheel_metadata(path: Path, filename: str) -> bytes:
     """Return the METADATA of a wheel on disk.
@@ -25,6 +28,16 @@ def wheel_metadata(path: Path, filename: str) -> bytes:
         return archive_metadata.read_wheel(path, filename)
     except (InvalidArchive, OSError) as error:
         raise BadMetadata(f"{filename}: {error}") from None
+
+
+def metadata_of_download(path: Path, file: CandidateFile, downloads: Downloads) -> bytes:
+    """Return `wheel_metadata` of a file whose hash has been verified. Each is checked only once."""
+    if file.sha256 is None:
+        return wheel_metadata(path, file.filename)
+    key = file.sha256, file.filename
+    if key not in downloads.checked_metadata:
+        downloads.checked_metadata[key] = wheel_metadata(path, file.filename)
+    return downloads.checked_metadata[key]
 
 
 def check_source(path: Path, filename: str) -> None:

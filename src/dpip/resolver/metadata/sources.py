@@ -41,7 +41,7 @@ from dpip.ipfs.archive import zips
 from dpip.ipfs.errors import InvalidArchive
 from dpip.resolver.errors import BadMetadata, BuildFailed, HashMismatch
 from dpip.resolver.metadata import core_metadata, records
-from dpip.resolver.metadata.local_archives import wheel_metadata
+from dpip.resolver.metadata.local_archives import metadata_of_download
 from dpip.resolver.metadata.remote_zip import RangeMode, RemoteFile, host_of
 from dpip.resolver.names import normalize
 from dpip.resolver.search.facts import Dependencies, UnavailableFact
@@ -166,7 +166,7 @@ class MetadataReader:
         """Return the metadata of a wheel from the first source that has it, and its key."""
         key_of_wheel = self._keys.of_wheel(file)
         if file.url.startswith("file:") or self._downloads.cached(file.sha256, file.filename):
-            return _read_wheel(self._downloads.path_of(file), file), key_of_wheel
+            return self._read_wheel(self._downloads.path_of(file), file), key_of_wheel
         # With a relay, requests go on offline: it may have the answers.
         if self._config.offline and not self._transport.only_cached:
             raise NotOffline(f"the metadata of {file.filename} is not cached")
@@ -226,12 +226,15 @@ class MetadataReader:
         project = project_from_filename(file.filename) or ""
         return self._first_wheels.setdefault(project, file.url) == file.url
 
+    def _read_wheel(self, path: Path, file: CandidateFile) -> CoreMetadata:
+        return identified(metadata_of_download(path, file, self._downloads), file)
+
     def _from_whole_wheel(self, file: CandidateFile) -> CoreMetadata:
         url = file.url.partition("#")[0]
         if file.sha256 is None:
             file = self._downloads.hashed(msgspec.structs.replace(file, url=url), keep=True)
         path = self._downloads.path_of(file)
-        metadata = _read_wheel(path, file)
+        metadata = self._read_wheel(path, file)
         self._on_wheel(file, path)
         return metadata
 
@@ -253,10 +256,6 @@ class MetadataReader:
 def _fits_page(text: bytes, file: CandidateFile) -> bool:
     """Return whether metadata has the hash that the page gives. It need not give one (PEP 658)."""
     return not file.metadata_sha256 or file.metadata_sha256 == sha256(text).hexdigest()
-
-
-def _read_wheel(path: Path, file: CandidateFile) -> CoreMetadata:
-    return identified(wheel_metadata(path, file.filename), file)
 
 
 def identified(text: bytes, file: CandidateFile) -> CoreMetadata:

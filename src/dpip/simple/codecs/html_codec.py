@@ -76,6 +76,11 @@ class HtmlPage:
         check_version(self.meta.get("pypi:repository-version") or "1.0")
         self.dropped += map(DroppedFile, self.meta.get(_DROPPED_VERSIONS, "").split())
 
+    @property
+    def status(self) -> str:
+        """The project's status (PEP 792)."""
+        return self.meta.get("pypi:project-status") or "active"
+
     def _add_link(self, attributes: Mapping[str, str], text: str, end: int) -> None:
         url, _, fragment = attributes.get("href", "").strip().partition("#")
         filename = filename_in(url)
@@ -139,7 +144,7 @@ def decode_html_page(
         name=name,
         files=files,
         versions=versions_of(files),
-        status=page.meta.get("pypi:project-status") or "active",
+        status=page.status,
         status_reason=page.meta.get("pypi:project-status-reason"),
         last_serial=page.serial,
         dropped=tuple(page.dropped),

@@ -27,7 +27,7 @@ from dpip.simple.names import version_in
 from dpip.simple.repository import UpstreamInvalid
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Callable, Sequence
 
 MAX_SERIAL_DIGITS = 18
 """Maximum number of digits in a serial, which then fits in a signed 64-bit integer."""
@@ -135,10 +135,10 @@ def decode_json_page(raw: bytes, *, base_url: str = "") -> Project:
     )
 
 
-def decode_files(raw: bytes) -> tuple[list[File], list[DroppedFile]]:
-    """Decode only the files of a page, with their URLs as written, and those that are dropped.
+def decode_files(raw: bytes) -> tuple[list[File], list[DroppedFile], str]:
+    """Decode only a page's files, those that are dropped, and the project's status (PEP 792).
 
-    Raises UpstreamInvalid.
+    The URLs stay as they are written. Raises UpstreamInvalid.
 
     Args:
         raw: The uncompressed body of the page, in JSON (PEP 691).
@@ -146,7 +146,7 @@ def decode_files(raw: bytes) -> tuple[list[File], list[DroppedFile]]:
     page = _decode(raw)
     if page.files is msgspec.UNSET:
         raise UpstreamInvalid("the project page has no field `files`")
-    return _to_files(_usable(page.files), page)
+    return *_to_files(_usable(page.files), page), page.status.status
 
 
 def _decode(raw: bytes) -> _Project:
@@ -302,15 +302,31 @@ def _sent(file: File) -> _SentFile:
 
 class _Link(msgspec.Struct, gc=False):
     filename: str = ""
+    hashes: dict[str, str] | None = None
 
 
 def with_files_named(body: bytes, filename: str) -> bytes:
     """Return a page with only the files of one name. An invalid page stays as it is."""
+    return _with_files(body, lambda link: link.filename == filename)
+
+
+def without_other_hashes(body: bytes, start: str) -> bytes:
+    """Return a page without the files whose SHA-256 certainly does not begin with `start`."""
+
+    def may_match(link: _Link) -> bool:
+        # With several hashes, one may be spelt "SHA256", and count in place of this one.
+        sha256 = link.hashes.get("sha256") if link.hashes and len(link.hashes) == 1 else None
+        return not sha256 or sha256.lower().startswith(start)
+
+    return _with_files(body, may_match)
+
+
+def _with_files(body: bytes, is_kept: Callable[[_Link], bool]) -> bytes:
     try:
         page = msgspec.json.decode(body, type=dict[str, msgspec.Raw])
         files = msgspec.json.decode(page["files"], type=list[msgspec.Raw])
         links = msgspec.json.decode(page["files"], type=list[_Link])
     except (ValueError, KeyError, RecursionError, msgspec.DecodeError):
         return body
-    kept = [file for file, link in zip(files, links, strict=True) if link.filename == filename]
+    kept = [file for file, link in zip(files, links, strict=True) if is_kept(link)]
     return msgspec.json.encode({**page, "files": kept})

@@ -56,6 +56,7 @@ from dpip.store.catalog.page_values import (
     StoredContent,
     encode_value,
     offered,
+    part_of_project_in,
     project_in,
 )
 from dpip.store.catalog.records import ArchiveRecord, PageRecord
@@ -180,12 +181,24 @@ class Catalog:
         row = self._one(f"SELECT revision FROM pages {OF_PAGE}", self.index_url, name)
         return int(row[0]) if row else None
 
-    def _decode(self, name: str) -> DecodedPage | None:
+    def _decode(
+        self, name: str, narrow: Callable[[PageResponse], PageResponse] | None = None
+    ) -> DecodedPage | None:
+        """Return a page. It may lack the files that `narrow` removes from a page in JSON.
+
+        The pages of one install have more files than are kept in memory. Without `narrow`, each
+        would be decoded once more for the one file that is downloaded.
+        """
         page = self.index_url, name
         if (decoded := self._decoded.get(page, self.revision(name))) is not None:
             return decoded
         row = self._one(f"SELECT value, revision FROM pages {OF_PAGE}", *page)
-        return self._decode_value(name, *row) if row else None
+        if row is None:
+            return None
+        value, revision = row
+        if narrow and (part := part_of_project_in(value, name, narrow)):
+            return DecodedPage(self.with_known_facts(part), revision)
+        return self._decode_value(name, value, revision)
 
     def _decode_value(self, name: str, value: bytes, revision: int) -> DecodedPage | None:
         page = self.index_url, name
@@ -411,8 +424,9 @@ class Catalog:
         """
         rows = self._rows(f"{OF_PROJECT} AND filename=?", self.index_url, project, filename)
         records = [] if listed else [row for row in rows if project in self._listing(row.key)]
-        if not records and (page := self.project(project)):
-            records = list(to_records(page, filename, self.index_url))
+        if not records:
+            decoded = self._decode(project, lambda page: page.with_files_named(filename))
+            records = list(to_records(decoded.project, filename, self.index_url)) if decoded else []
         keys = {file.key for file in records}
         return records if listed else records + [row for row in rows if row.key not in keys]
 
@@ -482,7 +496,7 @@ class Catalog:
         revision = self.revision(project)
         files = None if revision is None else self._decoded.cached_matches(revision, start)
         if files is None:
-            decoded = self._decode(project)
+            decoded = self._decode(project, lambda page: page.without_other_hashes(start))
             files = self._decoded.find(decoded, start) if decoded else []
         return [to_record(project, file, self.index_url) for file in files]
 

@@ -68,6 +68,22 @@ def project_in(value: bytes, name: str) -> Project | None:
     return project and offered(project)
 
 
+def part_of_project_in(
+    value: bytes, name: str, narrow: Callable[[PageResponse], PageResponse]
+) -> Project | None:
+    """Return the page in a value with only the files that `narrow` leaves.
+
+    That takes a fraction of the time of `project_in`. Returns None unless the page is in JSON.
+    """
+    response = response_in(value)
+    try:
+        if response is None or not response.is_json:
+            return None
+        return offered(narrow(response).decode(name))
+    except UpstreamInvalid:
+        return None
+
+
 def response_in(value: bytes) -> PageResponse | None:
     """Return the response in a value; None if it has none, or is damaged."""
     return _decode(value)[0]
