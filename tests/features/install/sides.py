@@ -474,7 +474,7 @@ class Twins:
         if reason := in_first[0].fallback_to_pip:
             assert in_first[0].files == before, "dpip has changed something before it gave up"
             return reason
-        with patch.object(first, "has_temporary_home", new=True):
+        with patch.object(first, "has_temporary_home", True):
             in_first.append(run(first, "copy"))
         is_install = argv[0] == "install" and in_first[0].files != before
         for link_mode in ("copy", "clone", "hardlink") if is_install else ():

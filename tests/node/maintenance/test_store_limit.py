@@ -8,6 +8,7 @@ import os
 import time
 import urllib.request
 from concurrent.futures import ThreadPoolExecutor
+from operator import methodcaller
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -298,9 +299,16 @@ def test_the_metadata_in_a_catalog_of_an_earlier_release_is_counted(tmp_path: Pa
         catalog.write(lambda db: db.execute("DROP TRIGGER metadata_came")).result()
         catalog.write(lambda db: db.execute("DELETE FROM totals")).result()
         cache_metadata(catalog, "before")
-        partial_and_metadata.trim(databases, 0, 0, time.time())
+        for statement in (
+            "DROP TABLE tombstones",
+            "CREATE TABLE tombstones (index_url, project, filename, key, reason, detail, since)",
+            "CREATE INDEX quarantined ON tombstones (project)",
+            "PRAGMA user_version=11",
+        ):
+            catalog.write(methodcaller("execute", statement)).result()
+    with Databases(tmp_path) as databases:
         for _ in range(2):  # The second time replaces the row.
-            cache_metadata(catalog, "after")
+            cache_metadata(databases.catalog, "after")
         assert partial_and_metadata.measure(databases).metadata // MB == 2
 
 

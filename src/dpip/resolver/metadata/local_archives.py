@@ -31,7 +31,13 @@ def wheel_metadata(path: Path, filename: str) -> bytes:
 
 
 def metadata_of_download(path: Path, file: CandidateFile, downloads: Downloads) -> bytes:
-    """Return `wheel_metadata` of a file whose hash has been verified. Each is checked only once."""
+    """Return `wheel_metadata` of a file whose hash has been verified. Each is checked only once.
+
+    Args:
+        path: The wheel on disk.
+        file: Its entry on the index.
+        downloads: Those of this run, which remember the result.
+    """
     if file.sha256 is None:
         return wheel_metadata(path, file.filename)
     key = file.sha256, file.filename
