@@ -236,7 +236,8 @@ def test_no_download_overwrites_another_of_the_same_name(
         (tmp_path / name).mkdir()
         (archive := tmp_path / name / "main.tar.gz").write_bytes(sdist(name, "1.0").content)
         requirements.append(f"{name} @ {archive.as_uri()}")
-    assert run(*requirements, "--no-index", "--download", str(tmp_path / "got")) == 2
+    local = ("--no-index", "--find-links", str(tmp_path))
+    assert run(*requirements, *local, "--download", str(tmp_path / "got")) == 2
     assert "desk and lamp are both called main.tar.gz" in capsys.readouterr().err
 
 
