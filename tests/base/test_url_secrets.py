@@ -14,6 +14,8 @@ from dpip.base.url_secrets import (
     hide_secrets_in_log,
     hide_urls,
     may_hold_token,
+    show_in_full,
+    with_variables,
 )
 from dpip.cli.streams import hiding_secrets, verbatim
 
@@ -23,7 +25,7 @@ TOKEN = "k3y9x7q2m5z8w1v4"
 @pytest.mark.parametrize(
     ("url", "for_user", "in_log"),
     [
-        ("https://me:p@ss@a.example/simple/lamp/?k=1", "https://a.example/simple/lamp/", ""),
+        ("https://me:p@ss@a.example/simple/lamp/?k=1", "https://a.example/simple/lamp/?***", ""),
         ('https://me:pä"ss@a.example:8/', "https://a.example:8/", ""),
         ("https://me:two words@a.example/", "https://a.example/", ""),
         ("https://me:pa/ss@a.example/", "https://***", ""),
@@ -35,7 +37,12 @@ TOKEN = "k3y9x7q2m5z8w1v4"
         (f"https://{'q' * 20}.example/{'q' * 20}/", "https://***.example/***/", ""),
         ("https://a.example/simple/djangorestframeworkcamelcase/", "", ""),
         ("https://a.example/GHSA-8q59-q68h-6hv4", "", "https://a.example/***"),
-        ("base.txt?token=1", "base.txt", ""),
+        ("base.txt?token=1", "base.txt?***", ""),
+        ("https://a.example/GoogleCloudPlatform/", "", "https://a.example/***/"),
+        ("https://a.example/2024-12-11-an-attack/", "", "https://a.example/***/"),
+        ("https://a.example: ask sec@corp.example", "", ""),
+        ("http://[::1]:4747 or ann@corp.example", "", ""),
+        ("../upstream/lamp[development]", "", ""),
         ("https://a.example/team-a/simple/", "", "https://a.example/***/simple/"),
         ("https://a.example/feed@Local/simple/", "", "https://a.example/***/simple/"),
         ("git+ssh://git@a.example/My-Company/a.git@v1", "", "git+ssh://git@a.example/***/a.git@v1"),
@@ -62,6 +69,35 @@ def test_a_variable_is_hidden_once_a_url_has_used_it(monkeypatch: pytest.MonkeyP
         "https://${ONE_PART}.example/${ONE_PART}/"
     )
     assert hide_secrets("https://a.example/tulips/simple/") == "https://a.example/***/simple/"
+
+
+@pytest.mark.parametrize(
+    ("name", "value", "is_hidden"),
+    [
+        ("INDEX_TOKEN", "Cactus7", True),
+        ("AUTH_HOST", "127.0.0.1", False),
+        ("GIT_AUTHOR_NAME", "Cactus7", False),
+        ("POSTGRES_PASSWORD", "postgres", False),
+    ],
+)
+def test_only_a_variable_that_holds_a_secret_is_hidden(
+    name: str, value: str, is_hidden: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv(name, value)
+    url = "http://127.0.0.1/Cactus7/postgres/"
+    assert (hide_secrets(url) != url) is is_hidden
+
+
+def test_a_value_is_not_replaced_within_the_name_of_another_variable() -> None:
+    written = with_variables("https://a.example/wheels/3/", {"S3_BUCKET": "wheels", "N": "3"})
+    assert written == "https://a.example/${S3_BUCKET}/${N}/"
+
+
+def test_a_public_url_is_shown_in_full_but_never_a_password() -> None:
+    link = f"https://bugs.example/{TOKEN}/show?id=7"
+    assert hide_secrets(show_in_full(f"see {link}.")) == f"see {link}."
+    assert TOKEN not in hide_secrets_in_log(link)
+    assert hide_secrets(show_in_full("https://me:pw@bugs.example/")) == "https://bugs.example/"
 
 
 def test_new_code_is_safe_by_default(capsys: pytest.CaptureFixture[str]) -> None:

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import Any, ClassVar, Literal, Self, TypedDict
 
-from dpip.base.url_secrets import hide_secrets
+from dpip.base.url_secrets import hide_secrets, show_in_full
 
 Side = Literal["ours", "theirs"]
 
@@ -57,6 +57,8 @@ class DpipError(Exception):
         retry_after: float | None = None,
         **context: Any,
     ) -> None:
+        if self.has_public_urls:
+            show_in_full(f"{message} {hint or ''}")
         self.message = hide_secrets(message)
         super().__init__(self.message)
         self.retry_after = retry_after

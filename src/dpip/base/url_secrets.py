@@ -10,11 +10,12 @@ as they are, and they are cleaned where text leaves the process.
     the debug log, the node's log    their formatters                `hide_secrets_in_log`
     other clients of a node          `node/access/error_answers.py`  `hide_urls`
 
-Credentials and queries are always dropped. But nothing tells a token in a path from the name of a
+Credentials are dropped, and queries hidden. But nothing tells a token in a path from the name of a
 folder, so only what is known to be harmless is kept, and that depends on the reader. The user at a
 terminal has to tell two indexes apart, and sees short or readable names, unless they come from a
 variable. A log is pasted into reports, and a node does not know the variables of its commands, so a
-log has only usual folders and the name of the project. Other clients see only public hosts.
+log has only usual folders and the name of the project. Other clients see only public hosts. Code
+that knows a URL to be public, such as the link in the reason for a block, calls `show_in_full`.
 
 A URL in a file has to work, so it cannot pass such a filter. Who writes one chooses: `bare_url` for
 dpip's own records, `without_password` and `with_variables` for the user's lock files, and
@@ -26,6 +27,7 @@ from __future__ import annotations
 
 import os
 import re
+from collections import deque
 from typing import TYPE_CHECKING
 from urllib.parse import unquote, urlsplit
 
@@ -48,11 +50,11 @@ _URL = r"""(?x)
     (?P<scheme>
         [\w+]+://
       | (?:git\+)?https?:/  # a URL that was taken for a path
-      | (?<!/)/upstream/  # a node has URLs below this path
+      | (?<![/.~])/upstream/  # a node has URLs below this path
     )
     (?P<rest>
         (?: (?:(?!:/)\S)*@  # credentials, with any character
-          | [^\s/:@]*:(?!\d) (?:(?!:/)[^\n"@])*@  # a password with a space
+          | [^\s/:@\[]*:(?![\d\s]) (?:(?!:/)[^\n"@])*@  # a password with a space
         )?
         (?:(?![\w+]{1,20}://)[^\s"\\`<>\x1b])* (?<![.,:;')]) (?<!'\])
     )
@@ -62,9 +64,11 @@ _HOST = r"(?:[\w.${}*…-]*|\[[0-9a-fA-F:.]+\])(?::(?:\d{1,5}|PORT|\$\{\w+\}))?"
 _HARMLESS_CREDENTIALS = r"git|USER:PASSWORD|TOKEN|(?:\w{1,19}:)?(?:\*{4}|\$\{\w+\})"
 """The user of `ssh://git@host`, the placeholders in dpip's help, and what is hidden already."""
 _HARMLESS_FRAGMENT = r"(?:&?(?:egg|subdirectory|md5|sha\d+)=[\w./\[\],-]*)+"
-_SECRET_VARIABLE = r"(?i)TOKEN|SECRET|PASSW|PASSPHRASE|CREDENTIAL|AUTH|_KEY"
+_SECRET_VARIABLE = r"(?i)(?:TOKEN|SECRET|PASSW\w*|PASSPHRASE|CREDENTIALS?|AUTH|_KEY)(?:_?\d+)?$"
+"""Only the last word says what a variable holds: AUTH_HOST and TOKEN_URL have no secrets."""
 _NAME = r"[a-z._-]*(?:\d[a-z._-]*){0,4}"
 """A normalized name. Random tokens have capitals or more digits."""
+_DATE = r"\b\d{4}-\d\d-\d\d\b"
 _LONG_WORD = r"[a-zA-Z0-9]{20}"
 """Only a project has such a name. Anywhere else, it is rather a token."""
 _ADVISORY = r"(?:CVE|GHSA|MAL|PYSEC)(?:-[a-z0-9]+){2,3}"
@@ -85,7 +89,7 @@ _FILE_SUFFIXES = (*ARCHIVE_SUFFIXES, ".metadata", ".git", ".txt", ".toml", ".jso
 
 _SHORTEST_VALUE = 6
 """A variable with a shorter value is rather a switch, and hiding each "1" would ruin a text."""
-_SHORTEST_TOKEN = 12
+SHORTEST_TOKEN = 12
 _SHORTEST_TOKEN_IN_HOST = 16
 _SHORTEST_TOKEN_AS_USER = 20
 """The tokens of the large hosts have at least this length."""
@@ -93,6 +97,8 @@ _LONGEST_FOR_OTHERS = 1000
 
 _variables_in_urls: set[str] = set()
 """The names of the variables that this process has expanded in a line with a URL."""
+_public_urls: deque[str] = deque(maxlen=1000)
+"""The latest URLs that were given to `show_in_full`."""
 
 
 # Variables
@@ -108,23 +114,32 @@ def expand_variables(text: str, environ: Mapping[str, str]) -> str:
 
 def secret_variables(environ: Mapping[str, str]) -> dict[str, str]:
     """Return the variables that are named like secrets, or that a URL has referred to."""
-    # The names count because a shell expands `https://host/$TOKEN/` before dpip sees it.
-    is_secret = re.compile(_SECRET_VARIABLE).search
-    names = [name for name in environ if name in _variables_in_urls or is_secret(name)]
-    return {name: environ[name] for name in names if len(environ[name]) >= _SHORTEST_VALUE}
+    found = {}
+    for name, value in environ.items():
+        # The names count because a shell expands `https://host/$TOKEN/` before dpip sees it. But
+        # to hide a plain word everywhere, as in POSTGRES_PASSWORD=postgres, would give it away.
+        is_plain_word = value.isalpha() and value.islower()
+        is_secret = re.search(_SECRET_VARIABLE, name) and not is_plain_word
+        if len(value) >= _SHORTEST_VALUE and (is_secret or name in _variables_in_urls):
+            found[name] = value
+    return found
 
 
 def with_variables(url: str, variables: Mapping[str, str]) -> str:
     """Return a URL without credentials with `${NAME}` in place of the value of each variable."""
-    # The longest first, because one may be a part of another.
-    for name, value in sorted(variables.items(), key=lambda item: -len(item[1])):
-        if value := bare_url(value):
-            url = url.replace(value, f"${{{name}}}")
-            # An index may repeat its host in lower case.
-            scheme, mark, rest = url.rpartition("://")
-            host, slash, path = rest.partition("/")
-            url = scheme + mark + host.replace(value.lower(), f"${{{name}}}") + slash + path
-    return url
+    names = {bare_url(value): name for name, value in variables.items() if bare_url(value)}
+    if not names:
+        return url
+    scheme, mark, rest = url.partition("://") if "://" in url else ("", "", url)
+    host, slash, path = rest.partition("/")
+    # An index may repeat its host in lower case.
+    for value in names:
+        if value not in host:
+            host = host.replace(value.lower(), value)
+    url = scheme + mark + host + slash + path
+    # One pass, with the longest first: a value may be a part of another, or of a variable's name.
+    values = "|".join(map(re.escape, sorted(names, key=len, reverse=True)))
+    return re.sub(values, lambda match: f"${{{names[match[0]]}}}", url)
 
 
 # Text for people
@@ -133,6 +148,17 @@ def with_variables(url: str, variables: Mapping[str, str]) -> str:
 def hide_secrets(text: str) -> str:
     """Return any text, also JSON, for the user: its URLs have no secrets. It may be used twice."""
     return _hide(text, is_for_log=False)
+
+
+def show_in_full(text: str) -> str:
+    """Return a text whose URLs are public. From now on, `hide_secrets` leaves those as they are.
+
+    This does not apply to a URL with credentials.
+    """
+    for match in re.finditer(_URL, text):
+        if "@" not in match["rest"].partition("/")[0] and match[0] not in _public_urls:
+            _public_urls.append(match[0])
+    return text
 
 
 def hide_secrets_in_log(text: str) -> str:
@@ -181,11 +207,15 @@ def _hide(text: str, *, is_for_log: bool) -> str:
 
     def shown(match: re.Match[str]) -> str:
         scheme = match["scheme"]
+        if scheme is None:
+            return f"?{HIDDEN}"  # the query of a relative URL
+        if not is_for_log and match[0] in _public_urls:
+            return match[0]
         if scheme.endswith(_LOCAL_SCHEMES) and match["rest"].startswith("/"):
             return match[0]
         if (parts := _split(scheme, match["rest"])) is None:
             return scheme + HIDDEN
-        credentials, host, path, fragment = parts
+        credentials, host, path, ending = parts
         if not scheme.endswith(_LOCAL_SCHEMES):
             name = host.partition(":")[0]
             if (shown_name := _shown_host(name, variables)) != name:
@@ -195,9 +225,9 @@ def _hide(text: str, *, is_for_log: bool) -> str:
             path, at, revision = path.partition("@") if is_repository else (path, "", "")
             path = _shown_path(path, variables, is_for_log=is_for_log)
             path += at + with_variables(revision, variables)
-        return f"{scheme}{credentials}{host}{path}{fragment}"
+        return f"{scheme}{credentials}{host}{path}{ending}"
 
-    text = re.sub(_RELATIVE_QUERY, "", re.sub(_URL, shown, text))
+    text = re.sub(f"{_URL}|{_RELATIVE_QUERY}", shown, text)
     # The reason of an error repeats the host, as in "cannot connect to HOST".
     for name, shown_name in hosts.items():
         text = text.replace(name, shown_name).replace(name.lower(), shown_name)
@@ -205,7 +235,7 @@ def _hide(text: str, *, is_for_log: bool) -> str:
 
 
 def _split(scheme: str, rest: str) -> tuple[str, str, str, str] | None:
-    """Return the credentials, host, path and fragment that may be shown, each with its delimiter.
+    """Return the credentials, host, path and ending that may be shown, each with its delimiter.
 
     Returns None if it is not certain where the credentials end.
     """
@@ -219,12 +249,13 @@ def _split(scheme: str, rest: str) -> tuple[str, str, str, str] | None:
     if is_cut_off or "?" in credentials or not re.fullmatch(_HOST, host):
         return None
     path, _, fragment = path.partition("#")
-    return (
-        credentials + at if re.fullmatch(_HARMLESS_CREDENTIALS, credentials) else "",
-        host,
-        slash + path.partition("?")[0],
-        f"#{fragment}" if re.fullmatch(_HARMLESS_FRAGMENT, fragment) else "",
-    )
+    path, _, query = path.partition("?")
+    # Without a mark, the rest would look like a link that works.
+    ending = f"?{HIDDEN}" if query else ""
+    if re.fullmatch(_HARMLESS_FRAGMENT, fragment):
+        ending += f"#{fragment}"
+    is_harmless = re.fullmatch(_HARMLESS_CREDENTIALS, credentials)
+    return credentials + at if is_harmless else "", host, slash + path, ending
 
 
 def _shown_host(name: str, variables: Mapping[str, str]) -> str:
@@ -274,12 +305,13 @@ def _is_harmless(segment: str, before: str, *, is_last: bool) -> bool:
 
 def _is_readable(segment: str, before: str) -> bool:
     """Return whether a part of a path is too short for a token, or is words, or names content."""
-    if len(segment) < _SHORTEST_TOKEN or before in {"ipfs", "ipns"}:
+    if len(segment) < SHORTEST_TOKEN or before in {"ipfs", "ipns"}:
         return True
     if re.fullmatch(_ADVISORY, segment):
         return True
     # Names of people and repositories may begin each word with a capital.
-    words = re.sub(r"(?<![a-zA-Z0-9])[A-Z]", "x", VARIABLE.sub("", segment))
+    words = re.sub(_DATE, "", VARIABLE.sub("", segment))
+    words = re.sub(r"(?<![a-zA-Z0-9])[A-Z]|(?<=[a-z]{2})[A-Z](?=[a-z]{2})", "x", words)
     return bool(re.fullmatch(_NAME, words)) and not re.search(_LONG_WORD, words)
 
 
@@ -299,7 +331,8 @@ def bare_url(location: str) -> str:
 
 def without_password(written: str) -> str:
     """Return a location of the user without literal credentials. User names and variables stay."""
-    found = re.match(r"(?P<scheme>[\w+.-]+://)(?P<user>[^/:@]*)(?::(?P<password>[^/]*))?@", written)
+    # As for pip, the credentials end at the last @: a user name may be an e-mail address.
+    found = re.match(r"(?P<scheme>[\w+.-]+://)(?P<user>[^/:]*)(?::(?P<password>[^/]*))?@", written)
     if found is None:
         return written
     scheme, user, password = found["scheme"], found["user"], found["password"] or ""
@@ -326,4 +359,4 @@ def may_hold_token(url: str, index_url: str) -> bool:
     if not unusual.isdisjoint(re.split("[/?&=]", text)):
         return True
     # A long one also counts inside another part, as in /dl-TOKEN/. A short one is there by chance.
-    return any(len(part) >= _SHORTEST_TOKEN and part in text for part in unusual)
+    return any(len(part) >= SHORTEST_TOKEN and part in text for part in unusual)

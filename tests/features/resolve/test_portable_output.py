@@ -82,6 +82,16 @@ def test_the_variable_in_an_index_stays(
     assert "simple" not in printed
 
 
+def test_a_short_variable_stays_out_of_the_urls_of_other_hosts(
+    checkout: Checkout, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("FLAVOUR", "house")
+    unused = checkout.own.origin.replace("127.0.0.1", "localhost")
+    lines = [f"-i {unused}/${{FLAVOUR}}/", f"--extra-index-url {checkout.own.url}", "inhouse"]
+    checkout.write({"in.txt": "\n".join(lines)})
+    assert "FLAVOUR" not in checkout.run("resolve -r in.txt --format pylock")
+
+
 def test_an_error_does_not_show_a_variable(
     checkout: Checkout, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -95,6 +105,7 @@ def test_an_error_does_not_show_a_variable(
     [
         ("git+ssh://git@host/a@v1", "git+ssh://git@host/a@v1"),
         ("https://me:p@ss@host/a@b", "https://me@host/a@b"),
+        ("https://me@a.example:pass@host/a", "https://me@a.example@host/a"),
         (f"https://{'t' * 40}@host/a", "https://host/a"),
         (f"https://{'t' * 40}:x-oauth-basic@host/a", "https://host/a"),
         ("https://${TOKEN}@host/a", "https://${TOKEN}@host/a"),

@@ -14,6 +14,7 @@ import msgspec
 
 from dpip import settings
 from dpip.base.errors import UsageError
+from dpip.base.url_secrets import show_in_full
 from dpip.cli.arguments import add_json
 from dpip.cli.output import Table, print_result
 from dpip.cli.streams import print_summary
@@ -154,7 +155,7 @@ def _list(loaded: Settings, *, as_json: bool) -> None:
         (
             rule.name,
             _whom(rule) + _client(rule),
-            rule.issuer,
+            show_in_full(rule.issuer),
             _claims(rule),
             ", ".join(rule.projects) or "read-only",
         )

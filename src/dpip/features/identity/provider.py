@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
+from dpip.base.url_secrets import show_in_full
 from dpip.features.identity.json_client import JsonClient
 from dpip.features.identity.protocol import SignInUnavailable, is_secure_url
 
@@ -28,7 +29,7 @@ def discover(issuer: str) -> ProviderMetadata:
     metadata = JsonClient(issuer).get(url).decode(ProviderMetadata, refused=SignInUnavailable)
     if metadata.issuer != issuer:
         raise SignInUnavailable(
-            f"{issuer} calls itself {metadata.issuer[:200]!r}",
+            show_in_full(f"{issuer} calls itself {metadata.issuer[:200]!r}"),
             hint="a trust rule must spell the issuer exactly like that",
         )
     endpoints = (

@@ -18,7 +18,14 @@ from dpip.base.errors import UsageError
 from dpip.base.http.errors import BadAnswer
 from dpip.base.http.urls import is_on_web, path_of
 from dpip.base.requirement_lines import format_line
-from dpip.base.url_secrets import VARIABLE, with_variables, without_password
+from dpip.base.url_secrets import (
+    SHORTEST_TOKEN,
+    VARIABLE,
+    bare_url,
+    expand_variables,
+    with_variables,
+    without_password,
+)
 from dpip.resolver.locations import relative_path, same_place, split_revision
 
 if TYPE_CHECKING:
@@ -41,10 +48,8 @@ def portable(
         lock_folder: The folder of a pylock.toml, whose paths start there and are never URLs. With
             None, paths start at the working directory.
     """
-    indexes = [*inputs.written.values(), *(pin.written for pin in solution.pins if not pin.url)]
-    # Credentials are not part of the URLs of files, and a user name may be any short word.
-    names = {name for url in indexes for name in VARIABLE.findall(re.sub("//[^/]*@", "//", url))}
-    values = {name: environ.get(name, "") for name in sorted(names)}
+    written = {*inputs.written.values(), *(pin.written for pin in solution.pins if not pin.url)}
+    indexes = sorted(each for each in written if "${" in each)
     relative = [
         each for each in inputs.find_links if not _is_absolute(inputs.written.get(each, "."))
     ]
@@ -56,6 +61,7 @@ def portable(
         if lock_folder is not None and not (is_local or is_on_web(file.url)):
             # In a pylock.toml, a link such as `x:/../etc/…` would become a path.
             raise BadAnswer(f"the index's link to {file.filename} is no HTTP address")
+        values = _variables_for(file, indexes, environ)
         url = (
             _unwritten(file.url, roots, lock_folder)
             if is_local
@@ -75,6 +81,27 @@ def portable(
     )
     pins = tuple(map(changed, solution.pins))
     return replace(solution, pins=pins, warnings=(*solution.warnings, *warnings))
+
+
+def _variables_for(
+    file: CandidateFile, indexes: Sequence[str], environ: Mapping[str, str]
+) -> dict[str, str]:
+    """Return the variables of `indexes`, as they are written, that a file's URLs may repeat."""
+    found = {}
+    for written in indexes:
+        host = _host(expand_variables(written, environ))
+        may_be_source = file.is_from_find_links or host in {_host(file.url), _host(file.index)}
+        # Credentials are not part of the URLs of files, and a user name may be any short word.
+        for name in VARIABLE.findall(re.sub("//[^/]*@", "//", written)):
+            value = environ.get(name, "")
+            # A short value such as "42" is in the URLs of other hosts by chance.
+            if may_be_source or len(value) >= SHORTEST_TOKEN:
+                found[name] = value
+    return found
+
+
+def _host(url: str) -> str:
+    return bare_url(url).partition("://")[2].partition("/")[0].partition(":")[0].lower()
 
 
 def _is_absolute(written: str) -> bool:

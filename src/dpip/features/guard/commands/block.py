@@ -21,6 +21,7 @@ from dpip.base.invitation import Invitation
 from dpip.base.popular_names import PROJECTS
 from dpip.base.quantities import parse_duration
 from dpip.base.times import moment
+from dpip.base.url_secrets import show_in_full
 from dpip.cli.arguments import PACKAGE_HELP, add_json
 from dpip.cli.output import print_result
 from dpip.client.node import changes
@@ -77,6 +78,7 @@ def run(args: argparse.Namespace) -> int:
         url = Invitation.parse(loaded.team).url
         note = f"This applies on this machine only. For the whole team, run it on {url}."
         lines.insert(1, note)
+    show_in_full(args.why)
     print_result(msgspec.to_builtins(rule_entries), *lines, as_json=args.json, is_prose=True)
     return 0
 

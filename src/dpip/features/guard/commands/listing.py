@@ -8,6 +8,7 @@ import msgspec
 
 from dpip import settings
 from dpip.base.times import moment
+from dpip.base.url_secrets import show_in_full
 from dpip.cli.arguments import add_json
 from dpip.cli.output import print_result
 from dpip.features.guard.policy.policy import GuardPolicy, describe
@@ -42,5 +43,7 @@ def run(args: argparse.Namespace) -> int:
         lines = summary.lines()
     lines += map(describe_quarantine, policy.quarantines.in_force)
     answer = [*msgspec.to_builtins(entries), *map(quarantine_as_json, policy.quarantines.in_force)]
+    for entry in entries:
+        show_in_full(entry.why)
     print_result(answer, *lines, as_json=args.json, is_prose=True)
     return 0

@@ -14,6 +14,7 @@ from dpip import settings
 from dpip.base.errors import UsageError
 from dpip.base.file_arguments import refuse_file
 from dpip.base.times import moment
+from dpip.base.url_secrets import show_in_full
 from dpip.cache.upstream_index import is_upstream
 from dpip.cli.arguments import PACKAGE_HELP, add_json
 from dpip.cli.output import Progress, print_result
@@ -80,6 +81,7 @@ def _explain(args: argparse.Namespace, loaded: Settings) -> Result:
     for (decision, reason, hint), files in groups.items():
         lines += [f"{decision}: {reason}", *files]
         if decision == "blocked":
+            show_in_full(reason)
             lines.append(f"  hint: find installed copies with `dpip rules who-has {subject}`")
         elif hint:
             lines.append(f"  hint: {hint}")

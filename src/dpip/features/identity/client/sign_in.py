@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from dpip.base.errors import DpipError, UsageError
 from dpip.base.invitation import Invitation, is_server_url
 from dpip.base.system.session import has_browser, is_ci_job
+from dpip.base.url_secrets import show_in_full
 from dpip.cli.text import printable
 from dpip.features.identity import protocol
 from dpip.features.identity.client.flows import ProviderClient
@@ -188,6 +189,8 @@ def _require_https(url: str) -> None:
 def _choose(url: str, providers: list[ProviderChoice], wanted: str | None) -> ProviderChoice:
     if not providers:
         raise SignInFailed(f"only CI jobs can sign in at {url}", hint=_ASK_FOR_INVITATION)
+    # The path of an issuer names the company, which the person has to check.
+    show_in_full(" ".join(each.issuer for each in providers))
     chosen = [each for each in providers if wanted in {None, each.issuer, each.client_id}]
     if len(chosen) != 1:
         listed = ", ".join(f"{each.issuer} (client {each.client_id})" for each in providers)
