@@ -11,6 +11,7 @@ import sys
 import tempfile
 import threading
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -110,6 +111,15 @@ def test_hard_links_show_the_new_content(tmp_path: Path) -> None:
     output.write(tmp_path / "one", BODY)
     assert (tmp_path / "two").read_bytes() == BODY
     assert names(tmp_path) == ["one", "two"]
+
+
+def test_a_failure_leaves_a_file_with_a_hard_link_as_it_was(tmp_path: Path) -> None:
+    (tmp_path / "one").write_text("old content")
+    (tmp_path / "two").hardlink_to(tmp_path / "one")
+    with suppress(KeyError), output.OutputFile(tmp_path / "one") as file:
+        file.write(b"new")
+        raise KeyError
+    assert (tmp_path / "one").read_text() == "old content"
 
 
 def test_a_fifo_is_written_to_and_a_socket_is_refused(tmp_path: Path) -> None:

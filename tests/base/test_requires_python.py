@@ -42,7 +42,15 @@ def test_a_range_inside_one_minor_version_is_found() -> None:
 
 @pytest.mark.parametrize(
     ("text", "meaning"),
-    [("^3.9", ">=3.9"), ("~3.9", "==3.9.*"), ("3.9", "==3.9.*"), ("3.9.*", "==3.9.*"), ("*", "")],
+    [
+        ("^3.9", ">=3.9"),
+        ("~3.9", "==3.9.*"),
+        ("3.9", "==3.9.*"),
+        ("3.9.*", "==3.9.*"),
+        ("*", ""),
+        ("~3.11.4", "~=3.11.4"),
+        ("3.11.4", "==3.11.4"),
+    ],
 )
 def test_poetry_has_spellings_of_its_own(text: str, meaning: str) -> None:
     assert RequiresPython.of_poetry(text).for_lock_file == meaning

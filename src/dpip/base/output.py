@@ -124,20 +124,16 @@ class OutputFile:
         elif not self._is_regular:
             self._file = _existing(self._place)
         elif not self._replace(before):
-            self._open_in_place()
+            self._open_copy()
         return self._file
 
-    def _open_in_place(self) -> None:
-        """Open an old file that cannot be replaced, or one that will be copied into it."""
-        if self._verify is None:
-            self._file = _existing(self._place)
-            self._adjust_mode()
-        else:
-            import tempfile
+    def _open_copy(self) -> None:
+        """Open a temporary file that will be copied into an old one, which cannot be replaced."""
+        import tempfile
 
-            descriptor, self._temporary = tempfile.mkstemp(prefix="dpip-")
-            self._file = os.fdopen(descriptor, "wb")
-            self._can_rename = False
+        descriptor, self._temporary = tempfile.mkstemp(prefix="dpip-")
+        self._file = os.fdopen(descriptor, "wb")
+        self._can_rename = False
 
     def __exit__(
         self,

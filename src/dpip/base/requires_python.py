@@ -56,8 +56,10 @@ class RequiresPython:
         # The upper bound of `^3.9` is Python 4, and does not matter.
         text = text.strip().replace("^", ">=")
         bare = text.removeprefix("~").removesuffix(".*")
-        if bare.count(".") == 1 and bare.replace(".", "").isdecimal():
+        if re.fullmatch(r"\d+(?:\.\d+)?", bare):
             text = f"=={bare}.*"
+        elif re.fullmatch(r"\d+\.\d+\.\d+", bare):
+            text = f"~={bare}" if text.startswith("~") else f"=={bare}"
         return RequiresPython.parse("" if text == "*" else text)
 
     def admits(self, python: str) -> bool:

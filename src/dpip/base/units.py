@@ -7,7 +7,7 @@ from collections.abc import Sequence
 def format_size(count: float) -> str:
     """Return a number of bytes as in "3.1 GB"."""
     for unit in ("B", "kB", "MB", "GB"):
-        if count < 999.5:
+        if round(count, 1) < 999.5:
             return f"{round(count, 1):.3g} {unit}"
         count /= 1000
     return f"{count:,.1f} TB"

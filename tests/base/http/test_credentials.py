@@ -32,6 +32,12 @@ def test_where_the_password_of_an_index_goes(url: str, is_sent: bool) -> None:
     assert FixedCredentials("https://index.example/simple/", header).find(url) == expected
 
 
+def test_two_indexes_on_one_host_each_keep_their_password() -> None:
+    credentials = Credentials([f"https://{name}:pw@a.example/{name}/simple/" for name in "ab"])
+    for name in "ab":
+        assert credentials.find(f"https://a.example/{name}/files/x.whl") == basic(name, "pw")
+
+
 @pytest.mark.parametrize(
     ("host", "expected"),
     [("localhost", True), ("127.0.0.2", True), ("192.0.2.1", False), ("localhost.example", False)],

@@ -61,6 +61,12 @@ def test_urls_are_sent_as_they_are(target: str, is_proxy: bool) -> None:
     assert connections[0][0].split()[1].decode() == (base + target if is_proxy else target)
 
 
+def test_what_http_cannot_carry_is_quoted() -> None:
+    with server(OK) as (port, connections), client() as transport:
+        get(transport, f"http://127.0.0.1:{port}/rä der", {}, 10)
+    assert connections[0][0].split()[1] == b"/r%C3%A4%20der"
+
+
 def test_urllib3_logs_no_secret(caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.DEBUG, "urllib3")
     malformed = OK.replace(b"\r\n\r\n", b"\r\nno header\r\n\r\n")

@@ -93,6 +93,8 @@ def test_gzip_is_decompressed_with_a_limit(site: Site, transport: Transport) -> 
     site.on("/cut", 200, packed[:-20], Content_Encoding="gzip")
     with pytest.raises(BadAnswer, match="truncated"):
         get(transport, site.url + "/cut", {}, 10**7)
+    site.on("/two", 200, gzip.compress(b"a") + gzip.compress(b"b"), Content_Encoding="gzip")
+    assert get(transport, site.url + "/two", {}, 10) == b"ab"
     site.on("/odd", 200, b"?", Content_Encoding="brotli-or-so")
     with pytest.raises(BadAnswer, match="Content-Encoding"):
         get(transport, site.url + "/odd", {}, 10**7)
@@ -153,7 +155,9 @@ def test_a_netrc_is_read_and_a_broken_one_is_not_fatal(
 ) -> None:
     path = tmp_path / "netrc"
     path.write_text("machine h.example login me password pw\n")
-    monkeypatch.setenv("NETRC", str(path))
+    for name in ("HOME", "USERPROFILE"):
+        monkeypatch.setenv(name, str(tmp_path))
+    monkeypatch.setenv("NETRC", "~/netrc")
     found = Credentials()
     assert found.find("https://h.example/x") == basic("me", "pw")
     path.write_text("machine\n")

@@ -41,6 +41,8 @@ class Origin:
                 if wanted:
                     span = f"bytes {start}-{len(BODY) - 1}/{len(BODY)}"
                     self.send_header("Content-Range", span)
+                if self.path.endswith(".tar.gz"):
+                    self.send_header("Content-Encoding", "gzip")
                 self.send_header("Content-Length", str(len(BODY) - start))
                 self.end_headers()
                 for at in range(start, len(BODY), 1 << 18):
@@ -108,6 +110,11 @@ def test_partial_file_of_another_url_is_discarded(origin: Origin, tmp_path: Path
     (tmp_path / "f.part").write_bytes(b"x" * 1000)
     get(origin, tmp_path / "f")
     assert origin.asked == ["bytes=1000-", None]
+    assert (tmp_path / "f").read_bytes() == BODY
+
+
+def test_a_content_encoding_does_not_change_an_archive(origin: Origin, tmp_path: Path) -> None:
+    get(origin, tmp_path / "f", path="/f.tar.gz")
     assert (tmp_path / "f").read_bytes() == BODY
 
 

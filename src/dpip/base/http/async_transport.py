@@ -24,7 +24,7 @@ import socket
 from contextvars import ContextVar
 from functools import lru_cache
 from typing import TYPE_CHECKING, Any
-from urllib.parse import quote, urlsplit
+from urllib.parse import urlsplit
 from weakref import WeakValueDictionary
 
 import aiohttp
@@ -42,6 +42,7 @@ from dpip.base.http.urls import (
     Origin,
     origin_of,
     redirected,
+    request_target,
     without_credentials,
 )
 
@@ -74,7 +75,6 @@ _asked_servers: ContextVar[AskedServers | None] = ContextVar("asked", default=No
 """See `noting_asked_servers`."""
 MAX_HEADER = 2**16
 """Bytes in a header of a response, as in pip."""
-_SAFE = "!$%&'()*+,/:;=?@[]~"
 """Characters that stay as they are in a URL. With "%" among them, nothing is quoted twice."""
 
 
@@ -330,10 +330,9 @@ async def accepts_connections(url: str, settings: ConnectionSettings, seconds: f
 
 
 def _as_written(url: str) -> URL:
-    """Return a URL without credentials. It is not quoted anew, which would break a signature."""
+    """Return a URL without credentials, which aiohttp does not quote anew."""
     parts = urlsplit(without_credentials(url))
-    target = quote(parts._replace(scheme="", netloc="", fragment="").geturl(), _SAFE)
-    return URL(f"{URL(f'{parts.scheme}://{parts.netloc}')}{target}", encoded=True)
+    return URL(f"{URL(f'{parts.scheme}://{parts.netloc}')}{request_target(url)}", encoded=True)
 
 
 def _open_socket(address_info: AddrInfoType) -> socket.socket:

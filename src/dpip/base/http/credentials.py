@@ -16,6 +16,7 @@ import time
 from base64 import b64encode
 from functools import cached_property
 from importlib import import_module
+from itertools import takewhile
 from pathlib import Path
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
@@ -38,8 +39,9 @@ HOW_TO_AUTHENTICATE = (
 class Credentials:
     """Finds the Authorization value for a URL. Thread-safe.
 
-    Credentials in a URL are reused for the same host and port. Those from an https URL are never
-    sent over http.
+    Credentials in a URL are reused for the same host and port. If several indexes share those, a
+    URL gets the credentials of the one with the most similar path, as with pip. Those from an https
+    URL are never sent over http.
     """
 
     def __init__(
@@ -52,9 +54,10 @@ class Credentials:
         self._use_keyring = use_keyring
         self._asked: set[str] = set()
         self._asking = threading.Lock()
-        self._indexes: list[str] = []
+        self._indexes: dict[str, UserAndPassword | None] = {}
         for url in index_urls:
-            self._indexes.append(split_credentials(url)[0])
+            bare, own = split_credentials(url)
+            self._indexes[bare] = self._indexes.get(bare) or own
             self.find(url)
 
     def find(self, url: str) -> str | None:
@@ -63,6 +66,7 @@ class Credentials:
         scheme, host = urlsplit(bare)[:2]
         if own is not None:
             self._by_host.setdefault((scheme, host.lower()), own)
+        own = own or self._of_index(bare)
         if own is None or not own[1]:
             own = self._of_host(bare) or own
         return basic(*own) if own else None
@@ -78,6 +82,8 @@ class Credentials:
                 entry = _from_keyring((self._index_of(bare), host), user or None)
                 if entry:
                     self._by_host[scheme, host.lower()] = entry
+                    if (index := self._index_of(bare)) in self._indexes:
+                        self._indexes[index] = entry  # What its URL has was refused.
         return self.find(bare)
 
     def _of_host(self, url: str) -> UserAndPassword | None:
@@ -90,21 +96,30 @@ class Credentials:
         named = self._netrc.authenticators(urlsplit(url).hostname or "") if self._netrc else None
         return (named[0], named[2]) if named and named[2] else known
 
+    def _of_index(self, url: str) -> UserAndPassword | None:
+        own = self._indexes.get(self._index_of(url))
+        return own if own and own[1] else None
+
     def _index_of(self, url: str) -> str:
-        """Return the index URL that is the longest prefix of a URL, else one on the same host."""
+        """Return the index on the host of a URL that shares most of its path; else the URL."""
         near = [each for each in self._indexes if urlsplit(each)[:2] == urlsplit(url)[:2]]
-        within = [each for each in near if url.startswith(each)]
-        return max(within, key=len) if within else next(iter(near), url)
+
+        def shared(index: str) -> int:
+            pairs = zip(index.split("/"), url.split("/"), strict=False)
+            return len(list(takewhile(lambda pair: pair[0] == pair[1], pairs)))
+
+        return max(near, key=shared, default=url)
 
     @cached_property
     def _netrc(self) -> netrc.netrc | None:
         named = os.environ.get("NETRC")
-        paths = [Path(named)] if named else [Path.home() / name for name in (".netrc", "_netrc")]
-        path = next(filter(Path.is_file, paths), None)
+        # Unlike pathlib, these raise no error if the home is unknown or cannot be entered.
+        paths = map(os.path.expanduser, [named] if named else ["~/.netrc", "~/_netrc"])
+        path = next(filter(os.path.isfile, paths), None)
         if path is None:
             return None
         try:
-            return netrc.netrc(str(path))
+            return netrc.netrc(path)
         except (netrc.NetrcParseError, OSError, UnicodeDecodeError):
             return None
 

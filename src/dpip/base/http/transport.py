@@ -41,6 +41,7 @@ from dpip.base.http.urls import (
     Origin,
     origin_of,
     redirected,
+    request_target,
     without_credentials,
 )
 from dpip.base.timeouts import Timeouts
@@ -183,8 +184,7 @@ class Transport:
         parts = urlsplit(url)
         if parts.scheme not in {"http", "https"} or not parts.hostname:
             raise Unreachable(f"{url!r} is not an HTTP address", permanent=True)
-        target = (parts.path or "/") + (f"?{parts.query}" if parts.query else "")
-        target = target.replace(" ", "%20")
+        target = request_target(url)
         headers = {**_HEADERS, **self._agent, **request.headers}
         if authorization:
             headers["Authorization"] = authorization
@@ -313,6 +313,10 @@ class Response:
         """Yield the decompressed body as it arrives."""
         return self._decompressed(self._read)
 
+    def raw_chunks(self) -> Iterator[bytes]:
+        """Yield the body as it was sent."""
+        return iter(self._read, b"")
+
     def read(self, limit: int | None = None) -> bytes:
         """Return the whole decoded body; raises BadAnswer beyond `limit` bytes."""
         return self._joined(self.chunks(), limit)
@@ -320,7 +324,7 @@ class Response:
     def receive(self, limit: int) -> bytes:
         """Return the body as it was sent, for `decode`, and free the connection."""
         with self:
-            return self._joined(iter(self._read, b""), limit)
+            return self._joined(self.raw_chunks(), limit)
 
     def decode(self, received: bytes, limit: int) -> bytes:
         """Decompress the result of `receive`; raises BadAnswer beyond `limit` bytes."""
@@ -355,9 +359,11 @@ def _inflated(url: str, read: Callable[[], bytes]) -> Iterator[bytes]:
     inflate = zlib.decompressobj(wbits=47)
     try:
         while raw := read():
-            while raw and not inflate.eof:
+            while raw:
+                if inflate.eof:  # gzip may have several members
+                    inflate = zlib.decompressobj(wbits=47)
                 yield inflate.decompress(raw, CHUNK)
-                raw = inflate.unconsumed_tail
+                raw = inflate.unused_data if inflate.eof else inflate.unconsumed_tail
         yield inflate.flush()
     except zlib.error as error:
         raise BadAnswer(f"{url}: broken compression: {error}") from None

@@ -132,6 +132,16 @@ def is_server_url(text: str) -> bool:
     return is_http_url(text) and is_host(origin_of(text).host)
 
 
+def request_target(url: str) -> str:
+    """Return the path and query for a request. Only what HTTP cannot carry is quoted.
+
+    Quoting all of it anew would break a signature.
+    """
+    parts = urlsplit(url)
+    target = (parts.path or "/") + (f"?{parts.query}" if parts.query else "")
+    return quote(target, "!$%&'()*+,/:;=?@[]~|", errors="replace")
+
+
 def location_of(url: str) -> str:
     """Return a URL without its scheme, its query and its fragment."""
     return url.partition("://")[2].partition("#")[0].partition("?")[0]

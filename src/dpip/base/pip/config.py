@@ -163,9 +163,14 @@ def in_file(path: Path, *, before_setup: bool = False) -> dict[str, dict[str, st
         text = path.read_text()
     except OSError:
         return {}  # as for pip
+    return in_text(restore(text) if before_setup else text)
+
+
+def in_text(text: str) -> dict[str, dict[str, str]]:
+    """Like `in_file`, for the content of a file."""
     parser = configparser.RawConfigParser()
     try:
-        parser.read_string(restore(text) if before_setup else text)
+        parser.read_string(text)
     except configparser.Error as error:
         raise ValueError(str(error).splitlines()[0]) from None
     return {

@@ -43,7 +43,7 @@ from dpip.base.config_lines import add, add_line, add_more, prepend, restore
 from dpip.base.errors import OutputNotWritable, UsageError
 from dpip.base.http.public_hosts import PublicHosts
 from dpip.base.http.urls import index_root, location_of, without_credentials
-from dpip.base.pip.config import in_file, pip_files, pip_settings
+from dpip.base.pip.config import in_file, in_text, pip_files, pip_settings
 from dpip.base.pip.indexes import public_index
 from dpip.base.pip.program import pip_of
 from dpip.base.system import users
@@ -178,7 +178,7 @@ def _pip_change(scope: str, environ: Mapping[str, str], url: str) -> ConfigChang
     # pip has several files for a scope, of which the last takes precedence.
     path = files[scope][-1]
     try:
-        user_values = in_file(path, before_setup=True).get("global", {})
+        before = in_file(path, before_setup=True)
     except ValueError as error:
         return ConfigChange("pip", reason=f"{path} is invalid: {error}")
     # `changes` has checked the variables, but pip may also have a proxy in its configuration.
@@ -187,13 +187,34 @@ def _pip_change(scope: str, environ: Mapping[str, str], url: str) -> ConfigChang
     values = {"index-url": f"{url}/simple/"}
     if url.startswith("http:"):
         # Over HTTP, pip refuses another machine and caches nothing, unless it trusts the host.
-        hosts = [*user_values.get("trusted-host", "").split(), urlsplit(url).hostname or ""]
+        hosts = before.get("global", {}).get("trusted-host", "").split()
+        hosts.append(urlsplit(url).hostname or "")
         values["trusted-host"] = " ".join(dict.fromkeys(hosts))
     text = add(read(path), "global", values)
     # `pip lock` reads the section [lock], and writes the links of its index into the lock file. At
     # this URL, the node serves the real index's links, so the lock file works on other machines.
-    text = add_more(text, "lock", {"index-url": url + INDEX_FOR_LOCKS})
+    for_locks = {"index-url": url + INDEX_FOR_LOCKS}
+    text = add_more(text, "lock", for_locks)
+    # The lines are added without understanding the file. An indented key below them, for example,
+    # would become a part of dpip's last value.
+    expected = before | {
+        "global": before.get("global", {}) | values,
+        "lock": before.get("lock", {}) | for_locks,
+    }
+    if not _means(text, expected):
+        reason = (
+            f"dpip cannot edit {path} safely; remove the spaces before its keys, and the comments"
+            " after its section names and within its values"
+        )
+        return ConfigChange("pip", reason=reason)
     return ConfigChange(tool="pip", path=path, text=prepend(text, _NOTE_FOR_PIP.splitlines()))
+
+
+def _means(text: str, settings: Mapping[str, Mapping[str, str]]) -> bool:
+    try:
+        return in_text(text) == settings
+    except ValueError:
+        return False
 
 
 def project_environment(folder: Path, environ: Mapping[str, str]) -> Path | None:

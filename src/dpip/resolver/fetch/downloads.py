@@ -243,7 +243,8 @@ def _resume(transport: Transport, url: str, part: Path, progress: Callable[[int]
         resumed = have > 0 and _resumes(response, have)
         progress(have if resumed else 0)
         with part.open("ab" if resumed else "wb") as out:
-            for chunk in response.chunks():
+            # Some servers declare a .tar.gz as gzip-encoded. Like pip, keep it as it is.
+            for chunk in response.raw_chunks():
                 out.write(chunk)
                 progress(len(chunk))
 
