@@ -13,7 +13,7 @@ from dpip.base.http.public_hosts import PublicHosts
 from dpip.base.http.urls import is_http_url
 from dpip.base.invitation import Invitation
 from dpip.base.quantities import OFF, parse_duration, parse_size
-from dpip.base.system.places import default_home
+from dpip.base.system.places import default_home, expand_home
 from dpip.base.timeouts import Timeouts
 from dpip.home import Home, check_owner, on_this_machine
 
@@ -486,7 +486,7 @@ def find_home(flag: str | Path | None = None, environ: Mapping[str, str] = os.en
 
 def named_home(flag: str | Path | None = None, environ: Mapping[str, str] = os.environ) -> Path:
     """Return the path of the home directory, without looking at what is there."""
-    return Path(flag or environ.get(ENVIRONMENT_PREFIX + "HOME") or default_home()).expanduser()
+    return expand_home(flag or environ.get(ENVIRONMENT_PREFIX + "HOME") or default_home())
 
 
 def names() -> tuple[str, ...]:

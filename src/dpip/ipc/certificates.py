@@ -24,15 +24,16 @@ from contextlib import suppress
 from datetime import UTC, datetime
 from hashlib import sha256
 from ipaddress import ip_address, ip_network
-from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from dpip.base.cache_directory import replace
 from dpip.base.system.clock import is_recent
+from dpip.base.system.places import expand_home
 from dpip.base.system.roots import system_roots
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection
+    from pathlib import Path
 
     from cryptography import x509
     from cryptography.hazmat.primitives.asymmetric import ec
@@ -177,7 +178,7 @@ def trusted(own: str, certificate: Path) -> bytes:
 
     `own` is the file or directory that the user has configured; the default is the system's.
     """
-    path = Path(own).expanduser()
+    path = expand_home(own)
     if not own:
         known = system_roots()
     elif path.is_dir():

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
 
+from dpip.base.system.places import expand_home
 from dpip.tools.calls import UV_PROGRAMS
 from dpip.tools.files import PROJECT_FILE, Table, table
 from dpip.tools.model import CommandLine, IndexChoice, Tool, UserAgent
@@ -191,7 +192,7 @@ def fewer_downloads(command: CommandLine) -> dict[str, str]:
 def uv_tools(environ: Mapping[str, str]) -> Path:
     """Return the folder with the environments of `uv tool install`."""
     data = environ.get("XDG_DATA_HOME") or environ.get("APPDATA") or "~/.local/share"
-    return Path(environ.get("UV_TOOL_DIR") or Path(data, "uv", "tools").expanduser())
+    return Path(environ.get("UV_TOOL_DIR") or expand_home(Path(data, "uv", "tools")))
 
 
 def named_tools(arguments: Iterable[str], environ: Mapping[str, str]) -> list[Path]:

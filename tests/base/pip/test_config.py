@@ -15,7 +15,7 @@ from dpip.base.pip import config, indexes, output_cache, program
 from dpip.base.pip.config import PipSettings, install_settings, pip_settings
 from dpip.base.pip.indexes import pip_indexes
 from dpip.base.pip.program import PipMissing, environment_python
-from dpip.base.system.places import environment_program
+from dpip.base.system.places import PIP_FILE, environment_program
 
 pytestmark = pytest.mark.process
 
@@ -98,7 +98,34 @@ def test_priority_of_pips_settings() -> None:
     del values[":env:"]
     assert PipSettings(values).get("index-url") == "i"
     assert PipSettings(values).get("cert") == "c"
+    values["download"] = {"proxy": "d"}
     assert PipSettings(values).get("proxy") is None
+    assert PipSettings(values).get("proxy", "download") == "d"
+
+
+@pytest.mark.parametrize("state", ["without pip", "with the pip of an earlier Python"])
+def test_the_file_of_an_active_environment_counts_even_if_it_cannot_run_pip(
+    tmp_path: Path, state: str
+) -> None:
+    venv.create(tmp_path / "venv", symlinks=True)
+    if state != "without pip":
+        (tmp_path / "venv/lib/python3.0/site-packages/pip").mkdir(parents=True)
+        (tmp_path / "venv/lib/python3.0/site-packages/pip/__main__.py").touch()
+    (tmp_path / "venv" / PIP_FILE).write_text("[global]\nindex-url = http://a.invalid/\n")
+    environ = with_config(tmp_path, "", VIRTUAL_ENV=str(tmp_path / "venv"))
+    assert indexes.pip_index(OWN, environ) == "http://a.invalid/"
+
+
+def test_a_python_may_print_at_its_start(tmp_path: Path) -> None:
+    venv.create(tmp_path, symlinks=True)
+    lines = f"{sysconfig.get_path('purelib')}\nimport sys; print('good morning', end='')"
+    (next(tmp_path.glob("**/site-packages")) / "hello.pth").write_text(lines)
+    assert indexes.public_index(environment_program(tmp_path)) == indexes.public_index(PYTHON)
+
+
+def test_a_certificate_in_the_home_of_no_user_is_just_missing() -> None:
+    environ = {"PIP_CONFIG_FILE": os.devnull, "PIP_CERT": "~.certs/ca.pem"}
+    assert config.connection_settings(environ).certificates[0].endswith("ca.pem")
 
 
 def test_upstream_is_pips_index(tmp_path: Path) -> None:

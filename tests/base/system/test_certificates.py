@@ -98,6 +98,8 @@ def test_the_roots_of_the_system_are_those_of_the_ssl_module(
         monkeypatch.setenv("SSL_CERT_FILE", named)
     expected = Path(ssl.get_default_verify_paths().cafile or "fallback.pem")
     assert roots.system_roots().startswith(expected.read_bytes())
+    # conda's OpenSSL has a file of its own, without what an administrator has added.
+    assert roots.system_roots().count(b"fallback") == (named != "own.pem")
 
 
 @pytest.mark.parametrize(

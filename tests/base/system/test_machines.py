@@ -5,6 +5,8 @@
 
 from __future__ import annotations
 
+import errno
+import os
 from pathlib import Path
 
 import pytest
@@ -55,6 +57,18 @@ def test_a_free_lock_proves_nothing_where_locks_do_not_reach(tmp_path: Path) -> 
     assert other_primary(tmp_path) == "login"
     (tmp_path / CLAIM).unlink()
     assert other_primary(tmp_path) is None
+
+
+def test_a_read_only_folder_stays_with_its_primary(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def read_only(*_: object) -> int:
+        raise OSError(errno.EROFS, "read-only")
+
+    (tmp_path / CLAIM).write_bytes(LOGIN.encode())
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "open", read_only)
+        assert other_primary(tmp_path) == "login"
 
 
 def test_looking_claims_nothing(tmp_path: Path) -> None:

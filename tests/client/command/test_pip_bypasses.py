@@ -88,11 +88,15 @@ def found(line: str) -> list[str]:
         ("PIP_CONFIG_FILE=direct.conf PIP_NO_PROXY_ENV=0 pip install --isolated a", "no-proxy-env"),
         ("PIP_CONFIG_FILE=proxy.conf pip install --isolated six", "proxy"),
         ("pip --python env install six", "proxy"),
-        ("VIRTUAL_ENV=env pip --python env install six", "proxy"),
     ],
 )
 def test_bypasses_are_found_wherever_pip_reads_options(line: str, name: str) -> None:
     assert found(line) == [name]
+
+
+@pytest.mark.process
+def test_the_proxy_of_the_active_environment_is_replaced() -> None:
+    assert found("VIRTUAL_ENV=env pip --python env install six") == []
 
 
 @pytest.mark.parametrize(

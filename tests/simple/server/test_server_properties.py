@@ -74,6 +74,10 @@ def test_any_request_gets_a_valid_response(
         assert int(answer.headers["content-length"]) == len(answer.body)
 
 
+def test_a_range_may_end_at_the_largest_integer() -> None:
+    assert parse_range(f"bytes=2-{2**63 - 1}", 10) == parse_range("bytes=2-", 10)
+
+
 @given(first=numbers, last=numbers, size=st.integers(0, 20))
 def test_ranges_are_inside_the_file(first: str, last: str, size: int) -> None:
     try:

@@ -49,8 +49,10 @@ def parse_range(header: str | None, size: int) -> Span | None:
     if match is None or match.group(1) == match.group(2) == "":
         return None
     first, last = match.groups()
-    if len(first) > _MAX_DIGITS or len(last) > _MAX_DIGITS:
+    if len(first) > _MAX_DIGITS:
         raise Unsatisfiable
+    if len(last) > _MAX_DIGITS:
+        last = "9" * _MAX_DIGITS  # Some clients say "to the end" with the largest integer.
     if not first:
         start, end = max(0, size - int(last)), size
     elif last and int(last) < int(first):

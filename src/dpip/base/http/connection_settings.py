@@ -14,8 +14,9 @@ from typing import TYPE_CHECKING, NamedTuple, Self
 from dpip.base.http.credentials import basic
 from dpip.base.http.errors import Unreachable
 from dpip.base.http.urls import origin_of, split_credentials
+from dpip.base.system.places import expand_home
 from dpip.base.system.proxies import system_proxy
-from dpip.base.system.roots import BUNDLES, HAS_VERIFIER
+from dpip.base.system.roots import HAS_VERIFIER, system_bundles
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
@@ -145,13 +146,13 @@ def _context(
             # truststore would read the system's file anew, under a lock, for each connection.
             certificates = tuple(dict.fromkeys((*_system_certificates(), *certificates)))
         for path in certificates:
-            place = Path(path).expanduser()
+            place = expand_home(path)
             is_folder = place.is_dir()
             context.load_verify_locations(
                 None if is_folder else place, place if is_folder else None
             )
         if path := client_certificate:
-            context.load_cert_chain(Path(path).expanduser())
+            context.load_cert_chain(expand_home(path))
     except OSError as error:
         is_temporary = error.errno in {errno.EMFILE, errno.ENFILE}
         message = f"cannot read certificates from {path}: {error}"
@@ -162,7 +163,8 @@ def _context(
 def _system_certificates() -> list[str]:
     """Return where the system has its certificates; not every Python's OpenSSL knows."""
     known = ssl.get_default_verify_paths()
-    paths = [path for path in (known.cafile, known.capath) if path]
-    if not known.cafile and not any(Path(path).glob("*.0") for path in paths):
-        paths += [path for path in BUNDLES if Path(path).is_file()][:1]
+    paths = [known.capath] if known.capath else []
+    # A folder is read only as needed, so it is faster than a file with the same authorities.
+    if known.cafile or not any(any(Path(path).glob("*.0")) for path in paths):
+        paths += system_bundles()
     return paths

@@ -12,6 +12,7 @@ from urllib.parse import quote, unquote, urljoin, urlsplit
 from dpip import __version__
 from dpip.base.http.errors import BadAnswer
 from dpip.base.system.names import UnsafePath
+from dpip.base.system.places import expand_home
 
 REDIRECTS = frozenset({301, 302, 303, 307, 308})
 _LABEL = r"(?!-)[a-z0-9_-]{1,63}(?<!-)"
@@ -181,8 +182,4 @@ def path_of(url: str) -> Path:
 
 def local_path(location: str) -> Path:
     """Return the path for a file URL or a plain path."""
-    return (
-        path_of(location)
-        if location.startswith("file:")
-        else Path(location).expanduser().absolute()
-    )
+    return path_of(location) if location.startswith("file:") else expand_home(location).absolute()

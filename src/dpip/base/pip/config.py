@@ -9,11 +9,11 @@ configuration. So pip is asked only if one of its possible files mentions the op
 from __future__ import annotations
 
 import configparser
-import contextlib
 import json
 import os
 import re
 import socket
+import sys
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
@@ -24,7 +24,14 @@ from dpip.base.http.connection_settings import ConnectionSettings, from_environm
 from dpip.base.http.urls import index_root, origin_of
 from dpip.base.pip.options import PipSetting, combine
 from dpip.base.pip.output_cache import PLACE_VARIABLES, cached_output
-from dpip.base.pip.program import PipMissing, configuration, environment_python, run_pip, run_python
+from dpip.base.pip.program import (
+    PipMissing,
+    configuration,
+    environment_python,
+    last_line,
+    run_pip,
+    run_python,
+)
 from dpip.base.pip.variables import absolute_path
 from dpip.base.system.places import PIP_FILE
 
@@ -43,8 +50,6 @@ except (ImportError, TypeError):
 print("\\n" + json.dumps(folders))
 """
 """Prints the folders of pip's files by kind, in a tenth of the time that pip takes to start."""
-_SECTIONS = (":env:", "install", "download", "global")
-"""By priority. As in `pip config list`, the variables are under ":env:"."""
 _KINDS = ("global", "user", "site", "env")
 """The kinds of pip's files. Each overrides those before it; "env" is PIP_CONFIG_FILE."""
 _CONNECTION = {
@@ -57,7 +62,7 @@ _CONNECTION = {
 
 
 class PipSettings(NamedTuple):
-    """pip's settings by section."""
+    """pip's settings by section. As in `pip config list`, the variables are under ":env:"."""
 
     values: Mapping[str, Mapping[str, str]] = {}
     invalid_files: tuple[Path, ...] = ()
@@ -67,15 +72,10 @@ class PipSettings(NamedTuple):
         """Return the sections that a command of pip reads. The last has priority."""
         return [self.values.get(name, {}) for name in ("global", command, ":env:")]
 
-    def get(self, key: str) -> str | None:
-        """Return the value that `pip install` would use."""
-        for section in _SECTIONS:
-            # How `pip download` connects is of use, but its indexes are not those of installs.
-            if section == "download" and key.endswith("index-url"):
-                continue
-            if value := self.values.get(section, {}).get(key):
-                return value
-        return None
+    def get(self, key: str, command: str = "install") -> str | None:
+        """Return the value that a command of pip would use."""
+        values = (section.get(key) for section in reversed(self.sections(command)))
+        return next(filter(None, values), None)
 
 
 def pip_settings(
@@ -123,12 +123,9 @@ def install_settings(
     The node at `own_url` is left out of the extra indexes. `environment` is as for `pip_settings`.
     """
     pip = read_settings((), environ)
-    if environ.get("PIP_CONFIG_FILE") != os.devnull:
-        # Without pip, as on a machine that has only uv, there are no files of pip's to follow.
-        with contextlib.suppress(PipMissing):
-            paths = configuration(environment_python(environ), environ)
-            if environment or any(map(os.path.isfile, paths)):
-                pip = pip_settings(environ, environment=environment)
+    paths = _possible_files(environ)
+    if paths and (environment or any(map(os.path.isfile, paths))):
+        pip = pip_settings(environ, environment=environment)
     if pip.invalid_files:
         # It may have a safeguard such as `only-binary`. pip does not go on without it either.
         raise UsageError(
@@ -217,11 +214,39 @@ def is_on_node(url: str, node_url: str) -> bool:
 
 
 def pip_files(environ: Mapping[str, str]) -> dict[str, list[Path]]:
-    """Return the configuration files that pip looks for, by kind; pip edits the last of each."""
-    python = environment_python(environ)
+    """Return the configuration files that pip looks for, by kind; pip edits the last of each.
+
+    Raises PipMissing.
+    """
+    try:
+        files = _files_of(environment_python(environ), environ)
+    except PipMissing:
+        # An environment's pip stops working when its Python is upgraded. The files still say where
+        # the user's packages come from.
+        files = _files_of(Path(sys.executable), environ)
+    active = environ.get("VIRTUAL_ENV")
+    if active and os.path.isfile(Path(active, PIP_FILE)):  # noqa: PTH113 - it raises no error
+        # It may have no pip that could be asked, but `pip --python` reads its file all the same.
+        files["site"] = [Path(active, PIP_FILE)]
+    return files
+
+
+def _possible_files(environ: Mapping[str, str]) -> list[Path]:
+    """Return a superset of `pip_files` without asking pip; empty if no settings are to be read."""
+    if environ.get("PIP_CONFIG_FILE") == os.devnull:
+        # This is how pip is told to read no file at all.
+        return []
+    try:
+        return configuration(environment_python(environ), environ)
+    except PipMissing:
+        # Without pip, as on a machine that has only uv, there are no files of pip's to follow.
+        return []
+
+
+def _files_of(python: Path, environ: Mapping[str, str]) -> dict[str, list[Path]]:
     ask = partial(run_python, [python, "-c", _FOLDERS], environ)
     places = {name: value for name, value in environ.items() if name in PLACE_VARIABLES}
-    folders = json.loads(cached_output(python, [_FOLDERS], places, ask).splitlines()[-1])
+    folders = json.loads(last_line(cached_output(python, [_FOLDERS], places, ask)))
     if not folders:
         return _files_from_command(python, environ)
     files = {kind: [Path(each, PIP_FILE) for each in paths] for kind, paths in folders.items()}
@@ -265,13 +290,16 @@ def _variable(option: str) -> str:
 
 
 def connection_settings(
-    environ: Mapping[str, str] = os.environ, environment: Path | None = None
+    environ: Mapping[str, str] = os.environ,
+    environment: Path | None = None,
+    *,
+    command: str = "install",
 ) -> ConnectionSettings:
-    """Return how the user's pip connects, whichever index is asked."""
+    """Return how a command of the user's pip connects, whichever index is asked."""
     pip = settings_on(_CONNECTION, environ, environment)
     # pip's settings are written as its variables, so that one function ranks them against those
     # of other programs, such as HTTPS_PROXY.
-    named = {variable: text for key, variable in _CONNECTION.items() if (text := pip.get(key))}
+    named = {name: text for key, name in _CONNECTION.items() if (text := pip.get(key, command))}
     settings = from_environment({**environ, **named})
     # The node has another working directory.
     return settings._replace(
@@ -286,31 +314,20 @@ def settings_on(
     """Return pip's settings if one of its files may name one of these options, else none.
 
     Only then is pip asked. Variables (`PIP_…`) win over files. The result may lack them, so the
-    caller has to read them itself. `environment` is as for `pip_settings`.
+    caller has to read them itself. `environment` is as for `pip_settings`. Raises PipMissing.
     """
-    if environ.get("PIP_CONFIG_FILE") == os.devnull:
-        # This is how pip is told to read no file at all.
-        return PipSettings()
     undecided = [option for option in options if not environ.get(_variable(option))]
-    # Without pip, as on a machine that has only uv, there are no settings of pip's to follow.
-    with contextlib.suppress(PipMissing):
-        if environment is not None:
+    for path in _possible_files(environ):
+        # A search of the text is enough: a false hit, say in a comment, only costs time.
+        text = _text(path).lower().replace("_", "-")
+        if environment is not None or any(option in text for option in undecided):
             return pip_settings(environ, environment=environment)
-        python = environment_python(environ)
-        for path in configuration(python, environ):
-            # A search of the text is enough: a false hit, say in a comment, only costs time.
-            text = _text(path).lower().replace("_", "-")
-            if any(option in text for option in undecided):
-                return pip_settings(environ)
     return PipSettings()
 
 
 def is_set_up(environ: Mapping[str, str]) -> bool:
     """Return whether `dpip setup` has written to a file that pip may read."""
-    with contextlib.suppress(PipMissing):
-        paths = configuration(environment_python(environ), environ)
-        return any(ADDED in _text(path) for path in paths)
-    return False
+    return any(ADDED in _text(path) for path in _possible_files(environ))
 
 
 def _text(path: Path) -> str:

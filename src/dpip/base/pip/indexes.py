@@ -19,7 +19,7 @@ from dpip.base.errors import DpipError
 from dpip.base.http.urls import index_root
 from dpip.base.pip.config import connection_settings, is_on_node, pip_settings, settings_on
 from dpip.base.pip.output_cache import cached_output
-from dpip.base.pip.program import PipMissing, environment_python, run_pip, run_python
+from dpip.base.pip.program import PipMissing, environment_python, last_line, run_pip, run_python
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -30,11 +30,12 @@ if TYPE_CHECKING:
 _PUBLIC = """
 try:
     from pip._internal.models.index import PyPI
+    print()
     print(PyPI.simple_url, PyPI.file_storage_domain)
 except (ImportError, AttributeError):
-    pass
+    print("\\nunknown")
 """
-"""Prints nothing if pip has changed this private module, so that this result is cached too.
+"""Does not fail if pip has changed this private module, so that this result is cached too.
 
 See https://github.com/pypa/pip/blob/main/src/pip/_internal/models/index.py
 """
@@ -57,8 +58,10 @@ def public_index(python: Path | None = None) -> PublicIndex:
     for candidate in (python or environment_python(), Path(sys.executable)):
         ask = partial(run_python, [candidate, *arguments], os.environ)
         # No variable changes this answer, so commands with other variables share it.
-        if output := cached_output(candidate, arguments, {}, ask):
-            return PublicIndex(*output.split())
+        with contextlib.suppress(PipMissing):
+            words = last_line(cached_output(candidate, arguments, {}, ask)).split()
+            if len(words) == len(PublicIndex._fields):
+                return PublicIndex(*words)
     raise PipMissing(
         "this version of pip does not tell dpip where PyPI has its files",
         hint="upgrade dpip, or install an earlier pip in dpip's environment",

@@ -96,7 +96,9 @@ def run_pip(python: Path, *arguments: str, environ: Mapping[str, str] = os.envir
     command = [python, "-m", "pip", "--disable-pip-version-check", *arguments]
     # Wide, so that no option in a help text is broken at a hyphen. With `quiet` in its settings,
     # pip would print nothing at all.
-    return run_python(command, {**environ, "COLUMNS": "400", "PIP_QUIET": "0"})
+    variables = {**environ, "COLUMNS": "400", "PIP_QUIET": "0"}
+    variables.pop("FORCE_COLOR", None)  # It would put escape codes into pip's JSON.
+    return run_python(command, variables)
 
 
 def run_python(command: Sequence[object], variables: Mapping[str, str]) -> str:
@@ -115,6 +117,11 @@ def run_python(command: Sequence[object], variables: Mapping[str, str]) -> str:
     if done.returncode != 0:
         raise PipMissing(f"{shown} failed: {done.stderr.strip()[-300:]}")
     return done.stdout
+
+
+def last_line(output: str) -> str:
+    """Return the answer in the output of a Python. A .pth file may have printed something first."""
+    return output.strip().rpartition("\n")[2]
 
 
 def configuration(python: Path | None, environ: Mapping[str, str]) -> list[Path]:

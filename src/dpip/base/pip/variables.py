@@ -8,10 +8,10 @@ from __future__ import annotations
 
 import os
 import re
-from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.base.pip.program import CONFIGURED_PYTHON
+from dpip.base.system.places import expand_home
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -64,7 +64,7 @@ def without_network_variables(environ: Mapping[str, str]) -> dict[str, str]:
 
 def absolute_path(path: str) -> str:
     """Return a path as it must be spelt in another working directory; "" stays as it is."""
-    return path and str(Path(path).expanduser().absolute())
+    return path and str(expand_home(path).absolute())
 
 
 def user_environment(environ: Mapping[str, str]) -> dict[str, str]:

@@ -78,12 +78,15 @@ def connect(path: Path, format_: DatabaseFormat) -> sqlite3.Connection:
 
     Reads only a few pages, whatever the file's size, so damage elsewhere is found later.
     """
-    if not path.exists():
+    # SQLite would apply the log of a deleted database to ours. It drops that only for an empty one.
+    if not path.exists() and not Path(f"{path}-wal").exists():
         _create(path, format_)
     database = sqlite3.connect(
         path, timeout=BUSY_SECONDS, isolation_level=None, check_same_thread=False
     )
     try:
+        if format_.can_shrink and path.stat().st_size == 0:
+            database.execute("PRAGMA auto_vacuum=INCREMENTAL")
         database.execute(f"PRAGMA journal_mode={format_.journal_mode}")
         database.execute(f"PRAGMA synchronous={format_.synchronous}")
         database.execute(FULL_SYNC)

@@ -131,6 +131,10 @@ def other_primary(
             is_job = any(map(os.environ.get, _JOB_VARIABLES))
             if not ours.may_replace(claim, is_job=is_job) or stays_secondary():
                 return claim.host
+            try:
+                return _hold(path, ours, claim)
+            except OSError:
+                return claim.host  # A machine that has the folder read-only cannot take it over.
         return _hold(path, ours, claim)
     return None
 

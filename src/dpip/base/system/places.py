@@ -18,6 +18,11 @@ PIP_FILE = "pip.ini" if _IS_WINDOWS else "pip.conf"
 """The name of pip's configuration."""
 
 
+def expand_home(path: str | Path) -> Path:
+    """Return a path with `~` expanded. As in a shell, `~name` of no user stays as it is."""
+    return Path(os.path.expanduser(path))  # noqa: PTH111 - pathlib would raise RuntimeError
+
+
 def environment_program(folder: str | Path) -> Path:
     """Return the interpreter of a virtual environment or a conda environment; it may not exist."""
     of_conda = Path(folder, "python.exe")

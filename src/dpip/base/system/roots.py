@@ -29,15 +29,25 @@ def system_roots() -> bytes:
         # Windows downloads a public authority only when it first needs it.
         return "".join(stored).encode() + _of_pip()
     else:
-        paths = filter(None, (ssl.get_default_verify_paths().cafile, *BUNDLES))
-        # Not `Path.is_file`, which raises an error for a folder that this user may not enter.
-        bundle = next(filter(os.path.isfile, paths), None)
-        roots = Path(bundle).read_bytes() if bundle else _of_pip()
+        roots = b"\n".join(Path(path).read_bytes() for path in system_bundles()) or _of_pip()
         if sys.platform == "darwin":
             from .keychain import added_roots
 
             roots += b"\n" + added_roots()
         return roots
+
+
+def system_bundles() -> list[str]:
+    """Return the files with the authorities: that of this Python's OpenSSL, and the system's.
+
+    They differ for conda, whose file lacks the authorities that an administrator has added.
+    """
+    of_openssl = ssl.get_default_verify_paths().cafile
+    if of_openssl and os.environ.get("SSL_CERT_FILE"):
+        return [of_openssl]  # The user has chosen it.
+    # Not `Path.is_file`, which raises an error for a folder that this user may not enter.
+    paths = (of_openssl, next(filter(os.path.isfile, BUNDLES), None))
+    return list({os.path.realpath(path): path for path in paths if path}.values())
 
 
 def _of_pip() -> bytes:

@@ -19,8 +19,8 @@ from typing import TYPE_CHECKING
 
 import platformdirs
 
-from .files import user_id
 from .processes import DETACHED
+from .users import is_root
 
 if sys.platform == "win32":
     import winreg
@@ -99,7 +99,7 @@ def file_of(name: str) -> Path:
         return platformdirs.user_data_path("dpip", appauthor=False) / "Services" / f"{name}.pyw"
     elif sys.platform == "darwin":
         return Path.home() / "Library" / "LaunchAgents" / f"{name}.plist"
-    elif _is_root():
+    elif is_root():
         return Path("/etc/systemd/system") / f"{name}.service"
     else:
         config = os.environ.get("XDG_CONFIG_HOME") or Path.home() / ".config"
@@ -211,7 +211,7 @@ def describe(
         program=command[0].replace("%", "%%"),
         environment="".join(lines),
         sandbox=_sandbox(home, Path(command[0]), writable, user),
-        target="multi-user.target" if _is_root() else "default.target",
+        target="multi-user.target" if is_root() else "default.target",
     )
 
 
@@ -223,7 +223,7 @@ def _sandbox(home: Path, python: Path, writable: Sequence[Path], user: int | Non
         path.is_relative_to(tmp) for path in (home, python) for tmp in ("/tmp", "/var/tmp")
     )
     lines += "ReadWritePaths=/tmp\n" if in_tmp else "PrivateTmp=yes\n"
-    return f"{lines}{_SYSTEM_SANDBOX}User={user or home.stat().st_uid}\n" if _is_root() else lines
+    return f"{lines}{_SYSTEM_SANDBOX}User={user or home.stat().st_uid}\n" if is_root() else lines
 
 
 def _quoted(arg: str) -> str:
@@ -235,11 +235,7 @@ def _quoted(arg: str) -> str:
 
 
 def _systemctl() -> list[str]:
-    return ["systemctl"] if _is_root() else ["systemctl", "--user"]
-
-
-def _is_root() -> bool:
-    return user_id() == 0
+    return ["systemctl"] if is_root() else ["systemctl", "--user"]
 
 
 def _run(*command: str) -> str:

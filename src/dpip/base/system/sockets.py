@@ -47,7 +47,8 @@ def client_socket(client: Sequence[Any], server: Sequence[Any]) -> ClientSocket 
 def is_other_user(client: Sequence[Any], server: Sequence[Any]) -> bool:
     """Return whether a connection comes from a user other than this one and root; needs /proc."""
     entry = client_socket(client, server)
-    return entry is not None and entry.user not in {0, user_id()}
+    # A socket that was closed after its request has no inode, and is listed as root's.
+    return entry is not None and (entry.inode == 0 or entry.user not in {0, user_id()})
 
 
 def client_commands(client: Sequence[Any], server: Sequence[Any], mark: str) -> Iterator[list[str]]:

@@ -8,11 +8,11 @@ dpip's proxy chooses the settings for each request by its User-Agent.
 from __future__ import annotations
 
 import re
-from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.base.errors import UsageError
 from dpip.base.pip.config import connection_settings, settings_on
+from dpip.base.system.places import expand_home
 from dpip.client.command.command_files import read_text
 from dpip.resolver.project_files import BadProject, script_metadata
 from dpip.tools import TOOLS, user_agent
@@ -21,6 +21,7 @@ from dpip.tools.pip import PIP
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
+    from pathlib import Path
 
     from dpip.base.http.connection_settings import ConnectionSettings
     from dpip.client.command.command_files import ToolCommand
@@ -53,7 +54,10 @@ class ToolSettings(NamedTuple):
 
 def tool_settings(command: ToolCommand) -> ToolSettings:
     """Return the settings in a command's options and files, in variables and in configuration."""
-    pip_settings = connection_settings(command.environ)
+    # Each command of pip has a section of its own in pip.conf.
+    subcommands = {call.subcommand.partition(" ")[0] for call in command.certain_calls(PIP)}
+    section = subcommands.pop() if len(subcommands) == 1 else "install"
+    pip_settings = connection_settings(command.environ, command=section)
     pip_settings = pip_settings._replace(no_proxy=f"{pip_settings.no_proxy},{_LOOPBACK}")
     # pip's client certificate and trusted hosts are only for tools that read pip's settings.
     common = pip_settings._replace(client_certificate="", trusted_hosts=())
@@ -101,7 +105,7 @@ def unknown_settings(command: ToolCommand) -> str:
 
 def _absolute_path(folder: Path, path: str) -> str:
     # The node has another working directory.
-    return path and str(folder / Path(path).expanduser())
+    return path and str(folder / expand_home(path))
 
 
 def _timeouts(command: ToolCommand) -> Iterator[float]:

@@ -28,7 +28,7 @@ from packaging.utils import canonicalize_name
 from packaging.version import InvalidVersion, Version
 
 from dpip.base.errors import DpipError
-from dpip.base.pip.program import PipMissing, environment_python, run_pip
+from dpip.base.pip.program import PipMissing, environment_python, last_line, run_pip
 from dpip.base.system.names import inside
 from dpip.cache.configured import ConfiguredIndex
 from dpip.cache.pages.cache import PageCache
@@ -238,7 +238,7 @@ def _import_cached(
 ) -> Iterator[str]:
     """Import files from pip's cache; yield their names."""
     try:
-        cache = Path(run_pip(environment_python(), "cache", "dir").strip())
+        cache = Path(last_line(run_pip(environment_python(), "cache", "dir")))
     except PipMissing:
         return  # This is also raised if pip fails, as `pip cache dir` does when the cache is off.
     files_by_hash = {file.sha256: file for file in files}

@@ -29,7 +29,7 @@ from dpip.base.pip.config import settings_on
 from dpip.base.pip.indexes import public_index_url
 from dpip.base.pip.program import CONFIGURED_PYTHON
 from dpip.base.system.locks import try_lock
-from dpip.base.system.places import PIP_FILE, environment_of
+from dpip.base.system.places import PIP_FILE, environment_of, expand_home
 from dpip.base.system.programs import find_program
 from dpip.client.proxy.process import serving
 from dpip.client.proxy.proxy import Proxy
@@ -189,7 +189,7 @@ def check_certificates(environ: Mapping[str, str]) -> None:
     for variable, bundle in _ca_bundles(environ, pip_cert).items():
         if bundle:
             with _reading_certificates(variable, bundle):
-                Path(bundle).expanduser().stat()
+                expand_home(bundle).stat()
 
 
 def _extended_bundle(variable: str, bundle: str, certificate: Path) -> bytes:

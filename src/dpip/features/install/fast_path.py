@@ -47,6 +47,7 @@ from dpip.base.hashes import InvalidHash
 from dpip.base.http.urls import local_path, without_credentials
 from dpip.base.system.files import NO_SPACE, user_id
 from dpip.base.system.names import UnsafePath
+from dpip.base.system.places import expand_home
 from dpip.base.units import counted, format_duration
 from dpip.cli.streams import print_summary
 from dpip.features.install import decision, messages, spelling
@@ -108,7 +109,7 @@ def run(examined: ExaminedCommand, kept_builds: KeptBuilds) -> None:
     options = examined.options
     # A download has no destination, only a folder to save files in.
     destination = destination_of(examined) if options.command == "install" else None
-    target = destination.root if destination else Path(options.get(Option.DEST, ".")).expanduser()
+    target = destination.root if destination else expand_home(options.get(Option.DEST, "."))
     no_space = CannotWrite(
         f"no space left in {target}", hint="free disk space; nothing was changed"
     )

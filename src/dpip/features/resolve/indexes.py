@@ -26,7 +26,7 @@ from dpip.base.pip import config, indexes, program
 from dpip.base.pip.config import connection_settings
 from dpip.base.pip.options import PipSetting
 from dpip.base.pip.program import environment_python
-from dpip.base.system.places import PIP_FILE, environment_of
+from dpip.base.system.places import PIP_FILE, environment_of, expand_home
 from dpip.cache.upstream_index import upstream_of
 from dpip.client.environments.target_environment import NoEnvironment, is_chosen, target_python
 from dpip.client.environments.tracked_files import is_tracked
@@ -169,7 +169,7 @@ def _connection(options: ResolveOptions, environment: Path | None) -> Connection
 
 def _existing(option: str, value: str) -> str:
     """Return an absolute path: the node may have to read it, and has another working directory."""
-    path = Path(value).expanduser().absolute()
+    path = expand_home(value).absolute()
     if not path.exists():
         raise UsageError(f"{option} {value}: no such file or directory")
     return str(path)

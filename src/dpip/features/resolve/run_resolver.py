@@ -20,6 +20,7 @@ from dpip.base.errors import DpipError
 from dpip.base.http.errors import HttpFailure
 from dpip.base.python_versions import NamedPython
 from dpip.base.system import machines
+from dpip.base.system.places import expand_home
 from dpip.client.environments.target_environment import (
     is_free_threaded,
     target_python,
@@ -54,7 +55,7 @@ def with_default_python(options: ResolveOptions) -> ResolveOptions:
 def cache_directory(options: ResolveOptions) -> Path:
     """Return the directory of the resolver's cache."""
     if options.cache_dir:
-        return Path(own_cache(str(Path(options.cache_dir).expanduser())))
+        return Path(own_cache(str(expand_home(options.cache_dir))))
     return Path(default_directory())
 
 

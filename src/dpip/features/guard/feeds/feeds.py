@@ -14,7 +14,6 @@ import zipfile
 import zlib
 from contextlib import suppress
 from hashlib import blake2b
-from pathlib import Path
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -25,6 +24,7 @@ from dpip.base.errors import DpipError, UsageError
 from dpip.base.http.transport import Request
 from dpip.base.http.urls import is_server_url, local_path
 from dpip.base.system.files import write_atomically
+from dpip.base.system.places import expand_home
 from dpip.features.guard.feeds.advisories import (
     FeedCopy,
     NoOsvData,
@@ -40,6 +40,7 @@ from dpip.store.state.notes import Note, Notes
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
+    from pathlib import Path
 
     from dpip.base.http.transport import Transport
     from dpip.settings import Settings
@@ -64,7 +65,7 @@ def local_place(home: Path, feed: str) -> Path | None:
         return None
     if feed.startswith("file:"):
         return local_path(feed)
-    return Home(home).shared.root / Path(feed).expanduser()
+    return Home(home).shared.root / expand_home(feed)
 
 
 def check_feeds(settings: Settings) -> None:

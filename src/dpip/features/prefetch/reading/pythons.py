@@ -21,7 +21,7 @@ from packaging.version import Version
 from dpip.base.errors import UsageError
 from dpip.base.python_versions import NamedPython
 from dpip.base.requires_python import RequiresPython
-from dpip.base.system.places import PYTHON, uv_data
+from dpip.base.system.places import PYTHON, expand_home, uv_data
 from dpip.base.system.programs import find_program
 from dpip.base.system.venv_file import venv_in
 from dpip.base.units import short_list
@@ -199,7 +199,7 @@ class Pythons:
         """Return the versions in a folder of uv or pyenv, which has them in its names."""
         versions, folders = [], []
         with suppress(OSError):  # after `su`, a variable may name another user's folder
-            folders = list(parent.expanduser().glob("*3.*"))
+            folders = list(expand_home(parent).glob("*3.*"))
         for folder in folders:
             match = re.match(_IN_VERSION_FILE, folder.name)
             programs = filter(os.path.isfile, (folder / "bin" / "python3", folder / "python.exe"))
