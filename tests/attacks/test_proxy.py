@@ -28,6 +28,7 @@ from dpip.base.http.credentials import basic
 from dpip.base.system.files import is_private, user_id
 from dpip.base.system.sockets import ClientSocket
 from dpip.client.command.tool_settings import ToolSettings
+from dpip.client.proxy import connections
 from dpip.client.proxy.process import in_threads
 from dpip.client.proxy.proxy import Proxy
 from dpip.client.proxy.routing import Routing
@@ -78,6 +79,23 @@ def test_the_proxy_of_another_user_serves_nobody_else(proxy: Proxy, other: Fixtu
         assert asked(proxy, wrong, "CONNECT", near) == 407
     assert other.requests == []
     assert asked(proxy, password, "GET", target) == 200
+
+
+def test_a_path_is_passed_on_as_it_is() -> None:
+    assert connections._split_target("http://a.example//simple/?")[1] == "//simple/?"
+
+
+def test_a_client_that_has_finished_sending_still_gets_its_answer(
+    proxy: Proxy, other: FixtureIndex
+) -> None:
+    url, near = urlsplit(proxy.url), other.origin.removeprefix("http://")
+    credentials = f"Proxy-Authorization: {basic('dpip', url.password or '')}"
+    with socket.create_connection(("127.0.0.1", url.port), 60) as client:
+        client.sendall(f"CONNECT {near} HTTP/1.1\r\nHost: a\r\n{credentials}\r\n\r\n".encode())
+        assert client.recv(100).startswith(b"HTTP/1.1 200")
+        client.sendall(b"GET /simple/six/ HTTP/1.0\r\n\r\n")
+        client.shutdown(socket.SHUT_WR)
+        assert b" 200 " in client.recv(100)
 
 
 def test_the_proxy_accepts_connections_after_an_error(

@@ -39,6 +39,14 @@ TOKEN = "k3y9x7q2m5z8w1v4"
         ("https://a.example/GHSA-8q59-q68h-6hv4", "", "https://a.example/***"),
         ("base.txt?token=1", "base.txt?***", ""),
         ("https://a.example/GoogleCloudPlatform/", "", "https://a.example/***/"),
+        ("https://a.example/PyPI-RemoteCache/simple/", "", "https://a.example/***/simple/"),
+        ("https://a.example/QxvbzKdfgWrtpLmn/simple/", "https://a.example/***/simple/", ""),
+        ("https://a.example/?r=https://b.example/k", "https://a.example/?***", ""),
+        (
+            "https://a.example/a?a=b c&sig=k",
+            "https://a.example/a?*** c&***",
+            "https://a.example/***?*** c&***",
+        ),
         ("https://a.example/2024-12-11-an-attack/", "", "https://a.example/***/"),
         ("https://a.example: ask sec@corp.example", "", ""),
         ("http://[::1]:4747 or ann@corp.example", "", ""),
@@ -75,6 +83,7 @@ def test_a_variable_is_hidden_once_a_url_has_used_it(monkeypatch: pytest.MonkeyP
     ("name", "value", "is_hidden"),
     [
         ("INDEX_TOKEN", "Cactus7", True),
+        ("INDEX_TOKEN", "postgres/ x", True),
         ("AUTH_HOST", "127.0.0.1", False),
         ("GIT_AUTHOR_NAME", "Cactus7", False),
         ("POSTGRES_PASSWORD", "postgres", False),
@@ -84,7 +93,7 @@ def test_only_a_variable_that_holds_a_secret_is_hidden(
     name: str, value: str, is_hidden: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv(name, value)
-    url = "http://127.0.0.1/Cactus7/postgres/"
+    url = "http://127.0.0.1/Cactus7/postgres/ x"
     assert (hide_secrets(url) != url) is is_hidden
 
 

@@ -56,10 +56,13 @@ _URL = r"""(?x)
         (?: (?:(?!:/)\S)*@  # credentials, with any character
           | [^\s/:@\[]*:(?![\d\s]) (?:(?!:/)[^\n"@])*@  # a password with a space
         )?
-        (?:(?![\w+]{1,20}://)[^\s"\\`<>\x1b])* (?<![.,:;')]) (?<!'\])
+        (?:(?![\w+]{1,20}://)[^\s"\\`<>\x1b?])*
+        (?:\?[^\s"\\`<>\x1b]*)?  # a query may have another URL
+        (?<![.,:;')]) (?<!'\])
     )
 """
 _RELATIVE_QUERY = r"""(?<=[\w/])\?[\w.-]+=[^\s"\\`]*(?<![.,:;')])"""
+_MORE_OF_A_QUERY = r"""&(?!subdirectory=|egg=)[\w.-]+=[^\s"\\`]*(?<![.,:;')])"""
 _HOST = r"(?:[\w.${}*…-]*|\[[0-9a-fA-F:.]+\])(?::(?:\d{1,5}|PORT|\$\{\w+\}))?"
 _HARMLESS_CREDENTIALS = r"git|USER:PASSWORD|TOKEN|(?:\w{1,19}:)?(?:\*{4}|\$\{\w+\})"
 """The user of `ssh://git@host`, the placeholders in dpip's help, and what is hidden already."""
@@ -68,6 +71,7 @@ _SECRET_VARIABLE = r"(?i)(?:TOKEN|SECRET|PASSW\w*|PASSPHRASE|CREDENTIALS?|AUTH|_
 """Only the last word says what a variable holds: AUTH_HOST and TOKEN_URL have no secrets."""
 _NAME = r"[a-z._-]*(?:\d[a-z._-]*){0,4}"
 """A normalized name. Random tokens have capitals or more digits."""
+_CAPITALIZED_WORD = r"[A-Z](?=[a-z]*[aeiouy])[a-z]{3,}"
 _DATE = r"\b\d{4}-\d\d-\d\d\b"
 _LONG_WORD = r"[a-zA-Z0-9]{20}"
 """Only a project has such a name. Anywhere else, it is rather a token."""
@@ -204,6 +208,9 @@ def _hide(text: str, *, is_for_log: bool) -> str:
         return text
     variables = secret_variables(os.environ)
     hosts: dict[str, str] = {}
+    for name, value in variables.items():
+        if re.search(r'[\s"]', value):  # The URL would seem to end within this value.
+            text = text.replace(value, f"${{{name}}}")
 
     def shown(match: re.Match[str]) -> str:
         scheme = match["scheme"]
@@ -228,6 +235,9 @@ def _hide(text: str, *, is_for_log: bool) -> str:
         return f"{scheme}{credentials}{host}{path}{ending}"
 
     text = re.sub(f"{_URL}|{_RELATIVE_QUERY}", shown, text)
+    if f"?{HIDDEN}" in text:
+        # A space or a quote in a query has ended the match early.
+        text = re.sub(_MORE_OF_A_QUERY, f"&{HIDDEN}", text)
     # The reason of an error repeats the host, as in "cannot connect to HOST".
     for name, shown_name in hosts.items():
         text = text.replace(name, shown_name).replace(name.lower(), shown_name)
@@ -311,7 +321,10 @@ def _is_readable(segment: str, before: str) -> bool:
         return True
     # Names of people and repositories may begin each word with a capital.
     words = re.sub(_DATE, "", VARIABLE.sub("", segment))
-    words = re.sub(r"(?<![a-zA-Z0-9])[A-Z]|(?<=[a-z]{2})[A-Z](?=[a-z]{2})", "x", words)
+    words = re.sub(r"(?<![a-zA-Z0-9])[A-Z]", "x", words)
+    # Hardly any token has no digit and two such words, as "MLPlatformFeed" has.
+    if not re.search(r"\d", words) and len(re.findall(_CAPITALIZED_WORD, segment)) >= 2:
+        words = words.lower()
     return bool(re.fullmatch(_NAME, words)) and not re.search(_LONG_WORD, words)
 
 

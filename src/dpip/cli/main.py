@@ -158,7 +158,9 @@ def _leave_proxy() -> None:
     """
     import json
 
-    before = json.loads(os.environ.pop("DPIP_OUTSIDE"))
+    values = json.loads(os.environ.pop("DPIP_OUTSIDE"))
+    # What a script has set for this very command stays.
+    before = {name: old for name, (old, new) in values.items() if os.environ.get(name) == new}
     # All first: on Windows, HTTPS_PROXY and https_proxy are one variable.
     for name in before:
         os.environ.pop(name, None)

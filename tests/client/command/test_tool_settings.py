@@ -27,6 +27,16 @@ def found(folder: Path, *command: str, **environ: str) -> ToolSettings:
     return tool_settings(ToolCommand(command, folder, alone | environ))
 
 
+def test_the_proxy_in_the_settings_of_the_system_is_used(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    proxy = "http://corp.invalid:3128"
+    monkeypatch.setattr("dpip.base.http.connection_settings.system_proxy", lambda *_: proxy)
+    common = found(tmp_path, "pip", "install", "lamp").common
+    assert common.proxy_for("https://index.invalid/")[0] == proxy
+    assert common.proxy_for("http://127.0.0.1:4747/")[0] == ""
+
+
 def test_trusted_hosts_and_client_certificates_belong_to_one_tool(tmp_path: Path) -> None:
     (tmp_path / "a.txt").write_text("--trusted-host file.invalid\n")
     (tmp_path / "uv.toml").write_text("allow-insecure-host = ['https://uv.invalid:8443/x']\n")

@@ -5,6 +5,7 @@ import signal
 import ssl
 import subprocess
 import sys
+import venv
 from contextlib import AbstractContextManager, closing
 from http.client import HTTPSConnection
 from pathlib import Path
@@ -13,11 +14,12 @@ from urllib.parse import urlsplit
 
 import pytest
 from tests.client.proxy.routings import routing_for
+from tests.lib.machine import Machine
 
 from dpip.base.http.credentials import basic
 from dpip.base.http.urls import Origin
 from dpip.base.system.children import CommandNotFound, run
-from dpip.base.system.places import PIP_FILE
+from dpip.base.system.places import PIP_FILE, environment_program
 from dpip.client.command.command_files import ToolCommand
 from dpip.client.proxy import environment
 from dpip.client.proxy.environment import (
@@ -40,6 +42,12 @@ def test_tools_use_the_proxy_for_everything_but_loopback() -> None:
     assert changed["HTTPS_PROXY"] == changed["https_proxy"] == PROXY
     assert "HTTP_PROXY" not in changed
     assert changed["NO_PROXY"] == changed["no_proxy"] == "localhost,127.0.0.1,::1"
+
+
+def test_git_keeps_the_users_exceptions_unless_they_may_name_an_index() -> None:
+    environ = {"NO_PROXY": "git.corp, ex.invalid,*,10.0.0.0/8,"}
+    changed = proxy_variables(PROXY, [INDEX], environ, must_see_all=False)
+    assert changed["NO_PROXY"] == "localhost,127.0.0.1,::1,git.corp,10.0.0.0/8"
 
 
 def test_the_users_own_proxy_and_indexes_without_tls_are_behind_ours() -> None:
@@ -143,6 +151,17 @@ def test_dpip_itself_is_outside_of_the_proxy(tmp_path: Path) -> None:
         )
     expected = f"http://p.invalid {environ.get('SSL_CERT_FILE')}"
     assert done.stdout.splitlines()[-1] == expected
+    by_script = changed | {"SSL_CERT_FILE": "own.pem"}
+    shown = subprocess.check_output([sys.executable, "-c", code], env=by_script, text=True)
+    assert shown.splitlines()[-1] == "http://p.invalid own.pem"
+
+
+def test_the_pip_conf_of_a_program_does_not_activate_its_environment(machine: Machine) -> None:
+    venv.create(tools := machine.project / "tools", symlinks=True)
+    (tools / PIP_FILE).write_text("[global]\ntimeout = 20\n")
+    code = "import os; print(os.environ['VIRTUAL_ENV'], 'DPIP_CONFIGURED_PYTHON' in os.environ)"
+    shown = machine.dpip("run", "--", environment_program(tools), "-c", code).stdout
+    assert shown == f"{machine.environ['VIRTUAL_ENV']} False\n"
 
 
 @pytest.mark.parametrize("code", [0, 1, 23])

@@ -40,7 +40,7 @@ from dpip.base.http.connection_settings import from_environment
 from dpip.base.pip.program import pip_of
 from dpip.client.command.tool_settings import ToolSettings
 from dpip.client.proxy.report import ProxyReport
-from dpip.client.run.node_session import NodeSession
+from dpip.client.run.node_session import NodeSession, NodeUse
 from dpip.client.run.temporary_home import temporary_home
 from dpip.client.run.tool_environment import open_node_session
 from dpip.features.install import commands
@@ -332,7 +332,7 @@ class Sides:
             patch.dict(os.environ, environ, clear=True),
             temporary_home() if self.has_temporary_home else contextlib.nullcontext(),
             open_node_session(
-                command, "", {}, ProxyReport(), command_table, may_skip_node=True
+                command, "", {}, ProxyReport(), command_table, node_use=NodeUse.IF_WORTH_IT
             ) as session,
         ):
             assert session is not None, "the node does not run"

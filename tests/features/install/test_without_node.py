@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
+from tests.base.http.certificates import authority, over_tls
 from tests.lib.fixture_index import FixtureIndex
 from tests.lib.machine import Machine
 from tests.lib.waiting import until
@@ -19,7 +20,7 @@ from tests.lib.wheels import sdist, wheel
 from dpip import settings
 from dpip.base import config_lines
 from dpip.client.command.command_files import ToolCommand
-from dpip.client.run.temporary_home import needs_node
+from dpip.client.run.temporary_home import is_worth_a_node
 from dpip.home import Home
 
 LAMP = wheel("lamp", "1.0")
@@ -109,7 +110,7 @@ def test_when_a_node_is_more_than_a_cache(
     Path("by-setup.conf").write_text(config_lines.add("", "global", {"index-url": url}))
     environ = os.environ | variables
     command = ToolCommand(["python", "-m", "pip", "install", requirement], tmp_path, environ)
-    assert needs_node(command, settings.load(environ=environ)) == is_needed
+    assert is_worth_a_node(command, settings.load(environ=environ)) == is_needed
 
 
 def test_an_index_that_is_built_in_needs_a_node(
@@ -117,7 +118,7 @@ def test_an_index_that_is_built_in_needs_a_node(
 ) -> None:
     (tmp_path / "default-index.txt").write_text("ipns://index.example")
     monkeypatch.setattr(settings, "DEFAULT_INDEX_FILE", tmp_path / "default-index.txt")
-    assert needs_node(ToolCommand(["pip", "install", "lamp"], tmp_path, {}), settings.load())
+    assert is_worth_a_node(ToolCommand(["pip", "install", "lamp"], tmp_path, {}), settings.load())
 
 
 @pytest.mark.process
@@ -175,12 +176,40 @@ def test_a_failure_installs_nothing(
 
 
 @pytest.mark.process
-def test_ctrl_c_leaves_nothing(machine: Machine, index: WatchingIndex) -> None:
+@pytest.mark.parametrize(
+    "variables", [{}, {"DPIP_COOLDOWN": "0.1 s"}], ids=["alone", "with a node"]
+)
+def test_ctrl_c_leaves_nothing(
+    machine: Machine, index: WatchingIndex, variables: dict[str, str]
+) -> None:
     index.switches.gate = threading.Event()
     argv = [*machine.dpip_command, *INSTALL, "lamp"]
-    with subprocess.Popen(argv, cwd=machine.project, env=machine.environ) as command:
+    with subprocess.Popen(argv, cwd=machine.project, env=machine.environ | variables) as command:
         until(lambda: index.requests)
         command.send_signal(signal.SIGINT)
         assert command.wait() in {130, -signal.SIGINT}
         index.switches.gate.set()
     assert not any(machine.project.glob(".venv/**/.dpip-staging"))
+
+
+@pytest.mark.process
+def test_the_rest_of_a_dockerfile_finds_no_files_of_dpip(machine: Machine) -> None:
+    for name in ("PIP_CERT", "PIP_CONFIG_FILE"):
+        machine.environ.pop(name, None)
+    machine.write({".venv/pip.conf": "[global]\ntimeout = 20\n"})
+    cache = machine.project / "cache"
+    machine.dpip(*INSTALL, "lamp", DPIP_CACHE_DIR=str(cache))
+    assert "lamp" in machine.dpip("list").stdout
+    assert not cache.exists()
+
+
+@pytest.mark.process
+def test_an_isolated_pip_keeps_its_certificate(
+    machine: Machine, index: WatchingIndex, tmp_path: Path
+) -> None:
+    ca = authority(tmp_path)
+    for name in ("REQUESTS_CA_BUNDLE", "CURL_CA_BUNDLE"):  # pip prefers these to its option.
+        machine.environ.pop(name, None)
+    with over_tls(index, ca.certify("index")) as url:
+        machine.dpip(*INSTALL, "--isolated", "--cert", ca.bundle, "-i", url, "lamp")
+    assert installed(machine) == {"lamp-1.0": "pip"}

@@ -333,10 +333,22 @@ def test_pushes_and_similar_urls_are_not_redirected(tmp_path: Path) -> None:
     create_repository(tmp_path)
     urls = [URL, base, f"{base}-shade", f"{base}.github.io"]
     remotes = (f'[remote "r{number}"]\nurl = {url}\n' for number, url in enumerate(urls))
-    (tmp_path / "config").write_text(configuration({URL: tmp_path}) + "".join(remotes))
+    (tmp_path / "config").write_text(configuration({URL: tmp_path}, os.environ) + "".join(remotes))
     listed = subprocess.check_output(["git", f"--git-dir={tmp_path}", "remote", "-v"], text=True)
     assert listed.split()[1::6] == [tmp_path.as_uri(), tmp_path.as_uri(), *urls[2:]]
     assert listed.split()[4::6] == urls
+
+
+@pytest.mark.process
+def test_a_similar_url_still_goes_to_the_users_mirror(tmp_path: Path) -> None:
+    host, _, name = URL.removesuffix(".git").rpartition("/")
+    settings = tmp_path / "gitconfig"
+    settings.write_text(own := f'[url "https://mirror.example/"]\ninsteadOf = {host}/\n')
+    environ = {**os.environ, "GIT_CONFIG_GLOBAL": str(settings)}
+    settings.write_text(own + configuration({URL: tmp_path}, environ))
+    argv = ["git", "ls-remote", "--get-url", f"{host}/{name}-shade"]
+    found = subprocess.check_output(argv, env=environ, text=True)
+    assert found == f"https://mirror.example/{name}-shade\n"
 
 
 def test_credentials_in_a_lock_file_stay_out_of_its_summary(tmp_path: Path) -> None:

@@ -189,7 +189,8 @@ def test_what_setup_has_written_is_harmless(
 
 def test_a_file_that_cannot_be_read_is_named(resolve: Resolve) -> None:
     write("uv.toml", "resolution =")
-    assert "uv.toml (cannot be read)" in resolve("r.in").err
+    assert "uv.toml may name an index, but cannot be read" in resolve("r.in", code=2).err
+    assert "uv.toml (cannot be read)" in resolve(f"r.in --index-url {resolve.index.url}").err
 
 
 def test_the_settings_of_a_named_project_count(resolve: Resolve) -> None:

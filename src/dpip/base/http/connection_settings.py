@@ -11,6 +11,7 @@ from functools import lru_cache
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple, Self
 
+from dpip.base.http.addresses import is_loopback
 from dpip.base.http.credentials import basic
 from dpip.base.http.errors import Unreachable
 from dpip.base.http.urls import origin_of, split_credentials
@@ -56,7 +57,7 @@ class ConnectionSettings(NamedTuple):
         if self.bypasses_proxy(url):
             return "", {}
         # As for pip, any variable about proxies replaces the settings of the system.
-        if not (self.http_proxy or self.https_proxy or self.no_proxy):
+        if not (self.http_proxy or self.https_proxy or self.no_proxy or is_loopback(host)):
             proxy = system_proxy(scheme, host)
         if proxy and "://" not in proxy:
             proxy = f"http://{proxy}"

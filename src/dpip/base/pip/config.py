@@ -25,6 +25,7 @@ from dpip.base.http.urls import index_root, origin_of
 from dpip.base.pip.options import PipSetting, combine
 from dpip.base.pip.output_cache import PLACE_VARIABLES, cached_output
 from dpip.base.pip.program import (
+    CONFIGURED_PYTHON,
     PipMissing,
     configuration,
     environment_python,
@@ -224,7 +225,7 @@ def pip_files(environ: Mapping[str, str]) -> dict[str, list[Path]]:
         # An environment's pip stops working when its Python is upgraded. The files still say where
         # the user's packages come from.
         files = _files_of(Path(sys.executable), environ)
-    active = environ.get("VIRTUAL_ENV")
+    active = None if environ.get(CONFIGURED_PYTHON) else environ.get("VIRTUAL_ENV")
     if active and os.path.isfile(Path(active, PIP_FILE)):  # noqa: PTH113 - it raises no error
         # It may have no pip that could be asked, but `pip --python` reads its file all the same.
         files["site"] = [Path(active, PIP_FILE)]

@@ -37,12 +37,13 @@ class PipMissing(DpipError):
 def environment_python(environ: Mapping[str, str] = os.environ) -> Path:
     """Return the Python whose pip is asked for its configuration.
 
-    The first of these that has pip: the active virtual environment, the conda environment,
-    `CONFIGURED_PYTHON`, the environment of dpip, Python on PATH.
+    The first of these that has pip: `CONFIGURED_PYTHON`, the active virtual environment, the conda
+    environment, the environment of dpip, Python on PATH.
     """
     folders = [environ.get("VIRTUAL_ENV"), environ.get("CONDA_PREFIX")]
-    pythons = [environment_program(folder) for folder in folders if folder]
-    pythons += map(Path, filter(None, (environ.get(CONFIGURED_PYTHON), sys.executable)))
+    pythons = [Path(environ[CONFIGURED_PYTHON])] if environ.get(CONFIGURED_PYTHON) else []
+    pythons += [environment_program(folder) for folder in folders if folder]
+    pythons.append(Path(sys.executable))
     # PATH is searched only if none of these has pip.
     on_path = (Path(program) for name in ("python3", "python") if (program := find_program(name)))
     for python in chain(pythons, on_path):

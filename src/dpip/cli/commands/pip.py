@@ -20,7 +20,7 @@ from dpip.cli.as_root import in_own_directories
 from dpip.cli.verbosity import start_debug_log, verbosity_in
 from dpip.client.command.pip_commands import INSTALLS, LOCAL, command_name
 from dpip.client.environments.target_environment import pip_command, pip_process
-from dpip.client.run.node_session import NodeNeeded
+from dpip.client.run.node_session import NodeNeeded, NodeUse
 from dpip.client.run.temporary_home import without_new_home
 from dpip.client.run.tool_run import run_through_node
 from dpip.client.run.without_node import NO_NODE
@@ -73,7 +73,8 @@ def run_raw(argv: Sequence[str], command_table: CommandTable) -> int:
     elif name in {"install", "uninstall"} and command_table.repair_install(command, os.environ):
         # The environment may have got its pip back.
         command = pip_command(name, arguments, os.environ)
-    uses_no_index = not name or name in LOCAL or asks_help
+    only_lists = name == "list" and not call.has("outdated", "uptodate")
+    uses_no_index = not name or name in LOCAL or only_lists or asks_help
     if name == "cache":
         sys.stderr.write(
             "dpip: this is pip's cache; for dpip's, see `dpip status` and `dpip store gc`\n"
@@ -91,7 +92,9 @@ def run_raw(argv: Sequence[str], command_table: CommandTable) -> int:
     run_pip = partial(run_through_node, command, _WITHOUT_NODE, command_table, launch)
     with in_own_directories(command_table), home_for_no_cache:
         try:
-            return run_pip(may_skip_node=name in INSTALLS)
+            return run_pip(
+                node_use=NodeUse.IF_WORTH_IT if name in INSTALLS else NodeUse.IF_POSSIBLE
+            )
         except NodeNeeded as reason:
             debug_log.debug("starting again with a node: %s", reason)
-            return run_pip()
+            return run_pip(node_use=NodeUse.REQUIRED)

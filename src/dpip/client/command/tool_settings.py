@@ -58,7 +58,9 @@ def tool_settings(command: ToolCommand) -> ToolSettings:
     subcommands = {call.subcommand.partition(" ")[0] for call in command.certain_calls(PIP)}
     section = subcommands.pop() if len(subcommands) == 1 else "install"
     pip_settings = connection_settings(command.environ, command=section)
-    pip_settings = pip_settings._replace(no_proxy=f"{pip_settings.no_proxy},{_LOOPBACK}")
+    if pip_settings.http_proxy or pip_settings.https_proxy:
+        # Not otherwise: any value would turn off the proxy in the settings of macOS and Windows.
+        pip_settings = pip_settings._replace(no_proxy=f"{pip_settings.no_proxy},{_LOOPBACK}")
     # pip's client certificate and trusted hosts are only for tools that read pip's settings.
     common = pip_settings._replace(client_certificate="", trusted_hosts=())
     by_tool = {}

@@ -188,7 +188,7 @@ class Redirects:
         path.with_name(_NO_PRUNING).write_text(
             '[fetch]\nprune = false\n[remote "origin"]\nprune = false\n', "utf-8"
         )
-        path.write_text(configuration(targets), "utf-8", "surrogateescape")
+        path.write_text(configuration(targets, self._environ), "utf-8", "surrogateescape")
         return {"include.path": str(path)}
 
     def repository_for(self, source: GitSource) -> Path | None:
@@ -306,32 +306,42 @@ def _remotes_of(folder: Path) -> set[str]:
     return set()
 
 
-def configuration(targets: Mapping[str, Path]) -> str:
+def configuration(targets: Mapping[str, Path], environ: Mapping[str, str]) -> str:
     """Return the text of a git configuration that redirects each URL to its local repository."""
     rules = []
+    usual: dict[str, str] = {}
     for written_url, repository in targets.items():
         base = written_url.rstrip("/").removesuffix(".git")
+        usual[base] = _as_rewritten(base, environ)
+        usual[f"{base}.git"] = f"{usual[base]}.git"
         for url in (base, f"{base}.git"):
             rules.append(_UrlRule(repository.as_uri(), "insteadOf", url))
             # A push still goes to the host.
-            rules.append(_UrlRule(url, "pushInsteadOf", url))
+            rules.append(_UrlRule(usual[url], "pushInsteadOf", url))
     # `insteadOf` matches by prefix, so the rule for `…/lamp` would also catch `…/lamp-shade`. But
-    # git uses the longest match. So for each character that can follow, add a rule that changes
-    # nothing, such as `…/lamp-` to `…/lamp-`. Other repositories then keep their URLs.
-    urls = {rule.url for rule in rules}
-    longer = {url + character for url in urls for character in _NAME_CHARACTERS}
-    rules += [_UrlRule(url, "insteadOf", url) for url in sorted(longer - urls)]
+    # git uses the longest match. So for each character that can follow, add a rule that does what
+    # git would do without ours, such as `…/lamp-` to `…/lamp-`.
+    longer = {url + each: usual[url] + each for url in usual for each in _NAME_CHARACTERS}
+    rules += [_UrlRule(longer[url], "insteadOf", url) for url in sorted(longer.keys() - usual)]
     # Drop URLs with quotes, backslashes or white space. An expanded variable could use them to
     # inject a setting into the file.
-    safe = [rule for rule in rules if not re.search(r'["\\\s]', rule.url)]
+    safe = [rule for rule in rules if not re.search(r'["\\\s]', rule.url + rule.target)]
     sections = [f'[url "{target}"]\n{key} = "{url}"\n' for target, key, url in safe]
     # Pruning is turned off only in the clones that have a redirected remote.
-    redirected_urls = [rule.url for rule in safe if rule.target != rule.url]
+    redirected_urls = [rule.url for rule in safe if rule.url in usual and rule.key == "insteadOf"]
     sections += (
         f'[includeIf "hasconfig:remote.*.url:{url}"]\npath = {_NO_PRUNING}\n'
         for url in redirected_urls
     )
     return "".join(sections)
+
+
+def _as_rewritten(url: str, environ: Mapping[str, str]) -> str:
+    """Return what the user's own `insteadOf` makes of a URL, such as that of a mirror."""
+    with suppress(RepositoryUnusable):
+        arguments = ("ls-remote", "--get-url", "--", url)
+        return git(Path(os.devnull), *arguments, environ=as_user(environ)).strip()
+    return url
 
 
 def unreachable(sources: Collection[GitSource], environ: Mapping[str, str]) -> list[GitSource]:

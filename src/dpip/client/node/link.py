@@ -56,6 +56,7 @@ class NodeLink:
                 key for key in SELECT_PACKAGES if node_values.get(key) != command_values[key]
             ]
         self._has_given_up = False
+        self._is_closed = False
         self._restarting = threading.Lock()
 
     def connect(self) -> socket.socket | None:
@@ -73,12 +74,19 @@ class NodeLink:
                 self._restart()
         return None if self._has_given_up else self._connect(self.node)
 
+    def close(self) -> None:
+        """Start no node any more. A download that outlives its command may still try to connect."""
+        with self._restarting:
+            self._is_closed = True
+
     def _connect(self, node: RunningNode) -> socket.socket:
         # The process ID is checked, because another command may have started a node with other
         # settings on the same port.
         return connect(node.url, self.token, pid=node.pid)
 
     def _restart(self) -> None:
+        if self._is_closed:
+            raise NotRunning("the node has ended, and so has the command")
         # If the user has already started a new node by hand, that one is used.
         running = read_record(self._settings.home)
         user_has_restarted_it = running is not None and not running.is_automatic

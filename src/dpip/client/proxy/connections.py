@@ -52,6 +52,8 @@ if TYPE_CHECKING:
 CONNECT_TIMEOUT = 30.0
 PIECE = 2**18
 """Bytes that are copied at once."""
+_LAST_ANSWER_SECONDS = 60
+"""How long a tunnel stays open after its client has stopped sending."""
 _FAILURES = (OSError, DpipError)
 _Selector = getattr(selectors, "PollSelector", selectors.SelectSelector)
 
@@ -121,8 +123,11 @@ def serve_tunnel(
             proxy.routing.report.hosts_bypassing_node.add(origin.host)
         client.sendall(CONNECTED)
         # A thread for each direction, because both sides may send at the same time.
-        threading.Thread(target=_copy, args=(host, client), daemon=True).start()
+        answering = threading.Thread(target=_copy, args=(host, client), daemon=True)
+        answering.start()
         _copy(client, host)
+        # A client may close its own direction, and then wait for the answer.
+        answering.join(_LAST_ANSWER_SECONDS)
 
 
 class _ClientConnection:
@@ -326,7 +331,9 @@ def _split_target(target: str) -> tuple[Origin, str]:
     url = urlsplit(target)
     if url.scheme != "http" or not url.hostname:
         raise ValueError("a proxy is asked with whole http URLs")
-    return origin_of(target), url._replace(scheme="", netloc="").geturl() or "/"
+    # It is cut, and not put together again, which would change a path that begins with "//".
+    path = target.partition("//")[2].removeprefix(url.netloc)
+    return origin_of(target), path if path.startswith("/") else f"/{path}"
 
 
 def _node_request(

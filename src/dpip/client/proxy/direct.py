@@ -12,7 +12,7 @@ from urllib.parse import urlsplit
 
 from dpip.base.errors import DpipError
 from dpip.base.http.transport import RelayGone
-from dpip.base.http.urls import origin_of
+from dpip.base.http.urls import origin_of, request_target
 from dpip.client.proxy.node_requests import (
     NodeExchange,
     describe_source,
@@ -75,7 +75,7 @@ class NodeRelay:
         if response.status == PASS_THROUGH:
             self._note_status(response)
             return False
-        path = urlsplit(response.url)._replace(scheme="", netloc="", fragment="").geturl()
+        path = request_target(response.url)
         exchange = NodeExchange(method, headers["User-Agent"], response.status, response.headers)
         record_node_response(self._routing, origin_of(response.url), path, exchange)
         return True

@@ -24,12 +24,13 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.base.errors import DiskFull, HomeNotWritable, UsageError
+from dpip.base.http.connection_settings import ConnectionSettings, from_environment
 from dpip.base.http.urls import Origin, index_root, origin_of
 from dpip.base.pip.config import settings_on
 from dpip.base.pip.indexes import public_index_url
 from dpip.base.pip.program import CONFIGURED_PYTHON
 from dpip.base.system.locks import try_lock
-from dpip.base.system.places import PIP_FILE, environment_of, expand_home
+from dpip.base.system.places import PIP_FILE, environment_of, environment_program, expand_home
 from dpip.base.system.programs import find_program
 from dpip.client.proxy.process import serving
 from dpip.client.proxy.proxy import Proxy
@@ -45,7 +46,7 @@ if TYPE_CHECKING:
     from dpip.tools import NamedIndex
 
 OUTSIDE = "DPIP_OUTSIDE"
-"""The variable with the former values of all changed variables, as JSON (see `cli/main.py`)."""
+"""The variable with the former and the new values of the proxy's variables (see `cli/main.py`)."""
 _IN_USE = "in-use.lock"
 _HTTPS_VARIABLES = ("HTTPS_PROXY", "https_proxy")
 _HTTP_VARIABLES = ("HTTP_PROXY", "http_proxy")
@@ -113,9 +114,9 @@ def running_proxy(
         remove()
         raise
     with serving(proxy, certificates, remove, at_end, may_fork=may_fork):
-        changed = proxy_variables(
-            proxy.url, [*routing.index_origins, *map(origin_of, options.other_urls)], environ
-        )
+        origins = [*routing.index_origins, *map(origin_of, options.other_urls)]
+        must_see_all = routing.intercepts_all_hosts or routing.has_rules
+        changed = proxy_variables(proxy.url, origins, environ, must_see_all=must_see_all)
         for name, bundle in bundles.items():
             changed[name] = str(folder / f"{copy_names[bundle]}.pem")
         if routing.intercepts_all_hosts:
@@ -129,8 +130,9 @@ def running_proxy(
             changed |= REFRESH_ALL
         # The command may run dpip again, as in `dpip run -- make`. The inner dpip restores the
         # variables, so that a node which it starts does not depend on this proxy.
-        former_values = {name: environ.get(name) for name in changed}
-        yield {**environ, **changed, OUTSIDE: json.dumps(former_values)}
+        values = {name: (environ.get(name), changed[name]) for name in changed}
+        inherited = {name: environ[name] for name in environ if name != CONFIGURED_PYTHON}
+        yield {**inherited, **changed, OUTSIDE: json.dumps(values)}
 
 
 def _in_new_folder(
@@ -240,12 +242,12 @@ def _ca_bundles(environ: Mapping[str, str], pip_cert: str | None) -> dict[str, s
 
 
 def proxy_variables(
-    url: str, indexes: Collection[Origin], environ: Mapping[str, str]
+    url: str, indexes: Collection[Origin], environ: Mapping[str, str], *, must_see_all: bool = True
 ) -> dict[str, str]:
     """Return the variables with which tools use the proxy at `url`.
 
     `indexes` are the origins that must be reached through it. The proxy itself obeys the user's
-    `NO_PROXY`, so the tools' `NO_PROXY` names at most loopback.
+    `NO_PROXY`. With `must_see_all`, the tools' `NO_PROXY` therefore names at most loopback.
     """
     changed = dict.fromkeys(_HTTPS_VARIABLES, url)
     has_http_index = any(index.scheme == "http" for index in indexes)
@@ -259,29 +261,33 @@ def proxy_variables(
     # Exempt loopback from the proxy, so that `dpip run -- pytest` reaches its local servers. Do not
     # if an index is local, such as devpi at localhost:3141: tools would bypass the node.
     has_local_index = any(index.host in _LOOPBACK for index in indexes)
-    no_proxy = "" if has_local_index else ",".join(_LOOPBACK)
-    return changed | dict.fromkeys(("NO_PROXY", "no_proxy"), no_proxy)
+    exempt = [] if has_local_index else [*_LOOPBACK]
+    if not must_see_all:
+        # A program with a proxy setting of its own, such as git with `http.proxy`, never reaches
+        # dpip's proxy, and still needs the user's exceptions.
+        rules = (rule.strip() for rule in from_environment(environ).no_proxy.split(","))
+        exempt += [rule for rule in rules if not any(_may_match(rule, each) for each in indexes)]
+    return changed | dict.fromkeys(("NO_PROXY", "no_proxy"), ",".join(dict.fromkeys(exempt)))
 
 
-def as_activated(program: str, environ: Mapping[str, str]) -> Mapping[str, str]:
-    """Return `environ` as if the environment of `program` were active, if that has a pip.conf.
+def _may_match(rule: str, index: Origin) -> bool:
+    """Return whether any tool may take an entry of NO_PROXY for an index. They differ in details."""
+    name = rule.lower().partition(":")[0].strip("*.")
+    return name in index.host or ConnectionSettings(no_proxy=rule).bypasses_proxy(index.url)
 
-    pip always reads the pip.conf of its own environment. dpip's `base/pip/` reads only that of
-    the active environment, and would otherwise miss it.
+
+def with_own_pip_conf(program: str, environ: Mapping[str, str]) -> Mapping[str, str]:
+    """Return `environ` with `CONFIGURED_PYTHON`, if the environment of `program` has a pip.conf.
+
+    pip always reads the pip.conf of its own environment. dpip's `base/pip/` would read that of the
+    active one. Setting VIRTUAL_ENV instead would change where other tools install.
     """
     path = Path(find_program(program) or program).absolute()
     folder = environment_of(path)
-    is_configured = any((folder / name).is_file() for name in ("pip.conf", "pip.ini"))
-    # For other tools than pip, VIRTUAL_ENV would also change where they install.
-    is_pip = may_use_own_pip(program)
-    if not (is_pip and is_configured):
+    if not (may_use_own_pip(program) and (folder / PIP_FILE).is_file()):
         return environ
-    if (folder / "pyvenv.cfg").is_file():
-        return {**environ, "VIRTUAL_ENV": str(folder)}
-    if path.name.startswith("python"):
-        # This is no virtual environment, so a variable of dpip's own tells `base/pip/` of it.
-        return {**environ, CONFIGURED_PYTHON: str(path)}
-    return environ
+    python = path if path.name.startswith("python") else environment_program(folder)
+    return {**environ, CONFIGURED_PYTHON: str(python)}
 
 
 def variables_replacing_pip_config(

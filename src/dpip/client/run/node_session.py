@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from enum import Enum, auto
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
@@ -9,6 +10,16 @@ if TYPE_CHECKING:
 
     from dpip.client.command.tool_settings import ToolSettings
     from dpip.client.proxy.routing import Routing
+
+
+class NodeUse(Enum):
+    """How much a command depends on the node."""
+
+    IF_WORTH_IT = auto()
+    """As the next one, but no node starts that would only be the cache of a temporary home."""
+    IF_POSSIBLE = auto()
+    """If the node fails, the command goes on without it, unless the user has rules."""
+    REQUIRED = auto()
 
 
 class NodeNeeded(Exception):

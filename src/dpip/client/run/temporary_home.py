@@ -8,7 +8,7 @@ what another command has stored meanwhile, and the next line of the Dockerfile w
 Root also gets a temporary home in place of another user's home: see `cli/as_root.py`.
 
 Whatever a node stores in such a home is deleted a moment later. So an install starts one only if
-`needs_node` finds another reason for it. docs/reference/installer.md lists what a node without
+`is_worth_a_node` finds another reason for it. docs/reference/installer.md lists what a node without
 settings does for an install, and who does that in its place.
 """
 
@@ -21,7 +21,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip import settings
-from dpip.base.errors import DpipError, NotRunning
+from dpip.base.errors import NotRunning
 from dpip.base.pip.config import is_set_up
 from dpip.base.system.children import Children
 from dpip.base.system.files import is_mount_point
@@ -32,6 +32,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
 
     from dpip.client.command.command_files import ToolCommand
+    from dpip.ipc.process import RunningNode
 
 _FOR_A_CACHE_ONLY = frozenset({
     "home", "port", "name", "log_level", "link_mode", "page_max_age", "cache_extra_indexes",
@@ -47,7 +48,7 @@ def is_temporary(environ: Mapping[str, str] = os.environ) -> bool:
     return settings.named_home(environ=environ) in _in_use
 
 
-def needs_node(command: ToolCommand, effective: settings.Settings) -> bool:
+def is_worth_a_node(command: ToolCommand, effective: settings.Settings) -> bool:
     """Return whether the node of an empty home would be more than a cache for an install."""
     # A setting that a distribution of dpip has built in, such as an index to follow, differs too.
     defaults = settings.Settings(effective.home)
@@ -75,7 +76,8 @@ def without_new_home() -> Iterator[None]:
 def temporary_home() -> Iterator[None]:
     """Give this process an empty home for a block. Its node, if any, is stopped at the end."""
     with tempfile.TemporaryDirectory(prefix="dpip-home-", ignore_cleanup_errors=True) as folder:
-        variables = {"DPIP_HOME": folder, "DPIP_PORT": "0"}
+        variables = {"DPIP_HOME": folder, "DPIP_CACHE_DIR": f"{folder}/cache", "DPIP_PORT": "0"}
+        variables["DPIP_STOP_TIMEOUT"] = "0"  # No download is worth waiting for at the end.
         old_values = {name: os.environ[name] for name in variables if name in os.environ}
         os.environ.update(variables)
         _in_use.add(Path(folder))
@@ -90,17 +92,17 @@ def temporary_home() -> Iterator[None]:
                 control.stop(Path(folder))
 
 
-def start_node() -> None:
+def start_node(effective: settings.Settings) -> RunningNode:
     """Start the node. If a signal such as Ctrl-C arrives meanwhile, exit only after the start.
 
-    A node that is still starting cannot be stopped, so it would outlive its temporary home.
+    A node that is still starting cannot be stopped, so it would outlive its temporary home. Raises
+    the errors of `ensure_running`.
     """
-    # `Children` collects the signals. An error is ignored here, because the command tries to start
-    # the node again, and decides then what a failure means.
-    with Children() as children, contextlib.suppress(DpipError):
-        on_demand.ensure_running(settings.load(for_node=True))
+    with Children() as children:  # It collects the signals.
+        node = on_demand.ensure_running(effective)
     if children.signals:
         raise SystemExit(128 + children.signals[0])
+    return node
 
 
 def _exists_or_is_in_mount(home: Path) -> bool:

@@ -48,16 +48,16 @@ from dpip.client.node.link import NodeLink
 from dpip.client.node.outdated import outdated_warning
 from dpip.client.proxy.environment import (
     ProxyOptions,
-    as_activated,
     check_certificates,
     running_proxy,
     variables_replacing_pip_config,
     with_file_hosts,
+    with_own_pip_conf,
 )
 from dpip.client.proxy.routing import NodeAccess, Routing
 from dpip.client.run import temporary_home
 from dpip.client.run.failure import command_to_prefetch
-from dpip.client.run.node_session import NodeSession
+from dpip.client.run.node_session import NodeSession, NodeUse
 from dpip.client.run.tool_additions import ToolAdditions, ToolRun
 from dpip.client.run.without_node import (
     check_bypasses,
@@ -125,7 +125,7 @@ def open_node_session(
     report: ProxyReport,
     additions: ToolAdditions,
     *,
-    may_skip_node: bool = False,
+    node_use: NodeUse = NodeUse.IF_POSSIBLE,
 ) -> Iterator[NodeSession | None]:
     """Yield the `NodeSession` with which the command `argv` uses the node.
 
@@ -136,24 +136,25 @@ def open_node_session(
     `fallback_message`, and yield None. But if the user has rules or settings that only the node
     applies, raise the error instead.
 
-    With `may_skip_node`, no node is started that would only be the cache of a temporary home. The
-    session then has no `routing`.
+    If `node_use` lets dpip skip the node, the session has no `routing`.
     """
     settings = load_settings(for_node=True)
     # A pip reads the pip.conf of its own environment, even if that environment is not active.
-    user_environ = as_activated(argv[0], {**os.environ, **variables})
+    user_environ = with_own_pip_conf(argv[0], {**os.environ, **variables})
     home = Home(settings.home.absolute())
     command = ToolCommand(argv, Path.cwd(), user_environ, home.lock_summaries)
     try:
         connection_settings = tool_settings(command)
         check_bypasses(command, connection_settings, settings, additions)
         skips_node = (
-            may_skip_node
+            node_use is NodeUse.IF_WORTH_IT
             and temporary_home.is_temporary()
-            and not temporary_home.needs_node(command, settings)
+            and not temporary_home.is_worth_a_node(command, settings)
         )
         node = None if skips_node else _ask_node(command, settings, additions)
     except DpipError as error:
+        if node_use is NodeUse.REQUIRED:
+            raise
         go_without_node_or_raise(settings, additions, error, fallback_message)
         yield None
         return
@@ -180,6 +181,7 @@ def open_node_session(
     # The proxy's process takes a moment to end. `at_end` waits for it last, so that the cleanup in
     # `stack` runs in the meantime.
     with contextlib.ExitStack() as at_end, contextlib.ExitStack() as stack:
+        at_end.callback(node.link.close)
         for step in additions.steps_around_tool():
             stack.enter_context(step(run))
         # Callbacks run in reverse order, so these two run after the proxy has sent its report.
@@ -261,8 +263,9 @@ def _ask_what_was_prefetched(
 def _link_to_node(settings: Settings, additions: ToolAdditions) -> NodeLink:
     """Find or start the node, and let the features check it. Raises DpipError."""
     if temporary_home.is_temporary():
-        temporary_home.start_node()
-    node = on_demand.ensure_running(settings)
+        node = temporary_home.start_node(settings)
+    else:
+        node = on_demand.ensure_running(settings)
     for check in additions.node_checks(settings):
         check(settings, node)
     return NodeLink(settings, node, partial(may_go_without_node, settings, additions))

@@ -22,9 +22,9 @@ from dpip.client.run.failure import (
     ignored_trust_hint,
     offline_message,
 )
-from dpip.client.run.node_session import NodeSession
+from dpip.client.run.node_session import NodeSession, NodeUse
 from dpip.client.run.tool_environment import open_node_session
-from dpip.tools import CommandLine, lock_files_of
+from dpip.tools import TOOLS, CommandLine, lock_files_of
 from dpip.tools.pip import without_cert_option
 
 if TYPE_CHECKING:
@@ -44,7 +44,7 @@ def run_through_node(
     *,
     variables: Mapping[str, str] | None = None,
     report: ProxyReport | None = None,
-    may_skip_node: bool = False,
+    node_use: NodeUse = NodeUse.IF_POSSIBLE,
 ) -> int:
     """Run a command in an environment that uses the node; returns its exit code.
 
@@ -53,12 +53,12 @@ def run_through_node(
 
     Args:
         command: The program and its arguments.
-        fallback: The end of the warning that is printed if the command runs without a node.
+        fallback_message: The end of the warning that is printed if the command runs without a node.
         additions: What features add to the run.
         launch: Runs the command in place of `children.run`, and returns its exit code.
         variables: Additional environment variables for a command that uses the node.
         report: Receives the notes about the node's answers, for a caller that needs them.
-        may_skip_node: Whether `launch` can do without a node that would be deleted afterwards.
+        node_use: How much `launch` depends on the node.
     """
     parsed = ToolCommand(command, Path.cwd(), os.environ)
     tool_variables = parsed.tool.variables  # The tool gets these with and without the node.
@@ -69,10 +69,13 @@ def run_through_node(
     start = launch or _run_behind_proxy
     locks_before = _lock_texts(parsed)
     with open_node_session(
-        arguments, fallback_message, variables, report, additions, may_skip_node=may_skip_node
+        arguments, fallback_message, variables, report, additions, node_use=node_use
     ) as session:
         began = time.time()
-        if session:
+        if session and not session.routing and any(x.has("isolated") for x in parsed.calls):
+            # pip then ignores the variable, and there is no proxy that would obey it.
+            code = start(command, session)
+        elif session:
             code = start(arguments, session)
         else:
             # Without the node, the command runs as it was given, with any `--cert`.
@@ -87,27 +90,37 @@ def run_through_node(
             reason = f"{reason}; {hint}" if reason else hint
         if report.missing_commits:
             _print_missing_commits(parsed, report)
-    # `report.followed_projects` has the projects with files from a snapshot or another published
-    # index, for which the node makes up URLs. It leads to a warning that a lock file may now work
-    # only through dpip. The warning is dropped in the three cases where that cannot have happened.
-    if any(x.is_certain and x.is_alone and x.has("locked", "frozen") for x in parsed.calls):
-        # With these options uv writes no lock file.
-        # https://docs.astral.sh/uv/concepts/projects/sync/
-        report.followed_projects.clear()
-        report.is_locked = code == 0
-    elif (
-        report.followed_projects
-        and locks_before is not None
-        and _lock_texts(parsed) == locks_before
-    ):
-        # No lock file has changed.
-        report.followed_projects.clear()
-    elif not parsed.tool.lock_has_urls and not report.has_snapshots:
-        # The tool's lock file has no URLs of files. With snapshots the warning stays: the lock file
-        # names each package's index, and a snapshot answers for any index, so that may be wrong.
+    report.is_locked = code == 0 and _only_follows_lock(parsed)
+    # These projects have files from a snapshot or another published index, for which the node makes
+    # up URLs. They lead to a warning that a lock file may now work only through dpip.
+    if report.followed_projects and not _may_have_written_urls(parsed, locks_before, report):
         report.followed_projects.clear()
     sys.stderr.writelines(f"dpip: {line}\n" for line in report.lines(reason))
     return code
+
+
+def _only_follows_lock(command: CommandLine) -> bool:
+    """Return whether a command chooses no versions, and so writes no lock file either.
+
+    https://docs.astral.sh/uv/concepts/projects/sync/
+    """
+    calls = command.calls_of(*TOOLS)
+    # `uv run --frozen` still resolves what `--with` names, and may start another package tool.
+    if len(calls) != 1 or calls[0].has("with", "with-editable", "with-requirements"):
+        return False
+    return calls[0].is_certain and calls[0].is_alone and calls[0].has("locked", "frozen")
+
+
+def _may_have_written_urls(
+    command: CommandLine, locks_before: list[str] | None, report: ProxyReport
+) -> bool:
+    if _only_follows_lock(command):
+        return False
+    if locks_before is not None and _lock_texts(command) == locks_before:
+        return False
+    # A lock file without the URLs of files still names each package's index. A snapshot answers for
+    # any index, so that may be wrong.
+    return command.tool.lock_has_urls or report.has_snapshots
 
 
 def _print_missing_commits(command: ToolCommand, report: ProxyReport) -> None:

@@ -22,7 +22,7 @@ from __future__ import annotations
 import threading
 import time
 from collections import Counter
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from functools import partial
 from typing import TYPE_CHECKING, TypeVar
 from urllib.parse import unquote, urlsplit
@@ -60,7 +60,7 @@ from dpip.settings import find_home
 from dpip.simple.filenames import release_of
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping, Sequence
+    from collections.abc import Callable, Iterator, Mapping, Sequence
     from pathlib import Path
 
     from dpip.base.http.transport import Response
@@ -256,7 +256,7 @@ class PipFetcher:
         """
         search = PipSearch(request, self._resolver.facts)
         self._resolver.downloads.on_chunk = self._show_large_download
-        with self._resolve_progress:
+        with self._resolve_progress, self._watching_for_quarantine():
             # The search does no I/O. It returns a FactRequest whenever it lacks pages or metadata,
             # and is run again when they are there.
             while isinstance(result := self._search_on(search), FactRequest):
@@ -278,8 +278,13 @@ class PipFetcher:
 
     def _search_on(self, search: PipSearch) -> list[PipChoice] | FactRequest:
         """Continue a search. Raises NodeNeeded before anything of a quarantine can be used."""
-        try:
+        with self._watching_for_quarantine():
             return search.run()
+
+    @contextmanager
+    def _watching_for_quarantine(self) -> Iterator[None]:
+        try:
+            yield
         finally:
             # This also replaces an error, after which pip would take over without a node.
             if self._resolver.indexes.has_seen_quarantine and not self._has_node:

@@ -25,7 +25,7 @@ from dpip.base.invitation import Invitation
 from dpip.base.pip.config import is_on_node
 from dpip.base.pip.indexes import is_public_index
 from dpip.base.system.places import environment_of
-from dpip.base.url_secrets import bare_url, hide_secrets
+from dpip.base.url_secrets import HIDDEN, bare_url, hide_secrets
 from dpip.cli.text import printable
 from dpip.client.environments.target_environment import NoEnvironment, target_python
 from dpip.ipc.relay_protocol import SETUP_PREFIX
@@ -83,6 +83,7 @@ def check(given: CommandInputs, args: argparse.Namespace, environ: Mapping[str, 
     ignored = [each for each in indexes if is_ignored(each.setting)]
     lacking = [each for each in ignored if not _is_asked(each, given)]
     if not _names_index(given):
+        _refuse_unreadable(files)
         _refuse([each for each in lacking if not _is_expected(each.url, given)], indexes, given)
     advice = []
     if lacking or (ignored and not _has_same_order(indexes, given)):
@@ -250,6 +251,15 @@ def _names_index(given: CommandInputs) -> bool:
     return not given.index_config.indexes
 
 
+def _refuse_unreadable(files: Iterable[Path]) -> None:
+    for path in files:
+        if reason := why_not_understood(path):
+            raise UsageError(
+                printable(f"{_short_path(path)} may name an index, but cannot be read: {reason}"),
+                hint="correct that file; to resolve without it, add --no-config",
+            )
+
+
 def _refuse(lacking: list[UvIndex], indexes: list[UvIndex], given: CommandInputs) -> None:
     if not lacking:
         return
@@ -271,6 +281,8 @@ def _how_to_add(indexes: list[UvIndex], given: CommandInputs) -> str:
         advice += " in place of your other --extra-index-url, or before them"
     if any(bare_url(each.url) != each.url for each in indexes):
         advice += ", with the credentials"
+    elif HIDDEN in advice:
+        advice += f", with the real text in place of {HIDDEN}"
     if any(each.is_flat for each in indexes):
         advice += ", but a newer version on an index wins over the files of --find-links"
     return advice

@@ -236,7 +236,8 @@ def _checked_url(url: str) -> str:
         # It is not shown: a password in it cannot be told from the rest.
         raise UsageError("an index URL has an invalid host", hint=hint) from None
     if not url.startswith(("http://", "https://")):
-        raise UsageError(f"{url!r} is not an index URL", hint=hint)
+        # Without a scheme, the usual filter would not find a password.
+        raise UsageError(f"{url.rpartition('@')[2]!r} is not an index URL", hint=hint)
     return url
 
 
