@@ -145,6 +145,11 @@ CHANGE_RULES: frozenset[str] = frozenset(
 )
 """Commands after which `Home.no_rules_mark` is updated, because no node may be running."""
 
+ADMINISTER: frozenset[str] = frozenset(
+    {"block", "rules", "invite", "team", "private", "peers", "mirror", "index", "config set"}
+)
+"""Commands that say so if they have created the data directory: another one may be meant."""
+
 OTHER_NAMES: dict[str, str] = {
     "add": "install",
     "upgrade": "install --upgrade",

@@ -71,7 +71,7 @@ def test_no_secret_is_written(written: io.StringIO, text: str) -> None:
     ("url", "shown"),
     [
         ("https://me:pw@host:8443/simple/s3transfer/", "https://host:8443/simple/s3transfer/"),
-        ("http://[::1]/ab/cd/lamp-1.0.tar.gz?a=b", "http://[::1]/***/lamp-1.0.tar.gz"),
+        ("http://[::1]/ab/cd/lamp-1.0.tar.gz?a=b", "http://[::1]/***/lamp-1.0.tar.gz?***"),
     ],
 )
 def test_host_and_package_are_kept(written: io.StringIO, url: str, shown: str) -> None:

@@ -101,6 +101,7 @@ def test_an_unknown_action_suggests_the_nearest(capsys: pytest.CaptureFixture[st
         ("index versions flask", True),
         ("index --pre versions flask", True),
         ("index list", False),
+        ("index publish --home versions", False),
         ("config debug", True),
         ("config edit --editor vi", True),
         ("config --user list", True),

@@ -13,12 +13,14 @@ from typing import TYPE_CHECKING, Any, TypedDict
 from dpip.base.http.connection_settings import ConnectionSettings, Identity
 from dpip.base.http.urls import index_root, split_credentials
 from dpip.base.pip.config import connection_settings, is_on_node
-from dpip.base.pip.indexes import PipIndexes, pip_index, pip_indexes
+from dpip.base.pip.indexes import PipIndexes, is_public_index, pip_index, pip_indexes
 from dpip.base.pip.program import PipMissing
 from dpip.base.pip.variables import user_environment
+from dpip.home import Home
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
+    from pathlib import Path
 
     from dpip.settings import Settings
 
@@ -46,6 +48,20 @@ def upstream_of(settings: Settings) -> PipIndexes:
 def is_of_one_command(own_url: str) -> bool:
     """Return whether a variable or the active environment overrides the user's own index."""
     return pip_index(own_url, os.environ) != pip_index(own_url, user_environment(os.environ))
+
+
+def own_index_after_setup(settings: Settings, environment: Path | None = None) -> str | None:
+    """Return the index that a variable or an environment gives pip in place of `dpip setup`'s.
+
+    There, the setting `index_url` only stands for the index in the user's pip.conf.
+    """
+    if not (settings.index_url and Home(settings.home).setup_record.is_file()):
+        return None
+    url = pip_index(settings.url, os.environ, environment=environment)
+    if url is None or url == pip_index(settings.url, user_environment(os.environ)):
+        return None
+    is_upstream_too = is_public_index(url) or index_root(url) == index_root(settings.index_url)
+    return None if is_upstream_too else url
 
 
 def is_upstream(settings: Settings, node_url: str, node: NodeUpstream) -> bool:

@@ -61,6 +61,7 @@ class CommandTable(ToolAdditions, Protocol):
     WITHOUT_HOME: frozenset[str]
     NEED_PRIMARY: frozenset[str]
     CHANGE_RULES: frozenset[str]
+    ADMINISTER: frozenset[str]
     OTHER_NAMES: dict[str, str]
 
     def import_rules(self) -> None: ...

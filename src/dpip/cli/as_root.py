@@ -35,22 +35,25 @@ if TYPE_CHECKING:
 
 
 @contextlib.contextmanager
-def for_command(name: str, args: argparse.Namespace, table: CommandTable) -> Iterator[None]:
-    """Run a block as the right user for one of dpip's own commands. Raises HomeOfAnotherUser."""
-    if name in {"resolve", "pack"}:
+def for_command(names: set[str], args: argparse.Namespace, table: CommandTable) -> Iterator[None]:
+    """Run a block as the right user for one of dpip's own commands. Raises HomeOfAnotherUser.
+
+    `names` has the command and those above it, such as "node stop" and "node".
+    """
+    if names & {"resolve", "pack"}:
         with in_own_directories(table, installs=False):
             yield
         return
     home = settings.named_home().absolute()
     owner = users.other_owner(home)
-    if owner is None and name != "completion":
+    if owner is None and "completion" not in names:
         _warn_of_folder_above(home)
     # Only root can install a unit of systemd, which then runs as the owner.
-    needs_root = name == "node service" and sys.platform == "linux"
-    if owner is not None and not needs_root and name != "completion":
-        if name == "node" and args.action == "stop" and _stop_node_of_root(home):
+    needs_root = "node service" in names and sys.platform == "linux"
+    if owner is not None and not needs_root and "completion" not in names:
+        if "node stop" in names and _stop_node_of_root(home):
             raise SystemExit(0)
-        if name == "setup" and args.scope == "global":
+        if "setup" in names and args.scope == "global":
             # The owner cannot write the system's files, and must not serve packages to all users.
             raise HomeOfAnotherUser(
                 f"root does not set up all users with {home}, which belongs to"
@@ -58,7 +61,7 @@ def for_command(name: str, args: argparse.Namespace, table: CommandTable) -> Ite
                 hint=OWN_HOME_HINT,
             )
         _continue_as(owner, home)
-        if name == "doctor" and not os.access(os.curdir, os.X_OK):
+        if "doctor" in names and not os.access(os.curdir, os.X_OK):
             # In a folder such as /root, even looking for a project's files would fail.
             os.chdir("/")
     yield

@@ -42,7 +42,7 @@ def parser_of(name: str, table: CommandTable, argv: Sequence[str] | None = None)
             if argv is None or subcommand in argv:
                 _declare(added, child, table)
     for command, each in _walk(name, parser):
-        each.set_defaults(command_table=table)
+        each.set_defaults(command_table=table, command_name=command)
         # `dpip resolve` declares the option itself, and a node has `--log-level` instead.
         if each.get_default("verbose") is None and command != "node run":
             text = "Give it twice, as -vv, for a debug log"

@@ -32,7 +32,7 @@ _OTHER_SECRETS = re.compile(
     | \b(?:bearer|basic)\s+\S+
     | \bdpip-[\w-]{32,}  # a token of dpip
     | [^\s:]+:\S+@  # credentials without a scheme, as a proxy may have them
-    | \?\S+  # the query of a relative URL
+    | (?<=\?)\S+  # the query of a relative URL
     """,
     re.VERBOSE | re.IGNORECASE | re.DOTALL,
 )

@@ -77,7 +77,7 @@ def _main_on_terminals(table: CommandTable) -> int:
 
 def _exit_at_once(code: int) -> NoReturn:
     """Exit without the interpreter's clean-up, which takes up to a fifth of a command's time."""
-    for stream in (sys.stdout, sys.stderr):
+    for stream in filter(None, (sys.stdout, sys.stderr)):  # None if it was closed
         try:
             stream.flush()
         except (OSError, ValueError):
@@ -215,7 +215,7 @@ def _is_for_pip(argv: list[str]) -> bool:
     """
     arguments = argv[1:]
     if argv[0] == "index":
-        return "versions" in arguments
+        return "versions" in arguments and "--home" not in arguments
     if argv[0] != "config":
         return False
     options = {arg.partition("=")[0] for arg in arguments if arg.startswith("--")}
@@ -236,6 +236,7 @@ def _run(name: str, argv: list[str], table: CommandTable) -> int:
     from dpip.cli import as_root
     from dpip.cli.arguments import subcommands
     from dpip.cli.command_tree import parser_of
+    from dpip.cli.new_home import announced_if_new
     from dpip.cli.verbosity import start_debug_log
 
     start_command()
@@ -253,14 +254,16 @@ def _run(name: str, argv: list[str], table: CommandTable) -> int:
     if home := getattr(args, "home", None):
         # For all that reads settings, also in child processes.
         os.environ["DPIP_HOME"] = str(home)
-    action = getattr(args, "action", "")
-    names = {name, f"{name} {action}"}
+    # "rules route set" is also "rules route" and "rules".
+    words = args.command_name.split()
+    names = {" ".join(words[:length]) for length in range(1, len(words) + 1)}
     try:
         # A node has a log of its own, with the same setting for its level.
         if "node run" not in names:
             is_for_program = name == "completion" or "--json" in argv or "--for-shell" in argv
             start_debug_log(args.verbose - getattr(args, "quiet", 0), is_for_program=is_for_program)
-        with as_root.for_command(name, args, table):
+        administers = not table.ADMINISTER.isdisjoint(names)
+        with as_root.for_command(names, args, table), announced_if_new(is_wanted=administers):
             for command in table.NEED_PRIMARY & names:
                 from dpip.home import Home
                 from dpip.settings import find_home

@@ -17,6 +17,8 @@ See https://pip.pypa.io/en/latest/topics/https-certificates/
 
 from __future__ import annotations
 
+import os
+import re
 import ssl
 import threading
 import time
@@ -47,6 +49,7 @@ AUTHORITY_VALID = 3650 * DAY
 _ISSUED = b"Issued: "
 """Begins a line before the PEM blocks, with seconds since the epoch. Parsing the certificate would
 be slow, and the time of its file changes when a home is copied."""
+_SUFFIX = r"\.(?:\d+|pem|crt|cer)"
 _BEGIN = b"-----BEGIN CERTIFICATE-----"
 _END = b"-----END CERTIFICATE-----"
 
@@ -182,7 +185,9 @@ def trusted(own: str, certificate: Path) -> bytes:
     if not own:
         known = system_roots()
     elif path.is_dir():
-        known = b"\n".join(each.read_bytes() for each in sorted(path.glob("*.[0-9pc]*")))
+        # As for OpenSSL, a dangling link or a file for root does not spoil the folder.
+        named = (each for each in sorted(path.iterdir()) if re.fullmatch(_SUFFIX, each.suffix))
+        known = b"\n".join(each.read_bytes() for each in named if os.access(each, os.R_OK))
     else:
         known = path.read_bytes()
     return known + b"\n" + _BEGIN + certificate.read_bytes().rpartition(_BEGIN)[2]

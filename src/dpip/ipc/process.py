@@ -128,15 +128,18 @@ def node_record(home: Path, url: str, stop_timeout: float | None = None) -> Iter
         installation=installation_paths(),
     )
     temporary = path.with_suffix(".tmp")
+    text = json.dumps(record._asdict()) + "\n"
     with disk_errors(path):
-        temporary.write_text(json.dumps(record._asdict()) + "\n")
+        temporary.write_text(text)
         replace(temporary, path)
     try:
         yield
     finally:
         # On a disk that has become read-only, the file stays, but names no running process.
         with contextlib.suppress(OSError):
-            remove(path)
+            # If the home was deleted and made anew, the file is another node's.
+            if path.read_text() == text:
+                remove(path)
 
 
 def read_record(home: Path) -> RunningNode | None:

@@ -82,6 +82,14 @@ def test_the_roots_of_the_system_are_trusted_beside_the_proxy(tmp_path: Path) ->
     assert bundle.count(b"BEGIN CERTIFICATE") > 20
 
 
+def test_a_folder_of_certificates_may_have_other_entries(tmp_path: Path) -> None:
+    (folder := tmp_path / "certs").mkdir()
+    (folder / "0a1b2c3d.0").write_text("in use")
+    (folder / "old.pem.disabled").write_text("turned off")
+    (folder / "gone.pem").symlink_to("nothing")
+    assert trusted(str(folder), certificate_for({HOST}, tmp_path)).startswith(b"in use\n-----")
+
+
 @pytest.mark.skipif(sys.platform == "win32", reason="Windows has its roots in a store")
 @pytest.mark.parametrize(
     "named", [None, "", "own.pem", "missing.pem", pytest.param("x" * 300, id="cannot be looked up")]

@@ -1,6 +1,9 @@
 from __future__ import annotations
 
 import json
+import tomllib
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -8,6 +11,7 @@ from tests.lib.systems import needs_symlinks
 
 from dpip import settings
 from dpip.__main__ import main
+from dpip.cli.commands.config import change
 from dpip.home import Home
 
 
@@ -116,6 +120,18 @@ def test_a_value_that_conflicts_with_the_port_is_refused(
     assert main(["config", "set", name, value]) == 2
     said(capsys, "set", "port", "4849")
     said(capsys, "set", name, value)
+
+
+def test_https_only_keeps_its_certificate(tmp_path: Path) -> None:
+    (tmp_path / "config.toml").write_text('https_only = true\ntls_files = ["a.pem"]\n')
+    assert main(["config", "unset", "tls_files", "--home", str(tmp_path)]) == 2
+
+
+def test_settings_that_are_changed_at_once_all_stay(tmp_path: Path) -> None:
+    values = {"name": "a", "offline": "on", "cooldown": "7d", "log_level": "debug"}
+    with ThreadPoolExecutor(len(values)) as threads:
+        list(threads.map(partial(change, tmp_path), values, values.values()))
+    assert tomllib.loads((tmp_path / "config.toml").read_text()).keys() == values.keys()
 
 
 def test_a_database_without_a_bucket_gets_a_note(capsys: pytest.CaptureFixture[str]) -> None:

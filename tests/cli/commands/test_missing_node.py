@@ -254,11 +254,14 @@ def test_a_changed_setting_restarts_the_service(
     url = "https://repo.invalid/simple/"
     assert "Restarted the node" in dpip("config", "set", "index_url", url).stderr
     assert f"upstream: {url}" in dpip("status").stdout
+    assert dpip("setup", "--undo").stdout == "Nothing to undo\n"
+    assert unit.exists()
 
 
 @pytest.mark.full
+@pytest.mark.parametrize("is_stopped", [False, True])
 def test_a_restart_gives_the_service_the_proxy_of_the_new_network(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_stopped: bool
 ) -> None:
     """Like systemd, this service manager gives the node only the variables in the unit."""
     unit = tmp_path / "dpip.service"
@@ -273,12 +276,24 @@ def test_a_restart_gives_the_service_the_proxy_of_the_new_network(
                 {" ".join(DPIP)} node run > /dev/null 2>&1 & echo $! > {tmp_path}/pid;;
         esac""")
     office = f"http://127.0.0.1:{free_port()}"
-    assert dpip("setup", HTTPS_PROXY=office, https_proxy=office).returncode == 0
+    netrc = str(tmp_path / "100% own")
+    assert dpip("setup", HTTPS_PROXY=office, https_proxy=office, NETRC=netrc).returncode == 0
     assert office in unit.read_text()
     assert pip("download", "demo").returncode != 0
+    if is_stopped:
+        dpip("node", "stop")
     assert dpip("node", "restart").returncode == 0
+    assert services.variables_in(unit)["NETRC"] == netrc
     assert pip("download", "demo").returncode == 0
     assert office not in unit.read_text()
+
+
+@pytest.mark.full
+def test_a_key_that_was_removed_from_uv_toml_needs_a_new_setup(installation: Path) -> None:
+    installed(installation, "setup", "--uv", "file")
+    kill_node()
+    installation.unlink()
+    assert "then run `dpip setup --uv file`" in in_new_shell("true").stderr
 
 
 @pytest.mark.full

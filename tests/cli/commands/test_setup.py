@@ -37,10 +37,12 @@ from tests.lib.uploading import token, upload
 from tests.lib.warm_start import DPIP
 from tests.lib.wheels import wheel
 
+from dpip.base.config_lines import without_marks
 from dpip.client.command.command_files import ToolCommand
 from dpip.client.command.project_indexes import extra_indexes
 from dpip.client.node import queries
-from dpip.ipc.admin import LAUNCH
+from dpip.ipc.admin import LAUNCH, NODE_UPSTREAM
+from dpip.settings import find_home
 
 __all__ = ["index", "user"]  # fixtures
 pytestmark = pytest.mark.process
@@ -268,6 +270,55 @@ def test_the_users_own_index_becomes_the_nodes_upstream(user: Path, index: Publi
     assert config.read_text() == PIP.format(url=index.url)
 
 
+def test_a_later_index_of_the_user_is_obeyed(user: Path, index: PublicIndex) -> None:
+    with FixtureIndex() as company:
+        company.add("demo", wheel("demo", "0.5"))
+        assert dpip("setup").returncode == 0
+        assert "demo==0.5" in dpip("resolve", "demo", PIP_INDEX_URL=company.url).stdout
+        config = user / ".config" / "pip" / "pip.conf"
+        config.write_text(PIP.format(url=company.url))  # as `aws codeartifact login` does
+        assert f"index:   {company.url}" in dpip("setup").stdout
+        assert json.loads(dpip("status", "--json").stdout)["upstream"] == company.url
+        assert dpip("setup", "--undo").returncode == 0
+        config.unlink()
+        assert "demo==1.0" in dpip("resolve", "demo").stdout
+
+
+def test_what_would_take_the_tools_off_the_node_is_refused(user: Path) -> None:
+    assert dpip("setup").returncode == 0
+    config = user / ".config" / "pip" / "pip.conf"
+    config.write_text(text := without_marks(config.read_text()))  # as `pip config set` does
+    behind_proxy = {"http_proxy": "http://proxy.invalid", "NO_PROXY": "", "no_proxy": ""}
+    assert dpip("setup", **behind_proxy).returncode == 2
+    assert "are set up for the data" in dpip("setup", "--home", str(user / "other")).stderr
+    assert config.read_text() == text
+    for argv in (("set", "port", "1234"), ("unset", "port")):
+        assert "know this node by the port" in dpip("config", *argv).stderr
+
+
+@pytest.mark.full
+def test_a_node_that_an_install_starts_serves_plain_pip(user: Path, index: PublicIndex) -> None:
+    """An earlier file of pip trusts the index, and a variable another host."""
+    (user / ".pip").mkdir()
+    (user / ".pip" / "pip.conf").write_text("[global]\ntrusted-host = old.example\n")
+    assert dpip("setup", PIP_TRUSTED_HOST="saved.example").returncode == 0
+    assert "old.example 127.0.0.1" in (user / ".config" / "pip" / "pip.conf").read_text()
+    dpip("node", "stop")
+    assert dpip("download", "demo", DPIP_PORT="0").returncode == 0
+    assert "saved.example" in str(queries.admin(find_home()).get(NODE_UPSTREAM)["connection"])
+    assert "demo (1.0)" in pip("index", "versions", "demo").stdout
+
+
+def test_the_users_own_index_for_uv_stays(user: Path) -> None:
+    (path := user / ".config" / "uv" / "uv.toml").parent.mkdir(parents=True)
+    path.write_text('index = [{ url = "https://repo.invalid/simple", default = true }]\n')
+    assert "names indexes itself" in dpip("setup", "--dry-run").stdout
+
+
+def test_a_port_is_free_on_an_ipv6_host(user: Path) -> None:
+    assert dpip("setup", "--dry-run", DPIP_HOST="::1").returncode == 0
+
+
 def test_an_index_that_a_variable_names_becomes_the_upstream(user: Path) -> None:
     url = "https://repo.invalid/simple/"
     assert f"index:   {url}" in dpip("setup", "--dry-run", PIP_INDEX_URL=url).stdout
@@ -298,7 +349,7 @@ def test_a_dry_run_and_invalid_options_change_nothing(user: Path) -> None:
     assert "Would restore" in dpip("setup", "--undo", "--dry-run").stdout
     assert dpip("setup", "--port", "99999").returncode == 2
     refused = dpip("index", "publish", "--serve", "localhost:9")
-    assert "run `dpip setup --port 9` first" in refused.stderr
+    assert "run `dpip setup --port 9`" in refused.stderr
     assert files(user / ".config") == before
 
 

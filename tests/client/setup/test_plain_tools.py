@@ -50,6 +50,7 @@ def test_pip(values: dict[str, str], uses_node: bool, reason: str) -> None:
         ([OTHER, SET_UP], {}, False, "it uses https://other.example/simple: use"),
         (["", SET_UP], {"UV_INDEX_URL": "https://x.example"}, False, "x.example"),
         ([f'index-url = "{NODE}/simple"'], {}, True, "lock files"),
+        (['pip.index-url = "https://corp.example/"'], {}, False, "it uses https://corp.example/"),
     ],
 )
 def test_uv(
@@ -71,3 +72,8 @@ def test_poetry() -> None:
     assert plain_poetry(document, NODE, has_plugin=True).uses_node
     assert not plain_poetry(document, NODE, has_plugin=False).uses_node
     assert "dpip run" in plain_poetry({}, NODE, has_plugin=True).reason
+
+
+def test_a_switch_that_is_off_forbids_nothing() -> None:
+    values = {"global": {"index-url": f"{NODE}/simple/"}, ":env:": {"no-index": "0"}}
+    assert plain_pip(PipSettings(values), NODE).uses_node

@@ -24,7 +24,7 @@ def manager(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     program.chmod(0o755)
     monkeypatch.setenv("PATH", f"{tmp_path}:/bin")
     monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path / "config"))
-    monkeypatch.setattr(services, "_is_root", lambda: False)
+    monkeypatch.setattr(services, "is_root", lambda: False)
     return tmp_path / "log"
 
 
@@ -90,7 +90,7 @@ def test_systemd_reads_the_file_and_rates_its_sandbox(
     root: bool, exposure: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     programs.require("systemd-analyze")
-    monkeypatch.setattr(services, "_is_root", lambda: root)
+    monkeypatch.setattr(services, "is_root", lambda: root)
     unit = tmp_path / "dpip-test.service"
     command = [shutil.which("true") or "/bin/true", *COMMAND[1:]]
     unit.write_text(services.describe(unit, command, {"A": 'b "c" \\ %d'}, tmp_path))
@@ -132,3 +132,10 @@ def test_without_a_service_manager(monkeypatch: pytest.MonkeyPatch, tmp_path: Pa
     monkeypatch.setenv("PATH", str(tmp_path))
     with pytest.raises(service.NoServiceManager):
         service.install(tmp_path / "home", {})
+
+
+@pytest.mark.parametrize("suffix", [".service", ".plist", ".pyw"])
+def test_the_variables_of_a_service_are_read_back(suffix: str, tmp_path: Path) -> None:
+    path, variables = tmp_path / f"dpip{suffix}", {"NETRC": 'C:\\new "100%"\n', "NO_PROXY": ""}
+    path.write_text(services.describe(path, ["python"], variables, tmp_path))
+    assert services.variables_in(path) == variables

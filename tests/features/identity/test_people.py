@@ -160,7 +160,7 @@ def test_signing_in_again_needs_no_url_and_ends_the_earlier_token(company: Compa
 def test_the_earlier_sign_in_stays_if_the_node_does_not_restart(company: Company) -> None:
     company.join()
     laptop = company.start("laptop")
-    with patch("dpip.client.setup.service.stop_for_restart", returning(raising(PortTaken("")))):
+    with patch("dpip.client.node.on_demand.stop_for_restart", returning(raising(PortTaken("")))):
         assert "team is unchanged" in company.refusal("laptop", "join", "--no-setup")
     company.let_tokens_expire()
     assert versions(laptop, "acme-tool") == ["1.0"]

@@ -21,7 +21,7 @@ from tests.lib.uploading import token, upload
 from tests.lib.warm_start import DPIP
 from tests.lib.wheels import wheel
 
-from dpip.cli.commands.setup import SetupRecord
+from dpip.client.setup.record import SetupRecord
 from dpip.settings import find_home
 
 __all__ = ["index", "user"]

@@ -8,10 +8,12 @@ given, and gains no privileges.
 
 from __future__ import annotations
 
+import ast
 import contextlib
 import os
 import platform
 import plistlib
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -127,6 +129,9 @@ def enable(path: Path) -> None:
         with winreg.CreateKey(winreg.HKEY_CURRENT_USER, RUN_KEY) as key:
             winreg.SetValueEx(key, path.stem, 0, winreg.REG_SZ, line)
     elif sys.platform == "darwin":
+        # launchd would ignore the new file of a job that is still loaded.
+        with contextlib.suppress(OSError):
+            _run("launchctl", "unload", str(path))
         _run("launchctl", "load", "-w", str(path))
     else:
         _run(*_systemctl(), "daemon-reload")
@@ -139,6 +144,15 @@ def start(path: Path) -> None:
         _run("launchctl", "start", path.stem)
     else:
         _run(*_systemctl(), "start", path.name)
+
+
+def start_anew(path: Path) -> None:
+    """Start a service that has stopped, and whose file may have changed. Raises OSError."""
+    if path.suffix == ".service":
+        _run(*_systemctl(), "daemon-reload")
+        start(path)
+    else:
+        enable(path)
 
 
 def stop(path: Path) -> None:
@@ -213,6 +227,19 @@ def describe(
         sandbox=_sandbox(home, Path(command[0]), writable, user),
         target="multi-user.target" if is_root() else "default.target",
     )
+
+
+def variables_in(path: Path) -> dict[str, str]:
+    """Return the variables in a file that `describe` has written. Raises OSError."""
+    text = path.read_text("utf-8")
+    if path.suffix == ".plist":
+        return dict(plistlib.loads(text.encode()).get("EnvironmentVariables", {}))
+    if path.suffix == ".pyw":
+        return dict(ast.literal_eval(text.partition("\nVARIABLES = ")[2].partition("\n")[0]))
+    found = re.findall(r'(?m)^Environment="(\w+)=(.*)"$', text)
+    escapes = {"%%": "%", "\\n": "\n", "\\r": "\r", '\\"': '"', "\\\\": "\\"}
+    pattern = "|".join(map(re.escape, escapes))
+    return {name: re.sub(pattern, lambda match: escapes[match[0]], value) for name, value in found}
 
 
 def _sandbox(home: Path, python: Path, writable: Sequence[Path], user: int | None) -> str:

@@ -14,6 +14,7 @@ from dpip.base import toml_files
 from dpip.base.errors import AlreadyRunning, DpipError, UsageError
 from dpip.base.http.addresses import parse_networks
 from dpip.base.output import OutputFile
+from dpip.base.system.locks import writing
 from dpip.base.url_secrets import MASK, mask_credentials
 from dpip.cli import setting_conflicts
 from dpip.cli.arguments import add_json
@@ -31,6 +32,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from dpip.cli.additions import CommandTable
+    from dpip.ipc.process import RunningNode
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -75,8 +77,7 @@ def run(args: argparse.Namespace) -> int:
     home = settings.find_home()
     text = _joined(name, args.value) if args.action == "set" else None
     command_table: CommandTable = args.command_table
-    if text is not None:
-        setting_conflicts.check(home, name, text)
+    setting_conflicts.check(home, name, text)
     update(home, name, text, command_table.setting_checks(name))
     print_summary(f"Set {name}" if args.action == "set" else f"Reset {name} to its default")
     return 0
@@ -139,19 +140,23 @@ def change(
         raise UsageError(
             "home cannot be set in its own configuration file", hint="use DPIP_HOME or --home"
         )
-    path = Home(home).config
-    document = toml_files.read(path)
-    before = toml_files.encode(document)
-    if value is not None:
-        parsed = _checked(home, name, value, checks)
-        document[name] = (
-            settings.as_text(name, parsed) if settings.has_unit(name) else _plain(parsed)
-        )
-    elif name in document:
-        del document[name]
-    else:
+    parsed = None if value is None else _checked(home, name, value, checks)
+    if value is None and name not in toml_files.read(Home(home).config):
         settings.check_name(name)
-    _write(home, toml_files.encode(document))
+    prepare(home)
+    # Another command may change another setting at the same time.
+    lock = Home(home).config.with_suffix(".lock")
+    with disk_errors(lock), writing(lock):
+        document = toml_files.read(Home(home).config)
+        before = toml_files.encode(document)
+        if value is None:
+            document.pop(name, None)
+        elif settings.has_unit(name):
+            document[name] = settings.as_text(name, parsed)
+        else:
+            document[name] = _plain(parsed)
+        _write(home, toml_files.encode(document))
+        lock.unlink(missing_ok=True)
     return before
 
 
@@ -191,22 +196,29 @@ def apply(home: Path, name: str, before: bytes) -> None:
     if not (names := ", ".join(reloaded["need_restart"])):
         return
     try:
-        start_again = service.stop_for_restart(home, admin)
+        with service.stopped(home, admin) as start_again:
+            node = _start_or_take_back(start_again, home, name, before)
     except control.NotRestartable as error:
         sys.stderr.write(f"warning: restart the node to apply {names}: {error.message}\n")
-        return
-    try:
-        node = start_again()
     except AlreadyRunning:
         sys.stderr.write(f"Stopped the node to apply {names}; another command has started it\n")
+    else:
+        sys.stderr.write(f"Restarted the node at {node.url} to apply {names}\n")
+
+
+def _start_or_take_back(
+    start: Callable[[], RunningNode], home: Path, name: str, before: bytes
+) -> RunningNode:
+    try:
+        return start()
+    except AlreadyRunning:
+        raise
     except DpipError as error:
         _write(home, before)
         with contextlib.suppress(DpipError):
-            start_again()
+            start()
         error.message = f"{name} is unchanged, as the node does not start with it: {error.message}"
         raise
-    else:
-        sys.stderr.write(f"Restarted the node at {node.url} to apply {names}\n")
 
 
 def _write(home: Path, data: bytes) -> None:

@@ -8,13 +8,13 @@ all that was changed, for `--undo`.
 from __future__ import annotations
 
 import contextlib
-import json
+import errno
 import os
 import re
 import shlex
 import socket
 import sys
-from dataclasses import asdict, dataclass, field
+from dataclasses import dataclass
 from hashlib import sha256
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -36,7 +36,9 @@ from dpip.base.http.credentials import Credentials
 from dpip.base.http.public_hosts import PublicHosts
 from dpip.base.http.urls import without_credentials
 from dpip.base.invitation import Invitation
+from dpip.base.pip.config import is_on_node
 from dpip.base.pip.indexes import pip_index, public_index_url
+from dpip.base.pip.variables import user_environment
 from dpip.base.system import users
 from dpip.base.system.programs import find_program
 from dpip.cli.arguments import add_json
@@ -46,11 +48,12 @@ from dpip.client.command import uv_caches
 from dpip.client.node import control, on_demand
 from dpip.client.node.outdated import is_outdated
 from dpip.client.setup import service, setup, shell_files, team_credentials
-from dpip.client.setup.changed_values import ChangedValue, changed_values, original_text
+from dpip.client.setup.changed_values import changed_values
 from dpip.client.setup.plain_tools import FIRST_UV_TEXT, PROXY_VARIABLE
+from dpip.client.setup.record import SetupRecord
 from dpip.client.setup.setup import UV_TOML_DRAWBACK, ConfigChange, UvConfigMethod, read, write
 from dpip.home import Home, prepare
-from dpip.ipc.admin import RESTART_HINT
+from dpip.ipc.admin import NODE_UPSTREAM, RESTART_HINT, Admin
 from dpip.ipc.owner import Owner, with_token
 from dpip.ipc.process import read_record
 from dpip.ipc.relay_protocol import SETUP_PREFIX
@@ -114,7 +117,7 @@ def run(args: argparse.Namespace) -> int:
             _refuse_home_of_sudo_user()
         _add_unrecorded_files(config.home, record, args.scope or "user")
         restored = [name for name, scope in record.files.items() if args.scope in {None, scope}]
-        if not args.dry_run:
+        if not args.dry_run and (record.files or record.settings):
             undo(config.home, record, restored)
         verb = "Would restore" if args.dry_run else "Undid the changes to"
         lines = [f"{verb} {path}" for path in restored] or ["Nothing to undo"]
@@ -157,31 +160,34 @@ def set_up(
         raise UsageError("--port must be between 1 and 65535")
     if scope == "user":
         _refuse_home_of_sudo_user()
+    _refuse_other_home(config.home, scope)
     # The port of the home counts here, not that of the environment.
-    own = _own_settings(config, port)
+    own = _own_settings(config, port, record)
     config = config._replace(**own)
     if problem := port_problem(config):
         raise PortTaken(problem, hint=control.SETUP_HINT)
     if uv_method is None:
         uv_method = _default_uv_method(scope, may_ask=not dry_run)
-    if not dry_run:
-        _repair_marks(record, scope)
-    plan = _plan(config, scope, uv_method)
-    for path in plan.files:
-        # Here already, so that nothing is left half done.
-        setup.refuse_link_of_other_user(path)
-    answer = _summary(plan, own["index_url"])
-    if dry_run:
-        return answer
-    with record.saved():
-        _create_folders(plan.files, record)
-        record.node = answer["node"]
-        change_settings(config.home, own, record)
-        for_all_machines = Home(config.home).shared.root
-        uv_caches.remember_caches(for_all_machines, uv_caches.caches_of_user(os.environ))
-        answer["service"] = _start(config, as_service=as_service)
-        record.port = config.port
-        _write_files(plan, record)
+    with contextlib.nullcontext() if dry_run else _with_marks_repaired(record, scope):
+        plan = _plan(config, scope, uv_method)
+        for path in plan.files:
+            # Here already, so that nothing is left half done.
+            setup.refuse_link_of_other_user(path)
+        answer = _summary(plan, own["index_url"])
+        if dry_run:
+            return answer
+        with record.saved():
+            _create_folders(plan.files, record)
+            record.node = answer["node"]
+            record.keep_network_of(os.environ)
+            change_settings(config.home, own, record)
+            for_all_machines = Home(config.home).shared.root
+            uv_caches.remember_caches(for_all_machines, uv_caches.caches_of_user(os.environ))
+            if not (record.files and service.is_installed(config.home)):
+                record.has_installed_service = as_service and not service.is_installed(config.home)
+            answer["service"] = _start(config, as_service=as_service)
+            record.port = config.port
+            _write_files(plan, record)
     answer["warnings"] = _check_tools(plan)
     return answer
 
@@ -233,7 +239,8 @@ def _plan(config: Settings, scope: str, uv_method: UvConfigMethod) -> _SetupPlan
     variables = {}
     if "uv" in tools and uv_method is UvConfigMethod.VARIABLES:
         variables = setup.uv_variables(url, indexes)
-    if "uv" in tools or not _has_uv_variables(scope):
+    # The variables of an earlier setup name indexes in uv's file, so they last as long as that.
+    if tools & {"uv", team_credentials.UV_CREDENTIALS} or not _has_uv_variables(scope):
         tool_files = [each.path for each in changes if each.path]
         changes += setup.shell_changes(scope, os.environ, config, variables, tool_files)
     return _SetupPlan(
@@ -274,13 +281,21 @@ def _write_files(plan: _SetupPlan, record: SetupRecord) -> None:
         setup.write(path, each.text, private=_has_secret(plan, path, each.text))
 
 
-def _repair_marks(record: SetupRecord, scope: str) -> None:
-    """Take dpip's values out of files that have lost its marks. They would pass for the user's."""
-    for name, of_scope in record.files.items():
-        if of_scope == scope and (path := Path(name)).is_file():
-            original = record.original_text(path)
-            if original != restore(read(path)):
-                write(path, original)
+@contextlib.contextmanager
+def _with_marks_repaired(record: SetupRecord, scope: str) -> Iterator[None]:
+    """Take dpip's values out of files that have lost its marks. They would pass for the user's.
+
+    If the block fails, they are put back, or the tools would bypass the node from then on.
+    """
+    with contextlib.ExitStack() as on_failure:
+        for name, of_scope in record.files.items():
+            if of_scope == scope and (path := Path(name)).is_file():
+                text, original = read(path), record.original_text(path)
+                if original != restore(text):
+                    write(path, original)
+                    on_failure.callback(write, path, text)
+        yield
+        on_failure.pop_all()
 
 
 def _has_secret(plan: _SetupPlan, path: Path, text: str) -> bool:
@@ -398,12 +413,18 @@ def describe_problems(answer: dict[str, Any]) -> Iterator[str]:
 # The node.
 
 
-def _own_settings(config: Settings, port: int | None) -> dict[str, Any]:
+def _own_settings(config: Settings, port: int | None, record: SetupRecord) -> dict[str, Any]:
     """Return the settings that the home needs: a port of its own, and the URL of its upstream."""
     configured = settings.from_file(Home(config.home).config)
+    index_url = configured.get("index_url")
+    if index_url and index_url == record.settings.get("index_url", [None])[-1]:
+        # An earlier setup took this from pip. The user may have given pip another index since.
+        of_pip = pip_index("", user_environment(os.environ))
+        if of_pip and not is_on_node(of_pip, record.node):
+            index_url = of_pip
     return {
         "port": port or configured.get("port") or _free_port(config.home),
-        "index_url": configured.get("index_url")
+        "index_url": index_url
         or config.index_url
         or pip_index(config.url, os.environ, undo_setup=True)
         or public_index_url(),
@@ -419,9 +440,11 @@ def _free_port(home: Path) -> int:
 
 def _is_free(host: str, port: int) -> bool:
     try:
-        socket.create_server((host, port)).close()
-    except OSError:
-        return False
+        family = socket.AF_INET6 if ":" in host else socket.AF_INET
+        socket.create_server((host, port), family=family).close()
+    except OSError as error:
+        # The node reports any other error itself, such as an address that this machine lacks.
+        return error.errno != errno.EADDRINUSE
     return True
 
 
@@ -456,6 +479,8 @@ def _start(config: Settings, *, as_service: bool) -> str | None:
     """Run the node on its port, if possible at each login; returns the file of the service."""
     # The node of an earlier dpip may not know the paths that the tools are about to get.
     as_service = as_service or (_is_outdated(config.home) and service.is_installed(config.home))
+    if _has_other_upstream(config):
+        control.stop(config.home)
     # A service has its own temporary files, where a secondary's commands would not find its node.
     if as_service and not Home(config.home).is_secondary:
         with contextlib.suppress(service.NoServiceManager):
@@ -476,59 +501,23 @@ def _start(config: Settings, *, as_service: bool) -> str | None:
     return None
 
 
+def _has_other_upstream(config: Settings) -> bool:
+    """Return whether a running node may offer other packages than the saved settings would."""
+    if (node := read_record(config.home)) is None:
+        return False
+    if node.is_automatic:
+        return True  # It may have the variables of one install.
+    with contextlib.suppress(DpipError):
+        return Admin(config.home, node).get(NODE_UPSTREAM)["url"] != config.index_url
+    return False
+
+
 def _is_outdated(home: Path) -> bool:
     node = read_record(home)
     return node is not None and is_outdated(node)
 
 
 # The files.
-
-
-@dataclass
-class SetupRecord:
-    """All changes: files with their scope, new files and folders, and settings of the home.
-
-    A setting has its value before and after, and so do the `values` in each file.
-    `node` is the URL that tools use, and `port` its port.
-    `is_for_team`: `dpip join` has set up the user account, so `dpip leave` undoes that.
-    """
-
-    node: str = ""
-    port: int = 0
-    is_for_team: bool = False
-    files: dict[str, str] = field(default_factory=dict)
-    values: dict[str, list[ChangedValue]] = field(default_factory=dict)
-    created: list[str] = field(default_factory=list)
-    settings: dict[str, list[Any]] = field(default_factory=dict)
-    path: Path = Path()
-
-    @classmethod
-    def of(cls, home: Path) -> SetupRecord:
-        """Read the record of a home."""
-        try:
-            fields = json.loads(Home(home).setup_record.read_text("utf-8"))
-            return cls(**fields, path=Home(home).setup_record)
-        except (OSError, TypeError, ValueError):
-            return cls(path=Home(home).setup_record)
-
-    def original_text(self, path: Path) -> str:
-        """Return the text that a file would have now without `dpip setup`."""
-        # In JSON, each has become a plain list.
-        changed = [ChangedValue(*each) for each in self.values.get(str(path), ())]
-        return original_text(path, read(path), changed)
-
-    @contextlib.contextmanager
-    def saved(self) -> Iterator[None]:
-        """Write the record at the end, also after an error."""
-        prepare(self.path.parent)
-        try:
-            yield
-        finally:
-            if self.files or self.settings:
-                facts = {key: value for key, value in asdict(self).items() if key != "path"}
-                output.write(self.path, json.dumps(facts, indent=1).encode(), private=True)
-            else:
-                self.path.unlink(missing_ok=True)
 
 
 def change_settings(home: Path, own: dict[str, Any], record: SetupRecord) -> None:
@@ -555,22 +544,32 @@ def _create_folders(files: Iterable[Path], record: SetupRecord) -> None:
         output.check(path)
 
 
+def _other_home(home: Path, scope: str) -> Path | None:
+    """Return the data directory for which the tools are set up, unless that is this one."""
+    found = setup.home_of_shells(scope, os.environ)
+    if found is None or found.resolve() == Home(home).shared.root.resolve():
+        return None
+    return found if scope in SetupRecord.of(found).files.values() else None
+
+
+def _refuse_other_home(home: Path, scope: str) -> None:
+    # Each of the two would take the other's lines for the user's.
+    if other := _other_home(home, scope):
+        raise UsageError(
+            f"the tools are set up for the data directory {other}, and not for {home}",
+            hint=f"to undo that, run `dpip setup --undo --home {shlex.quote(str(other))}`",
+        )
+
+
 def _add_unrecorded_files(home: Path, record: SetupRecord, scope: str) -> None:
     """Find dpip's changes in the files themselves, if the record knows of none in a scope.
 
     The user may have deleted the data directory, and the record with it, before `--undo`. Raises
     UsageError if there is nothing else to undo, and the changes are those of another one.
     """
-    if scope in record.files.values():
+    if scope in record.files.values() or (record.files and _other_home(home, scope)):
         return
-    other_home = setup.home_of_shells(scope, os.environ)
-    if other_home is not None and scope in SetupRecord.of(other_home).files.values():
-        if record.files:
-            return
-        raise UsageError(
-            f"the tools are set up for the data directory {other_home}, and not for {home}",
-            hint=f"to undo that, run `dpip setup --undo --home {shlex.quote(str(other_home))}`",
-        )
+    _refuse_other_home(home, scope)
     for path in setup.files_of_scope(scope, os.environ):
         text = read(path)
         if text != restore(text) or _lines_with_node(text, node_url=""):
@@ -629,7 +628,8 @@ def undo(home: Path, record: SetupRecord, names: list[str]) -> None:
             record.is_for_team = False
         if record.files:
             return
-        service.uninstall(home)
+        if record.has_installed_service:
+            service.uninstall(home)
         uv_caches.forget_caches(home)
         for folder in reversed(record.created):
             with contextlib.suppress(OSError):
@@ -639,3 +639,7 @@ def undo(home: Path, record: SetupRecord, names: list[str]) -> None:
             if configured.get(name) == value:
                 change(home, name, None if before is None else str(before))
         record.created, record.settings, record.node, record.port = [], {}, "", 0
+    # The node would go on with the index that was just taken back.
+    if (admin := Admin.find(home)) is not None:
+        with contextlib.suppress(control.NotRestartable):
+            service.restart(home, admin)

@@ -133,26 +133,32 @@ class NotRestartable(DpipError):
 
 def variable_digests(environ: Mapping[str, str]) -> dict[str, str]:
     """Return digests of the variables that change what a node serves; values may hold secrets."""
-    dpip_names = [
-        ENVIRONMENT_PREFIX + name.upper()
-        for name in names()
-        if name not in SETTINGS_WITHOUT_RESTART
-    ]
     # SSL_CERT_FILE=ca.pem names another file in another folder, and must have another digest.
     environ = with_absolute_paths(user_environment(environ))
     return {
         name: sha256(os.fsencode(environ[name])).hexdigest()
-        for name in (*dpip_names, *INHERITED_VARIABLES, *_CONFIG_PATH_VARIABLES)
+        for name in (*_setting_variables(), *INHERITED_VARIABLES, *_CONFIG_PATH_VARIABLES)
         if environ.get(name)
     }
 
 
+def _setting_variables() -> list[str]:
+    relevant = (name for name in names() if name not in SETTINGS_WITHOUT_RESTART)
+    return [ENVIRONMENT_PREFIX + name.upper() for name in relevant]
+
+
 def has_fixed_port(home: Path) -> bool:
     """Return whether `dpip setup` has told pip and uv the port of a home."""
-    try:
-        return bool(json.loads(Home(home).setup_record.read_text("utf-8"))["port"])
-    except (OSError, LookupError, TypeError, ValueError):
-        return False
+    return bool(variables_after_setup(home))
+
+
+def variables_after_setup(home: Path) -> dict[str, str]:
+    """Return the variables with which a node serves plain pip and uv, whoever starts it."""
+    with contextlib.suppress(OSError, LookupError, TypeError, ValueError):
+        record = json.loads(Home(home).setup_record.read_text("utf-8"))
+        if record["port"]:
+            return {**record.get("variables", {}), f"{ENVIRONMENT_PREFIX}PORT": str(record["port"])}
+    return {}
 
 
 def wait_for(home: Path, seconds: float | None = None) -> RunningNode | None:
@@ -247,7 +253,11 @@ def as_arguments(flags: Mapping[str, object]) -> list[str]:
 
 
 def stop_for_restart(
-    home: Path, admin: Admin, network_variables: Mapping[str, str] | None = None
+    home: Path,
+    admin: Admin,
+    network_variables: Mapping[str, str] | None = None,
+    *,
+    is_for_others: bool = False,
 ) -> Callable[[], RunningNode]:
     """Stop a node, and return a function that starts it again with its flags and variables.
 
@@ -260,17 +270,19 @@ def stop_for_restart(
             f"the node (process {admin.node.pid}) runs in a terminal or under a service manager"
         )
     flags, environ = launch
+    is_automatic = STARTED_WITH in environ
     if network_variables is not None:
-        is_automatic = STARTED_WITH in environ
         # Give an automatic node only the variables whose digests it records. Any other, such as
         # PIP_TRUSTED_HOST, would silently apply to later commands too. The exception is a node
         # after `dpip setup`: it serves plain pip and uv, and so gets all network variables.
         if is_automatic and not has_fixed_port(home):
             network_variables = user_environment(network_variables)
         environ = {**without_network_variables(environ), **network_variables}
-        if is_automatic:
-            # Its digests must match its new variables.
-            environ = {**environ, STARTED_WITH: json.dumps(variable_digests(environ))}
+    if is_automatic and is_for_others:
+        # DPIP_COOLDOWN=0 was for one install, and no later one could take it back.
+        environ = {name: environ[name] for name in environ if name not in _setting_variables()}
+    if is_automatic:
+        environ = {**environ, STARTED_WITH: json.dumps(variable_digests(environ))}
     stop(home)
     return partial(start, Settings(home=home), flags, environ)
 

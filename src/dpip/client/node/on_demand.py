@@ -43,14 +43,15 @@ from dpip.base.errors import (
 from dpip.base.http.addresses import is_loopback
 from dpip.base.pip.variables import user_environment
 from dpip.base.timeouts import Timeouts
+from dpip.client.node import control
 from dpip.client.node.control import (
     SETTINGS_WITHOUT_RESTART,
     NotRestartable,
     has_fixed_port,
     start,
     stop,
-    stop_for_restart,
     variable_digests,
+    variables_after_setup,
     wait_for,
     wait_for_answer_or_exit,
 )
@@ -81,7 +82,7 @@ from dpip.settings import (
 )
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
+    from collections.abc import Callable, Iterator, Mapping
     from pathlib import Path
 
 
@@ -125,7 +126,7 @@ def ensure_running(settings: Settings) -> RunningNode:
             node = _wait_until_caught_up(home, node, with_pages=not has_other_users)
         if node is None:
             _check_settings_for_new_node(settings)
-            return _start_on_any_port(settings, user_environment(os.environ))
+            return _start_for_command(settings)
 
         # Case 1. After an upgrade of dpip, the old node will do while another install needs it.
         if node.variables == variables and (has_other_users or node.has_our_code()):
@@ -144,7 +145,19 @@ def ensure_running(settings: Settings) -> RunningNode:
         if has_other_users:
             raise _in_use_error(node, variables)
         stop(home)
-        return _start_on_any_port(settings, user_environment(os.environ))
+        return _start_for_command(settings)
+
+
+def _start_for_command(settings: Settings) -> RunningNode:
+    environ = {**user_environment(os.environ), **variables_after_setup(settings.home)}
+    return _start_on_any_port(settings, environ)
+
+
+def stop_for_restart(
+    home: Path, admin: Admin, network: Mapping[str, str] | None = None
+) -> Callable[[], RunningNode]:
+    """Like `control.stop_for_restart`. A node that will serve others gets the saved settings."""
+    return control.stop_for_restart(home, admin, network, is_for_others=serves_others(home))
 
 
 def _check_settings_for_new_node(settings: Settings) -> None:

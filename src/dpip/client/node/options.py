@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 
 def index_url_and_offline(settings: Settings) -> tuple[str, bool]:
-    """Return the settings `index_url` and `offline`, from `settings` or else from the running node.
+    """Return the settings `index_url` and `offline`, of a running node or else of `settings`.
 
     Raises DpipError if a node has to be asked and does not answer.
     """
@@ -26,4 +26,4 @@ def index_url_and_offline(settings: Settings) -> tuple[str, bool]:
     if node is None or node.is_automatic:
         return index_url, is_offline
     node_settings = Admin(settings.home, node).get(NODE_UPSTREAM)
-    return index_url or node_settings["index_url"] or "", is_offline or node_settings["offline"]
+    return node_settings["index_url"] or index_url, is_offline or node_settings["offline"]

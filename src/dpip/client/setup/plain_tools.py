@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from dpip.base.http.connection_settings import from_environment
 from dpip.base.http.urls import origin_of, without_credentials
+from dpip.base.quantities import OFF
 from dpip.tools.files import table
 from dpip.tools.uv_merge import UvSettings, is_variable_on
 
@@ -97,7 +98,7 @@ def plain_pip(pip: PipSettings, node_url: str, *, overridden_by: str = "") -> To
     index = pip.get("index-url")
     extra_urls = (pip.get("extra-index-url") or "").split()
     extra_indexes = " ".join(map(without_credentials, extra_urls))
-    if pip.get("no-index"):
+    if (pip.get("no-index") or "0").lower() not in OFF:
         reason = "its setting no-index forbids all indexes"
     elif index is None:
         reason = f"it is not set up: {SETUP}"
@@ -139,8 +140,10 @@ def plain_uv(
         for row in proxies
         if _is_url_of_node(node_url, str(row.get("url")))
     }
-    default_index = settings.default_index.url if settings.default_index else ""
-    if default_index and default_index.rstrip("/") not in proxied_indexes:
+    # `uv pip` may have a default index of its own.
+    defaults = filter(None, (settings.default_index, settings.for_pip().default_index))
+    unproxied = (each.url for each in defaults if each.url.rstrip("/") not in proxied_indexes)
+    if default_index := next(unproxied, ""):
         # The user has chosen a default index for which the node is no proxy.
         if _is_url_of_node(node_url, default_index):
             reason = "its lock files will name the node: use `dpip run -- uv` instead"

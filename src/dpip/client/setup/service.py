@@ -15,19 +15,27 @@ import contextlib
 import os
 import re
 import sys
+from functools import partial
 from hashlib import sha256
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.base import output
 from dpip.base.errors import DpipError, HomeOfAnotherUser, NotRunning
-from dpip.base.pip.variables import is_network_variable, with_absolute_paths
+from dpip.base.pip.variables import (
+    is_network_variable,
+    network_variables,
+    with_absolute_paths,
+    without_network_variables,
+)
 from dpip.base.system import services, users
 from dpip.base.system.places import PIP_FILE, default_home
 from dpip.client.command.uv_caches import caches_of_user, default_cache, known_caches
-from dpip.client.node import control
+from dpip.client.node import control, on_demand
 from dpip.client.node.outdated import is_outdated
+from dpip.client.node.users import register_and_lock, unregistering
 from dpip.home import Home, prepare
+from dpip.ipc.admin import LAUNCH
 from dpip.ipc.process import read_record
 from dpip.settings import saved
 
@@ -50,7 +58,10 @@ class NoServiceManager(DpipError):
 
     slug = "no-service-manager"
     exit_code = 8
-    default_hint = "run `dpip node start` after each start of this machine"
+    default_hint = (
+        "after each start of this machine, run `dpip node start --home DIR` as the owner of that"
+        " data directory"
+    )
 
 
 def install(home: Path, environ: Mapping[str, str]) -> Path:
@@ -61,15 +72,8 @@ def install(home: Path, environ: Mapping[str, str]) -> Path:
     path = _service_file(home)
     with _manager_errors():
         services.require_manager(path)
-    # Machines that share a home share the service's file too, so it must name the common path.
-    root = _shared_root(home)
-    command = [sys.executable, "-P", "-m", "dpip", "node", "run", "--home", str(root.absolute())]
     _as_owner(home, _prepare_home)
-    owner = users.other_owner(home)
-    # The caches of root are not for a service that runs as another user.
-    writable = _caches_to_sweep(home, environ) if owner is None else []
-    variables = node_variables(environ)
-    text = services.describe(path, command, variables, root.resolve(), writable, user=owner)
+    text = _describe(home, environ, node_variables(environ))
     is_unchanged = path.is_file() and path.read_text("utf-8") == text
     if is_unchanged and (pid := _as_owner(home, _pid_of_up_to_date_node)):
         # The user may have disabled the service, and started this node by hand. Only systemd can
@@ -84,6 +88,32 @@ def install(home: Path, environ: Mapping[str, str]) -> Path:
     with _manager_errors():
         services.enable(path)
     return path
+
+
+def _describe(home: Path, environ: Mapping[str, str], variables: Mapping[str, str]) -> str:
+    """Return the text of the file of a service that has these `variables`."""
+    # Machines that share a home share the service's file too, so it must name the common path.
+    root = _shared_root(home)
+    command = [sys.executable, "-P", "-m", "dpip", "node", "run", "--home", str(root.absolute())]
+    owner = users.other_owner(home)
+    # The caches of root are not for a service that runs as another user.
+    writable = _caches_to_sweep(home, environ) if owner is None else []
+    path = _service_file(home)
+    return services.describe(path, command, variables, root.resolve(), writable, user=owner)
+
+
+def save_network(home: Path, environ: Mapping[str, str]) -> None:
+    """Give a service, if there is one, this shell's proxies and certificates at its next start.
+
+    It keeps its other variables, such as PIP_INDEX_URL.
+    """
+    if not is_installed(home):
+        return
+    saved_variables = services.variables_in(_service_file(home))
+    variables = without_network_variables(saved_variables) | network_variables(environ)
+    if variables != saved_variables:
+        text = _describe(home, environ, dict(sorted(variables.items())))
+        output.write(_service_file(home), text.encode(), private=True)
 
 
 def _as_owner(home: Path, step: Callable[[Path], str]) -> str:
@@ -180,28 +210,51 @@ def start(home: Path) -> bool:
 
 def runs(home: Path, admin: Admin) -> bool:
     """Return whether a running node is the service of its home."""
-    return services.is_process_of(_service_file(home), admin.node.pid)
+    path = _service_file(home)
+    if path.suffix == ".service" or not path.is_file():
+        return services.is_process_of(path, admin.node.pid)
+    # Only systemd can be asked. Elsewhere, it is enough that no command has started the node.
+    with contextlib.suppress(NotRunning):
+        return admin.get(LAUNCH) is None
+    return False
 
 
-def stop_for_restart(
+def restart(home: Path, admin: Admin, network: Mapping[str, str] | None = None) -> RunningNode:
+    """Restart a running node, and return the new one. The arguments are as below."""
+    with stopped(home, admin, network) as start_again:
+        return start_again()
+
+
+@contextlib.contextmanager
+def stopped(
     home: Path, admin: Admin, network: Mapping[str, str] | None = None
-) -> Callable[[], RunningNode]:
-    """Stop a running node, which may be the home's service; return a function that starts it again.
+) -> Iterator[Callable[[], RunningNode]]:
+    """Stop a running node, which may be the home's service; yield a function that starts it again.
 
-    `network` are new variables for proxies and certificates. A service ignores them, and keeps the
-    variables in its file.
+    `network` are new variables for proxies and certificates. A service ignores them, and has those
+    in its file. Raises NotRestartable.
     """
-    if not runs(home, admin):
-        return control.stop_for_restart(home, admin, network)
+    # Without the lock, an install could start a node in between, which lacks this one's options.
+    with unregistering(home), register_and_lock(home):
+        if not runs(home, admin):
+            yield on_demand.stop_for_restart(home, admin, network)
+            return
+        path = _service_file(home)
+        if path.suffix == ".service":
+            with _manager_errors():
+                services.stop(path)
+        else:
+            _stop_node(home)
+        yield partial(start_anew, home)
 
-    def start_again() -> RunningNode:
-        if not start(home) or (node := control.wait_for(home)) is None:
-            raise control.StartFailed("the service does not answer")
-        return node
 
+def start_anew(home: Path) -> RunningNode:
+    """Start the service of a home with what its file says now. Raises DpipError."""
     with _manager_errors():
-        services.stop(_service_file(home))
-    return start_again
+        services.start_anew(_service_file(home))
+    if (node := control.wait_for(home)) is None:
+        raise control.StartFailed("the service does not answer")
+    return node
 
 
 def uninstall(home: Path) -> Path | None:

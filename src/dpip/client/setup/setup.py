@@ -39,11 +39,11 @@ from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import urlsplit
 
 from dpip.base import output, toml
-from dpip.base.config_lines import add, add_line, add_more, prepend, restore
+from dpip.base.config_lines import REPLACED, add, add_line, add_more, prepend, restore
 from dpip.base.errors import OutputNotWritable, UsageError
 from dpip.base.http.public_hosts import PublicHosts
 from dpip.base.http.urls import index_root, location_of, without_credentials
-from dpip.base.pip.config import in_file, in_text, pip_files, pip_settings
+from dpip.base.pip.config import in_file, in_text, pip_files, pip_settings, read_settings
 from dpip.base.pip.indexes import public_index
 from dpip.base.pip.program import pip_of
 from dpip.base.system import users
@@ -129,8 +129,10 @@ def toml_change(tool: str, path: Path, text: str, otherwise: str) -> ConfigChang
     """Return the change of a TOML file, or the reason `otherwise` if the new text is invalid.
 
     TOML allows a key only once, and the user may have written one of dpip's keys in another form,
-    such as `[[index]]`.
+    such as `[[index]]`. One in dpip's form is not replaced either: nothing would take its place.
     """
+    if REPLACED in text:
+        return ConfigChange(tool, reason=otherwise)
     try:
         toml.parse(text)
     except ValueError:
@@ -187,7 +189,10 @@ def _pip_change(scope: str, environ: Mapping[str, str], url: str) -> ConfigChang
     values = {"index-url": f"{url}/simple/"}
     if url.startswith("http:"):
         # Over HTTP, pip refuses another machine and caches nothing, unless it trusts the host.
-        hosts = before.get("global", {}).get("trusted-host", "").split()
+        # The key in this file replaces that in the files which pip reads before it.
+        earlier = [*files.get("global", ()), *files[scope]]
+        inherited = read_settings(earlier, {}, before_setup=True).values.get("global", {})
+        hosts = inherited.get("trusted-host", "").split()
         hosts.append(urlsplit(url).hostname or "")
         values["trusted-host"] = " ".join(dict.fromkeys(hosts))
     text = add(read(path), "global", values)
@@ -256,7 +261,9 @@ def _uv_changes(
         # file, because variables cannot replace it. Unlike the other keys, an older uv can read it.
         values = {"index": values["index"]}
     text = add(read(path), "", values)
-    yield toml_change("uv", path, text, f"{path} names indexes itself; use `dpip run -- uv`")
+    yield toml_change(
+        "uv", path, text, f"{path} names indexes itself, or preview features; use `dpip run -- uv`"
+    )
 
 
 def shell_changes(
@@ -286,6 +293,7 @@ def shell_changes(
         variables=node_variables(environ) if scope == "user" else {},
         is_member=bool(settings.team),
         uv_toml=uv_configuration(scope, environ).resolve(),
+        has_uv_key=not variables and uv_configuration(scope, environ) in tool_files,
         files=tool_files,
         scripts=[script, check_path],
         seconds=math.ceil(settings.timeouts.new_shell),

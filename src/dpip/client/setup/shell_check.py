@@ -156,7 +156,7 @@ else
     say "dpip was uninstalled. pip and uv fail without its node, rather than bypass your rules."
     result=1
 fi
-say "If you have only removed dpip's Python, install dpip again: nothing else is needed." \
+say "If you have only removed dpip's Python, install dpip again: $afterwards." \
     "To undo the set-up, install dpip again and run \`$undo\`." \
     "Without the node, install it with \`UV_PROXY_INDEX= uv tool install --no-config .\`" \
     "in its clone. Or undo the set-up by hand:" \
@@ -203,6 +203,8 @@ class ShellCheck(NamedTuple):
     """Where the script records the ID and start time of the shell that has last shown its note."""
     seconds: int
     """How long a shell waits for the node to start."""
+    has_uv_key: bool = False
+    """Whether uv is set up in uv.toml alone, from which the script may remove that."""
 
     def lines(self) -> list[str]:
         """Return the lines of the script."""
@@ -217,6 +219,9 @@ class ShellCheck(NamedTuple):
             "mirror_config": self.home.mirror_config,
             "team": "yes" if self.is_member else "",
             "undo": "dpip leave; dpip setup --undo" if self.is_member else "dpip setup --undo",
+            "afterwards": "then run `dpip setup --uv file`"
+            if self.has_uv_key
+            else "nothing else is needed",
             "uv_toml": self.uv_toml,
             "files": " and ".join(map(str, self.files)),
             "scripts": " and ".join(map(str, [*self.scripts, self.last_shell])),

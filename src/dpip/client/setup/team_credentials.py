@@ -72,7 +72,9 @@ def with_credentials(
     if is_uv_left_out and _is_file_or_missing(uv_path):
         text = read(uv_path)
         # An old uv would fail on the index with the token. But an earlier token is always replaced.
-        if restore(text) != text or can_each_uv_read_indexes(environ):
+        is_wanted = restore(text) != text or can_each_uv_read_indexes(environ)
+        # What an earlier setup has written for this token still works.
+        if is_wanted and credentials_url(team) not in text:
             changes.append(ConfigChange(UV_CREDENTIALS, uv_path, text=restore(text)))
     changes = [
         _with_uv_token(change, team) if change.path == uv_path else change for change in changes

@@ -27,7 +27,7 @@ from dpip.base.pip.config import connection_settings
 from dpip.base.pip.options import PipSetting
 from dpip.base.pip.program import environment_python
 from dpip.base.system.places import PIP_FILE, environment_of, expand_home
-from dpip.cache.upstream_index import upstream_of
+from dpip.cache.upstream_index import own_index_after_setup, upstream_of
 from dpip.client.environments.target_environment import NoEnvironment, is_chosen, target_python
 from dpip.client.environments.tracked_files import is_tracked
 from dpip.features.guard.policy.in_force import rules_in_force
@@ -85,6 +85,8 @@ def default_index(options: ResolveOptions) -> DefaultIndex:
         return DefaultIndex(options.index_url, connection)
     loaded = settings.load()
     node = _optional_node(loaded, options, for_store=True)
+    if index_url := own_index_after_setup(loaded, environment):
+        return DefaultIndex(index_url, connection, node)
     if environment is not None and not loaded.index_url:
         index_url = indexes.pip_index(loaded.url, os.environ, environment=environment)
         if index_url and index_url != indexes.pip_index(loaded.url, os.environ):

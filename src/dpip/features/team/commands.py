@@ -35,6 +35,7 @@ from dpip.cli.commands import config, setup
 from dpip.cli.output import print_result, print_secret
 from dpip.client.node import changes, on_demand, queries
 from dpip.client.node.servers import note_on_member, warn_that_members_ignore_mirror_rules
+from dpip.client.setup.record import SetupRecord
 from dpip.client.setup.setup import SHELLS, UvConfigMethod, current_uv_method, plain_tools, write
 from dpip.features.guard.guarantees import GAPS_HINT
 from dpip.features.guard.rules import Action, short_line
@@ -158,7 +159,7 @@ def _join(args: argparse.Namespace) -> Result:
     loaded = settings.load()
     invitation, signed_in = _get_invitation(args, from_variable, loaded)
     answer, confirmed_at = _current_or_stored_rules(invitation, loaded)
-    record = setup.SetupRecord.of(loaded.home)
+    record = SetupRecord.of(loaded.home)
     wants_setup = not (args.no_setup or (record.port and "user" in record.files.values()))
     if wants_setup:
         setup.set_up(loaded, record, dry_run=True)
@@ -299,7 +300,7 @@ def examine_index(loaded: Settings) -> DoctorReport:
             answer = asyncio.run(_ask_rules(Invitation.parse(loaded.team), loaded))
             if has_other_index := _has_other_index(answer, own_index):
                 lines.append(_about_other_index(own_index, _index_with_id(answer.index, loaded)))
-    node_url = setup.SetupRecord.of(loaded.home).node or queries.running(loaded.home).url
+    node_url = SetupRecord.of(loaded.home).node or queries.running(loaded.home).url
     pip = next(each for each in plain_tools(Path.cwd(), os.environ, node_url) if each.tool == "pip")
     has_failed = has_other_index and not pip.uses_node
     if not pip.uses_node:
@@ -408,7 +409,7 @@ def _summary(rules: TeamRules) -> str:
     return ", ".join(parts) or "none yet"
 
 
-def _remove_credentials(record: setup.SetupRecord) -> list[str]:
+def _remove_credentials(record: SetupRecord) -> list[str]:
     """Set up the user's tools anew, without the team; returns what the user has to know."""
     method = current_uv_method("user", os.environ)
     # A file that has nothing but the credentials would not be written again.
@@ -450,7 +451,7 @@ def _leave(_: argparse.Namespace) -> Result:
         invitation = Invitation.parse(str(text))
         url = invitation.url
         sign_in.sign_out(invitation, is_offline=is_offline)
-    record = setup.SetupRecord.of(home)
+    record = SetupRecord.of(home)
     restored = [name for name, scope in record.files.items() if scope == "user"]
     has_own_setup = bool(restored) and not record.is_for_team
     restored = restored if record.is_for_team else []

@@ -150,6 +150,17 @@ def test_invalid_settings_do_not_keep_a_node_from_being_stopped(
     assert stopped.stdout.startswith("Stopped "), stopped.stderr
 
 
+@pytest.mark.full
+def test_one_command_changes_nothing_for_a_node_that_begins_to_serve(
+    public: PublicIndex, tmp_path: Path
+) -> None:
+    assert dpip("config", "set", "cooldown", "1 day").returncode == 0
+    assert download(tmp_path / "first", DPIP_COOLDOWN="0") == ["1.0"]
+    assert dpip("private", "token", "add", "ci", "--read-only").returncode == 0
+    assert dpip("node", "restart").returncode == 0
+    assert json.loads(dpip("status", "--json").stdout)["cooldown"] == 86400
+
+
 def test_one_command_changes_nothing_for_the_members_of_a_team(
     public: PublicIndex, tmp_path: Path
 ) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+import contextlib
 import os
 import shlex
 import sys
@@ -12,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 from dpip import settings
 from dpip.base.errors import AlreadyRunning, DpipError, HomeNotWritable, NotRunning
 from dpip.base.http.urls import without_credentials
+from dpip.base.pip.variables import network_variables
 from dpip.cache.upstream_index import is_of_one_command, is_upstream
 from dpip.cli.arguments import add_json
 from dpip.cli.commands.node.logs import print_log
@@ -175,10 +177,13 @@ def _start_for_shell(home: Path) -> None:
 def _restart(config: settings.Settings) -> RunningNode:
     if outdated := network.outdated_variables(config.home, os.environ):
         sys.stderr.write(f"note: the node no longer uses the saved {', '.join(outdated)}\n")
-    network.save_for_new_shells(config.home, os.environ)
+    network.save(config.home, os.environ)
     if (admin := Admin.find(config.home)) is None:
+        with contextlib.suppress(service.NoServiceManager):
+            if service.is_installed(config.home) and not Home(config.home).is_secondary:
+                return service.start_anew(config.home)
         return _start(config, {})
-    node = network.restart_in_callers_network(config.home, admin)
+    node = service.restart(config.home, admin, network_variables(os.environ))
     if not config.index_url and is_of_one_command(config.url):
         upstream = Admin(config.home, node).get(NODE_UPSTREAM)
         if not is_upstream(config, node.url, upstream):

@@ -74,7 +74,6 @@ def run(args: argparse.Namespace) -> int:
 
 
 def _collect(config: settings.Settings, args: argparse.Namespace) -> int:
-    grace = args.grace
     with (
         Progress("collecting garbage") as progress,
         Databases(config.home) as databases,
@@ -82,82 +81,106 @@ def _collect(config: settings.Settings, args: argparse.Namespace) -> int:
     ):
         size_limit = _size_limit(config)
         kept, cleared = _trim_install_cache(config, args, size_limit, disk.store_size(archives))
-        if args.cache and not args.dry_run:
-            shutil.rmtree(Home(config.home).repositories, ignore_errors=True)
-        limit = Limit(databases, size_limit)
-        private, catalog = databases.state.listed_upload_hashes(), databases.catalog
-        unwanted = _unwanted(catalog, deleted=args.deleted, grace=grace) - private
-        recent = _unwanted(catalog, deleted=args.deleted, grace=0) - unwanted - private
-        too_recent = 0 if args.cache else len(catalog.stored_keys(recent))
-        released = {(archive.root, PIN) for archive in filter(None, map(archives.find, unwanted))}
-        if args.cache:
-            # Uploads keep their CIDs. Their files are out of reach here: see `Limit.spared`.
-            released |= {(one.root, PIN) for one in archives.listing() if one.sha256 not in private}
-        done = collect(
-            archives,
-            grace=grace,
-            dry_run=args.dry_run,
-            released=released,
-            forget=limit.forget,
-            progress=progress.show,
-        )
-        # Only an idle node gives files a CID. That of `dpip mirror sync` stops before it is idle.
-        new = _new(archives, private, grace) if args.cache or unwanted else ()
-        for file in (file for file in new if args.cache or file.sha256 in unwanted):
-            done.archives += 1
-            done.size += file.size
-            if not args.dry_run:
-                limit.forget(file.sha256)
-                archives.files.delete(file.sha256)
-        if args.cache and not args.dry_run:
-            _drop_cached_copies_of_uploads(archives)
-        answer = asdict(done) | {"dry_run": args.dry_run, "freed": 0}
-        if not args.dry_run:
-            answer["freed"] = disk.trim(archives, hot_size_of(config)).freed
+        done, too_recent = _remove_unpinned(databases, archives, args, progress)
+        freed = 0 if args.dry_run else _trim_copies(config, archives, everything=args.cache)
         # After the archives, because the metadata of a project stays as long as any of its files.
         dropped, metadata = _trim_partial_and_metadata(
             databases, archives, args, size_limit, sum(kept) + sum(cleared)
         )
         limit = Limit(databases, left_for_archives(size_limit, kept.bytecode, metadata))
-        keep = min(grace, disk.KEEP)
-        spared = limit.spared() if limit.size else set()
-        over = disk.plan_removal(archives, limit.size, spared=spared, keep=keep).archives
-        answer["over_limit"] = [archive.filename for archive in over]
+        over, freed_for_limit = _keep_limit(limit, archives, args, progress)
         if not args.dry_run:
-            # Files that are newer than `grace` stay, even if the store exceeds its limit then.
-            answer["freed"] += disk.enforce_limit(
-                archives,
-                limit.size,
-                spared=spared,
-                forget=limit.forget,
-                keep=keep,
-                settled=min(grace, disk.SETTLED),
-                grace=grace,
-                progress=progress.show,
-            ).freed
-            answer["freed"] += sum(dropped)
             with Progress("compacting", unit="B") as copying:
-                answer["freed"] += compact(archives.store, progress=copying.show).freed
-        answer["size"] = (
-            disk.store_size(archives) + sum(kept) + sum(partial_and_metadata.measure(databases))
-        )
-    try:
-        answer["freed"] += 0 if args.dry_run else team_pins.remove_unused(config.home)
-    except DpipError as error:
-        sys.stderr.write(f"warning: files of removed pins stay in the bucket: {error.message}\n")
+                freed += compact(archives.store, progress=copying.show).freed
+            freed += freed_for_limit + sum(dropped)
+        size = disk.store_size(archives) + sum(kept) + sum(partial_and_metadata.measure(databases))
     if not args.dry_run:
+        freed += _remove_from_bucket(config)
         command_table: CommandTable = args.command_table
         for notify in command_table.after_store_change():
             notify(config, "garbage is collected on this node")
-    lines = _lines(
-        done, over, answer["size"], cleared=cleared, dropped=dropped, dry_run=args.dry_run
-    )
+    lines = _lines(done, over, size, cleared=cleared, dropped=dropped, dry_run=args.dry_run)
     if too_recent:
         lines.insert(
             0, f"No longer listed, but kept for now: {counted(too_recent, 'file')}; see --grace"
         )
+    answer = asdict(done) | {"dry_run": args.dry_run, "freed": freed}
+    answer |= {"over_limit": [archive.filename for archive in over], "size": size}
     print_result(answer, *lines, as_json=args.json)
     return 0
+
+
+def _remove_unpinned(
+    databases: Databases, archives: Archives, args: argparse.Namespace, progress: Progress
+) -> tuple[CollectionResult, int]:
+    """Delete leftovers and what the options name; also return how many files are too recent."""
+    forget, catalog = Limit(databases, 0).forget, databases.catalog
+    # Uploads keep their CIDs. Their files are out of reach here: see `Limit.spared`.
+    private = databases.state.listed_upload_hashes()
+    unwanted = _unwanted(catalog, deleted=args.deleted, grace=args.grace) - private
+    if args.cache:
+        released = [each for each in archives.listing() if each.sha256 not in private]
+        too_recent = 0
+    else:
+        released = list(filter(None, map(archives.find, unwanted)))
+        recent = _unwanted(catalog, deleted=args.deleted, grace=0) - unwanted - private
+        too_recent = len(catalog.stored_keys(recent))
+    done = collect(
+        archives,
+        grace=args.grace,
+        dry_run=args.dry_run,
+        released={(archive.root, PIN) for archive in released},
+        forget=forget,
+        progress=progress.show,
+    )
+    # Only an idle node gives files a CID. That of `dpip mirror sync` stops before it is idle.
+    for file in _new(archives, private, args.grace) if args.cache or unwanted else ():
+        if args.cache or file.sha256 in unwanted:
+            done.archives += 1
+            done.size += file.size
+            if not args.dry_run:
+                forget(file.sha256)
+                archives.files.delete(file.sha256)
+    return done, too_recent
+
+
+def _trim_copies(config: settings.Settings, archives: Archives, *, everything: bool) -> int:
+    """Delete what can be made again from the store; return the bytes that were counted."""
+    if everything:
+        shutil.rmtree(Home(config.home).repositories, ignore_errors=True)
+        _drop_cached_copies_of_uploads(archives)
+    return disk.trim(archives, hot_size_of(config)).freed
+
+
+def _keep_limit(
+    limit: Limit, archives: Archives, args: argparse.Namespace, progress: Progress
+) -> tuple[list[Archive], int]:
+    """Delete the files that exceed the limit; return them, and the bytes that were freed."""
+    keep = min(args.grace, disk.KEEP)
+    spared = limit.spared() if limit.size else set()
+    over = disk.plan_removal(archives, limit.size, spared=spared, keep=keep).archives
+    if args.dry_run:
+        return over, 0
+    # Files that are newer than `grace` stay, even if the store exceeds its limit then.
+    removed = disk.enforce_limit(
+        archives,
+        limit.size,
+        spared=spared,
+        forget=limit.forget,
+        keep=keep,
+        settled=min(args.grace, disk.SETTLED),
+        grace=args.grace,
+        progress=progress.show,
+    )
+    return over, removed.freed
+
+
+def _remove_from_bucket(config: settings.Settings) -> int:
+    try:
+        return team_pins.remove_unused(config.home)
+    except DpipError as error:
+        sys.stderr.write(f"warning: files of removed pins stay in the bucket: {error.message}\n")
+        return 0
 
 
 def _trim_install_cache(

@@ -21,7 +21,7 @@ from dpip.client.environments.installed_archives import (
     parse_filename_or_requirement,
 )
 from dpip.ipfs import CID
-from dpip.ipfs.disk import PIN, ContentPin, Pins
+from dpip.ipfs.disk import PARTIAL, PIN, ContentPin, Pins
 from dpip.ipfs.errors import InvalidCid
 from dpip.simple.filenames import release_of
 from dpip.simple.routing import DEFAULT_SOURCE
@@ -66,6 +66,10 @@ def add_arguments_for(command: str, parser: argparse.ArgumentParser) -> None:
 def run(args: argparse.Namespace) -> int:
     """Run one command; returns the exit code."""
     command_table: CommandTable = args.command_table
+    if args.action != "pins" and _is_automatic(args.name):
+        raise UsageError(
+            f"dpip itself manages the pins named {args.name!r}", hint="use another name"
+        )
     loaded = settings.load()
     installed = None
     with opened(loaded.home) as archives:
@@ -100,9 +104,12 @@ def run(args: argparse.Namespace) -> int:
             name = None if args.all_names else args.name
             of_team = (pin for pin in team_pins.holding(loaded.home) if name in {None, pin.name})
             ended = team_pins.withdraw(loaded.home, [pin for pin in of_team if pin.cid in roots])
-            changed = len(
-                {root for root in roots if pins.remove(root, name)} | {p.cid for p in ended}
-            )
+            unpinned = {pin.cid for pin in ended}
+            for root in roots:
+                for each in pins.names_of(root):
+                    if name in {None, each} and not _is_automatic(each) and pins.remove(root, each):
+                        unpinned.add(root)
+            changed = len(unpinned)
             if not changed and not args.json:
                 _name_other_pins(pins, roots)
         noun = "file" if all(map(archives.published_as, roots)) else "CID"
@@ -115,6 +122,11 @@ def run(args: argparse.Namespace) -> int:
         answer |= {"taken": installed.from_pip_cache, "missing": installed.missing}
     print_result(answer, result[0].upper() + result[1:], as_json=args.json)
     return 0 if changed else 1
+
+
+def _is_automatic(name: str) -> bool:
+    """Return whether a pin only marks a stored file. Without it, any `gc` would delete that."""
+    return name == PIN or name.startswith(PARTIAL)
 
 
 def _take_from_bucket(loaded: Settings, archives: Archives, arguments: list[str]) -> None:

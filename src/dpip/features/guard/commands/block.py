@@ -129,7 +129,7 @@ def _add(entry: RuleEntry, home: Path, *, is_member: bool) -> list[str]:
             lines.append(
                 "This is in the team's database, and applies on all servers that reach it."
                 if has_other_servers
-                else "No node is running: members and peers get this after `dpip node start`."
+                else f"No node is running on {home}: members and peers get this after `dpip node start`."
             )
         elif action is Action.BLOCK and admin.get(IS_PRIVATE, subject=subject):
             lines.append(
@@ -146,14 +146,20 @@ def _add(entry: RuleEntry, home: Path, *, is_member: bool) -> list[str]:
         )
         if subject.name and not _is_known(subject.name, home):
             sys.stderr.write(f"warning: this node has never seen {subject.name}; is it misspelt?\n")
-    else:
-        lines += [
-            f"{each.subject} is still blocked by {issuer_name(each)}: {each.why}"
-            for each in _blocks(home)
-            if (each.subject.name, each.subject.sha256) == (subject.name, subject.sha256)
-            and each.subject.covers(subject.version or each.subject.version)
-        ]
+    elif remaining := _describe_blocks(subject, home):
+        # A block of the team comes before an exception, and outlasts the end of our own block.
+        lines[0] = f"Saved, but this does not make {subject} available"
+        lines += remaining
     return lines
+
+
+def _describe_blocks(subject: Subject, home: Path) -> list[str]:
+    return [
+        f"{each.subject} is still blocked by {issuer_name(each)}: {each.why}"
+        for each in _blocks(home)
+        if (each.subject.name, each.subject.sha256) == (subject.name, subject.sha256)
+        and each.subject.covers(subject.version or each.subject.version)
+    ]
 
 
 def _is_known(name: str, home: Path) -> bool:

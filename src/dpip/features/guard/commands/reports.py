@@ -15,7 +15,7 @@ from dpip.base.errors import UsageError
 from dpip.base.file_arguments import refuse_file
 from dpip.base.times import moment
 from dpip.base.url_secrets import show_in_full
-from dpip.cache.upstream_index import is_upstream
+from dpip.cache.upstream_index import is_upstream, own_index_after_setup
 from dpip.cli.arguments import PACKAGE_HELP, add_json
 from dpip.cli.output import Progress, print_result
 from dpip.client.node import on_demand
@@ -71,6 +71,7 @@ def _explain(args: argparse.Namespace, loaded: Settings) -> Result:
     admin = Admin(loaded.home, node)
     # With PIP_INDEX_URL, the name may be one that only a company's index should hear of.
     has_other_index = not is_upstream(loaded, node.url, admin.get(NODE_UPSTREAM))
+    has_other_index |= own_index_after_setup(loaded) is not None
     explanation = admin.get(EXPLAIN, subject=subject, other_index="1" if has_other_index else "")
     groups: dict[tuple[str, str, str], list[str]] = {}
     for file in explanation["files"]:

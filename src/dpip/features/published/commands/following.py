@@ -18,6 +18,7 @@ from dpip.cache.sharing import UpstreamSharing
 from dpip.cli import team_pins
 from dpip.cli.commands.config import apply, change, update
 from dpip.cli.output import Progress
+from dpip.cli.setting_conflicts import refuse_other_port
 from dpip.client.node import changes, control
 from dpip.features.peers.configuration import check_settings
 from dpip.features.published import kubo
@@ -133,11 +134,7 @@ def serve(config: settings.Settings, address: str | None, command: str) -> None:
         return
     host, port = parse_address(address)
     port = port or config.port or settings.Settings(home=config.home).port
-    if port != config.port and control.has_fixed_port(config.home):
-        raise UsageError(
-            f"plain pip and uv know this node by the port {config.port}, so it keeps that",
-            hint=f"leave out the port, or run `dpip setup --port {port}` first",
-        )
+    refuse_other_port(config.home, port)
     url = f"http://[{host}]:{port}" if ":" in host else f"http://{host}:{port}"
     before = change(config.home, "public_url", url, [check_settings])
     change(config.home, "port", str(port))

@@ -1,0 +1,75 @@
+"""`setup.json`, which lists all that `dpip setup` has changed, for `--undo`."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+from dataclasses import asdict, dataclass, field
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from dpip.base import output
+from dpip.base.pip.variables import network_variables, user_environment
+from dpip.client.setup.changed_values import ChangedValue, original_text
+from dpip.client.setup.setup import read
+from dpip.home import Home, prepare
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Mapping
+
+
+@dataclass
+class SetupRecord:
+    """All changes: files with their scope, new files and folders, and settings of the home.
+
+    A setting has its value before and after, and so do the `values` in each file.
+    `node` is the URL that tools use, and `port` its port.
+    `is_for_team`: `dpip join` has set up the user account, so `dpip leave` undoes that.
+    """
+
+    node: str = ""
+    port: int = 0
+    is_for_team: bool = False
+    has_installed_service: bool = True
+    """False if the home has no service, or one that the user has installed."""
+    variables: dict[str, str] = field(default_factory=dict)
+    """Network variables, such as PIP_CLIENT_CERT, that a node does not get from an install."""
+    files: dict[str, str] = field(default_factory=dict)
+    values: dict[str, list[ChangedValue]] = field(default_factory=dict)
+    created: list[str] = field(default_factory=list)
+    settings: dict[str, list[Any]] = field(default_factory=dict)
+    path: Path = Path()
+
+    @classmethod
+    def of(cls, home: Path) -> SetupRecord:
+        """Read the record of a home."""
+        try:
+            fields = json.loads(Home(home).setup_record.read_text("utf-8"))
+            return cls(**fields, path=Home(home).setup_record)
+        except (OSError, TypeError, ValueError):
+            return cls(path=Home(home).setup_record)
+
+    def original_text(self, path: Path) -> str:
+        """Return the text that a file would have now without `dpip setup`."""
+        # In JSON, each has become a plain list.
+        changed = [ChangedValue(*each) for each in self.values.get(str(path), ())]
+        return original_text(path, read(path), changed)
+
+    @contextlib.contextmanager
+    def saved(self) -> Iterator[None]:
+        """Write the record at the end, also after an error."""
+        prepare(self.path.parent)
+        try:
+            yield
+        finally:
+            if self.files or self.settings:
+                facts = {key: value for key, value in asdict(self).items() if key != "path"}
+                output.write(self.path, json.dumps(facts, indent=1).encode(), private=True)
+            else:
+                self.path.unlink(missing_ok=True)
+
+    def keep_network_of(self, environ: Mapping[str, str]) -> None:
+        """Set `variables` to those of this shell."""
+        inherited = user_environment(environ)
+        current = network_variables(environ)
+        self.variables = {name: current[name] for name in current if name not in inherited}
