@@ -41,6 +41,8 @@ HOSTILE = {
     "a script as the configuration": script("../pyvenv.cfg"),
     "a file as Python": {"lamp-1.0.data/scripts/lib/../python": b""},
     "data as Python": {"lamp-1.0.data/data/bin/python": b""},
+    "a detour that only pip takes": {"lamp-1.0.data/../x/scripts/python": b""},
+    "that detour with a backslash": {r"a\b.data/../x/scripts/python": b""},
     "behind an odd name": {"lamp/./odd.py": b"", "lamp-1.0.data/odd/x": b"", "../outside.py": b""},
     "behind a line that only pip can read": script("../../outside", before="no section\n"),
 }
@@ -75,9 +77,12 @@ def test_a_wheel_that_is_only_unusual_is_left_to_pip(
         read_wheel(saved(tmp_path, wheel("lamp", "1.0", files=files)), to_install=True)
 
 
-def test_an_upload_must_be_safe_on_windows_too(tmp_path: Path) -> None:
-    path = saved(tmp_path, wheel("lamp", "1.0", files=script(r"..\..\outside")))
-    with pytest.raises(DistributionInvalid, match="points outside"):
+@pytest.mark.parametrize(
+    ("name", "reason"), [(r"..\..\outside", "points outside"), ("python.pyw", "would replace")]
+)
+def test_an_upload_must_be_safe_on_windows_too(tmp_path: Path, name: str, reason: str) -> None:
+    path = saved(tmp_path, wheel("lamp", "1.0", files=script(name)))
+    with pytest.raises(DistributionInvalid, match=reason):
         read_distribution(path, path.name)
 
 

@@ -35,7 +35,8 @@ def refuse_hostile(files: ZippedWheel, *, windows: bool) -> None:
     for member in files.members():
         for name in _names_of(member):
             top, _, rest = _staying_inside("", name, windows=windows).partition("/")
-            if top.endswith(".data"):
+            # pip looks for `.data` before it normalizes a name, and then skips the first folder.
+            if top.endswith(".data") or re.match(r"[^/]*\.data[/\\]", name):
                 kind, _, rest = rest.partition("/")
                 if kind in {"scripts", "data"}:
                     not_the_interpreter(f"bin/{rest}" if kind == "scripts" else rest)
@@ -44,7 +45,10 @@ def refuse_hostile(files: ZippedWheel, *, windows: bool) -> None:
                 if bytes_left < 0:
                     raise HostileWheel("its entry_points.txt is too large to be checked")
                 for script in _script_names(_read_entry_points(files, member)):
-                    not_the_interpreter(_staying_inside("bin", script, windows=windows))
+                    path = not_the_interpreter(_staying_inside("bin", script, windows=windows))
+                    if windows:
+                        # There, pip replaces a suffix such as `.py` with `.exe`.
+                        not_the_interpreter(re.sub(r"\.py[^./]*$", "", path))
 
 
 def _names_of(member: ZipInfo) -> Iterator[str]:
