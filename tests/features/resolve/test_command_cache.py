@@ -108,6 +108,20 @@ def test_variables_and_configuration_are_part_of_the_key(
         assert asks(index, "app")
         monkeypatch.setenv("PIP_INDEX_URL", index.url)
         assert asks(index, "app")
+        monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path / "other"))
+        assert asks(index, "app")
+
+
+def test_an_offline_result_does_not_outlive_its_pages(
+    index: FixtureIndex, capsys: pytest.CaptureFixture[str]
+) -> None:
+    index.switches.max_age = 0
+    with index:
+        for version in ("2.0", "3.0"):
+            index.add("lib", wheel("lib", version))
+            assert run("lib", "--index-url", index.url) == 0
+            assert run("lib", "--index-url", index.url, "--offline") == 0
+            assert capsys.readouterr().out == f"lib=={version}\n" * 2
 
 
 def test_a_damaged_cache_file_is_ignored(index: FixtureIndex, tmp_path: Path) -> None:

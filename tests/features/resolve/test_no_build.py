@@ -52,7 +52,8 @@ def test_a_project_with_dynamic_metadata_is_not_built(resolve: Resolve, log: Pat
 
 def test_the_settings_of_a_project_cannot_start_a_build(resolve: Resolve, log: Path) -> None:
     project = "[project]\nname = 'app'\nversion = '1'\ndependencies = ['hidden']\n"
-    Path("pyproject.toml").write_text(f"{project}[tool.uv]\nno-binary = true\nno-build = false")
+    settings = "[tool.uv]\nno-binary-package = ['hidden']\nno-build = false"
+    Path("pyproject.toml").write_text(project + settings)
     assert "--no-build forbids" in resolve("pyproject.toml --no-build", code=1).err
     assert not log.exists()
 

@@ -133,6 +133,23 @@ def test_a_place_that_pip_would_lack_is_named(resolve: Resolve, option: str) -> 
         assert err == resolve(f"{command} --no-{emit}").err == ""
 
 
+def test_an_index_that_replaces_that_of_a_file_is_written_only_on_request(resolve: Resolve) -> None:
+    Path("r.in").write_text("--index-url https://a.example/simple\ndesk")
+    with FixtureIndex() as company:
+        company.add("desk", wheel("desk", "1.0"))
+        out, err = resolve(f"-r r.in -i {company.url} --no-annotate")
+    assert out == "desk==1.0\n"
+    assert f"does not name {company.url}" in err
+
+
+def test_an_included_file_is_found_as_by_pip_behind_a_link(resolve: Resolve) -> None:
+    Path("shared/reqs").mkdir(parents=True)
+    Path("reqs").symlink_to("shared/reqs")
+    Path("reqs/dev.txt").write_text("-c ../lock.txt\nbulb")
+    Path("shared/lock.txt").write_text("bulb==2.0")
+    assert resolve("-r reqs/dev.txt").pins == {"bulb": "1.0"}
+
+
 def test_no_warning_for_a_place_that_pip_has_or_no_pin_needs(resolve: Resolve) -> None:
     resolve.add_to_folder("wheels", wheel("desk", "1.0"))
     assert resolve(f"bulb -f wheels -i {resolve.index.url}") == ("bulb==2.0\n", "")
@@ -172,6 +189,8 @@ def test_a_lock_that_is_pips_constraint_can_be_upgraded(
     [
         ("-e .[dev]", "lock.txt -o lock.txt"),
         ("bulb==1.0\ncable==1.0", "bulb -c lock.txt -o lock.txt"),
+        ("bulb==1.0 ; os_name == 'java'\nbulb==2.0 ; os_name != 'java'", "lock.txt -o lock.txt"),
+        (f"bulb==1.0\ngit+https://a.example/b@{'0' * 40} ; os_name == 'x'", "lock.txt -o lock.txt"),
         ("bulb==1.0", "lamp --override lock.txt -o lock.txt"),
         ("bulb>=1", "setup.py -o lock.txt"),
         ("bulb>=1", "lock.txt -o swapped.in"),

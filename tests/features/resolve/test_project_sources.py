@@ -220,6 +220,47 @@ def test_options_come_before_uv_toml_and_that_before_pyproject(checkout: Checkou
 
 
 @pytest.mark.parametrize(
+    ("setting", "options", "version"),
+    [
+        ('prerelease = "allow"', "--prerelease disallow", "2.0"),
+        ('prerelease = "allow"', "--prerelease if-necessary", "2.0"),
+        ('prerelease = "allow"', "--only-final lamp", "2.0"),
+        ('prerelease = "disallow"', "--pre", "3.0a1"),
+        ('prerelease = "disallow"', "--prerelease if-necessary lamp>2", "3.0a1"),
+        ('prerelease = "allow"', "--only-final :all: -r pre.txt", "3.0a1"),
+        ('prerelease-package.lamp = "disallow"', "--pre", "2.0"),
+        ('prerelease-package.lamp = "disallow"', "--all-releases lamp", "3.0a1"),
+        ('no-binary-package = ["lamp"]', "--only-binary lamp", "2.0"),
+    ],
+)
+def test_the_choices_of_the_command_come_before_those_of_the_project(
+    checkout: Checkout, setting: str, options: str, version: str
+) -> None:
+    tables = f"[tool.uv]\n{setting}"
+    checkout.write({"pyproject.toml": project("app", "lamp", more=tables), "pre.txt": "--pre"})
+    output = checkout.run(f"resolve -r pyproject.toml {options}")
+    assert f"lamp=={version}\n" in output
+    assert "--no-binary" not in output
+
+
+def test_the_dependencies_of_a_project_are_not_omitted(checkout: Checkout) -> None:
+    checkout.write({"pyproject.toml": project("app", "lamp")})
+    assert "--only-deps" in checkout.error("pyproject.toml --only-deps")
+    assert checkout.pins(". --only-deps") == ["lamp==2.0"]
+
+
+def test_a_universal_lock_is_made_in_an_environment_that_has_the_required_patch(
+    checkout: Checkout,
+) -> None:
+    script = '# /// script\n# requires-python = ">=3.12.3"\n# dependencies = ["lamp"]\n# ///\n'
+    checkout.write({"run.py": script, ".venv/bin/python": ""})
+    checkout.write({".venv/pyvenv.cfg": "version = 3.12.8"})
+    assert checkout.pins("run.py --universal") == ["lamp==2.0"]
+    checkout.write({".venv/pyvenv.cfg": "version = 3.12.2"})
+    assert "needs Python >=3.12.3, not 3.12.2" in checkout.error("run.py --universal")
+
+
+@pytest.mark.parametrize(
     ("other", "path"),
     [
         ({"uv.toml": "offline = false"}, "pyproject.toml"),

@@ -94,7 +94,7 @@ def add_aliases(parser: argparse.ArgumentParser) -> None:
     add("--default-index", dest="index_url", type=_without_name)
     add("--index", action="append", dest="extra_index_url", type=_without_name)
     add("--python", dest="python_version", type=_python_version)
-    add("--prerelease", "--prerelease-package", action="append", dest="choices", type=_prerelease)
+    add("--prerelease", "--prerelease-package", action="extend", dest="choices", type=_prerelease)
 
 
 def unsafe_packages(args: argparse.Namespace) -> list[str]:
@@ -127,13 +127,13 @@ def _python_version(text: str) -> str:
     return arguments.python_version(version)
 
 
-def _prerelease(text: str) -> tuple[str, str]:
-    """Return pip's option for uv's `MODE` or `NAME=MODE`, with its value."""
+def _prerelease(text: str) -> list[tuple[str, str]]:
+    """Return pip's options for uv's `MODE` or `NAME=MODE`, with their values."""
     name, _, mode = text.rpartition("=")
     if mode == "allow":
-        return "--all-releases", name or ALL
+        return [("--all-releases", name or ALL)]
     if mode == "disallow":
-        return "--only-final", name or ALL
+        return [("--only-final", name or ALL)]
     if mode in {"if-necessary", "if-necessary-or-explicit"} and not name:
-        return "--all-releases", ":none:"
+        return [("--all-releases", ":none:"), ("--only-final", ":none:")]
     raise argparse.ArgumentTypeError("use allow or disallow")

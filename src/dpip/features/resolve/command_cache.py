@@ -28,7 +28,7 @@ FILES = 4096
 _FORMAT = "8"
 _NAMED = frozenset(
     {"HOME", "USERPROFILE", "VIRTUAL_ENV", "CONDA_PREFIX", "XDG_CONFIG_HOME", "XDG_CONFIG_DIRS"}
-    | {"CONDA_DEFAULT_ENV"}
+    | {"CONDA_DEFAULT_ENV", "XDG_DATA_HOME", "LOCALAPPDATA", "APPDATA"}
 )
 _SECRETS = frozenset({"DPIP_CLUSTER_SECRET"})
 """The variables of `settings.SECRETS` that change no result. That module is too slow to import."""

@@ -19,6 +19,7 @@ from msgspec.structs import replace
 from dpip import settings
 from dpip.base import debug_log, output
 from dpip.base.cache_directory import state
+from dpip.base.errors import UsageError
 from dpip.base.http.urls import without_credentials
 from dpip.base.output import is_stream
 from dpip.base.requirement_lines import format_line
@@ -281,7 +282,7 @@ def run(args: argparse.Namespace) -> int:
             args.argv, str(directory), output=args.output, quiet=args.quiet,
             texts={str(path): text for path, text in given.files.texts.items()}, states=states,
             variables={name: os.environ.get(name, "") for name in _UV_VARIABLES},
-            expires_at=float("inf") if options.offline else engine.indexes.fresh_until,
+            expires_at=engine.indexes.fresh_until,
             warnings=ignored + warnings, body=body, summary=summary,
             kept_pins=bool(earlier.pins or header),
         )  # fmt: skip
@@ -289,10 +290,16 @@ def run(args: argparse.Namespace) -> int:
 
 
 def _complete(args: argparse.Namespace) -> None:
-    """Fill in what follows from other arguments. Raises OutputNotWritable."""
+    """Fill in what follows from other arguments. Raises OutputNotWritable and UsageError."""
     files = list(filter(input_files.is_input_file, args.requirement))
     args.requirement = [each for each in args.requirement if each not in files]
     args.requirements = [*files, *args.requirements]
+    if args.only_deps and (args.requirements or args.group or args.requirements_from_script):
+        # pip refuses this too. What such a file lists are dependencies already.
+        raise UsageError(
+            "--only-deps does not apply to files of requirements, groups or scripts",
+            hint="leave it out, or name a project by its directory",
+        )
     args.files_without_output = []
     if args.no_build:
         for path in filter(None, (args.output, args.download)):

@@ -21,7 +21,7 @@ from urllib.parse import urlsplit
 
 from dpip import settings
 from dpip.base.errors import DpipError, UsageError
-from dpip.base.http.urls import index_root, local_path
+from dpip.base.http.urls import index_root, is_on_web, local_path
 from dpip.base.pip import config, indexes, program
 from dpip.base.pip.config import connection_settings
 from dpip.base.pip.options import PipSetting
@@ -358,7 +358,7 @@ def local_files(find_links: tuple[str, ...]) -> list[str] | None:
     paths: list[Path] = []
     for place in find_links:
         # Nothing on this machine shows whether that page has changed, so no result is cached.
-        if place.startswith(("http://", "https://")):
+        if is_on_web(place):
             return None
         path = local_path(place)
         paths.append(path)

@@ -24,6 +24,7 @@ from dpip import settings
 from dpip.base.errors import UsageError
 from dpip.base.file_arguments import refuse_file
 from dpip.base.http.transport import Transport, get
+from dpip.base.http.urls import is_on_web
 from dpip.base.pip.config import install_settings
 from dpip.base.python_versions import NamedPython
 from dpip.features.resolve.indexes import (
@@ -77,6 +78,8 @@ class CommandInputs(msgspec.Struct, frozen=True):
     files: ProjectFiles
     """Knows which files were read."""
     pip_settings: tuple[PipSetting, ...]
+    overridden: frozenset[str]
+    """The names in the files of `--override`, without the overrides of projects."""
 
     def urls(self) -> list[str]:
         """Return the URLs of the direct references, and of the sources that are no index."""
@@ -112,7 +115,8 @@ def read_inputs(
     read_other = partial(_bytes, options, default.connection)
     # `--no-build` is for files that the user does not trust.
     files = ProjectFiles(read_other=read_other, confines_includes=options.no_build)
-    own_inputs = _inputs(options, files)
+    overrides = _limits(options.override, files)
+    own_inputs = _inputs(options, files, overrides)
     # The output repeats these after its `--index-url`, where pip would obey all of them.
     own_inputs.extra_index_urls = own_inputs.extra_indexes_of_pip()
     own_inputs.warnings += _about_turned_off_indexes(own_inputs, options)
@@ -120,12 +124,8 @@ def read_inputs(
     if lock_file:
         pip_settings = tuple(each for each in pip_settings if not _is_constraint(each, lock_file))
     pip = read_pip_settings(pip_settings, files, os.environ)
-    # pip applies these after its settings, and before the options in files.
-    if options.pre:
-        pip.apply("--pre")
-    for option, value in options.choices:
-        pip.apply(option, value)
-    inputs = with_pip_settings(own_inputs, pip)
+    choices = [("--pre", "")] if options.pre else []
+    inputs = with_pip_settings(own_inputs, pip, [*choices, *options.choices])
     # An empty file or group is no mistake, and has an empty solution.
     names_files = options.requirements or options.group or options.requirements_from_script
     if not (inputs.requirements or names_files):
@@ -144,8 +144,9 @@ def read_inputs(
     config = msgspec.structs.replace(config, relay_kind=relay_kind)
     if node is None:
         config = msgspec.structs.replace(config, chosen_index=replacement_for_public_index())
+    overridden = frozenset(each.requirement.name for each in overrides)
     return CommandInputs(
-        options, inputs, own_inputs, config, node, uses_upstream, files, pip_settings
+        options, inputs, own_inputs, config, node, uses_upstream, files, pip_settings, overridden
     )
 
 
@@ -217,7 +218,9 @@ def _pythons(options: ResolveOptions) -> str:
     return f">={named.release}" if options.universal and named.patch is not None else ""
 
 
-def _inputs(options: ResolveOptions, files: ProjectFiles) -> Inputs:
+def _inputs(
+    options: ResolveOptions, files: ProjectFiles, overrides: list[UserRequirement]
+) -> Inputs:
     reader = ProjectReader(files, Path.cwd(), os.environ)
     inputs = reader.inputs
     inputs.require_hashes = options.require_hashes
@@ -231,7 +234,7 @@ def _inputs(options: ResolveOptions, files: ProjectFiles) -> Inputs:
     for text in options.editable:
         reader.add_requirement(text, editable=True)
     _add_files(options, reader)
-    inputs.overrides += _limits(options.override, files)
+    inputs.overrides += overrides
     inputs.build_constraints += _limits(options.build_constraint, files)
     return reader.finish()
 
@@ -275,7 +278,7 @@ def _name_to_exclude(text: str) -> str:
 
 def _check_python(options: ResolveOptions, path: str, requires_python: str) -> None:
     """Raise UsageError if a project or script does not support the Python to resolve for."""
-    asked = target(options.python_version, None)
+    asked = target(options.environment_python or options.python_version, None)
     if not asked.admits_python(requires_python):
         raise UsageError(
             f"{path} needs Python {requires_python}, not {asked.python}",
@@ -287,7 +290,7 @@ def _bytes(options: ResolveOptions, connection: ConnectionSettings, location: st
     """Return what is not a regular file: standard input, a pipe, or a URL."""
     if location == "-":
         return sys.stdin.read().encode()
-    if not location.startswith(("http://", "https://")):
+    if not is_on_web(location):
         return Path(location).read_bytes()
     if options.offline:
         raise UsageError(f"cannot read {location} offline")

@@ -46,7 +46,7 @@ _SWITCH_OF = {
 
 def options_text(solution: Solution, given: CommandInputs, args: argparse.Namespace) -> str:
     """Return the lines, and an empty one after them."""
-    inputs = given.own_inputs
+    inputs = replace(given.own_inputs, index_url=_main_of_files(given), choices=_choices(given))
     if args.emit_find_links:
         as_written = {place: place for place in args.find_links} | inputs.written
         inputs = replace(inputs, find_links=args.find_links + inputs.find_links, written=as_written)
@@ -58,10 +58,7 @@ def options_text(solution: Solution, given: CommandInputs, args: argparse.Namesp
         flags = {"--pre": args.pre, "--prefer-binary": args.prefer_binary}
         choices = [(flag, "") for flag, is_given in flags.items() if is_given]
         inputs = replace(inputs, choices=choices + args.choices + inputs.choices)
-    indexes: Sequence[str] = ()
-    if _has_all_indexes(given, args):
-        indexes = _indexes(given)
-    lines = option_lines(solution, inputs, indexes)
+    lines = option_lines(solution, inputs, _indexes(given) if args.emit_index_url else ())
     lines = [line for line in lines if not is_turned_off(line.split()[0], args)]
     if not lines:
         return ""
@@ -83,9 +80,25 @@ def is_turned_off(option: str, args: argparse.Namespace) -> bool:
     return option in _SWITCH_OF and getattr(args, _SWITCH_OF[option]) is False
 
 
-def _has_all_indexes(given: CommandInputs, args: argparse.Namespace) -> bool:
-    # With --index-url, the main index of the files was not used, and must not be repeated.
-    return bool(args.emit_index_url or (args.index_url and given.own_inputs.index_url))
+def _main_of_files(given: CommandInputs) -> str | None:
+    """Return the main index that the input files name, unless the command has replaced it."""
+    of_files, of_command = given.own_inputs.index_url, given.options.index_url
+    if of_files and of_command and index_root(of_files) != index_root(of_command):
+        return None
+    return of_files
+
+
+def _choices(given: CommandInputs) -> list[tuple[str, str]]:
+    """Return the choices of the input files, without a project's that the command has undone."""
+    own = given.own_inputs
+    in_force = {"--no-binary": given.inputs.no_binary, "--only-binary": given.inputs.only_binary}
+    choices = []
+    for option, value in own.choices:
+        if (option, value) in own.choices_in_lines:
+            choices.append((option, value))
+        elif names := [name for name in value.split(",") if name in in_force[option]]:
+            choices.append((option, ",".join(names)))
+    return choices
 
 
 def _indexes(given: CommandInputs) -> Sequence[str]:
@@ -114,7 +127,7 @@ def about_replaced_indexes(
     solution: Solution, given: CommandInputs, args: argparse.Namespace
 ) -> Iterator[str]:
     """Yield a warning for each index that a pin needs, but that an `--index-url` line turns off."""
-    if not _has_all_indexes(given, args) or is_turned_off("--index-url", args):
+    if not args.emit_index_url or is_turned_off("--index-url", args):
         return
     written = _indexes(given)
     if not (written and written[-1]):
@@ -153,7 +166,7 @@ def about_unnamed_places(
         for link, names in by_link.items():
             if link not in given.inputs.find_links:
                 yield _warning(link, names, "--emit-find-links")
-    if not (_has_all_indexes(given, args) or is_turned_off("--index-url", args)):
+    if not (args.emit_index_url or is_turned_off("--index-url", args)):
         for index, names in by_index.items():
             if not _needs_no_line(index, given):
                 yield _warning(index, names, "--emit-index-url")
@@ -165,7 +178,9 @@ def _needs_no_line(index: str, given: CommandInputs) -> bool:
     if is_on_node(index, node_url):
         return True
     of_pip = pip_index(node_url, os.environ, environment=configured_environment())
-    main = given.inputs.index_url or of_pip or ""
+    # If the input files name none, a constraints file in pip's settings may.
+    named = _main_of_files(given) if given.own_inputs.index_url else given.inputs.index_url
+    main = named or of_pip or ""
     with suppress(PipMissing):
         main = main or public_index_url(Path(sys.executable))
     return index_root(index) in map(index_root, (main, *given.inputs.extra_index_urls))

@@ -57,6 +57,8 @@ class ResolveOptions(msgspec.Struct, frozen=True, kw_only=True):
     client_cert: str | None = None
 
     python_version: str | None = None
+    environment_python: str | None = None
+    """The whole version of the user's Python, if `python_version` is its short form."""
     python_platform: str | None = None
     platform: Sequence[str] = ()
     implementation: str | None = None

@@ -115,7 +115,13 @@ def check_input_loses_no_pin(
     path: str, before: EarlierLock, after: EarlierLock, given: CommandInputs
 ) -> None:
     """Raise UsageError if an input would lose pins, such as constraints that are not needed now."""
-    lost = {pin.name for pin in before.pins} - {pin.name for pin in after.pins} - {""}
+    old, new = _releases(before), _releases(after)
+    # A name may have a pin for each platform.
+    lost = {name for name in old if len(new.get(name, ())) < len(old[name])}
+    # A repository without a name gets one, so it is recognized by its commit.
+    commits = {pin.commit[:12] for pin in after.pins}
+    names = {pin.name for pin in before.pins}
+    lost = {name for name in lost if name in names or not old[name] <= commits | {""}}
     if lost and _is_among(path, given.files.texts):
         raise UsageError(
             f"{path} is an input, and would lose its lines for {', '.join(sorted(lost))}",
@@ -125,7 +131,10 @@ def check_input_loses_no_pin(
 
 def list_changes(before: EarlierLock, after: EarlierLock) -> Iterator[str]:
     """Yield a line for each package that was added, removed or moved."""
-    old, new = _releases(before), _releases(after)
+    old, new = (
+        {name: ", ".join(sorted(versions)) for name, versions in _releases(lock).items()}
+        for lock in (before, after)
+    )
     for name in sorted(old.keys() | new.keys()):
         if name not in old:
             yield f"Added {name} {new[name]}".rstrip()
@@ -135,8 +144,8 @@ def list_changes(before: EarlierLock, after: EarlierLock) -> Iterator[str]:
             yield f"Updated {name} {old[name]} -> {new[name]}"
 
 
-def _releases(lock: EarlierLock) -> dict[str, str]:
-    """Return the versions of each package as a text, or what it has in their place."""
+def _releases(lock: EarlierLock) -> dict[str, set[str]]:
+    """Return the versions of each package, or what it has in their place."""
     releases: dict[str, set[str]] = {}
     for pin in lock.pins:
         # Only the end of a location is shown. The rest may have the values of secret variables.
@@ -146,7 +155,7 @@ def _releases(lock: EarlierLock) -> dict[str, str]:
             releases.setdefault(pin.name, set()).add(pin.commit[:12] or pin.version or last_part)
         else:
             releases.setdefault(last_part, set()).add(pin.commit[:12])
-    return {name: ", ".join(sorted(each)) for name, each in releases.items()}
+    return releases
 
 
 def about_moved_pins(

@@ -18,6 +18,7 @@ from msgspec.structs import replace
 from dpip.base.cache_directory import FILE_NAME, default_directory, own_cache
 from dpip.base.errors import DpipError
 from dpip.base.http.errors import HttpFailure
+from dpip.base.http.urls import is_on_web
 from dpip.base.python_versions import NamedPython
 from dpip.base.system import machines
 from dpip.client.environments.target_environment import (
@@ -44,7 +45,7 @@ def with_default_python(options: ResolveOptions) -> ResolveOptions:
     named = NamedPython.parse(version)
     if options.universal:
         # A universal lock file must not depend on the patch version of one machine.
-        return replace(options, python_version=named.short)
+        return replace(options, python_version=named.short, environment_python=version)
     python = target_python(os.environ)
     if python and is_free_threaded(python) and not (options.abi or options.implementation):
         options = replace(options, abi=[f"cp{named.major}{named.minor}t"])
@@ -97,7 +98,7 @@ def open_resolver(
             relay.named_files.add_link_pages(config.find_links)
             for url in given.urls():
                 relay.named_files.add_direct(url)
-            links = [each for each in config.find_links if each.startswith(("http:", "https:"))]
+            links = list(filter(is_on_web, config.find_links))
             relay.set_locked([*_locked_hashes(given, earlier), *locked], links)
             config = replace(config, relay=relay, sources_digest=given.node.sources_digest)
         cache = ResolveCache(

@@ -88,6 +88,8 @@ class Inputs(msgspec.Struct):
     """Names or ":all:", for which pre-releases are forbidden."""
     choices: list[tuple[str, str]] = []
     """The `CHOICES` that were applied, in order, each with its value."""
+    choices_in_lines: list[tuple[str, str]] = []
+    """Those of them that are lines of requirements files, and not settings of projects."""
     no_index: bool = False
     """Whether only `find_links` is searched."""
     require_hashes: bool = False
@@ -361,7 +363,9 @@ class RequirementsReader(msgspec.Struct):
             self.inputs.find_links.append(relative if self.is_there(relative) else value)
             self.inputs.written[value] = written
         else:
+            count = len(self.inputs.choices)
             self.inputs.apply(option, value)
+            self.inputs.choices_in_lines += self.inputs.choices[count:]
             self.inputs.written[value] = written
 
 
@@ -451,7 +455,8 @@ def _included(parent: _OpenFile, value: str, written: str) -> _OpenFile:
     """Return the file of a `-r` or `-c`. `written` is its value before variables are expanded."""
     location = _relative(parent.location, value)
     if "://" not in location:
-        return _OpenFile(location, location)
+        # pip removes `..` from the text, where the system would first follow a link.
+        return _OpenFile(PurePath(os.path.normpath(location)).as_posix(), location)
     # A variable may put a secret anywhere in a URL, also into its path.
     shown = bare_url(written).partition("?")[0]
     if "://" in value:

@@ -18,10 +18,12 @@ from dpip.resolver.formats.requirements_txt import Inputs, RequirementsReader
 from dpip.resolver.search.request import ALL
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
+    from collections.abc import Iterable, Mapping, Sequence
 
     from dpip.base.pip.options import PipSetting
     from dpip.resolver.project.files import ProjectFiles
+
+_Choice = tuple[str, str]
 
 
 def read_pip_settings(
@@ -94,14 +96,15 @@ def _add_links(value: str, inputs: Inputs) -> None:
         inputs.warnings.append(f"pip's setting find-links names {value}, which does not exist")
 
 
-def with_pip_settings(own: Inputs, pip: Inputs) -> Inputs:
+def with_pip_settings(own: Inputs, pip: Inputs, of_command: Sequence[_Choice] = ()) -> Inputs:
     """Return inputs that also have pip's settings. Where the two disagree, `own` wins.
 
     Args:
         own: What a `ProjectReader` has read.
         pip: The result of `read_pip_settings`.
+        of_command: The options of the command line on formats and pre-releases, with their values.
     """
-    choices = _choices(own, pip)
+    choices = _choices(own, pip, of_command)
     exclude_newer = own.exclude_newer
     if exclude_newer is None:
         exclude_newer = pip.exclude_newer
@@ -128,14 +131,30 @@ def with_pip_settings(own: Inputs, pip: Inputs) -> Inputs:
     )
 
 
-def _choices(own: Inputs, pip: Inputs) -> Inputs:
-    """Return inputs with the formats and pre-releases of both. Later options undo earlier ones."""
-    both = Inputs()
-    for option, value in (*pip.choices, *own.choices):
-        both.apply(option, value)
-    # uv's settings on pre-releases have no order: that for a name comes before that for all.
-    releases = [("--all-releases", name) for name in own.all_releases]
-    releases += [("--only-final", name) for name in own.only_final]
-    for option, name in sorted(releases, key=lambda each: each[1] != ALL):
-        both.apply(option, name)
-    return both
+def _choices(own: Inputs, pip: Inputs, of_command: Sequence[_Choice]) -> Inputs:
+    """Return inputs with the formats and pre-releases of all. Later options undo earlier ones.
+
+    The order is pip's settings, projects, the command line, and lines of requirements files. But as
+    for uv, what a project says about one package holds until the command names that package.
+    """
+    for_all = [each for each in _in_force(own) if each[1] == ALL]
+    named = [each for each in (*_in_force(own), *_in_force(_applied(of_command))) if each[1] != ALL]
+    return _applied([*pip.choices, *for_all, *of_command, *named, *own.choices_in_lines])
+
+
+def _applied(choices: Iterable[_Choice]) -> Inputs:
+    inputs = Inputs()
+    for option, value in choices:
+        inputs.apply(option, value)
+    return inputs
+
+
+def _in_force(inputs: Inputs) -> list[_Choice]:
+    """Return an option for each name, or ":all:", that has a format or a rule for pre-releases."""
+    names = {
+        "--no-binary": inputs.no_binary,
+        "--only-binary": inputs.only_binary,
+        "--all-releases": inputs.all_releases,
+        "--only-final": inputs.only_final,
+    }
+    return [(option, name) for option in names for name in names[option]]
