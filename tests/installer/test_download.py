@@ -41,7 +41,9 @@ def node(monkeypatch: pytest.MonkeyPatch) -> Iterator[Node]:
 
 
 def fetch(folder: Path, packed: bytes = b"", **entry: str) -> bytes:
-    (folder / "program").write_bytes(zip_bytes({download.WHEELS + LAMP.filename: packed}))
+    (folder / "program").write_bytes(
+        zip_bytes({f"{download.WHEELS}{LAMP.sha256}/{LAMP.filename}": packed})
+    )
     files = {LAMP.sha256: {"filename": LAMP.filename, "size": len(LAMP.content), **entry}}
     (path,) = WheelSources(str(folder / "program"), folder).fetch_all(files, folder)
     return path.read_bytes()

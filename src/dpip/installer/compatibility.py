@@ -103,7 +103,7 @@ def choose(lock: dict[str, Any], interpreter: Interpreter) -> dict[str, Any] | N
         if (
             tuple(entry["first_python"]) <= interpreter.version < tuple(entry["python_below"])
             and entry["variables"].items() <= interpreter.variables.items()
-            and all(interpreter.supports(lock["files"][each]["tag"]) for each in entry["files"])
+            and all(map(interpreter.supports, entry["tags"]))
         ):
             return chosen
     return None

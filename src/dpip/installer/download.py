@@ -32,7 +32,7 @@ NODE = "http://127.0.0.1:4747"
 _REFUSALS = ("blocked", "team-error", "invitation-refused")
 """Errors of a node that stop a start: a block, or a member that lacks the rules of its team."""
 WHEELS = "wheels/"
-"""Directory of the included wheels in the archive."""
+"""Directory of the included wheels in the archive. It has a folder for each hash."""
 _MACOS_CERTIFICATES = "/etc/ssl/cert.pem"
 """The installer of Python for macOS brings no certificates, and does not use these."""
 NETWORK_ERRORS = (OSError, ValueError, http.client.HTTPException)
@@ -147,13 +147,13 @@ class WheelSources:
         with target.open("r+b") as out:
             wheel = _Copy(out, digest, entry["size"])
             if "url" not in entry:
-                self._extract(filename, wheel)
+                self._extract(digest, filename, wheel)
             elif not (self._from_cache(digest, filename, wheel) or self._from_node(on_node, wheel)):
                 self._download(entry["url"], filename, wheel)
 
-    def _extract(self, filename: str, wheel: _Copy) -> None:
+    def _extract(self, digest: str, filename: str, wheel: _Copy) -> None:
         with contextlib.suppress(zipfile.BadZipFile), zipfile.ZipFile(self._archive) as packed:
-            if wheel.read_from(packed.open(WHEELS + filename)):
+            if wheel.read_from(packed.open(f"{WHEELS}{digest}/{filename}")):
                 return
         raise CannotStart(f"{filename} in {self._archive} is damaged", "copy the file again")
 

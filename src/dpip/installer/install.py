@@ -13,6 +13,7 @@ import contextlib
 import json
 import os
 import shutil
+import site
 import sys
 import time
 import venv
@@ -78,7 +79,9 @@ def _install(archive: str, lock: dict[str, Any], entry: dict[str, Any], environm
     tree = temporary / "env"
     try:
         temporary.mkdir()
-        layout, python = _create_environment(tree, system_packages=lock["system_packages"])
+        layout, python = _create_environment(tree)
+        if lock["system_packages"]:
+            _show_own_packages(tree / layout.site)
         writer, scripts = wheel_install.ScriptWriter(str(environment / python)), []
         for wheel, file in zip(sources.fetch_all(files, temporary), files.values()):  # noqa: B905
             try:
@@ -101,20 +104,29 @@ class _Builder(venv.EnvBuilder):
         self.context = context
 
 
-def _create_environment(tree: Path, *, system_packages: bool) -> tuple[wheel_install.Layout, str]:
+def _create_environment(tree: Path) -> tuple[wheel_install.Layout, str]:
     """Create an empty environment; return its layout and the relative path of its Python."""
     # Before Python 3.11, an environment that is created from another one would depend on it.
     sys._base_executable = places.base_python()  # type: ignore[attr-defined]  # noqa: SLF001
-    builder = _Builder(system_site_packages=system_packages, symlinks=os.name != "nt")
+    builder = _Builder(symlinks=os.name != "nt")
     builder.create(tree)
     # `sysconfig` describes the base installation, whose layout differs on Debian and macOS.
-    site = min([*tree.glob("lib/*/site-packages"), *tree.glob("Lib/site-packages")])
+    folder = min([*tree.glob("lib/*/site-packages"), *tree.glob("Lib/site-packages")])
     python = Path(builder.context.env_exe).relative_to(tree)
     if os.name != "nt":
         python = python.with_name("python")
     headers = "include/site/python{}.{}/{{name}}".format(*sys.version_info)
-    layout = wheel_install.Layout(site.relative_to(tree).as_posix(), python.parent.name, headers)
+    layout = wheel_install.Layout(folder.relative_to(tree).as_posix(), python.parent.name, headers)
     return layout, str(python)
+
+
+def _show_own_packages(folder: Path) -> None:
+    """Let the environment with this site-packages also import the packages of this Python."""
+    # `system_site_packages` would skip a virtual environment, and show those of its base.
+    known = {*site.getsitepackages(), site.getusersitepackages()}
+    sites = [each for each in sys.path if each in known]
+    lines = (f"import site; site.addsitedir({each!a})\n" for each in sites)
+    (folder / "dpip-system.pth").write_text("".join(lines), "ascii")
 
 
 def _command(

@@ -6,12 +6,18 @@ Modules in an archive are compiled again at every start, so this one is short an
 
 import os
 import sys
+import zlib
 
 from .places import COMMAND, cache, environment_path, is_complete
 
 
-def main(archive: str, key: str) -> int:
-    """Run the packed program, and return an exit code. `key` identifies the archive's contents."""
+def main(archive: str, key: str, sees_packages: bool) -> int:  # noqa: FBT001
+    """Run the packed program, and return an exit code. `key` identifies the archive's contents.
+
+    If the program `sees_packages` of this Python, it needs an environment for each virtual one.
+    """
+    if sees_packages:
+        key += f"{zlib.crc32(os.fsencode(sys.prefix)):08x}"
     try:
         environment = environment_path(os.path.join(cache(), "packs"), key)
         if not is_complete(environment):

@@ -41,7 +41,6 @@ PUBLIC = CandidateFile(
         {"url": "https://k3y9x7q2m5z8w1v4.example/a", "index": "https://k3y9x7q2m5z8w1v4.example/"},
         {"url": "https://secret.example/a", "index": "https://Secret.example/simple/"},
         {"url": "file:///a"},
-        {"url": "http://localhost:4747/a"},
     ],
 )
 def test_which_wheels_get_a_link(
@@ -56,7 +55,5 @@ def test_which_wheels_get_a_link(
     pin = Pin("lamp", "1", file, (file,), Dependencies("lamp", "1"), file)
     with closing(ResolveCache(None)) as cache:
         resolver = Resolver(IndexConfig(()), cache, tmp_path, now=0)
-        reader = WheelReader(
-            resolver, PublicHosts([]), include=False, local_url="http://localhost:4747"
-        )
+        reader = WheelReader(resolver, PublicHosts([]), include=False)
         assert reader._link(pin) == ("" if change else PUBLIC.url)

@@ -8,6 +8,7 @@ import shutil
 import signal
 import subprocess
 import sys
+import venv
 import zipfile
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -18,11 +19,11 @@ from typing import Any
 import pytest
 from tests.features.pack.packing import SCRIPTS, pack, source_project, tagged
 from tests.lib import interpreters
-from tests.lib.fixture_index import FixtureIndex
+from tests.lib.fixture_index import FixtureIndex, IndexHandler
 from tests.lib.nodes import node
 from tests.lib.uploading import token, upload
 from tests.lib.waiting import until
-from tests.lib.wheels import wheel
+from tests.lib.wheels import Archive, wheel
 
 from dpip.__main__ import main
 from dpip.features.guard.copies.environments import installed
@@ -139,6 +140,41 @@ def test_a_private_package_of_the_node_is_included(
     assert start(archive) == STARTED
 
 
+class IndexWithToken(FixtureIndex):
+    """Has its pages and files below a secret folder."""
+
+    TOKEN = "markT0k3n9Zq7x41"
+
+    @property
+    def url(self) -> str:
+        return f"{self.origin}/{self.TOKEN}/simple/"
+
+    def _file_url(self, archive: Archive) -> str:
+        return f"{self.origin}/{self.TOKEN}/packages/{archive.filename}"
+
+    def handler(self) -> type[IndexHandler]:
+        class Handler(IndexHandler):
+            def answer(self) -> None:
+                self.path = self.path.removeprefix(f"/{IndexWithToken.TOKEN}")
+                super().answer()
+
+        return Handler
+
+
+def test_the_token_of_a_routed_index_stays_out(
+    index: FixtureIndex, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    archive = tmp_path / "app.pyz"
+    with IndexWithToken() as ours:
+        ours.add("lib", *index.projects.pop("lib"))
+        assert main(["rules", "route", "set", "lib", ours.url]) == 0
+        with node(Path(os.environ["DPIP_HOME"]), "--index-url", index.url):
+            assert main(["pack", "app", "-o", str(archive)]) == 0
+    with zipfile.ZipFile(archive) as packed:
+        assert ours.TOKEN.encode() not in packed.read("lock.json")
+    assert "includes lib\n" in capsys.readouterr().err
+
+
 def test_a_local_project_is_built_and_included(index: FixtureIndex, tmp_path: Path) -> None:
     project = source_project(tmp_path, "py3-none-any")
     archive = pack(tmp_path, index, "app", "-e", str(project))
@@ -243,6 +279,30 @@ def test_neither_ensurepip_nor_the_first_environment_is_needed(
     shutil.rmtree(tmp_path / "venv")
     assert start(archive, python=python) == STARTED
     assert len(environments(tmp_path)) == 1
+
+
+def test_an_excluded_package_comes_from_the_environment_that_starts_the_program(
+    index: FixtureIndex, tmp_path: Path
+) -> None:
+    archive = pack(tmp_path, index, "app", "--exclude", "lib")
+    for name in ("first", "second"):
+        venv.create(tmp_path / name, symlinks=True)
+        (site,) = (tmp_path / name).glob("lib/*/site-packages")
+        (site / "lib.py").write_text(f"__version__ = {name!r}")
+        python = str(tmp_path / name / "bin" / "python")
+        assert start(archive, python=python) == (7, f"app with lib {name} []", "")
+
+
+def test_two_included_wheels_may_have_one_name(index: FixtureIndex, tmp_path: Path) -> None:
+    for folder, archive in (("here", index.projects["lib"][0]), ("there", wheel("lib", "2.0"))):
+        (tmp_path / folder).mkdir()
+        (tmp_path / folder / archive.filename).write_bytes(archive.content)
+    (tmp_path / "r.txt").write_text(
+        f"{tmp_path}/here/{archive.filename} ; sys_platform == '{sys.platform}'\n"
+        f"{tmp_path}/there/{archive.filename} ; sys_platform != '{sys.platform}'\n"
+    )
+    packed = pack(tmp_path, index, "app", "-r", f"{tmp_path}/r.txt")
+    assert start(packed, "exec", "import lib.__main__") == (0, "", "")
 
 
 def test_a_moved_cache_gets_a_new_environment(index: FixtureIndex, tmp_path: Path) -> None:

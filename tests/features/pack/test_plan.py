@@ -7,6 +7,7 @@ import json
 import sys
 import zipfile
 from collections.abc import Iterator
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -147,6 +148,25 @@ def test_sources_follow_the_platform(index: FixtureIndex, tmp_path: Path) -> Non
     archive = pack(tmp_path, index, "-r", str(project), "-m", "code")
     assert installs(archive, "3.12.0") == ["lib-9"]
     assert installs(archive, "3.12.0", WINDOWS) == ["lib-1"]
+
+
+def test_one_wheel_may_have_a_name_for_each_platform(index: FixtureIndex, tmp_path: Path) -> None:
+    index.add("app", app("lib"))
+    for platform in (LINUX, WINDOWS):
+        index.add("lib", replace(wheel("lib", "1"), filename=f"lib-1-py3-none-{platform}.whl"))
+    archive = pack(tmp_path, index, "app", "--python-platform=linux", "--python-platform=windows")
+    assert installs(archive, "3.12.0", LINUX)
+    assert installs(archive, "3.12.0", WINDOWS)
+
+
+def test_what_a_project_excludes_does_not_come_from_the_system(
+    index: FixtureIndex, tmp_path: Path
+) -> None:
+    index.add("app", app("lib"))
+    project = tmp_path / "pyproject.toml"
+    tables = '[tool.uv]\nexclude-dependencies = ["lib"]'
+    project.write_text(f'[project]\nname = "x"\ndependencies = ["app"]\n{tables}')
+    assert not lock_of(pack(tmp_path, index, "-r", str(project)))["system_packages"]
 
 
 def test_other_versions_on_old_pythons_are_reported(

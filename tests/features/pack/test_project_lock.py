@@ -91,8 +91,9 @@ def test_the_locked_commit_is_packed(tmp_path: Path, capsys: pytest.CaptureFixtu
     [
         f"vcs = {{url = 'https://git.example/desk', commit-id = '{'0' * 40}'}}",
         f"archive = {{url = 'https://git.example/desk.zip', hashes.sha256 = '{'0' * 64}'}}",
+        "directory = {path = '../desk'}",
     ],
-    ids=["git", "archive"],
+    ids=["git", "archive", "folder"],
 )
 def test_an_index_does_not_replace_a_locked_fork(tmp_path: Path, source: str) -> None:
     project = tmp_path / "pyproject.toml"
@@ -103,3 +104,44 @@ def test_an_index_does_not_replace_a_locked_fork(tmp_path: Path, source: str) ->
         index.add("desk", DESK)
         pack(tmp_path, index, *argv, code=1)
         pack(tmp_path, index, *argv, "--no-lock")
+
+
+def test_a_wheel_that_is_locked_to_a_folder_of_links_is_taken_from_there(tmp_path: Path) -> None:
+    project = tmp_path / "pyproject.toml"
+    project.write_text("[project]\nname = 'a'\ndependencies = ['desk']")
+    lock = LOCKS["uv.lock"].replace("MAIN", "wheels")
+    (tmp_path / "uv.lock").write_text(lock.replace(FILES, f"[{{path = '{DESK.filename}'}}]"))
+    (tmp_path / "wheels").mkdir()
+    for archive in (DESK, wheel("desk", "3.0")):
+        (tmp_path / "wheels" / archive.filename).write_bytes(archive.content)
+    argv = ("-r", str(project), "-m", "desk:__version__", "--python-version", "3.12")
+    with FixtureIndex() as index:
+        assert b"desk-2.0" in contents(pack(tmp_path, index, *argv, "-f", f"{tmp_path}/wheels"))
+        index.add("desk", wheel("desk", "2.0", size=1))
+        pack(tmp_path, index, *argv, "--refresh", code=1)
+
+
+def test_the_lock_holds_for_the_pythons_that_its_marker_leaves_out(tmp_path: Path) -> None:
+    project = tmp_path / "pyproject.toml"
+    project.write_text("[project]\nname = 'a'\ndependencies = ['desk']")
+    marked = "'2.0'\nmarker = \"python_version >= '3.12'\""
+    (tmp_path / "pylock.toml").write_text(LOCKS["pylock.toml"].replace("'2.0'", marked))
+    with FixtureIndex() as index:
+        index.add("desk", DESK, wheel("desk", "3.0"))
+        archive = pack(tmp_path, index, "-r", str(project), "-m", "desk:__version__")
+    assert b"desk-3.0" not in contents(archive)
+
+
+def test_only_an_override_of_the_command_lifts_the_lock(tmp_path: Path) -> None:
+    project = tmp_path / "pyproject.toml"
+    tables = "[tool.uv]\noverride-dependencies = ['desk>=1']"
+    project.write_text(f"[project]\nname = 'a'\ndependencies = ['desk']\n{tables}")
+    (tmp_path / "pylock.toml").write_text(LOCKS["pylock.toml"])
+    (tmp_path / "overrides.txt").write_text("desk>=2")
+    argv = ("-r", str(project), "-m", "desk:__version__", "--python-version", "3.12")
+    with FixtureIndex() as index:
+        index.add("desk", wheel("desk", "3.0"))
+        pack(tmp_path, index, *argv, code=1)
+        pack(tmp_path, index, *argv, "--override", f"{tmp_path}/overrides.txt")
+        index.add("desk", DESK)
+        assert b"desk-2.0" in contents(pack(tmp_path, index, *argv, "--refresh"))

@@ -154,7 +154,7 @@ url = "wheels/archive-1-py3-none-any.whl"
 [metadata]
 lock-version = "2.1"
 """
-    lock = read_locks.read("poetry.lock", text, LINUX)
+    lock, path = read_locks.read("poetry.lock", text, LINUX), "wheels/archive-1-py3-none-any.whl"
     assert lock == Lock(
         (
             LockedPackage("web", "3.0", (WHEEL,)),
@@ -167,9 +167,9 @@ lock-version = "2.1"
         ),
         ("../local",),
         (LockedPackage("winonly", "1"), LockedPackage("old", "1")),
-        local_archives=("archive",),
-        local_paths=(Path("wheels/archive-1-py3-none-any.whl"),),
+        local=(LockedPackage("archive", "1", url=path, archive=path),),
     )
+    assert lock.local_paths == [Path(path)]
     assert "winonly 1" in names(read_locks.read("poetry.lock", text, WINDOWS))
 
 

@@ -2,8 +2,9 @@
 
 The same plan gives the same bytes. The lock, `lock.json`, is read only by the launcher beside it:
 
-    environments    in order of preference: Python versions, marker variables, hashes, program
-    files           name, tag, size and, unless it is included, URL of each wheel, by hash
+    environments    in order of preference: Python versions, marker variables, hashes and
+                    tags of the wheels, program
+    files           name, size and, unless it is included, URL of each wheel, by hash
     supported       where the archive runs, in words
     system_packages whether the program also sees the packages of the Python that starts it
 """
@@ -34,7 +35,7 @@ import os, sys
 if sys.version_info < (3, 9):
     sys.exit("error: this program needs " + {supported!a})
 from {package} import launcher
-sys.exit(launcher.main(os.path.dirname(__file__), {key!r}))
+sys.exit(launcher.main(os.path.dirname(__file__), {key!r}, {shares!r}))
 """
 
 
@@ -53,7 +54,8 @@ def pack(plan: PackPlan, *, system_packages: bool = False) -> bytes:
     members[LOCK] = json.dumps(lock, indent=1, sort_keys=True).encode()
     key = sha256(b"".join(members.values())).hexdigest()[:24]
     supported = "; or ".join(lock["supported"])
-    members["__main__.py"] = _MAIN.format(supported=supported, package=PACKAGE, key=key).encode()
+    main = _MAIN.format(supported=supported, package=PACKAGE, key=key, shares=system_packages)
+    members["__main__.py"] = main.encode()
 
     buffer = io.BytesIO()
     buffer.write(SHEBANG)
@@ -66,7 +68,7 @@ def pack(plan: PackPlan, *, system_packages: bool = False) -> bytes:
                 content = wheel.path.read_bytes()
                 if sha256(content).hexdigest() != digest:
                     raise CannotPack(f"{wheel.path} has changed while it was packed")
-                archive.writestr(_member(WHEELS + wheel.filename), content)
+                archive.writestr(_member(f"{WHEELS}{digest}/{wheel.filename}"), content)
     return buffer.getvalue()
 
 
@@ -78,10 +80,10 @@ def _member(name: str) -> zipfile.ZipInfo:
 
 def _lock(plan: PackPlan) -> dict[str, Any]:
     files = {
-        wheel.sha256: {"filename": wheel.filename, "tag": tag, "size": wheel.size}
+        wheel.sha256: {"filename": wheel.filename, "size": wheel.size}
         | ({"url": wheel.url} if wheel.url else {})
         for environment in plan.environments
-        for wheel, tag in zip(environment.wheels, environment.tags, strict=True)
+        for wheel in environment.wheels
     }
     environments = [
         {
@@ -89,6 +91,7 @@ def _lock(plan: PackPlan) -> dict[str, Any]:
             "python_below": environment.python_below,
             "variables": environment.variables,
             "files": [wheel.sha256 for wheel in environment.wheels],
+            "tags": environment.tags,
             "program": environment.program._asdict(),
         }
         for environment in plan.environments

@@ -25,9 +25,7 @@ from dpip.features.pack.wheels import WheelReader
 from dpip.features.resolve import commands as resolve
 from dpip.features.resolve.indexes import default_index
 from dpip.features.resolve.inputs import make_request, read_inputs
-from dpip.features.resolve.run_resolver import (
-    open_resolver,
-)
+from dpip.features.resolve.run_resolver import open_resolver
 from dpip.resolver.errors import BuildFailed, CannotWrite
 from dpip.resolver.inputs import is_project, is_script
 
@@ -79,19 +77,13 @@ def run(args: argparse.Namespace) -> int:
         ):
             engine.facts.prefetch(given.names())
             public_hosts = PublicHosts(settings.load().public_hosts)
-            # The node alone has its private packages.
-            on_node = f"{given.node.url}/" if given.node else None
 
             def make_plan() -> PackPlan:
-                wheels = WheelReader(engine, public_hosts, include=args.include, local_url=on_node)
+                wheels = WheelReader(engine, public_hosts, include=args.include, node=given.node)
                 request = partial(_request, given, lock)
-                planner = PackPlanner(engine, wheels, request, program, pythons)
+                planner = PackPlanner(engine, wheels, request, program, pythons, lock)
                 others_if_pure = platforms == [None] and not args.platform
-                plan = planner.plan(platforms, others_if_pure=others_if_pure)
-                if lock is not None:
-                    lock.check_sources(wheels.from_indexes)
-                    lock.check_commits(wheels.from_git)
-                return plan
+                return planner.plan(platforms, others_if_pure=others_if_pure)
 
             try:
                 plan = make_plan()
@@ -100,7 +92,7 @@ def run(args: argparse.Namespace) -> int:
                 if not engine.confirm_pages():
                     raise
                 plan = make_plan()
-            body = archive.pack(plan, system_packages=bool(given.inputs.excluded))
+            body = archive.pack(plan, system_packages=bool(options.exclude))
     except CannotPack as error:
         if lock is not None and not error.hint:
             error.hint = f"the versions are those in {lock.name}: update it, or use --no-lock"

@@ -34,6 +34,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
 
     from dpip.features.pack.program import PackedProgram
+    from dpip.features.pack.project_lock import ProjectLock
     from dpip.features.pack.wheels import PackedWheel, WheelReader
     from dpip.resolver import Pin, Resolver, ResolveRequest
     from dpip.resolver.markers.environment import Target
@@ -121,7 +122,8 @@ class PackPlanner:
     """Plans one archive.
 
     `request_for` returns the request for a Python version and a platform, None being the default.
-    It raises CannotPack for a Python that the user's project does not support.
+    It raises CannotPack for a Python that the user's project does not support. `lock` checks
+    each solution.
     """
 
     def __init__(
@@ -131,7 +133,9 @@ class PackPlanner:
         request_for: Callable[[str, str | None], ResolveRequest],
         program: PackedProgram,
         pythons: Sequence[NamedPython],
+        lock: ProjectLock | None,
     ) -> None:
+        self._lock = lock
         self._resolver = resolver
         self._wheels = wheels
         self._request_for = request_for
@@ -244,6 +248,8 @@ class PackPlanner:
             error = CannotPack("the requirements have no solution")
             error.unsolved = request
             raise error
+        if self._lock is not None:
+            self._lock.check(request.target, solution.pins)
         scope = SolutionScope(request, solution, self._resolver.facts)
         _, minor, patch = python
         too_new = scope.upper_bound_against((3, minor, lowest_patch))

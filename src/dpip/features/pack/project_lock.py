@@ -9,9 +9,8 @@ and the explanation names the lock file.
 from __future__ import annotations
 
 import re
-from collections import Counter
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from msgspec.structs import replace
 
@@ -27,12 +26,30 @@ from dpip.tools import TOOLS
 from dpip.tools.files import read_toml
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Set
+    from collections.abc import Iterable, Iterator
 
     from dpip.features.resolve.inputs import CommandInputs
     from dpip.resolver import IndexConfig, Pin, ResolveRequest
+    from dpip.resolver.markers.environment import Target
+    from dpip.resolver.without_builds import LockedPackage
 
 _COMMIT = re.compile("[0-9a-f]{40,64}")
+
+
+class _Entry(NamedTuple):
+    """A package of the lock that is no folder."""
+
+    package: LockedPackage
+    is_local: bool
+    """Whether its files are on this machine."""
+
+    def admits_listed(self, pin: Pin) -> bool:
+        """Return whether a pin that is from an index or from --find-links can be this package."""
+        if self.package.hashes:
+            return True  # It is the same file, wherever it came from.
+        if self.package.url:
+            return False
+        return pin.file.url.startswith("file:") or not self.is_local
 
 
 class ProjectLock:
@@ -43,8 +60,14 @@ class ProjectLock:
         self._text = given.files.text(path)
         self._project = read_toml(path.with_name(PROJECT_FILE))
         self._config = given.index_config
-        self._overridden = {each.requirement.name for each in given.inputs.overrides}
+        self._overridden = given.overridden
         self.packages = locked_packages(path.name, self._text)
+        everywhere = self._read(None)
+        known = {entry.package for entries in everywhere.values() for entry in entries}
+        folders = {each.name for each in self.packages if each not in known}
+        self._for_any_target = {
+            name: [] if name in folders else everywhere[name] for name in folders | set(everywhere)
+        }
 
     @classmethod
     def find(cls, given: CommandInputs) -> ProjectLock | None:
@@ -71,60 +94,65 @@ class ProjectLock:
 
     def apply(self, request: ResolveRequest) -> ResolveRequest:
         """Return a request that accepts only what is locked for its target."""
-        packages = read_lock(self.name, self._text, request.target, self._project).packages
-        counts = Counter(package.name for package in packages)
-        overridden = {each.requirement.name for each in request.overrides}
         indexes = {index_root(url): url for url in self._config.indexes}
         constraints = list(request.constraints)
         sources = list(request.sources)
         versions: dict[str, tuple[str, ...]] = {}
-        for package in (each for each in packages if not each.repository):
-            name = package.name
-            # pylock.toml and Pipfile.lock may have only the hash of an archive.
-            if package.version:
-                versions[name] = (*versions.get(name, ()), package.version)
-            if name in overridden:
-                continue
+        for name, entries in self._entries(request.target).items():
             # Extras that exclude each other may lock two versions. Their hashes allow just those.
-            is_single = counts[name] == 1
-            pinned = Requirement(
-                name, f"=={package.version}" if is_single and package.version else ""
-            )
-            constraints.append(UserRequirement(pinned, self.name, package.hashes))
-            # If the command does not have the locked index, it may well have a mirror of it.
-            index = indexes.get(index_root(package.index))
-            if index and is_single and not sources_of(name, request.sources):
-                sources.append(PackageSource(name, self.name, index=index))
+            is_single = len(entries) == 1
+            for package in (each.package for each in entries if not each.package.repository):
+                # pylock.toml and Pipfile.lock may have only the hash of an archive.
+                if package.version:
+                    versions[name] = (*versions.get(name, ()), package.version)
+                if name in self._overridden:
+                    continue
+                specifier = f"=={package.version}" if is_single and package.version else ""
+                pinned = Requirement(name, specifier)
+                constraints.append(UserRequirement(pinned, self.name, package.hashes))
+                # If the command does not have the locked index, it may well have a mirror of it.
+                index = indexes.get(index_root(package.index))
+                if index and is_single and not sources_of(name, request.sources):
+                    sources.append(PackageSource(name, self.name, index=index))
         return replace(
             request, constraints=tuple(constraints), sources=tuple(sources), preferences=versions
         )
 
-    def check_sources(self, from_indexes: Set[str]) -> None:
-        """Raise CannotPack if an index has provided a package that is locked to another place."""
-        # With a hash it is the same file, wherever it came from.
-        allowed = {each.name for each in self.packages if not each.url or each.hashes}
-        if names := sorted({each.name for each in self.packages} & (from_indexes - allowed)):
+    def check(self, target: Target, pins: Iterable[Pin]) -> None:
+        """Raise CannotPack if a package is from another place or commit than the locked one."""
+        locked = self._entries(target)
+        for pin in (each for each in pins if each.name in locked):
+            entries = locked[pin.name]
+            if not (pin.url or any(each.admits_listed(pin) for each in entries)):
+                raise CannotPack(
+                    f"{self.name} has {pin.name} from a path, a repository or a URL, but the"
+                    " requirements would take that name from an index",
+                    hint="add the requirement 'NAME @ URL', or use --no-lock",
+                )
+            if pin.url.startswith("git+") and pin.name not in self._overridden:
+                self._check_commit(pin, entries)
+
+    def _check_commit(self, pin: Pin, entries: Iterable[_Entry]) -> None:
+        repositories = filter(None, (each.package.repository for each in entries))
+        locked = {each.commit for each in repositories if _COMMIT.fullmatch(each.commit)}
+        commit = GitSource.of_requirement(pin.file.url).revision
+        if locked and commit not in locked:
             raise CannotPack(
-                f"{self.name} has {', '.join(names)} from a repository or a URL, but the"
-                " requirements would take that name from an index",
-                hint="add the requirement 'NAME @ URL', or use --no-lock",
+                f"{self.name} has {pin.name} at the commit {min(locked)}, but the requirements"
+                f" name another repository or revision, which is at {commit}"
             )
 
-    def check_commits(self, pins: Iterable[Pin]) -> None:
-        """Raise CannotPack if a package from git has another commit than the locked one."""
-        for pin in pins:
-            locked = {
-                package.repository.commit
-                for package in self.packages
-                if package.name == pin.name and package.repository
-                if _COMMIT.fullmatch(package.repository.commit)
-            }
-            commit = GitSource.of_requirement(pin.file.url).revision
-            if locked and commit not in locked and pin.name not in self._overridden:
-                raise CannotPack(
-                    f"{self.name} has {pin.name} at the commit {min(locked)}, but the requirements"
-                    f" name another repository or revision, which is at {commit}"
-                )
+    def _entries(self, target: Target) -> dict[str, list[_Entry]]:
+        """Return what each name of the lock may be on a target. A folder has no entry."""
+        # If a target needs a package that is locked only for others, it gets theirs.
+        return self._for_any_target | self._read(target)
+
+    def _read(self, target: Target | None) -> dict[str, list[_Entry]]:
+        lock = read_lock(self.name, self._text, target, self._project)
+        by_name: dict[str, list[_Entry]] = {}
+        for package in (*lock.packages, *lock.local):
+            by_name.setdefault(package.name, []).append(_Entry(package, package in lock.local))
+        return by_name
 
 
 def _revision_suffixes(revision: str | None) -> tuple[str, ...]:

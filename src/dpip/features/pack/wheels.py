@@ -31,6 +31,7 @@ if TYPE_CHECKING:
     from contextlib import AbstractContextManager
 
     from dpip.base.http.public_hosts import PublicHosts
+    from dpip.client.proxy.own_commands import HomeNode
     from dpip.resolver import Pin, Resolver
     from dpip.resolver.search.facts import CandidateFile
 
@@ -58,8 +59,8 @@ class PackedWheel:
 class WheelReader:
     """Downloads, builds or looks into wheels, each once. With `include`, none is linked.
 
-    Nor is one whose URL begins with `local_url`: only this machine could download it. The URLs
-    below `public_hosts` are known to have no secret.
+    `node` is the one through which the indexes are read. The URLs below `public_hosts` are known
+    to have no secret.
     """
 
     def __init__(
@@ -68,11 +69,11 @@ class WheelReader:
         public_hosts: PublicHosts,
         *,
         include: bool,
-        local_url: str | None = None,
+        node: HomeNode | None = None,
     ) -> None:
         self._resolver = resolver
         self._public_hosts = public_hosts
-        self._local_url = local_url
+        self._node = node
         self._include = include or resolver.config.offline
         self._client = AnonymousClient()
         self._remote = RemoteWheels(resolver)
@@ -80,16 +81,10 @@ class WheelReader:
         self._unreachable: set[str] = set()
         self._read: dict[CandidateFile, PackedWheel] = {}
         self._failed: dict[CandidateFile, BuildFailed] = {}
-        self.from_indexes: set[str] = set()
-        """The projects that were read and are not direct references."""
-        self.from_git: list[Pin] = []
-        """The pins that were read and come from a repository."""
 
     def read(self, pins: Sequence[Pin]) -> list[PackedWheel]:
         """Return the wheel of each pin. Raises CannotPack, and errors of downloads and builds."""
-        self.from_indexes.update(pin.name for pin in pins if not pin.url)
         new = [pin for pin in pins if pin.file not in self._read]
-        self.from_git += [pin for pin in new if pin.url.startswith("git+")]
         in_parallel((partial(self._add, pin) for pin in new), MAX_TRANSFERS)
         return [self._read[pin.file] for pin in pins]
 
@@ -134,12 +129,17 @@ class WheelReader:
             return ""
         url = file.url
         parts = urlsplit(url)
-        is_local = self._local_url is not None and url.startswith(self._local_url)
+        index = file.index
+        if self._node is not None:
+            if url.startswith(f"{self._node.url}/"):
+                return ""  # The node alone has its private packages.
+            # With a route, another index has answered than the one that was asked.
+            index = self._node.index_of(pin.name, file)
         # A query is a signature that expires, or a token.
-        if parts.scheme not in {"http", "https"} or parts.query or parts.username or is_local:
+        if parts.scheme not in {"http", "https"} or parts.query or parts.username:
             return ""
         # The path of an index may be a token too. The trial below would pass because of it.
-        if may_hold_token(url, file.index) and not self._public_hosts.lists(url):
+        if may_hold_token(url, index) and not self._public_hosts.lists(url):
             return ""
         key = parts.netloc, pin.name
         if key not in self._is_public:

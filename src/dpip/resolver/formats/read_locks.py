@@ -63,19 +63,25 @@ class Lock(msgspec.Struct, frozen=True):
     """Packages for other environments, if the tool reads their metadata when it locks again."""
     virtual: tuple[str, ...] = ()
     """Those of the `folders` of which only the dependencies are installed."""
-    source_archives: tuple[str, ...] = ()
-    """Names of packages that are built from an archive on this machine."""
     extras: frozenset[tuple[str, str]] = frozenset()
     """Of uv.lock and pdm.lock: the (package, extra) pairs that were asked for, normalized."""
-    local_archives: tuple[str, ...] = ()
-    """Names of packages that come from a wheel or a source archive on this machine."""
-    local_paths: tuple[Path, ...] = ()
-    """The paths of those files, which may be relative to the lock file."""
+    local: tuple[LockedPackage, ...] = ()
+    """The packages that come from a wheel or a source archive on this machine."""
     alternatives: dict[str, tuple[LockedPackage, ...]] = {}
     """If `packages` has several versions of one: what is needed with each of the extras and groups
     that exclude each other, by its name. Of uv.lock and poetry.lock only."""
     production: tuple[LockedPackage, ...] | None = None
     """What is needed without extras and groups. None if there are none, or the lock cannot tell."""
+
+    @property
+    def source_archives(self) -> list[str]:
+        """Names of packages that are built from an archive on this machine."""
+        return [each.name for each in self.local if each.url and not each.url.endswith(".whl")]
+
+    @property
+    def local_paths(self) -> list[Path]:
+        """The paths of the `local` files, which may be relative to the lock file."""
+        return list(map(_local_path, self.local))
 
 
 def read(
@@ -118,17 +124,8 @@ def read(
     packages, others = (
         tuple(filterfalse(_is_local, each)) for each in (lock.packages, lock.others)
     )
-    local = [*filter(_is_local, lock.packages)]
-    archives = tuple(each.name for each in local if each.url and not each.url.endswith(".whl"))
-    names = tuple(each.name for each in local)
-    return replace(
-        lock,
-        packages=packages,
-        others=others,
-        source_archives=archives,
-        local_archives=names,
-        local_paths=tuple(map(_local_path, local)),
-    )
+    local = tuple(filter(_is_local, lock.packages))
+    return replace(lock, packages=packages, others=others, local=local)
 
 
 def _local_path(package: LockedPackage) -> Path:

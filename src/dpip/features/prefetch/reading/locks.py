@@ -174,7 +174,7 @@ def _not_locked(
     parts += [dependency_group(project.document, name)[0] for name in group_names(project.document)]
     skipped = {ProjectFolder(folder, project.files).name for folder in local}
     skipped.update(each.requirement.name for each in settings.overrides)
-    skipped.update(settings.excluded, lock.local_archives)
+    skipped.update(settings.excluded, (each.name for each in lock.local))
     for wanted in (each.requirement for part in parts for each in part):
         if wanted.url or wanted.name in skipped or not target.matches(wanted.marker):
             continue
