@@ -20,7 +20,8 @@ The repair then removes only dpip's own files from that folder.
 The journal has one JSON list on each line. Paths are relative to the destination.
 
     ["site", PATH]                  a folder with .dist-info folders
-    ["known", DIGEST, …]            the RECORD files that were there, or were to be installed
+    ["known", DIGEST, …]            the RECORD files that were there
+    ["new", STAGED, DIGEST]         a RECORD file that was to be installed
     ["package", NAME]               the next moves replace this package; without a name, it is done
     ["remove", STAGED, PATH]        PATH is moved to STAGED
     ["add", STAGED, PATH, FILE, …]  STAGED is moved to PATH; a folder has these files in it
@@ -109,7 +110,10 @@ class FileTransaction:
         # The bytes are random, so that they take up space on a compressing file system too.
         (self.root / _RESERVE).write_bytes(os.urandom(_RESERVE_BYTES))
         entries = [["site", self._relative(folder)] for folder in sites]
-        self._write([*entries, ["known", *_packages_in([*sites, *staged_sites])]])
+        entries.append(["known", *_records_in(sites).values()])
+        for record, digest in _records_in(staged_sites).items():
+            entries.append(["new", self._relative(record), digest])
+        self._write(entries)
 
     @contextlib.contextmanager
     def package(self, name: str) -> Iterator[None]:
@@ -320,6 +324,11 @@ def _moves_to_undo(root: Path) -> list[_Move]:
             sites.append(root.joinpath(*values))
         elif kind == "known":
             known_digests.update(values)
+        elif kind == "new":
+            # In a conda environment, pip writes the same RECORD. So dpip's must have been moved.
+            staged, digest = values
+            if not os.path.lexists(root / staged):
+                known_digests.add(digest)
         elif kind == "package":
             # ["package", NAME] begins the moves of a package, and ["package"] ends them.
             unfinished_package = values[0] if values else ""
@@ -327,8 +336,8 @@ def _moves_to_undo(root: Path) -> list[_Move]:
         else:
             staged, path, *files = values
             moves.append(_Move(kind, root / staged, root / path, frozenset(files)))
-    packages = _packages_in(sites)
-    changed_by_others = {name for digest, name in packages.items() if digest not in known_digests}
+    unknown = (path for path, digest in _records_in(sites).items() if digest not in known_digests)
+    changed_by_others = {_project_of(record.parent) for record in unknown}
     changed_by_others |= {_project_of(move.path) for move in moves if _is_uninstalled(move)}
     if not changed_by_others:
         return moves
@@ -351,17 +360,14 @@ def _project_of(dist_info: Path) -> str:
     return normalize(dist_info.name.partition("-")[0])
 
 
-def _packages_in(sites: Iterable[Path]) -> dict[str, str]:
-    """Return the project names of the packages in `sites`, by a digest of their RECORD.
+def _records_in(sites: Iterable[Path]) -> dict[Path, str]:
+    """Return a digest of the RECORD of each package in `sites`, by its path.
 
     RECORD has the hash of the INSTALLER file, so the digest changes even if another installer has
     only reinstalled the same version.
     """
-    packages = {}
-    for record in (path for folder in sites for path in folder.glob("*.dist-info/RECORD")):
-        digest = hashlib.sha256(record.read_bytes()).hexdigest()
-        packages[digest] = _project_of(record.parent)
-    return packages
+    records = (path for folder in sites for path in folder.glob("*.dist-info/RECORD"))
+    return {path: hashlib.sha256(path.read_bytes()).hexdigest() for path in records}
 
 
 def _undo(move: _Move, root: Path) -> None:
