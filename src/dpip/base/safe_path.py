@@ -25,6 +25,10 @@ if __name__ == "__main__":
     if option == "-c":
         exec(target, {})
     else:
+        import os
         import runpy
 
+        if sys.path[0] == os.getcwd():  # noqa: PTH109 - `pathlib` is slow to import
+            # This entry is from PYTHONPATH, but pip removes it, taking it for the one that -m adds.
+            sys.path.insert(0, sys.path[0])
         runpy.run_module(target, run_name="__main__", alter_sys=True)

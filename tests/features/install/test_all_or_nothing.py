@@ -85,6 +85,19 @@ def test_a_full_disk_changes_nothing(outdated: Sides, monkeypatch: pytest.Monkey
     assert outdated.files() == before
 
 
+def test_a_full_temporary_folder_is_not_taken_for_the_environment(sides: Sides) -> None:
+    (sides.folder / "room").mkdir()
+    (sides.folder / "room/pyproject.toml").touch()
+    (folder := sides.folder / "small").mkdir()
+    with (
+        mounted(folder, "-t", "tmpfs", "-o", "size=4k", "tmpfs"),
+        patch.object(tempfile, "tempdir", str(folder)),
+    ):
+        (folder / "filler").write_bytes(bytes(4096))
+        with pytest.raises(CannotWrite, match=f"no space left in {folder}"):
+            sides.by_dpip("install", "./room")
+
+
 def test_ctrl_c_changes_nothing(outdated: Sides, monkeypatch: pytest.MonkeyPatch) -> None:
     before = outdated.files()
     fail_at_last_move(monkeypatch, None)
@@ -172,9 +185,12 @@ def test_a_command_for_pip_repairs_too(outdated: Sides) -> None:
     ("name", "expected"),
     [("lamp", "bulb==1.0 lamp==1.0"), ("desk", "bulb==1.0 desk==1.0 lamp==0.1")],
 )
+@pytest.mark.parametrize("is_conda", [False, True])
 def test_a_repair_keeps_what_pip_has_done_since_the_kill(
-    outdated: Sides, index: FixtureIndex, name: str, expected: str
+    outdated: Sides, index: FixtureIndex, name: str, expected: str, is_conda: bool
 ) -> None:
+    if is_conda:
+        (outdated.prefix / "conda-meta").mkdir()  # dpip then writes the same RECORD as pip.
     index.add("desk", wheel("desk", "1.0", requires=["bulb>=1"]))
     go_back_to(killed_at_each_move(outdated, lambda: outdated.by_dpip(*UPGRADE))[6], outdated)
     with outdated:

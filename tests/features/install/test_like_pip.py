@@ -231,3 +231,12 @@ def test_a_conflict_with_an_installed_package_is_reported(sides: Sides) -> None:
     assert (
         "desk 1.0 requires bulb<2, but you have bulb 2.0" in sides.compare("install", "bulb").output
     )
+
+
+def test_an_included_file_behind_a_link(sides: Sides) -> None:
+    (sides.folder / "shared/reqs").mkdir(parents=True)
+    (sides.folder / "reqs").symlink_to("shared/reqs")
+    (sides.folder / "reqs/dev.txt").write_text("-c ../pins.txt\nbulb")
+    (sides.folder / "pins.txt").write_text("bulb==1.0")
+    (sides.folder / "shared/pins.txt").write_text("bulb==2.0")
+    sides.compare("install", "-r", "reqs/dev.txt")

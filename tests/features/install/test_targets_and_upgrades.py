@@ -87,6 +87,26 @@ def test_other_places(sides: Sides, option: str) -> None:
 
 
 @pytest.mark.full
+@pytest.mark.parametrize("value", ["0", "1"])
+def test_the_setting_about_path_is_read_as_pip_reads_it(sides: Sides, value: str) -> None:
+    argv = ("install", "--user", "lamp==1.0")
+    ours = sides.compare(*argv, PIP_NO_WARN_SCRIPT_LOCATION=value)
+    sides.reset()
+    theirs = sides.by_pip(*argv, PIP_NO_WARN_SCRIPT_LOCATION=value)
+    assert ("not on PATH" in ours.output) == ("not on PATH" in theirs.output)
+
+
+@pytest.mark.full
+def test_two_projects_of_one_archive(sides: Sides) -> None:
+    (sides.folder / "both").mkdir()
+    for name in ("room", "hall"):
+        write_project(sides.folder / "both" / name, wheel(name, "1.0"))
+    url = Path(shutil.make_archive(str(sides.folder / "both"), "gztar", sides.folder, "both"))
+    urls = (f"{url.as_uri()}#subdirectory={name}" for name in ("room", "hall"))
+    sides.compare("install", *urls, "--no-build-isolation")
+
+
+@pytest.mark.full
 def test_the_warning_about_path_names_a_script_that_begins_with_an_underscore(
     sides: Sides, index: FixtureIndex
 ) -> None:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import contextlib
+import marshal
 import os
 import shutil
 import signal
@@ -14,12 +16,17 @@ from pathlib import Path
 
 import pytest
 from tests.features.install.sides import without_node
+from tests.lib.systems import not_on_windows
 from tests.lib.wheels import wheel, zip_bytes
 
 from dpip.base.system.children import Children
+from dpip.client.environments.target_environment import pip_process
 from dpip.client.run.node_session import NodeSession
 from dpip.features.install import bytecode
 from dpip.features.install.commands import run as run_pip
+from dpip.features.install.environment import PipCommand
+from dpip.features.install.with_pip import KeptBuilds
+from dpip.features.install.workers import Workers
 
 pytestmark = pytest.mark.process
 FILES = {
@@ -275,3 +282,37 @@ def test_a_row_of_record_outside_the_environment_is_not_compiled(
     assert run_pip(pip(tmp_path, "install", "other"), NodeSession(environ)) == 0
     assert [*tmp_path.glob("venv/lib/*/site-packages/other/__pycache__/*")]
     assert not (tmp_path / "__pycache__").exists()
+
+
+@pytest.mark.parametrize("has_hooks", [False, True])
+def test_pip_sees_the_current_folder_if_pythonpath_has_it(
+    environ: dict[str, str], tmp_path: Path, has_hooks: bool
+) -> None:
+    with zipfile.ZipFile(tmp_path / "other-1.0-py3-none-any.whl") as archive:
+        archive.extractall(tmp_path)
+    argv = [sys.executable, "-m", "pip", "show", "other"]
+    environ |= {"PYTHONPATH": "."}
+    with contextlib.closing(KeptBuilds()) as builds:
+        if has_hooks:
+            argv = builds.pip_argv(PipCommand(argv, without_node(environ)), argv[3:])
+        else:
+            argv, _ = pip_process(argv, environ)
+        subprocess.run(argv, env=environ, cwd=tmp_path, check=True)
+
+
+@not_on_windows("Windows cannot suspend a process with a signal")
+def test_a_worker_that_is_suspended_completes_its_answer(tmp_path: Path) -> None:
+    (tmp_path / "large.py").write_text(f"x = '{'x' * 2**20}'")
+    with Workers(sys.executable, os.environ) as workers:
+        command = workers._command
+    environ = {**os.environ, "PYTHONUNBUFFERED": "1"}
+    pipe = subprocess.PIPE
+    with subprocess.Popen(command, env=environ, stdin=pipe, stdout=pipe, bufsize=0) as worker:
+        assert worker.stdin is not None
+        assert worker.stdout is not None
+        worker.stdin.write(marshal.dumps(([str(tmp_path / "large.py")], "large.py"), 2))
+        first = worker.stdout.read(1)
+        worker.send_signal(signal.SIGSTOP)
+        os.waitpid(worker.pid, os.WUNTRACED)
+        worker.send_signal(signal.SIGCONT)
+        assert len(first + worker.communicate()[0]) > 2**20

@@ -46,7 +46,7 @@ _NO_EFFECT = (
     "keyring-provider", "no-proxy-env", "no-input", "isolated", "use-feature",
     # What it prints.
     "verbose", "quiet", "log", "report", "debug", "progress-bar", "no-color", "help", "version",
-    "warn-conflicts", "no-warn-script-location", "root-user-action", "disable-pip-version-check",
+    "warn-conflicts", "warn-script-location", "root-user-action", "disable-pip-version-check",
     "no-python-version-warning",
 )  # fmt: skip
 EFFECTS: Mapping[str, Effect] = {
@@ -56,7 +56,12 @@ EFFECTS: Mapping[str, Effect] = {
 }
 """What a setting does to the choice of files. docs/reference/resolver.md has the same table."""
 
-NEGATIONS = {"no-compile": "compile", "no-warn-conflicts": "warn-conflicts", "no-user": "user"}
+NEGATIONS = {
+    "no-compile": "compile",
+    "no-warn-conflicts": "warn-conflicts",
+    "no-user": "user",
+    "no-warn-script-location": "warn-script-location",
+}
 _LISTS = frozenset({
     "extra-index-url", "find-links", "trusted-host", "constraint", "build-constraint",
     "requirement", "editable",

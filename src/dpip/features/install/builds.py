@@ -16,11 +16,13 @@ import re
 import subprocess
 import sys
 import tempfile
+from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.base.requirement_lines import format_line, split_marker
 from dpip.base.system.children import Children
+from dpip.base.system.files import NO_SPACE
 from dpip.cli.streams import verbatim
 from dpip.features.install.distributions import PackageMetadata
 from dpip.features.install.fetching import progress
@@ -28,10 +30,11 @@ from dpip.features.install.option_names import FOR_BUILDS
 from dpip.features.install.options import FallbackToPip, GivenOption
 from dpip.features.install.signals import Stopped
 from dpip.features.install.wheels import read_wheel
+from dpip.resolver.errors import CannotWrite
 from dpip.resolver.installing import CoreMetadata, dependencies_in, wheel_metadata
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
+    from collections.abc import Iterator, Mapping, Sequence
 
     from dpip.features.install.environment import ExaminedCommand
     from dpip.features.install.with_pip import KeptBuilds
@@ -64,11 +67,22 @@ class BuiltWheel(NamedTuple):
     """The project's name as pip spells it, from the requirement, the file name or the metadata."""
 
 
+@contextmanager
+def _in_temporary_folder() -> Iterator[None]:
+    """Raise CannotWrite for a full disk, which is often not that of the environment."""
+    try:
+        yield
+    except OSError as error:
+        if error.errno in NO_SPACE:
+            raise CannotWrite(f"no space left in {tempfile.gettempdir()}") from None
+        raise
+
+
 class PipBuilds:
     """Runs pip's builds for one command, in temporary folders.
 
     A requirement is passed as a `GivenOption`, which also tells whether it was an argument or a
-    line of a file. The methods raise FallbackToPip, UnsafeLine, Stopped and OSError.
+    line of a file. The methods raise FallbackToPip, CannotWrite, UnsafeLine, Stopped and OSError.
     """
 
     def __init__(self, examined: ExaminedCommand, kept: KeptBuilds) -> None:
@@ -80,6 +94,7 @@ class PipBuilds:
         self.warnings = ""
         """What pip has written to stderr, such as deprecation warnings."""
 
+    @_in_temporary_folder()
     def build(self, requirements: Sequence[GivenOption]) -> dict[str, BuiltWheel]:
         """Build a wheel for each requirement, and return the wheels by project name."""
         output = self._kept.new_folder()
@@ -97,6 +112,7 @@ class PipBuilds:
             raise FallbackToPip("a build has not given one ordinary package")
         return built
 
+    @_in_temporary_folder()
     def describe(self, requirements: Sequence[GivenOption]) -> dict[str, PackageMetadata]:
         """Return the metadata of each requirement by project name, from pip's `--report`.
 

@@ -5,8 +5,8 @@ only if it is certain to get pip's result. Each check raises FallbackToPip other
 runs the command (`with_pip.py`).
 
 `client/run/tool_run.py` calls `run` at the point where it would start pip. The command's node
-(dpip's caching server) is ready by then, so its rules and warnings apply in both cases. There is
-none if it would be deleted after the command, and has no settings (`client/run/temporary_home.py`).
+is ready by then, so its rules and warnings apply in both cases. There is none if it would be
+deleted after the command, and has no settings (`client/run/temporary_home.py`).
 
 The cheap checks come first, so that a command that needs pip is hardly delayed.
 """
@@ -132,7 +132,7 @@ def _mention_once(version: str, environ: Mapping[str, str]) -> None:
 
 def _print_if_verbose(line: str, command: PipCommand, examined: ExaminedCommand | None) -> None:
     if debug_log.is_on():
-        # The log has the same line already, with any secrets in the reason removed.
+        # The log has the same line already.
         return
     if examined is not None:
         is_verbose = examined.options.verbosity > 0

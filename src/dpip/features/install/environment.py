@@ -118,8 +118,7 @@ class PythonFacts(msgspec.Struct, frozen=True):
 class PipCommand:
     """The command line `PYTHON -m pip [--python TARGET] ARGUMENTS`, split into its parts.
 
-    `session` is the command's connection to the node (dpip's caching server), and has the
-    environment variables.
+    `session` is the command's connection to the node, and has the environment variables.
     """
 
     def __init__(self, argv: Sequence[str], session: NodeSession) -> None:

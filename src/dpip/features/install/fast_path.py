@@ -151,7 +151,7 @@ def run(examined: ExaminedCommand, kept_builds: KeptBuilds) -> None:
             raise no_space from None
         raise FallbackToPip(str(error)) from None
     except CannotWrite as error:
-        # A download has found the disk full.
+        # A download or a build has found its disk full.
         raise CannotWrite(error.message, hint=no_space.hint) from None
     except DpipError as error:
         if isinstance(error, UnsafePath) and "origin" in error.context:
@@ -453,7 +453,8 @@ class _Job:
                 (name,) = built
             else:
                 name = direct.requirement.name or name_by_url.get(_url_of(direct), "")
-            if name not in built:
+            # Two subdirectories of one archive have the same URL.
+            if name not in built or name in self._built:
                 raise FallbackToPip("dpip cannot tell which package was built from which path")
             if any(named.requirement.name == name for named in self._wanted.named):
                 # pip's result depends on the order here: if it processes the named requirement
@@ -543,7 +544,7 @@ class _Job:
         """Add pip's warning if scripts are installed into a folder that is not on PATH."""
         if destination.kind in {"target", "prefix"}:
             return
-        if self._options.get(Option.NO_WARN_SCRIPT_LOCATION):
+        if not self._options.get(Option.WARN_SCRIPT_LOCATION, default="1"):
             return
         folder = destination.scheme.scripts
         names = {path.name for tree in trees for path in (tree / folder).glob("*")}

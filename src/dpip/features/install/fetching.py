@@ -4,13 +4,13 @@
 
 1. `download_locked` downloads the wheels that a lock file names.
 2. `choose` runs the resolver, and fetches the index pages and metadata that it asks for.
-3. `fetch_each` gets the chosen files, with `download`, or with `confirm` if they are cached.
+3. `fetch_each` gets the chosen files, with `download`, or `node_would_serve` if they are cached.
 
 Steps 1 and 2 may download whole wheels before it is known that they will be chosen. Each such
 *early wheel* is passed to `on_early_wheel`, so that an install can begin to unpack it at once.
 
-Requests go through the node, dpip's caching server. They have pip's indexes, credentials and
-User-Agent, so the node applies the same rules and returns the same pages as it would for pip.
+Requests go through the node. They have pip's indexes, credentials and User-Agent, so the node
+applies the same rules and returns the same pages as it would for pip.
 If the command has skipped the node (`client/run/temporary_home.py`), they go to the indexes.
 
 The fetcher asks no keyring. After any failure pip runs the command instead, with its own retries,
@@ -316,7 +316,7 @@ class PipFetcher:
         """Call `fetch` in parallel for the files of choices; return its results by project.
 
         Each file is passed with its SHA-256, which has been checked against the user's `--hash`
-        options. `fetch` is expected to call `download` or `confirm`.
+        options. `fetch` is expected to call `download` or `node_would_serve`.
         """
         by_name = {choice.metadata.name: choice for choice in choices}
         files = {name: choice.file for name, choice in by_name.items() if choice.file}

@@ -81,7 +81,7 @@ class Option(StrEnum):
     DISABLE_PIP_VERSION_CHECK = "disable-pip-version-check"
     NO_PYTHON_VERSION_WARNING = "no-python-version-warning"
     WARN_CONFLICTS = "warn-conflicts"
-    NO_WARN_SCRIPT_LOCATION = "no-warn-script-location"
+    WARN_SCRIPT_LOCATION = "warn-script-location"
     ROOT_USER_ACTION = "root-user-action"
 
     # Only pip itself obeys these
@@ -158,7 +158,7 @@ _ONLY_FOR_INSTALL = {
     Option.COMPILE,
     Option.BREAK_SYSTEM_PACKAGES,
     Option.WARN_CONFLICTS,
-    Option.NO_WARN_SCRIPT_LOCATION,
+    Option.WARN_SCRIPT_LOCATION,
     Option.ROOT_USER_ACTION,
 }
 HANDLED = {

@@ -199,4 +199,7 @@ def main() -> None:
         # This hook is optional: without it, pip merely builds the wheels again.
         with contextlib.suppress(ImportError, AttributeError):
             reuse_builds(Path(kept), keeps_new=False)
+    if sys.path[0] == str(Path.cwd()):
+        # This entry is from PYTHONPATH, but pip removes it, taking it for the one that -m adds.
+        sys.path.insert(0, sys.path[0])
     runpy.run_module("pip", run_name="__main__", alter_sys=True)

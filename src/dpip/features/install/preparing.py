@@ -162,8 +162,8 @@ class Preparation:
         prepared = self._reuse.find(file)
         package = read_prepared(prepared) if prepared else None
         # Skip the download only if the cached metadata equals what the resolver has seen, and the
-        # node (dpip's caching server) confirms that the file has not been blocked since. Otherwise
-        # download it, so that any problem is reported as it would be without the cache.
+        # node confirms that the file has not been blocked since. Otherwise download it, so that
+        # any problem is reported as it would be without the cache.
         if (
             package is None
             or package.parsed != choice.metadata

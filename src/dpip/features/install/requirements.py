@@ -8,6 +8,7 @@ files keep their order, because pip's list of indexes depends on it.
 
 from __future__ import annotations
 
+import os
 import re
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
@@ -188,6 +189,8 @@ class WantedPackages:
             # A URL is not joined to the folder. `_add_file` would no longer recognize it, and an
             # error about the missing file would show its password.
             path = option.value if "://" in option.value else str(local_path)
+            if os.path.realpath(path) != os.path.realpath(os.path.normpath(path)):
+                raise FallbackToPip("versions of pip differ on a path with `..` after a link")
             self._add_file(path, is_constraint=option.name == Option.CONSTRAINT, depth=depth + 1)
         elif option.name == Option.EDITABLE:
             self._add(option, is_constraint=is_constraint)

@@ -7,7 +7,7 @@ The *link mode* says how its files get into the environment: as a "copy", as a c
 
 `store/archives/` stores the entries. This module decides which link mode works for a destination,
 which entry fits an install (`find`, called by `preparing.py`), and whether there is room for a new
-entry (`keeping`, called by `trees.py`).
+entry (`new_entry`, called by `trees.py`).
 """
 
 from __future__ import annotations
@@ -197,7 +197,7 @@ class WheelReuse:
     def _size_budget(self) -> float:
         """The bytes that the store's size limit leaves for prepared wheels.
 
-        The node (dpip's caching server) enforces that limit, and would remove entries beyond it.
+        The node enforces that limit, and would remove entries beyond it.
         """
         cache_size = self.cache.size()
         try:

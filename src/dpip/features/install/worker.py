@@ -50,7 +50,9 @@ def main() -> None:
     """Answer requests until there are no more."""
     warnings.simplefilter("ignore")
     gc.disable()
-    requests, answers = sys.stdin.buffer, sys.stdout.buffer
+    requests = sys.stdin.buffer
+    # With PYTHONUNBUFFERED, a signal could make `sys.stdout.buffer` write only a part of an answer.
+    answers = open(sys.stdout.fileno(), "wb", closefd=False)  # noqa: SIM115
     while requests.peek():  # type: ignore[union-attr]
         # dpip may run in another Python, and every Python reads version 2 of the format.
         marshal.dump(_answer(*marshal.load(requests)), answers, 2)
