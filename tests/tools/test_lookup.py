@@ -82,6 +82,8 @@ def test_user_agents(header: str, tool: str, properties: str) -> None:
         ("pip lock lamp", None),
         ("pdm lock", None),
         ("make", None),
+        ("uvx poetry lock", None),
+        ("uv run pip lock lamp", None),
         ("pre-commit install --install-hooks", []),
         ("python -m pre_commit install-hooks", []),
         ("pre-commit run uv-lock", None),

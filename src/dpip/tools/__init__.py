@@ -48,6 +48,7 @@ from dpip.tools.lookup import (
     tool_of_file,
     tool_of_lock,
     tool_of_project,
+    unwrapped,
     user_agent,
 )
 from dpip.tools.model import CommandLine, IndexChoice, NamedIndex, Tool, UserAgent
@@ -72,5 +73,6 @@ __all__ = [
     "tool_of_file",
     "tool_of_lock",
     "tool_of_project",
+    "unwrapped",
     "user_agent",
 ]

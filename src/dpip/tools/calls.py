@@ -32,7 +32,7 @@ from dpip.tools.shell import split_script
 from dpip.tools.uv_commands import GROUPS, RUN_A_PROGRAM, SUBCOMMANDS
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Sequence
+    from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 PIP_PROGRAMS = ("pip", "__pip-runner__", "get-pip")
 UV_PROGRAMS = ("uv", "uvx")
@@ -113,6 +113,10 @@ class Call(NamedTuple):
         positions = {at for span in spans for at in span}
         return [word for at, word in enumerate(self.argv) if at not in positions]
 
+    def environ(self, inherited: Mapping[str, str]) -> Mapping[str, str]:
+        """Return its environment variables, if the command line has the `inherited` ones."""
+        return {**inherited, **dict(self.variables)} if self.variables else inherited
+
     @property
     def is_explained(self) -> bool:
         """Whether each of its own words is certainly what `arguments` says."""
@@ -149,6 +153,20 @@ def pip_call(arguments: Sequence[str]) -> Call:
 def calls_of(argv: Sequence[str], programs: Sequence[str]) -> list[Call]:
     """Return the calls of some programs in a command line, whether they are certain or not."""
     return [call for call in calls_in(argv) if call.program in programs]
+
+
+def is_proxy_variable(name: str) -> bool:
+    """Return whether a variable decides which proxy a tool uses for an index."""
+    return name.upper() in {"HTTPS_PROXY", "HTTP_PROXY", "NO_PROXY", "PIP_PROXY"}
+
+
+def granted_by_all(grants: Iterable[Iterable[str]]) -> list[str]:
+    """Return what each of several calls grants, such as trusted hosts.
+
+    The node cannot tell which call a request is from, and some calls of a script never run.
+    """
+    first, *others = [list(each) for each in grants] or [[]]
+    return [item for item in first if all(item in each for each in others)]
 
 
 def possible_options(argv: Sequence[str], programs: Sequence[str]) -> list[Argument]:
@@ -289,6 +307,9 @@ def _calls_in_script(script: str, context: _Context, guessed: set[str]) -> Itera
             is_in_script=True,
         )
         yield from _calls(words, inner, guessed)
+        if words[:1] in (("cd",), ("pushd",)):
+            # The later commands read other files than their words say here.
+            context = context._replace(is_certain=False)
 
 
 def _guesses(argv: tuple[str, ...], context: _Context, guessed: set[str]) -> Iterator[Call]:
@@ -303,15 +324,16 @@ def _guesses(argv: tuple[str, ...], context: _Context, guessed: set[str]) -> Ite
         tried.add(program)
         subcommand = _parse(argv[at:]).subcommand
         # `npm install pip --save` runs no pip. In `conda run -n uv pip install`, uv is a name.
-        is_name = subcommand.startswith("pip ") and "run" in argv[:at]
+        is_name = (
+            subcommand.startswith("pip ") and "run" in argv[:at] and argv[at - 1].startswith("-")
+        )
         if (subcommand or program in _OTHER_TOOLS) and not is_name:
             # That call has all the remaining words, and looks for other programs among them.
             yield from _calls(argv[at:], context, guessed)
             break
-    # Inside a script, a string with spaces is more likely a message, as for `echo`.
-    if context.is_in_script:
-        return
-    for script in argv:
+    if context.is_in_script and argv[0] in {"echo", "printf"}:
+        return  # Its strings are messages.
+    for script in argv if may_follow else ():
         if len(script.split()) > 1 and script not in guessed:
             guessed.add(script)
             if PureWindowsPath(argv[0]).stem.lower() in _WINDOWS_SHELLS:

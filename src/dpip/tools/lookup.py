@@ -43,15 +43,25 @@ def command_line(argv: Sequence[str], folder: Path, environ: Mapping[str, str]) 
 
 def lock_files_of(command: CommandLine) -> list[Path] | None:
     """Return all files into which any command may write URLs; None if that is unknown."""
+    if any(
+        call.program in _BY_PROGRAM and call.argv != command.call.argv for call in command.calls
+    ):
+        return None  # It starts another tool, as `uvx poetry lock` does.
     if command.tool.is_known:
         return command.tool.lock_files(command)
     if only_installs_hooks(command.argv):
         return []
-    # As in `timeout 60 pip install six`. The command may also change the folder.
+    # The command may also change the folder, so only "none" is certain.
+    inner = unwrapped(command)
+    return [] if inner.tool.is_known and inner.tool.lock_files(inner) == [] else None
+
+
+def unwrapped(command: CommandLine) -> CommandLine:
+    """Return `pip install six` for `timeout 60 pip install six`; any other command as it is."""
     call = command.call
-    inner = command_line(call.argv, command.folder, command.environ)
-    is_only_call = call.is_certain and call.is_alone
-    return [] if is_only_call and inner.tool.lock_files(inner) == [] else None
+    if command.tool.is_known or not (call.is_certain and call.is_alone):
+        return command
+    return command_line(call.argv, command.folder, command.environ)
 
 
 @lru_cache(64)

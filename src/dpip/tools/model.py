@@ -185,7 +185,7 @@ class Tool:
         """
         return False, False
 
-    # The next six are asked for any command, because one tool may start another.
+    # The next seven are asked for any command, because one tool may start another.
 
     def indexes(self, command: CommandLine) -> Iterable[NamedIndex]:
         """Return the indexes that it may use besides those of `index_tables` and of variables."""

@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from dpip.base.http.urls import index_root
-from dpip.tools.files import PROJECT_FILE, Table, read_toml, rows, table
+from dpip.tools.files import PROJECT_FILE, Table, nearest, read_toml, rows, table
 from dpip.tools.model import CommandLine, IndexChoice, NamedIndex, Tool, UserAgent
 
 if TYPE_CHECKING:
@@ -69,18 +69,20 @@ class _Pdm(Tool):
 
     def indexes(self, command: CommandLine) -> Iterator[NamedIndex]:
         if command.may_start(self):
-            for source in pdm_sources(command.project, command.environ):
+            for source in pdm_sources(_root_of(command), command.environ):
                 for_all_names = not source.get("include_packages")
                 yield NamedIndex(str(source.get("url")), self.name, for_all_names)
 
     def settings_files(self, command: CommandLine) -> Iterator[Path]:
         yield from super().settings_files(command)
-        yield from _configuration_files(command.project, command.environ)
+        yield from _configuration_files(_root_of(command), command.environ)
 
     def has_own_certificates(self, command: CommandLine) -> bool:
         if not command.calls_of(self):
             return False
-        sources = pdm_sources(command.folder, command.environ)
+        root = _root_of(command)
+        in_project = rows(read_toml(root / PROJECT_FILE), *_SOURCES)
+        sources = [*pdm_sources(root, command.environ), *in_project]
         return any({"client_cert", "ca_certs"} & source.keys() for source in sources)
 
     def is_configured_in(self, pyproject: Table) -> bool:
@@ -121,6 +123,12 @@ def named_locks(command: CommandLine) -> list[str]:
 def pdm_documents(folder: Path, environ: Mapping[str, str]) -> list[Table]:
     """Return pdm's own configuration: that of the user, then that of the project in a folder."""
     return [read_toml(path) for path in _configuration_files(folder, environ)]
+
+
+def _root_of(command: CommandLine) -> Path:
+    """Return the folder of the project, for which pdm looks upwards."""
+    path = nearest(PROJECT_FILE, command.project)
+    return path.parent if path else command.project
 
 
 def _configuration_files(folder: Path, environ: Mapping[str, str]) -> list[Path]:

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.tools import pip_versions
-from dpip.tools.calls import PIP_PROGRAMS, calls_in, calls_of
+from dpip.tools.calls import PIP_PROGRAMS, Call, calls_in, calls_of, granted_by_all
 from dpip.tools.model import CommandLine, Tool, UserAgent
 from dpip.tools.uv_commands import group_of
 
@@ -71,8 +71,12 @@ class _Pip(Tool):
         return [] if only_installs else None
 
     def trusted_hosts(self, command: CommandLine) -> list[str]:
-        calls = [call for call in calls_of(command.argv, _ASKING_AS_PIP) if call.is_certain]
-        return [host for call in calls for host in call.values("trusted-host")]
+        calls = calls_of(command.argv, _ASKING_AS_PIP)
+        grants = [call.values("trusted-host") if call.is_certain else [] for call in calls]
+        if all(call.is_alone for call in calls):
+            # These are one run, such as pip-compile and the pip that gets its `--pip-args`.
+            return [host for hosts in grants for host in hosts]
+        return granted_by_all(grants)
 
     def client_certificate(self, command: CommandLine) -> str:
         calls = [call for call in calls_of(command.argv, _ASKING_AS_PIP) if call.is_certain]
@@ -90,13 +94,22 @@ class _Pip(Tool):
 PIP = _Pip()
 
 
+def inputs_of_pip_tools(call: Call) -> list[str]:
+    """Return the files that a call of pip-compile or pip-sync reads; [] for other programs."""
+    if call.program not in _PIP_TOOLS:
+        return []
+    syncs = call.program == "pip-sync" or call.subcommand == "sync"
+    return call.operands or ["requirements.txt" if syncs else "requirements.in"]
+
+
 def files_read_by_pip(command: CommandLine) -> Iterator[str]:
     """Yield the requirements files that pip certainly reads, also if it works for another tool."""
-    for call in calls_of(command.argv, _ASKING_AS_PIP):
-        if call.is_certain:
+    calls = calls_of(command.argv, _ASKING_AS_PIP)
+    # A file must not grant anything to the other calls of a script.
+    if len(calls) == 1 or all(call.is_alone for call in calls):
+        for call in (each for each in calls if each.is_certain):
             yield from call.values(*PIP_FILE_OPTIONS)
-            if call.program in _PIP_TOOLS:
-                yield from call.operands
+            yield from inputs_of_pip_tools(call)
     for variable in PIP_FILE_VARIABLES:
         yield from command.environ.get(variable, "").split()
 

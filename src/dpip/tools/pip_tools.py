@@ -29,10 +29,13 @@ class _PipTools(Tool):
     def settings_files(self, command: CommandLine) -> Iterator[Path]:
         # Any argument may be an input file.
         yield from usual_settings_files(command.folder, sorted(possible_words(command.argv)))
-        yield from (command.folder / path for path in command.possible_values(self, "config"))
+        # Not the `--config` of another program, which need not be TOML.
+        for call in command.calls_of(self):
+            yield from (command.folder / path for path in call.values("config"))
 
     def pip_arguments(self, command: CommandLine) -> Iterator[tuple[Path, str]]:
-        for path in self.settings_files(command):
+        named = (command.folder / path for path in command.possible_values(self, "config"))
+        for path in (*self.settings_files(command), *named):
             settings = table(read_toml(path), "tool", "pip-tools")
             # `python -m piptools` is either program, so the sections of both count.
             for section in (settings, table(settings, "compile"), table(settings, "sync")):

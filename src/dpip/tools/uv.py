@@ -9,13 +9,13 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
 
-from dpip.base.system.places import expand_home
-from dpip.tools.calls import UV_PROGRAMS
+from dpip.base.system.places import uv_data
+from dpip.tools.calls import UV_PROGRAMS, Call, granted_by_all, is_proxy_variable
 from dpip.tools.files import PROJECT_FILE, Table, table
 from dpip.tools.model import CommandLine, IndexChoice, Tool, UserAgent
 from dpip.tools.uv_commands import SUBCOMMANDS, UNKNOWN, advice_for, group_of
 from dpip.tools.uv_folders import possible_folders, project_of
-from dpip.tools.uv_settings import readings, settings_of_uv
+from dpip.tools.uv_settings import readings, settings_of_call, settings_of_uv
 from dpip.tools.uv_workspace import workspace_root
 
 if TYPE_CHECKING:
@@ -109,15 +109,18 @@ class _Uv(Tool):
         return bool(row.get("explicit")), bool(row.get("default"))
 
     def trusted_hosts(self, command: CommandLine) -> list[str]:
-        calls = command.certain_calls(self)
-        named = [host for call in calls for host in call.values("allow-insecure-host")]
-        settings = settings_of_uv(command.argv, command.folder, command.environ)
-        in_files = settings.joined("allow-insecure-host")
-        if not all(call.is_certain for call in command.calls_of(self)):
-            # A word that only looks like `--config-file` must not add a file with hosts.
-            usual = settings_of_uv((), command.folder, command.environ)
-            in_files = [host for host in in_files if host in usual.joined("allow-insecure-host")]
-        return [*_hosts([*named, *map(str, in_files)])]
+        def in_settings(call: Call) -> list[str]:
+            settings = settings_of_call(call, command.folder, command.environ)
+            return [*_hosts(map(str, settings.joined("allow-insecure-host")))]
+
+        grants = []
+        for call in command.calls_of(self) or [Call()]:
+            if call.is_certain:
+                grants.append([*_hosts(call.values("allow-insecure-host")), *in_settings(call)])
+            else:
+                # A word that only looks like `--config-file` must not add a file with hosts.
+                grants += [in_settings(call), in_settings(Call())]
+        return granted_by_all(grants)
 
     def client_certificate(self, command: CommandLine) -> str:
         return command.environ.get("SSL_CLIENT_CERT", "")
@@ -128,6 +131,8 @@ class _Uv(Tool):
         # uv has no such option today, so the table does not know it.
         calls = command.calls_of(self)
         names = [option.spelling for call in calls for option in call.options if option.fault]
+        # These would replace the variables with which dpip names its proxy.
+        names += [name for call in calls for name, _ in call.variables if is_proxy_variable(name)]
         names += [name for name, text in command.environ.items() if name.startswith("UV_") and text]
         if name := next(filter(_is_about_proxy, names), None):
             return name
@@ -138,8 +143,9 @@ class _Uv(Tool):
         return next((path for path, each in files.items() if _names_proxy(each)), None)
 
     def settings_files(self, command: CommandLine) -> Iterator[Path]:
-        for settings in readings(command.argv, command.folder, command.environ):
-            yield from settings.files
+        # Not the `--config-file` of another program, which need not be TOML.
+        for call in command.calls_of(self) or [Call()]:
+            yield from settings_of_call(call, command.folder, command.environ).files
         # Only its contents would tell whether a pyproject.toml has settings, or a workspace.
         starts = possible_folders(command.argv, command.folder, command.environ)
         starts += [project_of(x, command.folder, command.environ) for x in command.calls_of(self)]
@@ -191,8 +197,7 @@ def fewer_downloads(command: CommandLine) -> dict[str, str]:
 
 def uv_tools(environ: Mapping[str, str]) -> Path:
     """Return the folder with the environments of `uv tool install`."""
-    data = environ.get("XDG_DATA_HOME") or environ.get("APPDATA") or "~/.local/share"
-    return Path(environ.get("UV_TOOL_DIR") or expand_home(Path(data, "uv", "tools")))
+    return Path(environ.get("UV_TOOL_DIR") or uv_data(environ) / "tools")
 
 
 def named_tools(arguments: Iterable[str], environ: Mapping[str, str]) -> list[Path]:

@@ -21,8 +21,7 @@ FOLDER_VARIABLES = (*_DIRECTORY[1:], *_PROJECT[1:])
 
 def chosen_value(call: Call, environ: Mapping[str, str], option: str, *variables: str) -> str:
     """Return the value of an option of uv, or else of the first of its variables that is set."""
-    of_call = dict(call.variables)
-    values = (of_call.get(name, environ.get(name)) for name in variables)
+    values = map(call.environ(environ).get, variables)
     return call.value(option) or next(filter(None, values), "")
 
 

@@ -50,7 +50,7 @@ def settings_of_uv(argv: Sequence[str], folder: Path, environ: Mapping[str, str]
 
     They are those of its first call of uv. Without one, they are those of `uv sync`.
     """
-    return _settings(next(iter(calls_of(argv, UV_PROGRAMS)), Call()), folder, environ)
+    return settings_of_call(next(iter(calls_of(argv, UV_PROGRAMS)), Call()), folder, environ)
 
 
 def searched_files(folder: Path, environ: Mapping[str, str]) -> list[Path]:
@@ -71,7 +71,7 @@ def readings(argv: Sequence[str], folder: Path, environ: Mapping[str, str]) -> l
     if not all(call.is_explained for call in calls_in(argv)):
         # In reverse, because the last value of an option counts.
         calls.append(Call(arguments=tuple(reversed(possible_options(argv, UV_PROGRAMS)))))
-    return [_settings(call, folder, environ) for call in calls]
+    return [settings_of_call(call, folder, environ) for call in calls]
 
 
 def possible_settings(argv: Sequence[str], folder: Path, environ: Mapping[str, str]) -> UvSettings:
@@ -94,7 +94,9 @@ def settings_file_in(folder: Path) -> Path:
     return folder / ("uv.toml" if has_own_file else PROJECT_FILE)
 
 
-def _settings(call: Call, folder: Path, environ: Mapping[str, str]) -> UvSettings:
+def settings_of_call(call: Call, folder: Path, environ: Mapping[str, str]) -> UvSettings:
+    """Return the settings of one call of uv, with the variables that the command line sets."""
+    environ = call.environ(environ)
     files, root, group = {}, {}, group_of(call.subcommand)
     if group not in {"tool", "self"}:
         project = project_of(call, folder, environ)

@@ -59,6 +59,7 @@ CASES: dict[str, tuple[str, dict[str, str], NamedFile | None]] = {
     "renewed": ("uv sync -U", {"pyproject.toml": PROJECT, "uv.lock": UV_LOCK}, UNHASHED),
     "named beside the lock": (f"uv add {URL}", {"uv.lock": UV_LOCK}, UNHASHED),
     "not installed": ("uv pip install x", {"pyproject.toml": PROJECT, "uv.lock": UV_LOCK}, None),
+    "wrapped": ("timeout 60 uv pip install x", {"uv.lock": UV_LOCK}, None),
     "poetry.lock": (
         "poetry install",
         {"poetry.lock": f'{LAMP}{FILES}[package.source]\ntype = "url"\nurl = "{URL}"\n'},
@@ -184,3 +185,12 @@ def test_a_hostile_text_is_read_in_linear_time(name: str, tmp_path: Path) -> Non
     began = time.process_time()
     named_files(ToolCommand(command.split(), tmp_path, {}))
     assert time.process_time() - began < 2
+
+
+@pytest.mark.parametrize(("query", "expected"), [("sha=v1", HASHED), ("sha=v", UNHASHED)])
+def test_a_locked_hash_holds_only_for_the_locked_query(
+    tmp_path: Path, query: str, expected: NamedFile
+) -> None:
+    (tmp_path / "uv.lock").write_text(UV_LOCK.replace(URL, f"{URL}?sha=v1"))
+    files = named_files(ToolCommand(["uv", "sync"], tmp_path, {}))
+    assert files.get(f"{URL}?{query}") == expected

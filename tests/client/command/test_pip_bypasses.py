@@ -88,6 +88,10 @@ def found(line: str) -> list[str]:
         ("PIP_CONFIG_FILE=direct.conf PIP_NO_PROXY_ENV=0 pip install --isolated a", "no-proxy-env"),
         ("PIP_CONFIG_FILE=proxy.conf pip install --isolated six", "proxy"),
         ("pip --python env install six", "proxy"),
+        ("env PIP_NO_PROXY_ENV=1 pip install six", "no-proxy-env"),
+        ("env HTTPS_PROXY=http://p.invalid pip install six", "proxy"),
+        ("""sh -c 'nice -n1 sh -c "pip install --proxy=x six"'""", "proxy"),
+        ("""sh -c 'eval "pip install --proxy=x six"'""", "proxy"),
     ],
 )
 def test_bypasses_are_found_wherever_pip_reads_options(line: str, name: str) -> None:
@@ -107,6 +111,7 @@ def test_the_proxy_of_the_active_environment_is_replaced() -> None:
         "uv --quiet pip install --system six",
         "sh -c 'X=1 uv pip install --system six && curl --proxy p.invalid a.invalid'",
         "npm install pip --save",
+        "hatch run uv pip install --reinstall six",
         "sh -c 'python -m pip install -C --jobs=2 $PROJECT'",
         """sh -c 'echo "do not use pip install --proxy"'""",
         "pip install -C --jobs=2 --config-settings --fast=1 .",

@@ -73,6 +73,13 @@ def test_trusted_hosts_and_client_certificates_belong_to_one_tool(tmp_path: Path
         ("sh -c 'uv sync # --trusted-host a.invalid'", None),
         ("pip install --log --trusted-host a.invalid", None),
         ("pip install --tomorrow --trusted-host a.invalid", None),
+        ("env PIP_TRUSTED_HOST=a.invalid pip install lamp", "pip"),
+        ("env PIP_TRUSTED_HOST=a.invalid pip install --isolated lamp", None),
+        ("env UV_INSECURE_HOST=a.invalid uv sync", "uv"),
+        ("sh -c 'pip install lamp || pip install --trusted-host a.invalid lamp'", None),
+        ("sh -c 'pip install lamp; pip install -r hosts.txt'", None),
+        ("sh -c 'uv sync || uv sync --allow-insecure-host a.invalid'", None),
+        ("sh -c 'cd app && pip install -r hosts.txt'", None),
     ],
 )
 def test_only_a_certain_call_of_a_tool_makes_it_trust_a_host(
@@ -307,3 +314,33 @@ def test_uv_sync_gets_fewer_connections_unless_the_user_has_chosen(tmp_path: Pat
     )
     (tmp_path / "uv.toml").write_text("concurrent-downloads = 1\n")
     assert not fewer_downloads(ToolCommand(sync, tmp_path, environ))
+
+
+def test_a_variable_on_the_command_line_takes_trust_away(tmp_path: Path) -> None:
+    (tmp_path / "uv.toml").write_text("allow-insecure-host = ['a.invalid']")
+    uv = found(tmp_path, "env", "UV_CONFIG_FILE=", "UV_NO_CONFIG=1", "uv", "sync")
+    pip = found(tmp_path, "env", "PIP_TRUSTED_HOST=", "pip", "list", PIP_TRUSTED_HOST="a.invalid")
+    assert uv.of("uv/1.0").trusted_hosts == pip.of("pip/26.0").trusted_hosts == ()
+
+
+@pytest.mark.parametrize(
+    "line", ["python train.py --config c.yaml", "uv run mypy --config-file c.yaml"]
+)
+def test_the_configuration_of_another_program_need_not_be_toml(tmp_path: Path, line: str) -> None:
+    (tmp_path / "c.yaml").write_text("rate: 0.1")
+    assert not unknown_settings(ToolCommand(line.split(), tmp_path, {"UV_NO_CONFIG": "1"}))
+
+
+def test_a_proxy_on_the_command_line_is_that_of_the_tool(tmp_path: Path) -> None:
+    command = ToolCommand(["env", "HTTPS_PROXY=http://p.invalid", "uv", "sync"], tmp_path, {})
+    assert own_proxy(command) == ("uv", "HTTPS_PROXY")
+
+
+@pytest.mark.parametrize(
+    ("line", "name"), [("poetry install", "../poetry.lock"), ("pip-sync", "requirements.txt")]
+)
+def test_a_tool_finds_its_file_by_itself(tmp_path: Path, line: str, name: str) -> None:
+    (folder := tmp_path / "src").mkdir()
+    (folder / name).write_text("# empty")
+    files = ToolCommand(line.split(), folder, {}).files
+    assert files.locks or files.texts

@@ -25,7 +25,13 @@ from dpip.tools import TOOLS, CommandLine, command_line, format_of, package_tool
 from dpip.tools.calls import possible_words
 from dpip.tools.files import nearest
 from dpip.tools.pdm import PDM, named_locks
-from dpip.tools.pip import PIP, PIP_FILE_OPTIONS, PIP_FILE_VARIABLES, files_read_by_pip
+from dpip.tools.pip import (
+    PIP,
+    PIP_FILE_OPTIONS,
+    PIP_FILE_VARIABLES,
+    files_read_by_pip,
+    inputs_of_pip_tools,
+)
 from dpip.tools.uv import UV
 
 if TYPE_CHECKING:
@@ -144,7 +150,10 @@ def _possible_file_names(command: CommandLine) -> Iterator[str]:
     yield from (word for word in possible_words(command.argv) if word.endswith(_FILE_SUFFIXES))
     for tool in TOOLS:
         if tool.always_reads_lock and command.calls_of(tool):
-            yield tool.lock_name
+            # These tools look for their project upwards.
+            yield str(nearest(tool.lock_name, command.project) or tool.lock_name)
+    for call in command.calls:
+        yield from inputs_of_pip_tools(call)
     for variable in (*PIP_FILE_VARIABLES, *_UV_FILE_VARIABLES):
         yield from command.environ.get(variable, "").split()
 

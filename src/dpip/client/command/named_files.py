@@ -28,7 +28,7 @@ from dpip.base.http.urls import Origin, index_root, origin_of, without_credentia
 from dpip.base.url_secrets import expand_variables
 from dpip.client.command.command_files import CommandFiles, ToolCommand, read_text
 from dpip.client.command.lock_files import LockText
-from dpip.tools import TOOLS
+from dpip.tools import TOOLS, unwrapped
 from dpip.tools.calls import possible_words
 from dpip.tools.files import PROJECT_FILE
 
@@ -92,6 +92,8 @@ class NamedFiles:
         """URLs and hashes from lock files that are not in `_files` yet."""
         self._added: list[tuple[str, str]] = []
         """The URLs and hashes that are in `_files`, as they were written."""
+        self._locked_archives: dict[tuple[str, str], list[LockText]] = {}
+        """For each direct URL in a lock file, as `_split_url` returns it: the lock files."""
         self._reading = threading.Lock()
         self.origins: set[str] = set()
         """Where the files and pages are, such as "https://files.example"."""
@@ -136,6 +138,11 @@ class NamedFiles:
         in_fragment = re.search(_IN_FRAGMENT, url)
         self.add(url, (in_fragment[1] if in_fragment else sha256).lower(), is_direct=True)
 
+    def add_locked_archive(self, url: str, hashes: set[str], locks: list[LockText]) -> None:
+        """Add a direct URL of a lock file. Its hash holds only for the queries in `locks`."""
+        _add_direct_url(self, url, hashes)
+        self._locked_archives[_split_url(url)] = locks
+
     def add_link_pages(self, find_links: Iterable[str]) -> None:
         """Add the values of `--find-links`. Those that are not HTTP URLs are ignored."""
         for url in filter(index_root, find_links):
@@ -153,6 +160,12 @@ class NamedFiles:
         self._add_pending()
         base_url, path = _split_url(url)
         origin = _parse_origin(base_url)
+        locks = self._locked_archives.get((base_url, path))
+        query = url.partition("#")[0].partition("?")[2]
+        pattern = rf"""\?{re.escape(query)}["'#\s]"""
+        if locks and query and not any(re.search(pattern, lock.text) for lock in locks):
+            # The project has changed `archive.tar.gz?sha=v1` to `?sha=v2` since it was locked.
+            return NamedFile("", is_direct=True)
         return self._files.get((origin, path)) if origin else None
 
     def urls_and_hashes(self) -> list[tuple[str, str]]:
@@ -187,10 +200,11 @@ def named_files(command: ToolCommand) -> NamedFiles:
     files = command.files
     # A command that updates its lock file wants what is at a URL now, and not the locked file.
     if not _renews_lock(command):
-        for lock in command.summaries(lock_texts(command, files)):
+        locks = lock_texts(command, files)
+        for lock in command.summaries(locks):
             result.add_locked(lock.files)
             for url, hashes in lock.archives:
-                _add_direct_url(result, url, set(hashes))
+                result.add_locked_archive(url, set(hashes), locks)
     texts = list(project_texts(command))
     for script in files.scripts:
         texts += re.findall(_SCRIPT_METADATA, read_text(script))
@@ -208,11 +222,11 @@ def named_files(command: ToolCommand) -> NamedFiles:
 
 
 def _renews_lock(command: ToolCommand) -> bool:
-    """Return whether a command certainly updates a lock file."""
-    if any(call.subcommand in _RENEWING_SUBCOMMANDS for call in command.certain_calls(*TOOLS)):
+    """Return whether a command names a tool that may update a lock file."""
+    if any(call.subcommand in _RENEWING_SUBCOMMANDS for call in command.calls_of(*TOOLS)):
         return True
     # In `sh -c 'pip install -U uv && uv sync'`, the option says nothing about a lock file.
-    calls = command.certain_calls(*(tool for tool in TOOLS if tool.project_file))
+    calls = command.calls_of(*(tool for tool in TOOLS if tool.project_file))
     return any(call.has(*_RENEWING_OPTIONS) for call in calls)
 
 
@@ -222,8 +236,8 @@ def lock_texts(command: ToolCommand, files: CommandFiles) -> list[LockText]:
     locks = [*files.locks, *(LockText(path.name, read_text(path)) for path in script_locks)]
     # uv.lock counts only for a command that may install from it. The lock file of a stranger's
     # repository must not choose the files for `uv pip install`, which uses no project.
-    may_be_uv = command.tool.reads_uv_settings or not command.tool.is_known
-    if command.uses_project and may_be_uv:
+    inner = unwrapped(command)
+    if inner.uses_project and (inner.tool.reads_uv_settings or not inner.tool.is_known):
         locks.append(command.uv_lock())
     return locks
 

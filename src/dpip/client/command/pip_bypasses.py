@@ -33,7 +33,7 @@ from dpip.base.system.programs import find_program
 from dpip.base.system.venv_file import venv_in
 from dpip.client.command.pip_commands import LOCAL, REMOTE
 from dpip.tools import TOOLS
-from dpip.tools.calls import passed_to_pip
+from dpip.tools.calls import is_proxy_variable, passed_to_pip
 from dpip.tools.pip import PIP
 
 if TYPE_CHECKING:
@@ -182,6 +182,12 @@ def _options_in_settings(calls: Sequence[Call], command: ToolCommand) -> list[Pi
         for variable, value in environ.items():
             if variable.startswith("PIP_") and value and variable not in _HANDLED_VARIABLES:
                 configured[option_of(variable.removeprefix("PIP_"))] = value, variable
+    for variable, value in (pair for call in calls for pair in call.variables):
+        if is_proxy_variable(variable):
+            # This replaces the variable with which dpip names its proxy.
+            configured["proxy"] = value or "none", variable
+        elif variable.startswith("PIP_") and value and variable not in _HANDLED_VARIABLES:
+            configured[option_of(variable.removeprefix("PIP_"))] = value, variable
     # The files' values have been filtered already, but not those of the variables.
     return [
         PipOption(name, shown)

@@ -16,11 +16,12 @@ from dpip.base.system.places import expand_home
 from dpip.client.command.command_files import read_text
 from dpip.resolver.project_files import BadProject, script_metadata
 from dpip.tools import TOOLS, user_agent
+from dpip.tools.calls import granted_by_all
 from dpip.tools.files import why_not_understood
 from dpip.tools.pip import PIP
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
+    from collections.abc import Iterator, Mapping, Sequence
     from pathlib import Path
 
     from dpip.base.http.connection_settings import ConnectionSettings
@@ -54,10 +55,7 @@ class ToolSettings(NamedTuple):
 
 def tool_settings(command: ToolCommand) -> ToolSettings:
     """Return the settings in a command's options and files, in variables and in configuration."""
-    # Each command of pip has a section of its own in pip.conf.
-    subcommands = {call.subcommand.partition(" ")[0] for call in command.certain_calls(PIP)}
-    section = subcommands.pop() if len(subcommands) == 1 else "install"
-    pip_settings = connection_settings(command.environ, command=section)
+    pip_settings = _settings_of_pip(command)
     if pip_settings.http_proxy or pip_settings.https_proxy:
         # Not otherwise: any value would turn off the proxy in the settings of macOS and Windows.
         pip_settings = pip_settings._replace(no_proxy=f"{pip_settings.no_proxy},{_LOOPBACK}")
@@ -73,6 +71,25 @@ def tool_settings(command: ToolCommand) -> ToolSettings:
         settings = settings._replace(client_certificate=certificate or settings.client_certificate)
         by_tool[tool] = settings.trusting(tool.trusted_hosts(command))
     return ToolSettings(common, by_tool, max(_timeouts(command), default=0))
+
+
+def _settings_of_pip(command: ToolCommand) -> ConnectionSettings:
+    """Return what pip's files and variables say. A host is trusted if it is so for each pip."""
+    calls = command.calls_of(PIP)
+    # Each command of pip has a section of its own in pip.conf.
+    sections = {call.subcommand for call in calls if call.is_certain}
+    section = sections.pop() if len(sections) == 1 else "install"
+    usual = connection_settings(command.environ, command=section)
+    grants: list[Sequence[str]] = []
+    for call in calls:
+        if call.may_have("isolated"):
+            grants.append(())
+        if call.variables:
+            own = connection_settings(call.environ(command.environ), command=section)
+            grants.append(own.trusted_hosts)
+        if not (call.variables and call.is_certain):
+            grants.append(usual.trusted_hosts)
+    return usual._replace(trusted_hosts=tuple(granted_by_all(grants))) if calls else usual
 
 
 def has_own_certificates(command: ToolCommand) -> bool:

@@ -23,6 +23,7 @@ from __future__ import annotations
 import contextlib
 import os
 import shutil
+import sys
 from hashlib import blake2b
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
@@ -61,27 +62,27 @@ class ProjectCache(NamedTuple):
 
 def caches_of_command(command: ToolCommand) -> list[Path]:
     """Return the user's own caches of any uv that the command may start. They need not exist."""
-    folders = _folders_of(command)
-    caches = (
-        _resolve_trusted_links(name, base, folders)
-        for name in _own_names(command)
-        for base in folders
-    )
-    return list(dict.fromkeys(filter(None, caches)))
+    return list(dict.fromkeys(filter(None, _real_paths(command).values())))
 
 
 def caches_behind_links(command: ToolCommand) -> list[Path]:
     """Return the existing caches that `caches_of_command` has left out because of a link."""
-    folders = _folders_of(command)
-    paths = (
-        base / name
-        for name in _own_names(command)
-        for base in folders
-        if _resolve_trusted_links(name, base, folders) is None
-    )
-    own = caches_of_command(command)
+    real_paths = _real_paths(command)
+    left_out = (path for path, real in real_paths.items() if real is None and os.path.isdir(path))  # noqa: PTH112
     # If the link leads to another cache of the user, that one is cleaned anyway.
-    return [path for path in paths if os.path.isdir(path) and path.resolve() not in own]  # noqa: PTH112
+    return [path for path in left_out if path.resolve() not in real_paths.values()]
+
+
+def _real_paths(command: ToolCommand) -> dict[Path, Path | None]:
+    """Return each of the user's own caches with its real path; None behind an untrusted link."""
+    folders = _folders_of(command)
+    found: dict[Path, Path | None] = {}
+    for name in _own_names(command):
+        for base in folders:
+            real = _resolve_trusted_links(name, base, folders)
+            # The same folder may be named twice, and be trusted only by its absolute name.
+            found[base / name] = found.get(base / name) or real
+    return found
 
 
 def project_cache(command: ToolCommand) -> ProjectCache | None:
@@ -114,7 +115,9 @@ def _own_names(command: ToolCommand) -> Iterator[str]:
     if not command.may_start(UV):
         return
     environ = command.environ
-    names = command.possible_values(UV, "cache-dir")
+    # Not the option of another program, such as mypy: dpip would delete files in that folder.
+    options = (option for call in command.calls_of(UV) for option in call.possible_options)
+    names = [option.value for option in options if option.name == "cache-dir" and option.value]
     # The variable may be an argument too, as in `env UV_CACHE_DIR=cache uv sync`.
     names += possible_variables(command.argv, CACHE_DIR_VARIABLE)
     names += [f"{name}/uv" for name in possible_variables(command.argv, "XDG_CACHE_HOME")]
@@ -179,6 +182,8 @@ def default_cache(environ: Mapping[str, str]) -> Path:
     """Return the cache of a uv without settings."""
     if os.name == "nt":
         return Path(environ.get("LOCALAPPDATA", ""), "uv", "cache")
+    if sys.platform == "darwin" and os.path.exists(legacy := _expanded("~/Library/Caches/uv")):  # noqa: PTH110
+        return Path(legacy)  # uv goes on using the cache of its versions before 0.3.
     return Path(environ.get("XDG_CACHE_HOME") or os.path.expanduser("~/.cache"), "uv")  # noqa: PTH111
 
 

@@ -94,7 +94,7 @@ def _choices(given: CommandInputs) -> list[tuple[str, str]]:
     in_force = {"--no-binary": given.inputs.no_binary, "--only-binary": given.inputs.only_binary}
     choices = []
     for option, value in own.choices:
-        if (option, value) in own.choices_in_lines:
+        if (option, value) in own.choices_in_lines or option not in in_force:
             choices.append((option, value))
         elif names := [name for name in value.split(",") if name in in_force[option]]:
             choices.append((option, ",".join(names)))

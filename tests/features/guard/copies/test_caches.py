@@ -381,6 +381,7 @@ def test_the_caches_of_a_command(tmp_path: Path) -> None:
     assert folders("env", "UV_CACHE_DIR=set", "uv", UV_CACHE_DIR="usual") == ["set", "usual"]
     (tmp_path / "job.py").write_text("# /// script\n# tool.uv.cache-dir = 'inline'\n# ///\n")
     assert folders("uv", "run", "job.py") == ["own"]
+    assert folders("uv", "run", "mypy", "--cache-dir", "of-mypy") == ["own"]
     elsewhere = caches_of_command(
         ToolCommand(["uv", "--cache-dir=c"], tmp_path, {"UV_WORKING_DIR": "app"})
     )
