@@ -45,6 +45,7 @@ from dpip.resolver.project.reader import (
 )
 from dpip.resolver.project.setuptools_files import DynamicProject
 from dpip.resolver.project.workspace import ProjectFolder
+from dpip.resolver.search.facts import PackageSource
 from dpip.resolver.search.request import UserRequirement
 from dpip.resolver.search.sources import sources_of
 from dpip.simple.archive_metadata import read_source
@@ -286,27 +287,41 @@ class _LocalPackages:
         wanted, inputs = given.requirement, self.inputs
         if not self._applies(wanted.marker):
             return bool(wanted.url)
-        limits = (each for each in (*inputs.overrides, *inputs.constraints) if each.requirement.url)
-        given = next((each for each in limits if each.requirement.name == wanted.name), given)
-        url = given.requirement.url
-        sources = (
-            each for each in sources_of(wanted.name, inputs.sources) if self._applies(each.marker)
-        )
-        source = None if url else next(sources, None)
-        if source is not None and source.problem:
+        source = self._source_of(given)
+        if source.problem:
             inputs.not_on_index.append(f"{source.origin}: {wanted.name}: {source.problem}")
             return True
-        if source is not None:
-            url = source.url
-        elif not url:
-            url = self.urls.get(wanted.name) or self._take_wheel(wanted)
+        url = source.url
         if not url or self._keeps(url):
             return False
         inputs.excluded.append(wanted.name)
+        if self.target is None and source.marker:
+            # The other environments would need the index, where it may be a stranger's.
+            inputs.not_on_index.append(
+                f"{source.origin}: {wanted.name} is left out for all environments, although it is"
+                f" from elsewhere only if {source.marker}"
+            )
         if (url, wanted.extras) not in self.seen:
             self.seen.add((url, wanted.extras))
-            self._follow(url, given.written or url, replace(given, requirement=wanted))
+            self._follow(url, source.written or url, given)
         return True
+
+    def _source_of(self, given: UserRequirement) -> PackageSource:
+        """Return where a requirement comes from. For the default indexes, it has no place."""
+        name, inputs = given.requirement.name, self.inputs
+        for each in (*inputs.overrides, *inputs.constraints):
+            limit = each.requirement
+            if limit.url and limit.name == name and self._applies(limit.marker):
+                return PackageSource(
+                    name, each.origin, limit.url, written=each.written, marker=limit.marker
+                )
+        if given.requirement.url:
+            return PackageSource(name, given.origin, given.requirement.url, written=given.written)
+        for source in sources_of(name, inputs.sources):
+            if self._applies(source.marker):
+                return source
+        url = self.urls.get(name) or self._take_wheel(given.requirement)
+        return PackageSource(name, given.origin, url)
 
     def _follow(self, url: str, written: str, given: UserRequirement) -> None:
         if folder := folder_of(url):

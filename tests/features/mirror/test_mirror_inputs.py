@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
+from tests.features.resolve.resolving import built_sdist
 from tests.lib.fixture_index import FixtureIndex
-from tests.lib.wheels import sdist, wheel
+from tests.lib.wheels import sdist, tar_bytes, wheel
 
 from dpip.__main__ import main
 from dpip.base.errors import UsageError
@@ -111,3 +113,36 @@ def test_a_mirror_of_a_file_has_what_pip_needs_to_install_it(
         settings = Settings(home=home, index_url=index.url)
         closure, problems = find_closure(settings, found.selection, found.inputs.installs)
     assert (set(closure), problems) == ({"shade", "lamp", "setuptools", "wheel"}, [])
+
+
+def test_a_sync_runs_no_code_of_upstream(tmp_path: Path) -> None:
+    found = configured(tmp_path, {"a.txt": "lamp"})
+    with FixtureIndex() as index:
+        index.add("lamp", built_sdist(wheel("lamp", "1"), tmp_path / "log"))
+        settings = Settings(home=tmp_path, index_url=index.url)
+        find_closure(settings, found.selection, found.inputs.installs)
+    assert not (tmp_path / "log").exists()
+
+
+def test_a_build_does_not_bring_the_namesake_of_a_local_project(tmp_path: Path) -> None:
+    (tmp_path / "own").mkdir()
+    (tmp_path / "own" / "pyproject.toml").write_text('[project]\nname = "own"\nversion = "1"')
+    found = configured(tmp_path, {"a.txt": "./own\nlamp"})
+    text = b'[project]\nname = "lamp"\nversion = "1"\n[build-system]\nrequires = ["own"]\n'
+    content = tar_bytes({"lamp-1/pyproject.toml": text + b'build-backend = "own"'})
+    with FixtureIndex() as index:
+        index.add("lamp", replace(sdist("lamp", "1"), content=content))
+        index.add("own", wheel("own", "9"))
+        settings = Settings(home=tmp_path, index_url=index.url)
+        closure, _ = find_closure(settings, found.selection, found.inputs.installs)
+    assert "lamp" in closure
+    assert "own" not in closure
+
+
+def test_a_package_that_is_local_in_some_environments_is_named(tmp_path: Path) -> None:
+    (tmp_path / "own").mkdir()
+    (tmp_path / "own" / "pyproject.toml").write_text('[project]\nname = "own"\nversion = "1"')
+    source = """[tool.uv.sources]\nown = {path = "own", marker = "os_name == 'nt'"}"""
+    text = f'[project]\nname = "app"\nversion = "1"\ndependencies = ["own", "lamp"]\n{source}'
+    warnings = configured(tmp_path, {"pyproject.toml": text}).inputs.warnings
+    assert any("own is left out for all environments" in each for each in warnings)

@@ -24,7 +24,6 @@ from dpip.resolver import (
     IndexConfig,
     ResolveCache,
     Resolver,
-    ResolveRequest,
     UserRequirement,
 )
 from dpip.resolver.formats import requirements_txt
@@ -51,14 +50,21 @@ def find_closure(
     """Return the dependencies of a mirror, and a message for each that cannot be resolved.
 
     It resolves on the upstream of a home, with a cache in the home, which may take minutes.
-    Projects with other sources are never requested from upstream, not even by a build.
+    Projects with other sources are never requested from upstream, not even for a build.
     `installs` are the requirements that are installed together. Raises DpipError if upstream fails.
     """
     upstream = upstream_of(settings)
     directory = Home(settings.home).resolver_cache
     directory.mkdir(parents=True, exist_ok=True)
     routes = routes_at(settings.home)
-    places = IndexConfig((upstream.index_url,), connection=upstream.connection, routes=routes)
+    places = IndexConfig(
+        (upstream.index_url,),
+        connection=upstream.connection,
+        routes=routes,
+        # A server must not run the code of whatever it mirrors.
+        may_build=False,
+        uses_listed_dependencies=True,
+    )
     engine = Resolver(places, ResolveCache(directory / FILE_NAME), directory, time.time())
     with contextlib.closing(engine):
         closure, problems = _find(engine, config, installs)
@@ -75,6 +81,8 @@ def _find(
     chosen: dict[str, set[str]] = {}
     problems: list[str] = []
     built: set[tuple[str, str]] = set()
+    # Upstream may have a stranger's package under the name of a local project.
+    excluded = {name for inputs in installs for name in inputs.excluded}
 
     def add(pins: Iterable[Pin], name: str, environment: Target) -> None:
         for pin in (pin for pin in pins if not pin.url):
@@ -82,7 +90,7 @@ def _find(
             chosen.setdefault(pin.name, set()).add(filename)
             if pin.file.kind != "wheel" and (filename, name) not in built:
                 built.add((filename, name))
-                if (needed := _build_pins(engine, pin, environment)) is None:
+                if (needed := _build_pins(engine, pin, environment, excluded)) is None:
                     problems.append(f"no solution for the build of {filename} on {name}")
                 add(needed or (), name, environment)
 
@@ -90,8 +98,6 @@ def _find(
     for inputs, (name, environment) in product(installs, targets):
         outcome = engine.solve(to_request(inputs, environment), with_hints=False)
         add(() if isinstance(outcome, Impossible) else outcome.pins, name, environment)
-    # Upstream may have a stranger's package under the name of a local project.
-    excluded = {name for inputs in installs for name in inputs.excluded}
     for root in config.roots:
         given = requirements_txt.parse_requirement(
             root, working_directory=str(Path.cwd()), origin="mirror"
@@ -107,14 +113,17 @@ def _find(
     return {name: frozenset(files) for name, files in chosen.items()}, problems
 
 
-def _build_pins(engine: Resolver, pin: Pin, environment: Target) -> tuple[Pin, ...] | None:
+def _build_pins(
+    engine: Resolver, pin: Pin, environment: Target, excluded: Set[str]
+) -> tuple[Pin, ...] | None:
     """Return what an installer needs to build a source archive; None if it cannot be built."""
-    path, _ = engine.downloads.get(pin.file.url, pin.file.filename, pin.file.sha256)
+    path = engine.downloads.path_of(pin.file)
     try:
         requires = archive_build_requires(path, pin.file.filename)
     except DpipError:
         return None
-    outcome = engine.solve(ResolveRequest(requires, environment), with_hints=False)
+    inputs = Inputs(list(requires), excluded=sorted(excluded))
+    outcome = engine.solve(to_request(inputs, environment), with_hints=False)
     return None if isinstance(outcome, Impossible) else outcome.pins
 
 
