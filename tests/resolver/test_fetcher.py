@@ -9,7 +9,7 @@ import pytest
 from tests.lib.fixture_index import FixtureIndex, Switches
 from tests.lib.wheels import wheel
 
-from dpip.base.http.errors import Unreachable
+from dpip.base.http.errors import HttpFailure, Unreachable
 from dpip.base.http.transport import Request, Response, Transport
 from dpip.resolver.config import IndexConfig
 from dpip.resolver.fetch.cache import ResolveCache
@@ -109,4 +109,17 @@ def test_a_fact_that_has_just_arrived_does_not_make_the_solver_wait_for_the_next
         resolver.facts.fetch(FactRequest(projects=("lamp", "desk")))
         assert resolver.facts.project("desk") is None
         index.switches.gate.set()
+        resolver.close()
+
+
+def test_a_request_that_succeeds_forgets_its_earlier_failure(tmp_path: Path) -> None:
+    with FixtureIndex() as index:
+        index.add("lamp", wheel("lamp", "1.0"))
+        resolver = Resolver(IndexConfig((index.url,)), ResolveCache(None), tmp_path, time.time())
+        request = Question((UserRequirement(parse("lamp")),), current_target())
+        index.switches.status = 418
+        with pytest.raises(HttpFailure):
+            resolver.solve(request)
+        index.switches.status = None
+        resolver.solve(request)
         resolver.close()

@@ -20,6 +20,9 @@ if TYPE_CHECKING:
 
 DIGITS = {"md5": 32, "sha1": 40, "sha224": 56, "sha256": 64, "sha384": 96, "sha512": 128}
 """The algorithms that pip knows, each with the number of hexadecimal digits in its digest."""
+ALL_DIGITS = DIGITS | {"blake2b": 128, "blake2s": 64}
+ALL_DIGITS |= {f"sha3_{bits}": bits // 4 for bits in (224, 256, 384, 512)}
+"""Also those that pip checks only on a page in JSON, which may have any of hashlib (PEP 691)."""
 _HEXADECIMAL = re.compile("[0-9a-fA-F]+")
 _SHA256 = re.compile("[0-9a-f]{64}")
 
@@ -35,14 +38,14 @@ def is_sha256(text: str) -> bool:
     return _SHA256.fullmatch(text) is not None
 
 
-def checked_digest(algorithm: str, digest: str) -> str:
-    """Return a digest in lower case. Raises InvalidHash, also for an algorithm not in `DIGITS`."""
-    if algorithm not in DIGITS:
+def checked_digest(algorithm: str, digest: str, known: Mapping[str, int] = DIGITS) -> str:
+    """Return a digest in lower case. Raises InvalidHash, also for an algorithm not in `known`."""
+    if algorithm not in known:
         raise InvalidHash(f"{algorithm[:20]!a} is not a hash algorithm; use sha256:DIGEST")
-    if len(digest) != DIGITS[algorithm] or not _HEXADECIMAL.fullmatch(digest):
+    if len(digest) != known[algorithm] or not _HEXADECIMAL.fullmatch(digest):
         # The value is not shown, because it may be made to pass for a line of dpip's output.
         raise InvalidHash(
-            f"invalid {algorithm} hash: it must be {DIGITS[algorithm]} hexadecimal digits"
+            f"invalid {algorithm} hash: it must be {known[algorithm]} hexadecimal digits"
         )
     return digest.lower()
 
@@ -50,18 +53,18 @@ def checked_digest(algorithm: str, digest: str) -> str:
 def checked_hashes(claimed: Mapping[str, str]) -> dict[str, str]:
     """Return digests by algorithm, both in lower case. Raises InvalidHash.
 
-    Algorithms that pip does not know are left out. So are empty digests, which some indexes send
-    for a file that they have not hashed, and which pip ignores.
+    Unknown algorithms are left out. So are empty digests, which some indexes send for a file that
+    they have not hashed, and which pip ignores.
     """
     # A page may have thousands of files, and nearly all have just this.
     if len(claimed) == 1 and _SHA256.fullmatch(claimed.get("sha256", "")):
         return dict(claimed)
-    hashes = {}
-    for written, digest in claimed.items():
-        algorithm = written.lower()
-        if algorithm in DIGITS and digest:
-            hashes[algorithm] = checked_digest(algorithm, digest)
-    return hashes
+    given = {algorithm.lower(): digest for algorithm, digest in claimed.items() if digest}
+    # The rare ones count only if there is no other: "blake2b" is in use for several lengths.
+    known = ALL_DIGITS if DIGITS.keys().isdisjoint(given) else DIGITS
+    return {
+        name: checked_digest(name, each, known) for name, each in given.items() if name in known
+    }
 
 
 def hashes_in_fragment(fragment: str) -> dict[str, str]:

@@ -12,10 +12,12 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from dpip.base.errors import UsageError
+from dpip.base.http.urls import local_path
 from dpip.base.system.names import inside
 from dpip.base.threads import in_parallel
-from dpip.resolver.errors import BadMetadata, CannotWrite, MetadataDiffers
-from dpip.resolver.fetch.downloads import MAX_TRANSFERS
+from dpip.resolver.errors import BadMetadata, CannotWrite, HashMismatch, MetadataDiffers
+from dpip.resolver.fetch.downloads import MAX_TRANSFERS, check_other_hashes
+from dpip.resolver.fetch.find_links import is_on_disk
 from dpip.resolver.metadata import local_archives, records, sources
 
 if TYPE_CHECKING:
@@ -58,12 +60,15 @@ def download(
         target = inside(directory, pin.file.filename)
         try:
             downloads.copy_to(pin.file, target, count)
-            _verify(pin, target, downloads)
+            try:
+                _verify(pin, target, downloads)
+            except (MetadataDiffers, BadMetadata, HashMismatch):
+                # With `--find-links wheels --download wheels`, it is the user's own file.
+                if not (is_on_disk(pin.file) and local_path(pin.file.url).samefile(target)):
+                    target.unlink()
+                raise
         except OSError as error:
             raise CannotWrite.because(error, target) from None
-        except (MetadataDiffers, BadMetadata):
-            target.unlink()
-            raise
         with lock:
             awaited.remove(pin.name)
         count(0)
@@ -89,9 +94,10 @@ def _require_distinct_names(pins: Sequence[Pin]) -> None:
 def _verify(pin: Pin, path: Path, downloads: Downloads) -> None:
     """Compare a downloaded file with the metadata that was used to resolve.
 
-    Raises MetadataDiffers, or BadMetadata for a zip archive that different programs would read
-    differently.
+    Raises HashMismatch, MetadataDiffers, or BadMetadata for a zip archive that different programs
+    would read differently.
     """
+    check_other_hashes(path, pin.file)
     if pin.file.kind != "wheel":
         local_archives.check_source(path, pin.file.filename)
         return

@@ -185,6 +185,7 @@ class FactFetcher:
             if key in self._facts or key in self._pending:
                 return key
             self._pending.add(key)
+            self._failed.pop(key, None)
         self._workers.submit(lambda: self._run(key, read, project, then))
         return key
 
@@ -245,7 +246,7 @@ class FactFetcher:
 
 
 class _WorkerCrashed(DpipError):
-    """An unexpected exception in a worker thread, re-raised in the waiting thread."""
+    """Stands for an unexpected exception of a worker thread in the waiting thread."""
 
     def __init__(self, error: BaseException) -> None:
         super().__init__(f"{type(error).__name__}: {error}")

@@ -1,4 +1,4 @@
-"""Checks the user's hashes against an index that lists none.
+"""Checks the user's hashes against an index that lists none, and against archives at URLs.
 
 With `--hash` or a lock file, only files with one of these hashes are candidates. If a page gives no
 SHA-256, the file has to be downloaded and hashed first. That happens before the search sees the
@@ -7,16 +7,21 @@ page, so no file is ever read, let alone built, before it is known to be the loc
 
 from __future__ import annotations
 
+import os
 from functools import partial
 from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
+from dpip.base.http.urls import is_on_web, path_of
 from dpip.base.threads import in_parallel
-from dpip.resolver.fetch.downloads import MAX_TRANSFERS
+from dpip.resolver.errors import HashMismatch
+from dpip.resolver.fetch.downloads import MAX_TRANSFERS, archive_at
+from dpip.resolver.locations import same_place
 from dpip.resolver.missing_hashes import hashed_if_offered
 from dpip.resolver.search.candidates import Candidates
 from dpip.resolver.search.facts import FactRequest, ProjectPage, is_pin, split_page_key
+from dpip.simple.names import project_from_filename
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -63,6 +68,8 @@ class HashedFacts:
 
     def fetch(self, request: FactRequest, timeout: float | None = None) -> None:
         """Fetch facts as `FactFetcher.fetch` does, and hash the files of the pages among them."""
+        if request.direct and any(each.hashes for each in _given(self._request)):
+            in_parallel([partial(self._check_archive, x) for x in request.direct], MAX_TRANSFERS)
         self._facts.fetch(request, timeout)
         pages = {}
         for key in request.projects:
@@ -75,6 +82,41 @@ class HashedFacts:
             for page in pages.values()
         ]
         self._ready.update(zip(pages, in_parallel(calls, MAX_TRANSFERS), strict=True))
+
+    def _check_archive(self, url: str) -> None:
+        """Raise HashMismatch if a URL has a source archive that is not the locked one."""
+        is_file = url.startswith("file:") and os.path.isfile(path_of(url))  # noqa: PTH113 - never raises
+        if not (is_file or is_on_web(url)):
+            return
+        file = archive_at(url)
+        allowed = _hashes_for_url(url, file.filename, self._request)
+        if allowed and file.kind == "sdist":
+            # The run keeps this download, so these are the bytes that are built.
+            _, digest = self._downloads.verified(replace(file, url=url))
+            if f"sha256:{digest}" not in allowed:
+                raise HashMismatch(f"{file.url}: sha256 is {digest}, which is no required hash")
+
+
+def _given(request: ResolveRequest) -> tuple[UserRequirement, ...]:
+    return *request.requirements, *request.constraints, *request.overrides
+
+
+def _hashes_for_url(url: str, filename: str, request: ResolveRequest) -> set[str]:
+    """Return the hashes that a request has for a URL, or for the name of the package there."""
+    given = _given(request)
+    at_url = [x for x in given if x.requirement.url and same_place(x.requirement.url, url)]
+    names = {each.requirement.name for each in at_url}
+    names |= {each.name for each in request.sources if each.url and same_place(each.url, url)}
+    names = names - {""} or {project_from_filename(filename) or ""}
+    by_name = [
+        each
+        for each in given
+        if each.requirement.name in names
+        and not each.requirement.url
+        and request.target.matches(each.requirement.marker)
+        and not (request.universal and each.requirement.marker)
+    ]
+    return {digest for each in (*at_url, *by_name) for digest in each.hashes}
 
 
 def with_locked_hashes(
@@ -106,7 +148,7 @@ def with_locked_hashes(
 def _locked_releases(request: ResolveRequest) -> dict[str, list[UserRequirement]]:
     """Return the requirements with hashes by project. Like pip, this wants them to be pins."""
     locked: dict[str, list[UserRequirement]] = {}
-    for each in (*request.requirements, *request.constraints, *request.overrides):
+    for each in _given(request):
         if each.sha256_hashes and is_pin(each.requirement):
             locked.setdefault(each.requirement.name, []).append(each)
     return locked

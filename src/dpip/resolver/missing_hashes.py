@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from dpip.base.http.errors import HttpFailure, NotOffline
 from dpip.base.threads import in_parallel
-from dpip.resolver.fetch.downloads import MAX_TRANSFERS
+from dpip.resolver.fetch.downloads import DEAD_LINK, MAX_TRANSFERS
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -17,9 +17,6 @@ if TYPE_CHECKING:
     from dpip.resolver.fetch.downloads import Downloads
     from dpip.resolver.search.facts import CandidateFile
     from dpip.resolver.search.result import Pin, Solution
-
-_NOT_OFFERED = frozenset({403, 404, 410})
-"""Statuses for a dead link. Object stores answer 403 for a file that does not exist."""
 
 
 def with_hashes(
@@ -75,6 +72,6 @@ def hashed_if_offered(
     except NotOffline:
         return None
     except HttpFailure as error:
-        if error.status in _NOT_OFFERED:
+        if error.status in DEAD_LINK:
             return None
         raise

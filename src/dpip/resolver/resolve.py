@@ -24,6 +24,7 @@ from msgspec.structs import replace
 from dpip.base import debug_log
 from dpip.base.errors import DpipError
 from dpip.base.http.transport import Transport
+from dpip.base.http.urls import is_on_web
 from dpip.base.timeouts import Timeouts
 from dpip.resolver import download_pins
 from dpip.resolver.config import BuildOptions, IndexConfig, RelayKind
@@ -32,6 +33,7 @@ from dpip.resolver.fetch.downloads import Downloads
 from dpip.resolver.fetch.find_links import is_on_disk
 from dpip.resolver.fetch.project_pages import ProjectPages
 from dpip.resolver.fetcher import FactFetcher
+from dpip.resolver.locations import fragment, project_folder
 from dpip.resolver.locked_hashes import HashedFacts, with_locked_hashes
 from dpip.resolver.markers.environment import current_target
 from dpip.resolver.metadata import records
@@ -42,6 +44,7 @@ from dpip.resolver.search.request import ResolveRequest, UserRequirement
 from dpip.resolver.search.requirement_chain import with_requirement_chain
 from dpip.resolver.search.result import Impossible, Solution
 from dpip.resolver.search.session import run_search
+from dpip.resolver.search.sources import sources_of
 from dpip.simple.names import project_from_filename
 
 if TYPE_CHECKING:
@@ -98,7 +101,7 @@ class Resolver:
         self.stored_repository = stored_repository
         self.on_wheel = on_wheel
         self.request: ResolveRequest | None = None
-        """The caller's latest request. Its rules on files also hold for build requirements."""
+        """The caller's latest request. Its sources and its rules on files also hold for builds."""
         self._directory = directory
         self._progress = progress
         self._has_confirmed = False
@@ -106,7 +109,7 @@ class Resolver:
         """The projects in each conflict that has kept a source archive from being built."""
         self._built: dict[str, Path] = {}
         self.transport = transport or Transport(
-            (*config.indexes, *config.credentials),
+            (*config.indexes, *config.credentials, *filter(is_on_web, config.find_links)),
             config.connection,
             # Offline, the relay may still be asked, but only for what it has already.
             only_cached=config.offline and config.relay_kind is not RelayKind.NONE,
@@ -141,6 +144,7 @@ class Resolver:
         """
         if facts is None:
             self.request, facts = request, self.facts
+            self.cache_keys.package_sources = request.sources
         hashed, start = HashedFacts(request, facts, self.downloads), monotonic()
         try:
             outcome = run_search(request, hashed, hashed.fetch)
@@ -259,11 +263,12 @@ class Resolver:
                 folder = self._built_folder(self.cache_keys.of_source_tree(pin.url))
                 self._built[pin.url] = readers.direct_urls.wheel(pin.url, folder)
             return self._built[pin.url]
-        path, sha256 = self.downloads.get(file.url.partition("#")[0], file.filename, file.sha256)
+        path, sha256 = self.downloads.verified(file)
         if file.kind == "wheel":
             return path
         # Not beside the archive: that may be in a cloned repository, with wheels of a stranger.
-        folder = self._built_folder(self.cache_keys.of_build(sha256, file.filename))
+        subdirectory = fragment(pin.url).get("subdirectory", "")
+        folder = self._built_folder(self.cache_keys.of_build(sha256, file.filename, subdirectory))
         built = sorted(folder.glob("*.whl"))
         # dpip on another Python may have built one.
         built = [wheel for wheel in built if current_target().rank(wheel.name) is not None]
@@ -272,19 +277,19 @@ class Resolver:
             return built[0]
         # The second folder is never looked into, so later plain runs do not get such a wheel.
         target = folder / "with-options" if self.config.builds else folder
-        return self._build(path, file.filename, readers.sdists, target)
+        return self._build(path, pin, readers.sdists, target)
 
     def _built_folder(self, key: str) -> Path:
         return self._directory / "built" / key
 
-    def _build(self, path: Path, filename: str, sdists: SdistReader, target: Path) -> Path:
+    def _build(self, path: Path, pin: Pin, sdists: SdistReader, target: Path) -> Path:
         """Build the wheel of a source archive, and move it into `target` when it is complete."""
         from dpip.resolver.metadata.sdist import unpack  # noqa: PLC0415 - rarely needed
 
         target.mkdir(parents=True, exist_ok=True)
         with self.processes.temporary_directory("dpip-sdist-", target) as directory:
-            tree = unpack(path, directory / "tree", filename)
-            wheel = sdists.build(tree, filename).wheel(directory / "out")
+            tree = project_folder(unpack(path, directory / "tree", pin.file.filename), pin.url)
+            wheel = sdists.build(tree, pin.file.filename).wheel(directory / "out")
             return wheel.replace(target / wheel.name)
 
     def close(self) -> None:
@@ -398,11 +403,13 @@ def _build_request(
     )
     constraints = (resolver.config.builds or BuildOptions()).constraints
     # The build runs on this Python and this machine, whatever the outer resolve is for.
-    request = ResolveRequest(given, current_target(), constraints, sources=tuple(sources))
+    request = ResolveRequest(given, current_target(), constraints)
     outer = resolver.request or request
+    inherited = [each for each in outer.sources if not sources_of(each.name, sources)]
     # The code of build requirements runs, so safeguards matter most here. pip passes on the same.
     return replace(
         request,
+        sources=(*sources, *inherited),
         formats=outer.formats,
         prefer_binary=outer.prefer_binary,
         releases=outer.releases,

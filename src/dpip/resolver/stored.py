@@ -7,12 +7,11 @@ installer would choose among them. No request is sent, and no code of a package 
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 from dpip.resolver.fetch import page_parser
+from dpip.resolver.fetch.downloads import archive_at
 from dpip.resolver.fetch.find_links import is_file_of
-from dpip.resolver.metadata.direct_url import archive_at
 from dpip.resolver.metadata.local_archives import wheel_metadata
 from dpip.resolver.metadata.records import from_text as dependencies_in
 from dpip.resolver.metadata.sdist import released_metadata, static_metadata

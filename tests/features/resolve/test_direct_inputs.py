@@ -159,6 +159,7 @@ def repository(tmp_path: Path) -> Path:
         ("@work/two", "work/two"),
         ("@{full}", "work/two"),
         ("@{short}", "v1"),
+        ("@both", "work/two"),
     ],
 )
 def test_revisions(
@@ -169,11 +170,21 @@ def test_revisions(
     expected: str,
 ) -> None:
     full, short = git(repository, "rev-parse", "work/two"), git(repository, "rev-parse", "v1")[:10]
+    git(repository, "tag", "both", "v1")
+    git(repository, "branch", "both", "work/two")
     wanted = revision.format(full=full, short=short)
     with index:
         argv = ["resolve", "--index-url", index.url, f"git+{repository.as_uri()}{wanted}"]
         assert main(argv) == 0
     assert f"@{git(repository, 'rev-parse', expected)}" in capsys.readouterr().out
+
+
+def test_a_branch_does_not_stand_in_for_a_missing_commit(
+    index: FixtureIndex, repository: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    git(repository, "branch", "a" * 40)
+    with index:
+        assert "no revision" in said(index, capsys, f"git+{repository.as_uri()}@{'a' * 40}")
 
 
 def test_a_project_below_the_root_of_a_repository(
@@ -186,13 +197,18 @@ def test_a_project_below_the_root_of_a_repository(
         assert "nowhere" in said(index, capsys, f"local @ git+{repository.as_uri()}/nowhere")
 
 
+@pytest.mark.parametrize("url", ["{uri}", "../repo"])
 def test_submodules_are_fetched(
-    index: FixtureIndex, repository: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+    index: FixtureIndex,
+    repository: Path,
+    tmp_path: Path,
+    capsys: pytest.CaptureFixture[str],
+    url: str,
 ) -> None:
     outer = tmp_path / "outer"
     outer.mkdir()
     git(outer, "init", "-q")
-    git(outer, "submodule", "--quiet", "add", repository.as_uri(), "part")
+    git(outer, "submodule", "--quiet", "add", url.format(uri=repository.as_uri()), "part")
     git(outer, "commit", "-q", "-m", "one")
     with index:
         argv = [f"git+{outer.as_uri()}#subdirectory=part/sub"]

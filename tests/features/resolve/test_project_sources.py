@@ -11,6 +11,7 @@ import zipfile
 import pytest
 from tests.cli.projects import Checkout, commit, project
 from tests.features.resolve.local_project import FILES
+from tests.features.resolve.resolving import built_sdist
 from tests.lib.programs import ROOT
 from tests.lib.wheels import wheel
 
@@ -151,6 +152,18 @@ import os, shutil
 def build_wheel(directory, *_):
     return os.path.basename(shutil.copy("app-1-py3-none-any.whl", directory))
 """
+
+
+@pytest.mark.process
+def test_the_build_of_a_source_archive_follows_the_sources(checkout: Checkout) -> None:
+    log = checkout.folder / "log"
+    checkout.public.add("src", built_sdist(wheel("src", "1.0"), log, ["inhouse"]))
+    checkout.pins("src")
+    checkout.public.requests.clear()
+    checkout.write({"pyproject.toml": project("app", "src", more=OWN + uv('{index = "own"}'))})
+    assert checkout.pins("-r pyproject.toml") == ["src==1.0"]
+    assert checkout.own.count("/packages/inhouse"), "the earlier build has had a stranger's"
+    assert checkout.public.count("/simple/inhouse") == 0
 
 
 @pytest.mark.process

@@ -19,6 +19,7 @@ import tempfile
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
+from dpip.base.hashes import DIGITS
 from dpip.base.requirement_lines import format_line, split_marker
 from dpip.base.system.children import Children
 from dpip.cli.streams import verbatim
@@ -47,6 +48,8 @@ def archive_requirement(name: str, file: CandidateFile) -> GivenOption:
         algorithm, digest = "sha256", file.sha256
     elif file.other_hashes:
         algorithm, digest = file.other_hashes[0]
+        if algorithm not in DIGITS:
+            raise FallbackToPip(f"pip would not check the {algorithm} hash in a URL")
     else:
         algorithm, digest = "", ""
     fragment = f"#{algorithm}={digest}" if digest else ""

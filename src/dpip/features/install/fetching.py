@@ -303,7 +303,7 @@ class PipFetcher:
 
         def download_wheel(name: str) -> None:
             file = wheels[name]
-            path, _ = self._resolver.downloads.get(file.url, file.filename, file.sha256)
+            path = self._resolver.downloads.path_of(file)
             # This raises for an ambiguous zip archive, which installers would read differently.
             metadata_of_download(path, file, self._resolver.downloads)
             self.on_early_wheel(file, path)

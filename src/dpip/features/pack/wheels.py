@@ -78,8 +78,9 @@ class WheelReader:
         self._remote = RemoteWheels(resolver)
         self._is_public: dict[tuple[str, str], bool] = {}
         self._unreachable: set[str] = set()
-        self._read: dict[CandidateFile, PackedWheel] = {}
-        self._failed: dict[CandidateFile, BuildFailed] = {}
+        self._read: dict[tuple[str, CandidateFile], PackedWheel] = {}
+        """By project too, because one archive may have several."""
+        self._failed: dict[tuple[str, CandidateFile], BuildFailed] = {}
         self.from_indexes: set[str] = set()
         """The projects that were read and are not direct references."""
         self.from_git: list[Pin] = []
@@ -88,10 +89,10 @@ class WheelReader:
     def read(self, pins: Sequence[Pin]) -> list[PackedWheel]:
         """Return the wheel of each pin. Raises CannotPack, and errors of downloads and builds."""
         self.from_indexes.update(pin.name for pin in pins if not pin.url)
-        new = [pin for pin in pins if pin.file not in self._read]
+        new = [pin for pin in pins if (pin.name, pin.file) not in self._read]
         self.from_git += [pin for pin in new if pin.url.startswith("git+")]
         in_parallel((partial(self._add, pin) for pin in new), MAX_TRANSFERS)
-        return [self._read[pin.file] for pin in pins]
+        return [self._read[pin.name, pin.file] for pin in pins]
 
     def _add(self, pin: Pin) -> None:
         file, path = pin.file, None
@@ -113,19 +114,19 @@ class WheelReader:
             text = wheel_install.read_text(files, f"{info}/entry_points.txt")
             scripts = wheel_install.entry_points(text, windows=False)
         members = {place: name for name, place in paths.items()}
-        self._read[file] = PackedWheel(
+        self._read[pin.name, file] = PackedWheel(
             pin.name, filename, digest, size, url, path, members, scripts,
             _against_windows(names, text), opened,
         )  # fmt: skip
 
     def _local_wheel(self, pin: Pin) -> Path:
         """Download or build a wheel. A failed build is not repeated for each Python."""
-        if pin.file not in self._failed:
+        if (pin.name, pin.file) not in self._failed:
             try:
                 return self._resolver.wheel(pin)
             except BuildFailed as error:
-                self._failed[pin.file] = error
-        raise self._failed[pin.file]
+                self._failed[pin.name, pin.file] = error
+        raise self._failed[pin.name, pin.file]
 
     def _link(self, pin: Pin) -> str:
         """Return the URL from which anybody can download a pin's wheel, or ""."""

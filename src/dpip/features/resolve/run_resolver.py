@@ -7,6 +7,7 @@ has something to offer, and leave the output to their caller.
 from __future__ import annotations
 
 import os
+import tempfile
 import time
 from contextlib import ExitStack, closing, contextmanager, suppress
 from functools import lru_cache, partial
@@ -103,6 +104,10 @@ def open_resolver(
         cache = ResolveCache(
             None if options.no_cache else _database_in(directory), warn=options.warn
         )
+        if options.no_cache:
+            # Downloads and built wheels are a cache too.
+            temporary = tempfile.TemporaryDirectory(prefix="dpip-", ignore_cleanup_errors=True)
+            directory = Path(stack.enter_context(temporary))
         stored = lru_cache(partial(_stored_repository, given))
         try:
             resolver = Resolver(config, cache, directory, began, progress, stored_repository=stored)

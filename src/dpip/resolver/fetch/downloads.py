@@ -12,8 +12,10 @@ import os
 import shutil
 import time
 from functools import partial
-from hashlib import file_digest
+from hashlib import file_digest, new
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
+from urllib.parse import unquote, urlsplit
 
 import msgspec
 
@@ -25,19 +27,22 @@ from dpip.base.system.files import replace
 from dpip.base.system.locks import writing
 from dpip.base.system.names import inside
 from dpip.resolver.errors import CannotWrite, HashMismatch
+from dpip.resolver.locations import hashes_in
+from dpip.resolver.search.facts import CandidateFile
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Mapping
-    from pathlib import Path
+    from collections.abc import Callable, Iterator
 
     from dpip.base.http.transport import Response, Transport
-    from dpip.resolver.search.facts import CandidateFile
+    from dpip.resolver.search.facts import FileKind
 
 ATTEMPTS = 4
 """Number of attempts for an interrupted download."""
 PART_SUFFIX = ".part"
 MAX_TRANSFERS = 8
 """Limit of concurrent downloads, which are limited by bandwidth and not by latency."""
+DEAD_LINK = frozenset({403, 404, 410})
+"""Statuses for a file that is not offered. Object stores answer 403 for one that does not exist."""
 
 
 class Downloads:
@@ -70,7 +75,13 @@ class Downloads:
 
     def path_of(self, file: CandidateFile) -> Path:
         """Return the path of a file, downloaded if it is not cached. Raises the errors of `get`."""
-        return self.get(file.url.partition("#")[0], file.filename, file.sha256)[0]
+        return self.verified(file)[0]
+
+    def verified(self, file: CandidateFile) -> tuple[Path, str]:
+        """Return (path, sha256) of a file that has all its hashes. Raises the errors of `get`."""
+        path, digest = self.get(file.url.partition("#")[0], file.filename, file.sha256)
+        check_other_hashes(path, file)
+        return path, digest
 
     def copy_to(
         self, file: CandidateFile, target: Path, progress: Callable[[int], Any] = lambda _: None
@@ -84,10 +95,10 @@ class Downloads:
         debug_log.cache_lookup("download", file.filename, is_hit=cached is not None)
         if cached is not None or file.url.startswith("file:") or self._offline:
             part = _part_of(target)
-            discard(part)
-            with self.path_of(file).open("rb") as source, part.open("xb") as copy:
-                shutil.copyfileobj(source, copy)
-            replace(part, target)
+            with self.path_of(file).open("rb") as source, _lock(part):
+                with part.open("wb") as copy:
+                    shutil.copyfileobj(source, copy)
+                replace(part, target)
             progress(target.stat().st_size)
             return
         fetch(self._transport, file.url.partition("#")[0], target, digest, progress)
@@ -133,7 +144,7 @@ class Downloads:
             path = self._fetch_unknown(file.url, file.filename)
             digest = hash_of(path)
         try:
-            check_hashes(path, dict(file.other_hashes), without_credentials(file.url))
+            check_other_hashes(path, file)
             return msgspec.structs.replace(file, sha256=digest, size=path.stat().st_size)
         finally:
             if not is_kept:
@@ -158,6 +169,21 @@ class Downloads:
         if digest is not None and actual != digest:
             raise HashMismatch(f"{path}: sha256 is {actual}, not {digest}")
         return path, actual
+
+
+def archive_at(url: str) -> CandidateFile:
+    """Return the archive at a URL, as far as the URL tells. Raises InvalidHash.
+
+    Args:
+        url: An absolute URL. A fragment `#sha256=…` gives the hash, and credentials are removed.
+    """
+    bare, hashes = url.partition("#")[0], hashes_in(url)
+    # Any file but a wheel may be a source archive, such as `…/tarball/main`.
+    filename = Path(unquote(urlsplit(bare).path)).name.strip(".") or "archive"
+    kind: FileKind = "wheel" if filename.endswith(".whl") else "sdist"
+    sha256 = hashes.pop("sha256", None)
+    others = tuple(hashes.items())
+    return CandidateFile(filename, without_credentials(bare), kind, sha256, other_hashes=others)
 
 
 def fetch(
@@ -263,12 +289,13 @@ def hash_of(path: Path) -> str:
         return file_digest(file, "sha256").hexdigest()
 
 
-def check_hashes(path: Path, hashes: Mapping[str, str], where: str) -> None:
-    """Raise HashMismatch unless all hashes match. They are given by the name of their algorithm."""
-    for name, expected in hashes.items():
-        with path.open("rb") as file:
-            actual = file_digest(file, name).hexdigest()
-        if actual != expected.lower():
+def check_other_hashes(path: Path, file: CandidateFile) -> None:
+    """Raise HashMismatch unless the file at `path` has the hashes listed besides its SHA-256."""
+    for name, expected in file.other_hashes:
+        with path.open("rb") as content:
+            actual = file_digest(content, partial(new, name, usedforsecurity=False)).hexdigest()
+        if actual != expected:
+            where = without_credentials(file.url.partition("#")[0])
             raise HashMismatch(f"{where}: {name} is {actual}, not {expected}")
 
 

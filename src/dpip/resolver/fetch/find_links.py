@@ -3,39 +3,34 @@
 from __future__ import annotations
 
 import threading
+from pathlib import Path
 from typing import TYPE_CHECKING
-from urllib.parse import unquote, urlsplit
 
 import msgspec
 
 from dpip.base.archive_suffixes import ARCHIVE_SUFFIXES
 from dpip.base.errors import UsageError
-from dpip.base.http.transport import get
-from dpip.base.http.urls import local_path, without_credentials
+from dpip.base.http.errors import HttpFailure, NotOffline
+from dpip.base.http.transport import Request
+from dpip.base.http.urls import filename_in, local_path, without_credentials
 from dpip.resolver.fetch import page_parser
+from dpip.resolver.fetch.downloads import archive_at
 from dpip.resolver.fetch.page_parser import FileRow
 from dpip.simple.filenames import release_of
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
-
     from dpip.base.http.transport import Transport
+    from dpip.resolver.config import IndexConfig
     from dpip.resolver.fetch.page_parser import ParsedPage
     from dpip.resolver.search.facts import CandidateFile
     from dpip.simple.model import DroppedFile
 
 
 class FindLinks:
-    """Files from --find-links. Each location is read once per run, on first use.
+    """Files from --find-links. Each location is read once per run, on first use."""
 
-    With `refresh`, a cache in between must check each page with its host.
-    """
-
-    def __init__(
-        self, places: Iterable[str], transport: Transport, *, refresh: bool = False
-    ) -> None:
-        self._refresh = refresh
-        self._places = tuple(places)
+    def __init__(self, config: IndexConfig, transport: Transport) -> None:
+        self._config = config
         self._transport = transport
         self._lock = threading.Lock()
         self._rows: list[FileRow] | None = None
@@ -68,7 +63,8 @@ class FindLinks:
     def _all(self) -> list[FileRow]:
         with self._lock:
             if self._rows is None:
-                listed = [(row, place) for place in self._places for row in self._read(place)]
+                places = self._config.find_links
+                listed = [(row, place) for place in places for row in self._read(place)]
                 self._rows = [
                     msgspec.structs.replace(row, is_from_find_links=True) for row, _ in listed
                 ]
@@ -79,25 +75,30 @@ class FindLinks:
         if place.startswith(("http://", "https://")):
             return self._read_page(place)
         path = local_path(place)
-        if path.is_dir():
-            files = sorted(entry for entry in path.iterdir() if entry.is_file())
-            return [FileRow(file.name, file.as_uri()) for file in files]
-        if path.suffix in {".html", ".htm"} and path.is_file():
-            return self._from_html(path.read_bytes(), path.as_uri())
-        if path.is_file():
-            return [FileRow(path.name, path.as_uri())]
-        raise UsageError(f"--find-links {place}: no such file or directory")
+        if not (path.is_dir() or path.is_file()):
+            raise UsageError(f"--find-links {place}: no such file or directory")
+        rows = []
+        for file in sorted(filter(Path.is_file, path.iterdir())) if path.is_dir() else [path]:
+            if file.suffix in {".html", ".htm"}:
+                rows += self._from_html(file.read_bytes(), file.as_uri())
+            else:
+                rows.append(FileRow(file.name, file.as_uri()))
+        return rows
 
     def _read_page(self, url: str) -> list[FileRow]:
-        name = unquote(urlsplit(url).path.rpartition("/")[2])
-        if name.endswith(ARCHIVE_SUFFIXES):
-            return [FileRow(name, url)]
+        if filename_in(url).endswith(ARCHIVE_SUFFIXES):
+            file = archive_at(url)
+            return [FileRow(file.filename, file.url, file.sha256, other_hashes=file.other_hashes)]
+        if self._config.offline and not self._transport.only_cached:
+            raise NotOffline(f"{without_credentials(url)} is not in the cache, and dpip is offline")
         accepted = {"Accept": "text/html", "Accept-Encoding": "gzip"}
-        if self._refresh:
+        if self._config.refresh:
             accepted["Cache-Control"] = "max-age=0"
-        return self._from_html(
-            get(self._transport, url, accepted, page_parser.MAX_PAGE), without_credentials(url)
-        )
+        with self._transport.send(Request(url, accepted)) as response:
+            if response.status != 200:
+                raise HttpFailure(response.url, response.status)
+            body = response.read(page_parser.MAX_PAGE)
+        return self._from_html(body, without_credentials(response.url))
 
     def _from_html(self, body: bytes, url: str) -> list[FileRow]:
         listed = page_parser.read_rows(body, url, is_json=False)

@@ -137,7 +137,7 @@ def row_of(file: File) -> FileRow:
         file.yanked,
         file.upload_time,
         None if metadata is None else metadata.get("sha256", ""),
-        () if sha256 else tuple(file.hashes.items()),
+        tuple(each for each in file.hashes.items() if each[0] != "sha256"),
     )
 
 

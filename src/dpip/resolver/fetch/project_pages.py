@@ -30,6 +30,7 @@ from dpip.base.http.transport import Request
 from dpip.base.http.urls import DENIES_UNKNOWN_NAMES, index_root, without_credentials
 from dpip.base.pip.indexes import is_at_public_index, is_public_index
 from dpip.base.threads import in_parallel
+from dpip.base.url_secrets import bare_url
 from dpip.resolver.config import IndexConfig, RelayKind
 from dpip.resolver.fetch import page_parser
 from dpip.resolver.fetch.cache import CachedPage
@@ -72,7 +73,7 @@ class ProjectPages:
         self._transport = transport
         self._cache = cache
         self._now = now
-        self.find_links = FindLinks(config.find_links, transport, refresh=config.refresh)
+        self.find_links = FindLinks(config, transport)
         self._headers = {**_HEADERS, "Cache-Control": "max-age=0"} if config.refresh else _HEADERS
         self._kept: dict[str, ProjectPage | UnavailableFact] = {}
         """Each build has a resolve of its own, which must not request these again."""
@@ -145,6 +146,8 @@ class ProjectPages:
         refusal = None
         for index in self._indexes_to_ask(name, source, records):
             cached = self._current(index, name)
+            if cached is None:
+                break  # It may have the project, so a later index must not take its place.
             if isinstance(cached, UnavailableFact):
                 # 401 is never passed over: the tool may have credentials that dpip lacks.
                 if not (self._config.rule.skips_forbidden and cached.is_forbidden):
@@ -225,14 +228,15 @@ class ProjectPages:
             return UnavailableFact("not-found", f"no index has a project {name}")
         return page_parser.project(page)
 
-    def _current(self, index: str, name: str) -> CachedPage | UnavailableFact:
+    def _current(self, index: str, name: str) -> CachedPage | UnavailableFact | None:
+        """Return the answer of one index; None if dpip is offline, and has never asked it."""
         if self._config.relay_kind is not RelayKind.NONE:
             return self._from_relay(index, name)
         key = self._cache_key(index, name)
         cached = self._cache.page(key)
         if cached is None or not self._is_usable(cached):
             if self._config.offline:
-                return _ABSENT
+                return None
             fetched = self._request(index, name, key, cached)
             if isinstance(fetched, UnavailableFact):
                 return fetched
@@ -270,6 +274,10 @@ class ProjectPages:
             debug_log.cache_lookup("page", name, is_hit=response.status == 304)
             until = self._now + min(max_age(response.headers), MAX_LIFETIME)
             if response.status == 304 and cached is not None:
+                if not cached.digest.startswith(_digest_of_place(response)):
+                    # The page has moved, and the files with it.
+                    response.close()
+                    return self._request(index, name, key, None)
                 self._cache.refresh_page(key, until)
                 return cached._replace(fresh_until=until)
             is_denied = response.status == 403 and bare.startswith(DENIES_UNKNOWN_NAMES)
@@ -325,6 +333,11 @@ def _validators(cached: CachedPage | None) -> dict[str, str]:
     return {"If-Modified-Since": cached.modified} if cached is not None and cached.modified else {}
 
 
+def _digest_of_place(response: Response) -> bytes:
+    """Return the start of a page's digest. Its relative links depend on where it comes from."""
+    return sha256(ascii(bare_url(response.url)).encode()).digest()[:8]
+
+
 def _read(
     response: Response, index: str, name: str, until: float, cached: CachedPage | None
 ) -> CachedPage:
@@ -332,7 +345,7 @@ def _read(
     kind = headers.get("content-type", "")
     with _PARSING:
         body = response.decode(received, page_parser.MAX_PAGE)
-        digest = sha256(body).digest()[:16]
+        digest = _digest_of_place(response) + sha256(body).digest()[:16]
         if cached is not None and cached.digest == digest:
             record = cached.record
         else:

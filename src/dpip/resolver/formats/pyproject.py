@@ -65,6 +65,9 @@ def requirement_at(document: TomlDocument, keys: Keys) -> UserRequirement:
 
 def is_static(document: TomlDocument) -> bool:
     """Return whether the table `[project]` has all dependencies of a project."""
+    is_listed = document.find("project", "dependencies") is not None
+    if not is_listed and document.find("tool", "poetry", "dependencies"):
+        return False  # poetry takes its own table then, also if `dynamic` does not say so.
     dynamic = {name for _, name in document.items(str, "project", "dynamic")}
     has_all = dynamic.isdisjoint({"dependencies", "optional-dependencies"})
     return has_all and bool(document.get(dict, "project"))

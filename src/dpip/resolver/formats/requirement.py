@@ -78,7 +78,8 @@ def _specifier(written: str, text: str) -> str:
         return specifier
     # Spaces are removed only after the check, because `>=1 0` is not `>=10`.
     clauses = specifier.removesuffix(",").split(",")
-    if not (all(map(str.strip, clauses)) and version_set.is_valid(specifier)):
+    is_valid = all(map(str.strip, clauses)) and version_set.is_valid(specifier)
+    if not is_valid or parser.LONG_NUMBER.search(specifier):
         raise InvalidRequirement(f"invalid version specifier in {text!r}: {specifier!r}")
     return "".join(specifier.split()).removesuffix(",")
 

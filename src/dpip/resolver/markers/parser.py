@@ -65,6 +65,8 @@ _TOKEN = re.compile(
 _STRING = re.compile(r"[ !#-&(-\[\]-~]*")
 _RELEASE = re.compile(r"[0-9]+(?:\.[0-9]+)*")
 
+LONG_NUMBER = re.compile("(?<![0-9])[0-9]{641}")
+"""Python may refuse to convert it, see `sys.set_int_max_str_digits`."""
 MAX_TOKENS = 2000
 MAX_DEPTH = 50
 
@@ -115,6 +117,8 @@ def check_string(value: str) -> None:
             f"the string {value[:100]!r} in a marker has a quote, a backslash, or a character that"
             " is not printable ASCII"
         )
+    if LONG_NUMBER.search(value):
+        raise InvalidMarker(f"the number in {value[:20]!r}… is too long")
 
 
 def check_strings(marker: str) -> None:

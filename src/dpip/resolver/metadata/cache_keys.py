@@ -23,9 +23,11 @@ from typing import TYPE_CHECKING
 from dpip.base.http.urls import local_path, without_credentials
 
 if TYPE_CHECKING:
+    from collections.abc import Sequence
+
     from dpip.base.http.transport import Transport
     from dpip.resolver.config import IndexConfig
-    from dpip.resolver.search.facts import CandidateFile
+    from dpip.resolver.search.facts import CandidateFile, PackageSource
 
 
 class CacheKeys:
@@ -34,6 +36,8 @@ class CacheKeys:
     def __init__(self, config: IndexConfig, transport: Transport) -> None:
         self._config = config
         self._transport = transport
+        self.package_sources: Sequence[PackageSource] = ()
+        """Those of the current request, from which build requirements may come."""
 
     def of_metadata_file(self, file: CandidateFile) -> str:
         """Return the key for metadata that has the hash which the page gives for it."""
@@ -54,7 +58,7 @@ class CacheKeys:
         digest = _digest(source, is_verified, self._config.sources_digest)
         return f"claim {file.sha256} {file.filename} {digest}"
 
-    def of_build(self, archive_sha256: str, filename: str) -> str:
+    def of_build(self, archive_sha256: str, filename: str, subdirectory: str = "") -> str:
         """Return the key for the dependencies or the wheel of a source archive, in hexadecimal.
 
         The archive is verified. But its build runs the code of build requirements, so the result
@@ -66,7 +70,9 @@ class CacheKeys:
             for url in (*config.indexes, *map(_absolute, config.find_links))
         ]
         how = config.may_build, config.uses_listed_dependencies
-        return _digest(archive_sha256, filename, how, sources, config.sources_digest)
+        named = [(x.name, without_credentials(x.place), x.marker) for x in self.package_sources]
+        archive = archive_sha256, filename, subdirectory
+        return _digest(archive, how, sources, named, config.sources_digest)
 
     def of_source_tree(self, url: str) -> str:
         """Return the key for the wheel of a folder or a repository, in hexadecimal."""

@@ -14,7 +14,7 @@ import re
 from collections import defaultdict
 
 import msgspec
-from packaging.version import InvalidVersion, Version
+from packaging.version import Version
 
 from dpip.resolver.errors import BadMetadata
 from dpip.simple.names import normalize
@@ -96,7 +96,7 @@ def check_identity(metadata: CoreMetadata, name: str, version: str, where: str) 
 def _same_version(a: str, b: str) -> bool:
     try:
         return Version(a) == Version(b)
-    except InvalidVersion:
+    except ValueError:  # also for a number with more digits than Python reads
         return False
 
 

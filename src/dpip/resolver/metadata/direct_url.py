@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import os
 import tempfile
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 from urllib.parse import unquote, urlsplit
@@ -20,11 +21,10 @@ from dpip.base.http.errors import BadAnswer, HttpFailure, NotOffline
 from dpip.base.http.urls import local_path, path_of, without_credentials
 from dpip.base.url_secrets import VARIABLE, without_password
 from dpip.resolver.errors import BadMetadata, BuildFailed, BuildsTurnedOff, HashMismatch
-from dpip.resolver.fetch.downloads import check_hashes
+from dpip.resolver.fetch.downloads import archive_at
 from dpip.resolver.locations import (
     check_fragment,
     fragment,
-    hashes_in,
     project_folder,
     same_place,
     split_revision,
@@ -36,7 +36,6 @@ from dpip.resolver.project.sources import located, sources_of_project
 from dpip.resolver.project.workspace import ProjectFolder
 from dpip.resolver.search.facts import (
     CandidateFile,
-    Dependencies,
     DirectReference,
     PackageSource,
     UnavailableFact,
@@ -45,15 +44,12 @@ from dpip.resolver.search.request import ALL
 from dpip.resolver.search.sources import sources_of
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping, Sequence
+    from collections.abc import Callable, Mapping
 
     from dpip.resolver.config import IndexConfig
     from dpip.resolver.fetch.downloads import Downloads
     from dpip.resolver.metadata.sdist import SdistReader
     from dpip.resolver.metadata.sources import MetadataReader
-    from dpip.resolver.search.facts import FileKind
-
-VCS = frozenset({"git"})
 
 
 class DirectUrlReader:
@@ -92,7 +88,7 @@ class DirectUrlReader:
         scheme = urlsplit(url).scheme
         system, plus, _ = scheme.partition("+")
         if plus:
-            if system not in VCS:
+            if system != "git":
                 return UnavailableFact(
                     "broken", f"{without_credentials(url)}: only git is supported"
                 )
@@ -116,13 +112,11 @@ class DirectUrlReader:
     def _from_archive(self, url: str) -> DirectReference | UnavailableFact:
         bare, _, _ = url.partition("#")
         file = archive_at(url)
-        filename, kind, digest = file.filename, file.kind, file.sha256
-        others = {name: value for name, value in hashes_in(url).items() if name != "sha256"}
-        if digest is None or kind == "sdist" or others or file.url != bare:
-            path, digest = self._downloads.get(bare, filename, digest)
-            check_hashes(path, others, without_credentials(bare))
+        if file.sha256 is None or file.kind == "sdist" or file.other_hashes or file.url != bare:
+            # Only `bare` has the credentials.
+            path, digest = self._downloads.verified(replace(file, url=bare))
             file = replace(file, sha256=digest, size=path.stat().st_size)
-            if kind == "sdist":
+            if file.kind == "sdist":
                 return self._from_sdist(url, file, path)
         dependencies = self._metadata.read(file)
         return (
@@ -134,8 +128,8 @@ class DirectUrlReader:
     def _from_sdist(self, url: str, file: CandidateFile, path: Path) -> DirectReference:
         with tempfile.TemporaryDirectory(prefix="dpip-sdist-") as directory:
             tree = unpack(path, Path(directory), file.filename)
-            dependencies = self._of_tree(project_folder(tree, url), file.filename)
-            return DirectReference(url, file, dependencies)
+            text = self._sources.unpacked_metadata(project_folder(tree, url), file.filename)
+            return DirectReference(url, file, records.from_text(text, file.filename))
 
     def _from_directory(self, url: str, path: Path) -> DirectReference:
         project = ProjectFolder(project_folder(path, url), ProjectFiles())
@@ -153,18 +147,13 @@ class DirectUrlReader:
         sources = (_in_repository(each, project, url) for each in reference.sources)
         return replace(reference, sources=tuple(sources))
 
-    def _of_tree(
-        self, tree: Path, where: str, sources: Sequence[PackageSource] = ()
-    ) -> Dependencies:
-        text = self._sources.tree_metadata(tree, where, sources)
-        return records.from_text(text, where)
-
     def _of_project(
         self, url: str, file: CandidateFile, project: ProjectFolder, where: str
     ) -> DirectReference:
         """Read a source tree, with the sources that it names for its own requirements."""
         named = self._named_sources(project)
-        dependencies = self._of_tree(project.folder, where, named)
+        text = self._sources.project_metadata(project.folder, where, named)
+        dependencies = records.from_text(text, where)
         sources: dict[PackageSource, None] = {}
         requires = []
         for each in dependencies.requires:
@@ -188,8 +177,8 @@ class DirectUrlReader:
         return [each for each in sources if each.name not in {project.name, *ignored}]
 
     def _checked_out(self, url: str, directory: Path) -> tuple[ProjectFolder, str]:
-        repository, revision = split_revision(url)
-        locked = self._locked_commit(url)
+        origin, revision = split_revision(url)
+        repository, locked = origin, self._locked_commit(url)
         revision = locked or unquote(revision) or "HEAD"
         if stored := self._stored_repository(GitSource(repository, revision)):
             repository = stored.as_uri()
@@ -203,7 +192,7 @@ class DirectUrlReader:
             reason = self._config.why_no_builds or "builds are turned off"
             raise BuildFailed(f"{url}: cloning it could run its code, but {reason}")
         try:
-            commit = check_out(repository, revision, directory)
+            commit = check_out(repository, revision, directory, origin)
             folder = project_folder(directory, url)
             project = ProjectFolder(folder, ProjectFiles(), top=directory)
             if not project.version:
@@ -237,19 +226,6 @@ class DirectUrlReader:
             return self._sources.build(project.folder, where, sources).wheel(target)
 
 
-def archive_at(url: str) -> CandidateFile:
-    """Return the archive at a URL, as far as the URL tells. Raises InvalidHash.
-
-    Args:
-        url: An absolute URL. A fragment `#sha256=…` gives the hash, and credentials are removed.
-    """
-    bare = url.partition("#")[0]
-    # Any file but a wheel may be a source archive, such as `…/tarball/main`.
-    filename = Path(unquote(urlsplit(bare).path)).name.strip(".") or "archive"
-    kind: FileKind = "wheel" if filename.endswith(".whl") else "sdist"
-    return CandidateFile(filename, without_credentials(bare), kind, hashes_in(url).get("sha256"))
-
-
 def _variables(project: ProjectFolder) -> Mapping[str, str]:
     """Return the variables for URLs in a project. A repository is somebody else's: it gets none."""
     return {} if project.top else os.environ
@@ -272,26 +248,18 @@ def _in_repository(source: PackageSource, project: ProjectFolder, url: str) -> P
     return replace(source, url=inside, written="", editable=False)
 
 
-def check_out(repository: str, revision: str, tree: Path) -> str:
+def check_out(repository: str, revision: str, tree: Path, origin: str = "") -> str:
     """Check out one revision of a repository into `tree` and return its commit.
 
-    Fetches a single commit if the server allows that, else the whole repository. Raises
-    RepositoryUnusable.
+    If `repository` is a stored copy, `origin` is the real one. Raises RepositoryUnusable.
     """
     tree.mkdir()
     git_in_work_tree(tree, "init", "--quiet")
+    # The URLs of submodules may be relative to it.
+    git_in_work_tree(tree, "config", "--", "remote.origin.url", origin or repository)
     if revision.startswith("-"):
         raise RepositoryUnusable(f"invalid revision {revision!r}")
-    try:
-        git_in_work_tree(tree, "fetch", "--quiet", "--depth", "1", "--", repository, revision)
-    except RepositoryUnusable:
-        git_in_work_tree(
-            tree, "fetch", "--quiet", "--tags", "--", repository, "+refs/*:refs/dpip/*"
-        )
-        named = _resolve(revision, tree)
-        git_in_work_tree(tree, "checkout", "--quiet", "--detach", named)
-    else:
-        git_in_work_tree(tree, "checkout", "--quiet", "--detach", "FETCH_HEAD")
+    git_in_work_tree(tree, "checkout", "--quiet", "--detach", _fetch(repository, revision, tree))
     git_in_work_tree(
         tree, "submodule", "--quiet", "update", "--init", "--recursive", "--depth", "1"
     )
@@ -309,12 +277,19 @@ def _fetch_history(repository: str, commit: str, tree: Path) -> None:
             git_in_work_tree(tree, *fetch, "+refs/heads/*:refs/dpip/heads/*")
 
 
-def _resolve(revision: str, tree: Path) -> str:
-    for name in (f"refs/dpip/heads/{revision}", f"refs/dpip/tags/{revision}", revision):
-        try:
-            return git_in_work_tree(
-                tree, "rev-parse", "--verify", "--quiet", f"{name}^{{commit}}"
-            ).strip()
-        except RepositoryUnusable:
-            continue
+def _fetch(repository: str, revision: str, tree: Path) -> str:
+    """Fetch a single commit if the server allows that, else all. Return git's name for it."""
+    source = GitSource(repository, revision)
+    # git prefers a tag to a branch of the same name, but pip the branch.
+    for name in dict.fromkeys((*source.ref_names[:1], revision)):
+        with suppress(RepositoryUnusable):
+            git_in_work_tree(tree, "fetch", "--quiet", "--depth", "1", "--", repository, name)
+            return "FETCH_HEAD"
+    git_in_work_tree(tree, "fetch", "--quiet", "--tags", "--", repository, "+refs/*:refs/dpip/*")
+    # A ref with the name of a commit must not stand in for it.
+    refs = () if source.commit else (f"refs/dpip/heads/{revision}", f"refs/dpip/tags/{revision}")
+    for name in (*refs, revision):
+        with suppress(RepositoryUnusable):
+            verify = "rev-parse", "--verify", "--quiet", f"{name}^{{commit}}"
+            return git_in_work_tree(tree, *verify).strip()
     raise RepositoryUnusable(f"the repository has no revision {revision!r}")

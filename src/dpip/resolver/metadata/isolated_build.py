@@ -71,11 +71,13 @@ class BuildSystem:
         table = pyproject.get("build-system")
         if table is None:
             return cls()
-        requires = table.get("requires") if isinstance(table, dict) else None
-        if not isinstance(requires, list) or not all(isinstance(r, str) for r in requires):
-            raise BadMetadata(f"{where}: [build-system] needs a list `requires`")
+        table = table if isinstance(table, dict) else {}
+        paths = table.get("backend-path", [])
+        for key, value in (("requires", table.get("requires")), ("backend-path", paths)):
+            if not isinstance(value, list) or not all(isinstance(each, str) for each in value):
+                raise BadMetadata(f"{where}: [build-system] needs a list `{key}`")
         backend = table.get("build-backend", FALLBACK_BACKEND)
-        return cls(tuple(requires), str(backend), tuple(table.get("backend-path", ())))
+        return cls(tuple(table["requires"]), str(backend), tuple(paths))
 
 
 @dataclass(frozen=True, slots=True)
@@ -153,10 +155,11 @@ class IsolatedBuild:
             "SOURCE_DATE_EPOCH": "315532800",  # the same source builds to the same bytes
             **os.environ,
             **(extra_environ or {}),
-            # For programs that the backend starts; the backend itself ignores it.
-            "PYTHONPATH": site,
             "PATH": os.pathsep.join([str(tree / "bin"), os.environ.get("PATH", "")]),
         }
+        if not self.options.python:
+            # For programs that the backend starts; the backend itself ignores it.
+            environ["PYTHONPATH"] = site
         command = [*python, str(_RUN_HOOK), str(os.getpid()), site, *cmd[1:]]
         # The output goes to a file, because it may be large.
         with _BUILD_SLOTS, tempfile.TemporaryFile() as output:

@@ -25,7 +25,9 @@ from dpip.base.unpack import unpack_tar
 from dpip.ipfs.errors import InvalidArchive
 from dpip.resolver.config import BuildOptions, IndexConfig
 from dpip.resolver.errors import BadMetadata, BuildFailed, BuildsTurnedOff, CannotWrite
+from dpip.resolver.formats.pyproject import is_static
 from dpip.resolver.formats.requirement import unfolded
+from dpip.resolver.formats.toml_document import TomlDocument
 from dpip.resolver.markers import parser as markers
 from dpip.resolver.metadata import core_metadata
 from dpip.resolver.metadata.core_metadata import CoreMetadata
@@ -38,7 +40,6 @@ if TYPE_CHECKING:
     from dpip.resolver.metadata.isolated_build import BuildProcesses
     from dpip.resolver.search.facts import PackageSource
 
-STATIC_FIELDS = frozenset({"dependencies", "optional-dependencies", "requires-python"})
 UNPACK_ERRORS = (
     tarfile.TarError,
     zipfile.BadZipFile,
@@ -81,11 +82,17 @@ class SdistReader:
         if static is not None:
             return static
         with self._processes.temporary_directory("dpip-sdist-") as directory:
-            return self.tree_metadata(unpack(path, directory, filename), filename)
+            return self.unpacked_metadata(unpack(path, directory, filename), filename)
 
-    def tree_metadata(self, tree: Path, where: str, sources: Sequence[PackageSource] = ()) -> bytes:
-        """Return the METADATA of an unpacked source tree. `sources` are for build requirements."""
-        return _static(read_tree(tree), where) or self.build(tree, where, sources).metadata()
+    def unpacked_metadata(self, tree: Path, where: str) -> bytes:
+        """Return the METADATA of an unpacked source archive."""
+        return _static(read_tree(tree), where) or self.build(tree, where).metadata()
+
+    def project_metadata(self, tree: Path, where: str, sources: Sequence[PackageSource]) -> bytes:
+        """Return the METADATA of a folder or a repository. `sources` are for build requirements."""
+        # A PKG-INFO there is left from an archive, and the project may have been edited since.
+        static = static_project(_pyproject(read_tree(tree), where), None)
+        return static or self.build(tree, where, sources).metadata()
 
     def build(self, tree: Path, where: str, sources: Sequence[PackageSource] = ()) -> IsolatedBuild:
         """Return the build of a source tree. Raises BuildsTurnedOff if no code may run."""
@@ -130,7 +137,8 @@ def static_metadata(path: Path, filename: str) -> bytes | None:
         path: The archive on disk, under any name.
         filename: Its name on the index, such as "lamp-1.0.tar.gz".
     """
-    return _static(_read_checked(path, filename), filename)
+    files = _read_checked(path, filename)
+    return _static(files, filename) if files else None
 
 
 def _read_checked(
@@ -160,6 +168,8 @@ def unpack(path: Path, directory: Path, filename: str) -> Path:
     except UNPACK_ERRORS as error:
         reason = str(error).partition("\n")[0].rstrip(":")
         raise BadMetadata(f"{filename}: not a source distribution: {reason}") from None
+    if read_tree(directory):
+        return directory  # It has no top-level directory, and pip needs none.
     tops = [entry for entry in directory.iterdir() if entry.is_dir()]
     if len(tops) != 1:
         raise BadMetadata(f"{filename}: expected one top-level directory, found {len(tops)}")
@@ -210,7 +220,9 @@ def static_project(pyproject: dict[str, Any], known_version: str | None) -> byte
     except msgspec.ValidationError:
         return None  # If it is not just missing, the build backend says what is wrong with it.
     version = project.version or known_version
-    if not version or STATIC_FIELDS & set(project.dynamic):
+    if not version or "requires-python" in project.dynamic:
+        return None
+    if not is_static(TomlDocument.of(pyproject)):
         return None
     try:
         requires = _requires(project)

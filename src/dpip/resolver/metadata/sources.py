@@ -11,16 +11,17 @@ Whoever controls the network can make a source fail, so no source is checked les
 before it: if the page gives a hash for the metadata, what is read by ranges must have that hash.
 `cache_keys.py` says who is served from the cache afterwards.
 
-A file that cannot be read does not end the resolve. The result is an `UnavailableFact`, and the
-solver goes on to another file or version. Its cause says whether another attempt could help:
+A file that is itself unusable does not end the resolve. The result is an `UnavailableFact`, and the
+solver goes on to another file, or with a warning to another version. Its cause says whether another
+attempt could help:
 
     invalid         no: the metadata has an error
     build-failed    perhaps: the build may lack a compiler, or what it requires
-    broken          perhaps: the host has refused the file, or has sent something else
+    broken          perhaps: the link is dead, or the file is no archive of this release
     offline         yes, with a network
 
-But if the wheel's host cannot be reached at all, that is raised: an outage must not make the solver
-choose an older version.
+All other errors are raised: an outage, or bytes with the wrong hash, must not make the solver choose
+an older version.
 """
 
 from __future__ import annotations
@@ -39,7 +40,8 @@ from dpip.base.http.transport import Request
 from dpip.base.http.urls import origin_of
 from dpip.ipfs.archive import zips
 from dpip.ipfs.errors import InvalidArchive
-from dpip.resolver.errors import BadMetadata, BuildFailed, HashMismatch
+from dpip.resolver.errors import BadMetadata, BuildFailed
+from dpip.resolver.fetch.downloads import DEAD_LINK
 from dpip.resolver.metadata import core_metadata, records
 from dpip.resolver.metadata.local_archives import metadata_of_download
 from dpip.resolver.metadata.remote_zip import RangeMode, RemoteFile, host_of
@@ -127,7 +129,7 @@ class MetadataReader:
     def read(self, file: CandidateFile) -> Dependencies | UnavailableFact:
         """Return the dependencies of a file from the first source that works.
 
-        Errors become the causes above. Raises Unreachable, and BuildFailed for `why_no_builds`.
+        Errors become the causes above. Raises the others, and BuildFailed for `why_no_builds`.
         """
         known = self.cached(file)
         if known is not None:
@@ -144,7 +146,11 @@ class MetadataReader:
                 # The release may be fine, so an older one must not take its place without a word.
                 raise
             return UnavailableFact("build-failed", error.message)
-        except (BadMetadata, BadAnswer, HashMismatch, HttpFailure) as error:
+        except HttpFailure as error:
+            if error.status not in DEAD_LINK:
+                raise
+            return UnavailableFact("broken", error.message)
+        except BadMetadata as error:
             return UnavailableFact("broken", error.message)
         # So far, BadMetadata has meant that the wrong bytes have arrived. From here on they are the
         # right ones, and the error is the author's: an invalid requirement or version.
@@ -158,7 +164,7 @@ class MetadataReader:
 
     def _sdist(self, file: CandidateFile) -> tuple[CoreMetadata, str]:
         """Return the metadata of a source archive, and its key in the cache."""
-        path, digest = self._downloads.get(file.url.partition("#")[0], file.filename, file.sha256)
+        path, digest = self._downloads.verified(file)
         metadata = identified(self._builder().metadata(path, file.filename), file)
         return metadata, self._keys.of_build(digest, file.filename)
 

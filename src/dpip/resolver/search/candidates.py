@@ -82,8 +82,8 @@ class Candidates:
         self._prereleases_allowed = request.releases.allows_prereleases(self.name)
         self.read: Versions = 0
         """Set of versions whose metadata was read."""
-        self.invalid: dict[int, str] = {}
-        """The error of each version that was passed over because its metadata is invalid."""
+        self.skipped: dict[int, UnavailableFact] = {}
+        """The error of each version that was passed over because its metadata is unavailable."""
         self._usable: dict[int, list[CandidateFile] | Unusable] = {}
         self._by_rank: dict[int, RankedFiles] = {}
         self._records: dict[Versions, tuple[Dependencies, CandidateFile]] = {}
@@ -304,11 +304,10 @@ class Candidates:
             if isinstance(metadata, Dependencies):
                 return self._accept(number, metadata, file)
             failures.append(metadata)
-            if metadata.cause == "invalid":
-                self.invalid[number] = metadata.detail
             if metadata.cause in {"invalid", "build-failed"}:
                 break  # Other files of the release have the same error.
         # The error of the best file is reported: the others were only tried in its place.
+        self.skipped[number] = failures[0]
         reason = Unusable(self.name, "metadata", failures[0].detail or failures[0].cause)
         self._usable[number] = reason
         return reason

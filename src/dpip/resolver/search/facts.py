@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Literal, Protocol
 
 import msgspec
 
-from dpip.base.hashes import checked_digest
+from dpip.base.hashes import ALL_DIGITS, checked_digest
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
@@ -53,7 +53,7 @@ class CandidateFile(msgspec.Struct, frozen=True):
     index: str = ""
     """Base URL of the index that listed it."""
     other_hashes: tuple[tuple[str, str], ...] = ()
-    """Algorithms and digests, if the file is listed without a SHA-256."""
+    """The algorithms and digests that are listed besides a SHA-256."""
     is_from_find_links: bool = False
     """Whether `--find-links` has listed it. Then the `index` has listed only the project."""
 
@@ -64,7 +64,9 @@ class CandidateFile(msgspec.Struct, frozen=True):
             digest = checked_digest("sha256", self.metadata_sha256)
             msgspec.structs.force_setattr(self, "metadata_sha256", digest)
         if self.other_hashes:
-            others = tuple((name, checked_digest(name, each)) for name, each in self.other_hashes)
+            others = tuple(
+                (name, checked_digest(name, each, ALL_DIGITS)) for name, each in self.other_hashes
+            )
             msgspec.structs.force_setattr(self, "other_hashes", others)
 
 

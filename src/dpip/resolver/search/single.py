@@ -132,11 +132,13 @@ def warnings(
             for repaired in pin.record.repaired[:1]
         ]
         candidates = provider.finder.candidates(pin.name)
-        if candidates is not None and candidates.invalid:
-            number = max(candidates.invalid)
+        if candidates is not None and candidates.skipped:
+            number = max(candidates.skipped)
+            failure = candidates.skipped[number]
+            state = "is invalid" if failure.cause == "invalid" else "cannot be read"
             messages.append(
                 f"{pin.name} {candidates.universe.text(number)} was skipped, because its metadata"
-                f" is invalid: {candidates.invalid[number]}"
+                f" {state}: {failure.detail or failure.cause}"
             )
     if not provider.finder.request.ignore_requires_python:
         messages += _refused_by_pip(provider.finder.environment.python, chosen_pins)

@@ -13,7 +13,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from dpip.base.archive_suffixes import ARCHIVE_SUFFIXES
-from dpip.base.hashes import DIGITS
+from dpip.base.hashes import ALL_DIGITS
 from dpip.ipfs.unixfs import FileHasher
 
 if TYPE_CHECKING:
@@ -78,7 +78,7 @@ def wrong_hash(path: Path, record: FileRecord) -> str | None:
     """Return the name of a hash besides SHA-256 that a file should have, but has not."""
     for word in record.other_hashes.split():
         name, _, expected = word.partition("=")
-        if name in DIGITS:
+        if name in ALL_DIGITS:
             new_hash = partial(hashlib.new, name, usedforsecurity=False)
             with path.open("rb") as file:
                 digest = hashlib.file_digest(file, new_hash)

@@ -1,0 +1,141 @@
+"""A file that cannot be had, or is not the listed one, changes no pin without a word."""
+
+from __future__ import annotations
+
+import hashlib
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+from tests.faults.upstream import FaultyIndex
+from tests.features.resolve.resolving import Resolve, built_sdist
+from tests.lib.fixture_index import FixtureIndex
+from tests.lib.wheels import Archive, sdist, wheel
+
+OLD, NEW = wheel("lamp", "1.0"), wheel("lamp", "2.0", files={"lamp/__main__.py": b""})
+LONG_NUMBER = "9" * 5000
+
+
+@dataclass
+class Claims(FixtureIndex):
+    """Lists each file with these `hashes`."""
+
+    hashes: dict[str, str] = field(default_factory=dict)
+
+    def _row(self, archive: Archive) -> dict[str, Any]:
+        return super()._row(archive) | {"hashes": self.hashes}
+
+
+def test_an_outage_of_the_file_host_ends_the_run(resolve: Resolve) -> None:
+    with FaultyIndex(retry_after=0) as index:
+        index.add("lamp", OLD, NEW)
+        index.fail("503", under="/packages/lamp-2.0", chance=1.0)
+        assert "status 503" in resolve(f"lamp -i {index.url}", code=1).err
+
+
+def test_a_changed_source_archive_ends_the_run(resolve: Resolve, tmp_path: Path) -> None:
+    resolve.index.add("lamp", OLD, built_sdist(NEW, tmp_path / "log"))
+    resolve.index.switches.wrong_bytes = True
+    assert "sha256 is" in resolve("lamp", code=1).err
+
+
+@pytest.mark.process
+def test_a_release_whose_build_fails_is_skipped_with_a_warning(resolve: Resolve) -> None:
+    resolve.index.add("lamp", OLD, built_sdist(NEW, Path("/no/such/folder/log")))
+    printed = resolve("lamp")
+    assert printed.pins == {"lamp": "1.0"}
+    assert "lamp 2.0 was skipped" in printed.err
+    assert "build failed" in printed.err
+
+
+@pytest.mark.parametrize(
+    "newest",
+    [
+        replace(NEW, content=b"no zip file", metadata=None),
+        wheel("lamp", "2.0", requires=[f"bulb>={LONG_NUMBER}"]),
+        wheel("lamp", "2.0", requires=[f"bulb; python_version > '{LONG_NUMBER}'"]),
+        replace(wheel("lamp", LONG_NUMBER), filename=NEW.filename),
+    ],
+)
+def test_an_unreadable_release_is_skipped_with_a_warning(resolve: Resolve, newest: Archive) -> None:
+    resolve.index.add("lamp", OLD, newest)
+    resolve.index.add("bulb", wheel("bulb", "1.0"))
+    printed = resolve("lamp")
+    assert printed.pins == {"lamp": "1.0"}
+    assert "lamp 2.0 was skipped" in printed.err
+
+
+def test_a_number_that_python_cannot_read_is_an_invalid_requirement(resolve: Resolve) -> None:
+    resolve.index.add("lamp", OLD)
+    Path("r.txt").write_text(f"lamp=={LONG_NUMBER}")
+    assert "invalid version specifier" in resolve("-r r.txt", code=2).err
+
+
+@pytest.mark.process
+@pytest.mark.parametrize(
+    ("requirement", "constraint"),
+    [
+        ("lamp @ {url} --hash=sha256:{hash}", ""),
+        ("{url} --hash=sha256:{hash}", ""),
+        ("lamp @ {url}", "lamp==2.0 --hash=sha256:{hash}"),
+        ("{url}", "lamp==2.0 --hash=sha256:{hash}"),
+    ],
+)
+def test_an_archive_at_a_url_is_hashed_before_it_is_built(
+    resolve: Resolve, tmp_path: Path, requirement: str, constraint: str
+) -> None:
+    source = built_sdist(NEW, log := tmp_path / "log")
+    resolve.index.add("lamp", source)
+    url = f"{resolve.index.origin}/packages/{source.filename}"
+    for digest, code in (("0" * 64, 1), (source.sha256, 0)):
+        Path("r.txt").write_text(requirement.format(url=url, hash=digest))
+        Path("c.txt").write_text(constraint.format(hash=digest))
+        resolve("-r r.txt -c c.txt", code=code)
+        assert log.exists() == (code == 0)
+
+
+@pytest.mark.process
+@pytest.mark.parametrize(
+    ("algorithm", "use"),
+    [
+        ("sha512", "build"),
+        ("sha512", "download"),
+        ("sha512", "download with sha256"),
+        ("md5", "pack"),
+        ("blake2b", "download"),
+        ("sha3_256", "build"),
+    ],
+)
+def test_each_listed_hash_is_checked(
+    resolve: Resolve, tmp_path: Path, algorithm: str, use: str
+) -> None:
+    file = built_sdist(NEW, tmp_path / "log") if use == "build" else NEW
+    command = "pack" if use == "pack" else "resolve"
+    more = {"build": "", "pack": "-m lamp -o a.pyz"}.get(use, "--download files")
+    has_sha256 = "sha256" in use
+    for content, code in ((b"other", 1), (file.content, 0)):
+        hashes = {algorithm: hashlib.new(algorithm, content).hexdigest()}
+        with Claims(hashes=hashes | ({"sha256": file.sha256} if has_sha256 else {})) as index:
+            index.add("lamp", file)
+            printed = resolve(f"lamp -i {index.url} {more}", code=code, command=command)
+        if code:
+            assert f"{algorithm} is" in printed.err
+            assert not [*tmp_path.glob("log"), *tmp_path.glob("files/*")]
+
+
+def test_offline_an_index_that_was_never_asked_may_have_the_project(resolve: Resolve) -> None:
+    resolve.index.add("lamp", NEW)
+    resolve("lamp")
+    with FixtureIndex() as company:
+        both = f"lamp --extra-index-url {company.url}"
+        assert "offline" in resolve(f"{both} --offline", code=1).err
+        resolve(both)
+        assert resolve(f"{both} --offline --no-header").pins == {"lamp": "2.0"}
+
+
+def test_a_download_never_deletes_the_file_that_it_copies(resolve: Resolve) -> None:
+    resolve.add_to_folder("wheels", replace(NEW, content=b"no zip file"))
+    resolve.add_to_folder("wheels", sdist("lamp", "2.0"))
+    resolve("lamp --no-index -f wheels --download wheels", code=1)
+    assert Path("wheels", NEW.filename).exists()
