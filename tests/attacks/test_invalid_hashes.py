@@ -99,7 +99,7 @@ def test_a_fragment_is_read_as_pip_reads_it(fragment: str, hashes: dict[str, str
 )
 def test_an_invalid_hash_drops_its_file_and_no_other(claim: dict[str, object]) -> None:
     files = [
-        {"filename": "lamp-1.0.tar.gz", "url": "lamp-1.0.tar.gz", "hashes": {"blake2b": "../x"}},
+        {"filename": "lamp-1.0.tar.gz", "url": "lamp-1.0.tar.gz", "hashes": {"crc32": "../x"}},
         {"filename": "lamp-2.0.tar.gz", "url": "lamp-2.0.tar.gz", "hashes": {}} | claim,
     ]
     page = decode_json_page(json.dumps({"name": "lamp", "files": files}).encode())

@@ -11,6 +11,7 @@ import pytest
 from tests.faults.upstream import FaultyIndex
 from tests.features.resolve.resolving import Resolve, built_sdist
 from tests.lib.fixture_index import FixtureIndex
+from tests.lib.machine import Machine
 from tests.lib.wheels import Archive, sdist, wheel
 
 OLD, NEW = wheel("lamp", "1.0"), wheel("lamp", "2.0", files={"lamp/__main__.py": b""})
@@ -139,3 +140,13 @@ def test_a_download_never_deletes_the_file_that_it_copies(resolve: Resolve) -> N
     resolve.add_to_folder("wheels", sdist("lamp", "2.0"))
     resolve("lamp --no-index -f wheels --download wheels", code=1)
     assert Path("wheels", NEW.filename).exists()
+
+
+@pytest.mark.process
+@pytest.mark.parametrize("option", ["--no-cache-dir", "--no-compile"], ids=["alone", "with a node"])
+@pytest.mark.parametrize("is_source", [False, True])
+def test_an_install_checks_a_rare_algorithm(machine: Machine, option: str, is_source: bool) -> None:
+    with Claims(hashes={"blake2b": "0" * 128}) as index:
+        index.add("lamp", built_sdist(NEW, machine.project / "log") if is_source else NEW)
+        machine.dpip("install", option, "--retries=0", "-i", index.url, "lamp", code=1)
+    assert not (machine.project / "log").exists()

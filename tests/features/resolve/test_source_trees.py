@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import io
+import os
 import tarfile
 import zipfile
 from dataclasses import replace
@@ -95,3 +96,13 @@ def test_an_archive_needs_no_top_level_directory(resolve: Resolve, files: dict[s
     content = tar_bytes(files | {"lamp/__init__.py": b""})
     resolve.index.add("lamp", replace(sdist("lamp", "1.0"), content=content))
     assert resolve("lamp").pins == {"lamp": "1.0", "bulb": "2.0"}
+
+
+def test_projects_of_one_archive_are_downloaded_together(resolve: Resolve, tmp_path: Path) -> None:
+    names = [f"part{number}" for number in range(6)]
+    members = {f"main/{x}/pyproject.toml": STATIC.replace(b"lamp", x.encode()) for x in names}
+    content = tar_bytes(members | {"main/data": os.urandom(2**21)})
+    Path("main.tar.gz").write_bytes(content)
+    urls = " ".join(f"{tmp_path.as_uri()}/main.tar.gz#subdirectory={name}" for name in names)
+    resolve(f"{urls} --download files")
+    assert [path.read_bytes() for path in Path("files").glob("*.gz")] == [content]
