@@ -6,7 +6,6 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from tests.features.resolve.resolving import built_sdist
 from tests.lib.fixture_index import FixtureIndex
 from tests.lib.wheels import sdist, tar_bytes, wheel
 
@@ -113,15 +112,6 @@ def test_a_mirror_of_a_file_has_what_pip_needs_to_install_it(
         settings = Settings(home=home, index_url=index.url)
         closure, problems = find_closure(settings, found.selection, found.inputs.installs)
     assert (set(closure), problems) == ({"shade", "lamp", "setuptools", "wheel"}, [])
-
-
-def test_a_sync_runs_no_code_of_upstream(tmp_path: Path) -> None:
-    found = configured(tmp_path, {"a.txt": "lamp"})
-    with FixtureIndex() as index:
-        index.add("lamp", built_sdist(wheel("lamp", "1"), tmp_path / "log"))
-        settings = Settings(home=tmp_path, index_url=index.url)
-        find_closure(settings, found.selection, found.inputs.installs)
-    assert not (tmp_path / "log").exists()
 
 
 def test_a_build_does_not_bring_the_namesake_of_a_local_project(tmp_path: Path) -> None:

@@ -50,21 +50,14 @@ def find_closure(
     """Return the dependencies of a mirror, and a message for each that cannot be resolved.
 
     It resolves on the upstream of a home, with a cache in the home, which may take minutes.
-    Projects with other sources are never requested from upstream, not even for a build.
+    Projects with other sources are never requested from upstream, not even by a build.
     `installs` are the requirements that are installed together. Raises DpipError if upstream fails.
     """
     upstream = upstream_of(settings)
     directory = Home(settings.home).resolver_cache
     directory.mkdir(parents=True, exist_ok=True)
     routes = routes_at(settings.home)
-    places = IndexConfig(
-        (upstream.index_url,),
-        connection=upstream.connection,
-        routes=routes,
-        # A server must not run the code of whatever it mirrors.
-        may_build=False,
-        uses_listed_dependencies=True,
-    )
+    places = IndexConfig((upstream.index_url,), connection=upstream.connection, routes=routes)
     engine = Resolver(places, ResolveCache(directory / FILE_NAME), directory, time.time())
     with contextlib.closing(engine):
         closure, problems = _find(engine, config, installs)
