@@ -24,7 +24,6 @@ from dpip.resolver import (
     IndexConfig,
     ResolveCache,
     Resolver,
-    ResolveRequest,
     UserRequirement,
 )
 from dpip.resolver.formats import requirements_txt
@@ -75,6 +74,8 @@ def _find(
     chosen: dict[str, set[str]] = {}
     problems: list[str] = []
     built: set[tuple[str, str]] = set()
+    # Upstream may have a stranger's package under the name of a local project.
+    excluded = {name for inputs in installs for name in inputs.excluded}
 
     def add(pins: Iterable[Pin], name: str, environment: Target) -> None:
         for pin in (pin for pin in pins if not pin.url):
@@ -82,7 +83,7 @@ def _find(
             chosen.setdefault(pin.name, set()).add(filename)
             if pin.file.kind != "wheel" and (filename, name) not in built:
                 built.add((filename, name))
-                if (needed := _build_pins(engine, pin, environment)) is None:
+                if (needed := _build_pins(engine, pin, environment, excluded)) is None:
                     problems.append(f"no solution for the build of {filename} on {name}")
                 add(needed or (), name, environment)
 
@@ -90,8 +91,6 @@ def _find(
     for inputs, (name, environment) in product(installs, targets):
         outcome = engine.solve(to_request(inputs, environment), with_hints=False)
         add(() if isinstance(outcome, Impossible) else outcome.pins, name, environment)
-    # Upstream may have a stranger's package under the name of a local project.
-    excluded = {name for inputs in installs for name in inputs.excluded}
     for root in config.roots:
         given = requirements_txt.parse_requirement(
             root, working_directory=str(Path.cwd()), origin="mirror"
@@ -107,14 +106,17 @@ def _find(
     return {name: frozenset(files) for name, files in chosen.items()}, problems
 
 
-def _build_pins(engine: Resolver, pin: Pin, environment: Target) -> tuple[Pin, ...] | None:
+def _build_pins(
+    engine: Resolver, pin: Pin, environment: Target, excluded: Set[str]
+) -> tuple[Pin, ...] | None:
     """Return what an installer needs to build a source archive; None if it cannot be built."""
-    path, _ = engine.downloads.get(pin.file.url, pin.file.filename, pin.file.sha256)
+    path = engine.downloads.path_of(pin.file)
     try:
         requires = archive_build_requires(path, pin.file.filename)
     except DpipError:
         return None
-    outcome = engine.solve(ResolveRequest(requires, environment), with_hints=False)
+    inputs = Inputs(list(requires), excluded=sorted(excluded))
+    outcome = engine.solve(to_request(inputs, environment), with_hints=False)
     return None if isinstance(outcome, Impossible) else outcome.pins
 
 
