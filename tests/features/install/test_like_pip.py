@@ -107,6 +107,15 @@ def test_a_pinned_pre_release_with_extras(sides: Sides, index: FixtureIndex, wan
     sides.step("install", *wanted.split())
 
 
+@pytest.mark.parametrize("wanted", ["wire>1.0.dev0", "desk"])
+def test_a_post_release_above_an_exclusive_bound(
+    sides: Sides, index: FixtureIndex, wanted: str
+) -> None:
+    index.add("wire", wheel("wire", "1.0"), wheel("wire", "1.0.post1"))
+    index.add("desk", wheel("desk", "1.0", requires=["wire>1.0rc1"]))
+    assert "versions of pip disagree" in sides.compare("install", wanted).fallback_to_pip
+
+
 def test_hashes(sides: Sides, index: FixtureIndex) -> None:
     lamp, (old, new) = index.projects["lamp"][0], index.projects["bulb"]
     path, first = sides.folder / "r.txt", f"lamp==1.0 \\\n    --hash=sha256:{lamp.sha256}\n"

@@ -53,6 +53,7 @@ from dpip.resolver.search.pip_candidates import (
     SeenRequirements,
     admits,
     applies,
+    check_bounds,
 )
 from dpip.simple.filenames import release_of
 
@@ -160,6 +161,8 @@ class PipSearch:
     def _explore(self, project: _Project) -> FactRequest:
         """Follow each version of a project that pip may pin; return what is missing for that."""
         request, name = self._request, project.name
+        if there := request.present.get(name) or request.installed.get(name):
+            check_bounds(project.seen.all(), there.version)
         if present := request.present.get(name):
             if not all(admits(each, present.version) for each in project.seen.all()):
                 raise PipMayDiffer(f"{name} {present.version} may conflict with a requirement")

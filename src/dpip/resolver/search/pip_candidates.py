@@ -112,6 +112,21 @@ def admits(requirement: Requirement, version: str) -> bool:
     return all(each.contains(version, prereleases=True) for each in clauses(requirement.specifier))
 
 
+def check_bounds(requirements: Iterable[Requirement], version: str) -> None:
+    """Raise PipMayDiffer if only newer pips let a version pass a `>` or a `<`.
+
+    In older ones, `>1.0rc1` excludes 1.0.post1 and 1.0+cpu, and `<1.0.post1` excludes 1.0rc1.
+    """
+    parsed = names.version(version)
+    for clause in (one for each in requirements for one in clauses(each.specifier)):
+        is_above = clause.operator == ">" and (parsed.is_postrelease or parsed.local)
+        is_below = clause.operator == "<" and parsed.is_prerelease
+        if (is_above or is_below) and clause.contains(parsed, prereleases=True):
+            bound = names.version(clause.version)
+            if names.version(bound.base_version) == names.version(parsed.base_version):
+                raise PipMayDiffer(f"versions of pip disagree whether {version} is {clause}")
+
+
 class SeenRequirements(msgspec.Struct):
     """The requirements on one project that pip can know of when it chooses a version."""
 
@@ -288,6 +303,7 @@ class PipCandidates:
         while pending:
             versions = pending.pop()
             choice = self._best(versions, seen)
+            check_bounds(seen.all(), self._universe.text(choice.number))
             tried[versions] = choice.file
             if len(tried) > MAX_COMBINATIONS:
                 raise PipMayDiffer(f"{self._name} has too many different requirements")
