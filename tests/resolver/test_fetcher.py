@@ -90,6 +90,30 @@ def test_failing_index_ends_the_run(tmp_path: Path) -> None:
     resolver.close()
 
 
+def test_a_guess_that_fails_does_not_end_the_run(tmp_path: Path) -> None:
+    class WithoutNewLamp(Transport):
+        has_failed = threading.Event()
+
+        def send(self, request: Request) -> Response:
+            if "lamp-2.0" in request.url:
+                self.has_failed.set()
+                raise Unreachable("the host is down")
+            if "desk-1.0" in request.url:
+                assert self.has_failed.wait(60)
+            return super().send(request)
+
+    with FixtureIndex() as index:
+        index.add("desk", wheel("desk", "1.0", requires=["lamp<2"]))
+        index.add("lamp", wheel("lamp", "1.0"), wheel("lamp", "2.0"))
+        config, transport = IndexConfig((index.url,)), WithoutNewLamp()
+        resolver = Resolver(config, ResolveCache(None), tmp_path, time.time(), transport=transport)
+        wanted = tuple(UserRequirement(parse(name)) for name in ("desk", "lamp"))
+        outcome = resolver.solve(Question(wanted, current_target()))
+        resolver.close()
+    assert isinstance(outcome, Solution)
+    assert [pin.version for pin in outcome.pins] == ["1.0", "1.0"]
+
+
 def test_threads_that_start_to_build_together_share_their_processes(tmp_path: Path) -> None:
     resolver = Resolver(IndexConfig(()), ResolveCache(None), tmp_path, 0.0)
     # Each of them runs this, unless `cached_property` has a lock, as in Python 3.11.

@@ -125,15 +125,24 @@ class FactFetcher:
 
         The solver then runs again: it may get further, and its next requests are sent while the
         rest of this round is still pending. Raises the error of the first request that failed,
-        in the order of the request.
+        in the order of the request, unless that is only a guess.
         """
+        guesses = {(kind, each) for kind in ("page", "file") for each in request.guesses}
+        with self._changed:
+            given_up = {each for kind, each in guesses if (kind, each) in self._failed}
+        pages = [name for name in request.projects if name not in given_up]
+        files = [file for file in request.metadata if file.url not in given_up]
         needed = [self._fetch_direct(url) for url in request.direct]
-        needed += [self._fetch_page(name, request.follow_up) for name in request.projects]
-        needed += [self._fetch_file(file, request.follow_up) for file in request.metadata]
+        needed += [self._fetch_page(name, request.follow_up) for name in pages]
+        needed += [self._fetch_file(file, request.follow_up) for file in files]
         # These are guesses, so they are neither waited for nor followed further.
         for file in request.ahead:
             self._fetch_file(file)
         self._wait_for_any(needed, timeout)
+        with self._changed:
+            for key in needed:
+                if key in self._failed and key not in guesses:
+                    raise self._failed[key]
 
     def _fetch_page(self, name: str, follow_up: FollowUp | None = None) -> Hashable:
         def then(_page: Any) -> None:
@@ -235,9 +244,6 @@ class FactFetcher:
             # Responses to one round come close together. Without this, the solver would run again
             # for each of them.
             self._changed.wait_for(lambda: not self._count_pending(needed), timeout=BATCH_DELAY)
-            for key in needed:
-                if key in self._failed:
-                    raise self._failed[key]
             self._progress(len(self._facts) + len(self._pending), len(self._facts))
 
     def _count_pending(self, keys: Iterable[Hashable]) -> int:

@@ -148,7 +148,8 @@ def test_resolve_names_the_hiding_index_and_obeys_a_strategy(indexes: Indexes) -
     ):
         done = dpip("resolve", wanted, *options, "--index-strategy", strategy, "--generate-hashes")
         assert f"desk=={version}" in done.stdout
-        assert done.stdout.count("--hash") == 1
+        # Only indexes that are trusted equally add their files for other machines.
+        assert done.stdout.count("--hash") == (2 if strategy == "unsafe-best-match" else 1)
 
 
 def test_a_private_name_has_one_source_under_every_strategy(indexes: Indexes) -> None:

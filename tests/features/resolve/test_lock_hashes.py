@@ -13,6 +13,7 @@ from pathlib import Path
 
 import pytest
 from tests.cli.projects import commit, git, project
+from tests.features.resolve.resolving import Resolve
 from tests.lib import programs
 from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import node
@@ -307,3 +308,15 @@ def test_another_revision_in_the_input_moves_the_commit(
         assert main(["resolve", line, "-o", output, "-i", index.url]) == 0
         assert commits(output) == {tagged}
     assert capsys.readouterr().err.count("lamp moves from commit") == 1
+
+
+@pytest.mark.parametrize("strategy", ["first-index", "unsafe-first-match", "unsafe-best-match"])
+def test_hashes_of_a_release_on_two_indexes(resolve: Resolve, strategy: str) -> None:
+    public, own = wheel("lamp", "1.0"), sdist("lamp", "1.0")
+    resolve.index.add("lamp", public)
+    with FixtureIndex() as extra:
+        extra.add("lamp", own)
+        options = f"--extra-index-url {extra.url} --index-strategy {strategy}"
+        written = resolve(f"lamp --generate-hashes {options}").out
+    assert own.sha256 in written
+    assert (public.sha256 in written) == (strategy == "unsafe-best-match")

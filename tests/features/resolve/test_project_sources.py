@@ -63,8 +63,10 @@ def test_a_member_inherits_the_sources_of_its_workspace(checkout: Checkout) -> N
     assert f"--extra-index-url {checkout.own.url}\n" in checkout.run("resolve packages/web")
 
 
-def test_sources_of_a_local_dependency_and_of_its_extra(checkout: Checkout) -> None:
-    extra = '[project.optional-dependencies]\nall = ["inhouse"]\n' + uv('{path = "../inhouse"}')
+@pytest.mark.parametrize("limit", ["", ', extra = "all"'])
+def test_sources_of_a_local_dependency_and_of_its_extra(checkout: Checkout, limit: str) -> None:
+    extra = '[project.optional-dependencies]\nall = ["inhouse"]\n'
+    extra += uv(f'{{path = "../inhouse"{limit}}}')
     checkout.write({"packages/web/pyproject.toml": project("web", more=extra), **MEMBER})
     checkout.public.add("site", wheel("site", "1.0", requires=["web[all]"]))
     checkout.write({"a.txt": "packages/web[all]", "b.txt": "packages/web\nsite"})
@@ -206,6 +208,7 @@ def test_a_dynamic_project_is_written_only_if_something_requires_it(checkout: Ch
     checkout.write({**FILES, "pyproject.toml": text})
     checkout.public.add("lib", wheel("lib", "1.0"))
     assert checkout.pins("-r pyproject.toml --all-extras") == ["lib==1.0"]
+    assert checkout.pins("-r pyproject.toml --no-deps") == ["lib==1.0"]
     assert checkout.pins("-r pyproject.toml --group dev") == ["lib==1.0", "."]
 
 

@@ -84,3 +84,21 @@ def test_prefetching_requests_only_unknown_facts() -> None:
         asked += [*wants.projects, *(file.filename for file in (*wants.metadata, *wants.ahead))]
         world.give(known, wants)
     assert len(asked) == len(set(asked)) == 4
+
+
+def test_no_source_archive_is_built_on_a_guess() -> None:
+    world = LazyIndex()
+    world.release("desk", "1", ["lamp<2"])
+    world.release("lamp", "1")
+    world.release("lamp", "2", tags=())
+    found = pins(world.solve(ResolveRequest(given("desk", "lamp"), LINUX)))
+    assert found == {"desk": "1", "lamp": "1"}
+    assert "lamp-2.tar.gz" not in world.asked
+
+
+def test_pinned_source_archives_are_built_in_one_round() -> None:
+    world = LazyIndex()
+    for name in "abc":
+        world.release(name, "1", tags=())
+    world.solve(ResolveRequest(given("a==1", "b==1", "c==1"), LINUX))
+    assert world.rounds == 2

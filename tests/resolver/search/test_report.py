@@ -392,3 +392,11 @@ def test_conflict_with_a_url() -> None:
     assert outcome.explanation.hints == (
         "relax lib>=2 (r.txt, line 2): this resolves it, with lib 1",
     )
+
+
+def test_the_date_for_one_package_is_named() -> None:
+    world = LazyIndex()
+    world.release("a", "1")
+    explanation = why(world, "a", exclude_newer=2e9, exclude_newer_packages={"a": 1e9})
+    assert "not uploaded before 2001-09-09" in explanation.cause
+    assert "--exclude-newer-package" in explanation.hints[0]

@@ -13,8 +13,10 @@ from dpip.resolver.formats.requirement import parse
 from dpip.resolver.markers import environment
 from dpip.resolver.search.facts import (
     CandidateFile,
+    Cause,
     Dependencies,
     DirectReference,
+    Requirement,
     UnavailableFact,
 )
 from dpip.resolver.search.request import (
@@ -234,6 +236,14 @@ def test_required_hashes() -> None:
     outcome = world.solve(ResolveRequest((wanted,), LINUX))
     assert isinstance(outcome, Solution)
     assert outcome.pins[0].files == (file,)
+    other = replace(wanted, hashes=("sha256:" + "0" * 64,))
+    assert pins(world.solve(ResolveRequest((wanted,), LINUX, constraints=(other,)))) is None
+    assert pins(world.solve(ResolveRequest((other,), LINUX, overrides=(wanted,)))) == {"a": "1"}
+    outcome = world.solve(
+        ResolveRequest((replace(wanted, hashes=("sha512:" + "0" * 128,)),), LINUX)
+    )
+    assert isinstance(outcome, Impossible)
+    assert "only SHA-256" in outcome.explanation.cause
 
 
 def page_files(world: LazyIndex, name: str) -> list[tuple[CandidateFile, ...]]:
@@ -242,11 +252,17 @@ def page_files(world: LazyIndex, name: str) -> list[tuple[CandidateFile, ...]]:
     return list(page.files)
 
 
-def test_unreadable_metadata_excludes_a_version() -> None:
+@pytest.mark.parametrize("cause", ["broken", "invalid", "build-failed", "offline"])
+def test_unreadable_metadata_excludes_a_version(cause: Cause) -> None:
     world = releases(a=["1", "2"])
     for file in ("a-2-py3-none-any.whl", "a-2.tar.gz"):
-        world.facts.metadata[file] = UnavailableFact("broken", "not a zip file")
-    assert solve(world, "a") == {"a": "1"}
+        world.facts.metadata[file] = UnavailableFact(cause, "the reason")
+    outcome = world.solve(ResolveRequest(given("a"), LINUX))
+    assert isinstance(outcome, Solution)
+    assert pins(outcome) == {"a": "1"}
+    [warning] = outcome.warnings
+    assert warning.startswith("a 2 was skipped, because")
+    assert warning.endswith(": the reason")
 
 
 def test_sdist_replaces_a_wheel_with_bad_metadata() -> None:
@@ -390,3 +406,51 @@ def test_direct_reference_to_another_project() -> None:
         solve(world, "b @ https://h/a.zip")
     with pytest.raises(BadDirect, match="cannot use"):
         solve(world, "b @ https://h/missing.zip")
+
+
+A, B = "https://h/a.zip", "https://h/b.zip"
+
+
+@pytest.mark.parametrize("rule", ["constraints", "overrides"])
+def test_the_url_of_a_constraint_or_override_is_read_only_if_needed(rule: str) -> None:
+    world = releases(b=["1"], plain=[("1", ["a"])], exact=[("1", [f"a @ {A}"])])
+    assert solve(world, "b", **{rule: constraint(f"a @ {A}")}) == {"b": "1"}
+    direct(world, A, "a", "1", f"b @ {B}")
+    direct(world, B, "b", "7")
+    assert solve(world, "b", **{rule: constraint(f"a @ {A}")}) == {"b": "1"}
+    for root in ("a", "plain", "exact"):
+        found = solve(world, root, **{rule: constraint(f"a @ {A}")})
+        assert found == {root: "1", "a": "1", "b": "7"}
+    assert "a" not in world.asked
+
+
+def test_an_override_replaces_the_url_of_a_requirement() -> None:
+    world = LazyIndex()
+    direct(world, A, "a", "1")
+    direct(world, B, "a", "2")
+    nameless = UserRequirement(Requirement("", url=A))
+    for wanted in (*given(f"a @ {A}"), nameless):
+        request = ResolveRequest((wanted,), LINUX, overrides=constraint(f"a @ {B}"))
+        assert pins(world.solve(request)) == {"a": "2"}
+        with pytest.raises(BadDirect, match="from two URLs"):
+            world.solve(ResolveRequest((wanted,), LINUX, constraints=constraint(f"a @ {B}")))
+
+
+def test_a_url_in_an_extra_that_an_indexed_package_asks_for() -> None:
+    world = releases(site=[("1", ["a[x]"])])
+    direct(world, A, "a", "1", f'b @ {B} ; extra == "x"')
+    direct(world, B, "b", "7")
+    assert solve(world, f"a @ {A}", "site") == {"a": "1", "b": "7", "site": "1"}
+    assert solve(world, "a", overrides=constraint(f"a[x] @ {A}")) == {"a": "1", "b": "7"}
+    assert "b" not in world.asked
+
+
+def test_the_requirements_of_a_local_project_are_the_users() -> None:
+    world = yanked_world()
+    world.release("b", "1")
+    world.release("b", "2")
+    direct(world, "file:///p", "p", "1", "a==2", "b")
+    found = solve(world, "p @ file:///p", resolution="lowest-direct")
+    assert found == {"p": "1", "a": "2", "b": "1"}
+    direct(world, A, "p", "1", "b")
+    assert solve(world, f"p @ {A}", resolution="lowest-direct") == {"p": "1", "b": "2"}

@@ -11,6 +11,7 @@ from packaging.specifiers import SpecifierSet
 from tests.resolver import indexes
 from tests.resolver.indexes import LINUX, LazyIndex
 
+from dpip.base.errors import UsageError
 from dpip.resolver.formats.requirement import parse
 from dpip.resolver.markers import environment, parser
 from dpip.resolver.search.facts import CandidateFile, Dependencies, DirectReference
@@ -255,7 +256,8 @@ def test_environments_start_at_the_target_python(python: str) -> None:
     assert isinstance(world.solve(request), Solution)
 
 
-def test_urls_for_different_environments() -> None:
+@pytest.mark.parametrize("is_in_project", [False, True])
+def test_urls_for_different_environments(is_in_project: bool) -> None:
     world = LazyIndex()
     world.release("b", "1", ["a"])
     world.release("a", "5")
@@ -263,15 +265,21 @@ def test_urls_for_different_environments() -> None:
         url = f"https://h/a-{system}.zip"
         file = CandidateFile(f"a-{version}.tar.gz", url, "sdist")
         world.facts.direct_references[url] = DirectReference(url, file, Dependencies("a", version))
-    found = answer(
-        world,
-        "b",
-        "a @ https://h/a-linux.zip ; sys_platform == 'linux'",
-        "a @ https://h/a-win32.zip ; sys_platform == 'win32'",
-    )
+    urls = [f"a @ https://h/a-{each}.zip ; sys_platform == '{each}'" for each in ("linux", "win32")]
+    record = Dependencies("b", "1", tuple(map(parse, ["a", *urls])))
+    file = CandidateFile("", "file:///b", "sdist")
+    world.facts.direct_references[file.url] = DirectReference(file.url, file, record)
+    found = answer(world, "b @ file:///b") if is_in_project else answer(world, "b", *urls)
     assert found == {
         ("a", "1"): "sys_platform == 'linux'",
         ("a", "2"): "sys_platform == 'win32'",
         ("a", "5"): "sys_platform != 'linux' and sys_platform != 'win32'",
         ("b", "1"): "",
     }
+
+
+def test_environments_without_any_of_the_pythons_are_an_error() -> None:
+    limit = ("python_version == '3.11'",)
+    request = ResolveRequest(indexes.given("a"), LINUX, universal=True, environments=limit)
+    with pytest.raises(UsageError, match="none of the environments"):
+        LazyIndex().solve(request)

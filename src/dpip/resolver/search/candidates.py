@@ -71,32 +71,32 @@ class Candidates:
         self.missing = page if isinstance(page, UnavailableFact) else None
         self._page = page if isinstance(page, ProjectPage) else ProjectPage(name, (), ())
         self.universe = Universe(self._page.versions)
-        self.pinned = self._pinned(given) | self._preferred()
+        self._preferred = self._preferences()
+        self.pinned = self._pinned(given) | self._preferred
         """Versions pinned with `==`, a URL or by an earlier lock. These may be yanked."""
-        self.hashes = frozenset(each for one in given for each in one.hashes)
-        """Those that the user allows. If there are any, other files are excluded."""
+        self.hashes = self._allowed_hashes(given)
+        """Those that the user allows, which excludes other files. None if the user gave none."""
         # In `name @ URL#sha256=…` the URL has the hash, so --require-hashes needs no `--hash`.
         has_hash_in_url = any("sha256=" in one.requirement.url.partition("#")[2] for one in given)
         self._needs_hash = request.require_hashes and not has_hash_in_url
-        self._lowest = self._prefers_lowest()
+        self._lowest = request.resolution == "lowest"
         self._prereleases_allowed = request.releases.allows_prereleases(self.name)
         self.read: Versions = 0
         """Set of versions whose metadata was read."""
-        self.invalid: dict[int, str] = {}
-        """The error of each version that was passed over because its metadata is invalid."""
+        self.skipped: dict[int, UnavailableFact] = {}
+        """The error of each version that was passed over because its metadata is unavailable."""
         self._usable: dict[int, list[CandidateFile] | Unusable] = {}
         self._by_rank: dict[int, RankedFiles] = {}
         self._records: dict[Versions, tuple[Dependencies, CandidateFile]] = {}
 
-    def _prefers_lowest(self) -> bool:
-        """Return whether older versions are tried first."""
-        if self.request.resolution != "lowest-direct":
-            return self.request.resolution == "lowest"
-        # Only a requirement makes a project a direct dependency; `given` also has constraints.
-        return any(
-            each.requirement.name == self.name and self.environment.matches(each.requirement.marker)
-            for each in self.request.requirements
-        )
+    def _allowed_hashes(self, given: tuple[UserRequirement, ...]) -> set[str] | None:
+        lines = [set(one.hashes) for one in given if one.hashes]
+        if not lines:
+            return None
+        is_overridden = any(one.requirement.name == self.name for one in self.request.overrides)
+        if is_overridden or self.request.universal:
+            return set.union(*lines)  # The lines need not all apply to one installation.
+        return set.intersection(*lines)  # As in pip.
 
     def _pinned(self, given: tuple[UserRequirement, ...]) -> Versions:
         """Return the versions that the user names exactly, which may be yanked (PEP 592)."""
@@ -147,10 +147,16 @@ class Candidates:
         return tuple(file for rank, file in self._ranked(number)[0] if rank < INCOMPATIBLE)
 
     def files_for_others(self, number: int) -> tuple[CandidateFile, ...]:
-        """Return the allowed files of a version that are for other environments."""
+        """Return the allowed files of a version for other environments, or on equal indexes."""
         compatible = self.installable(number)
+        listed = self.listed_files(number)
+        if ranks := self._page.index_ranks:
+            # Among indexes that are trusted equally, pip may take the file of any.
+            on_page = self._page.files[len(self.universe) - number]
+            equal = {ranks.get(file.index) for file in listed}
+            listed = tuple(file for file in on_page if ranks.get(file.index) in equal)
         files = []
-        for file in self.listed_files(number):
+        for file in listed:
             if file in compatible:
                 continue
             reason = self._reason_against(number, file)
@@ -218,7 +224,7 @@ class Candidates:
         allows pre-releases.
         """
         # What a lock file has comes first, even a pre-release: a second run must not change it.
-        preferred = self._preferred() & allowed
+        preferred = self._preferred & allowed
         rest = allowed & ~preferred
         last_resort = 0 if self._prereleases_allowed else rest & self.universe.prereleases
         parts = [preferred]
@@ -281,7 +287,7 @@ class Candidates:
             return True
         return self.request.tries_yanked and self._is_yanked(number)
 
-    def _preferred(self) -> Versions:
+    def _preferences(self) -> Versions:
         """Return the versions in an earlier lock file, or in the parts that are solved already."""
         preferred = 0
         for version in self.request.preferences.get(self.name, ()):
@@ -304,11 +310,10 @@ class Candidates:
             if isinstance(metadata, Dependencies):
                 return self._accept(number, metadata, file)
             failures.append(metadata)
-            if metadata.cause == "invalid":
-                self.invalid[number] = metadata.detail
             if metadata.cause in {"invalid", "build-failed"}:
                 break  # Other files of the release have the same error.
         # The error of the best file is reported: the others were only tried in its place.
+        self.skipped[number] = failures[0]
         reason = Unusable(self.name, "metadata", failures[0].detail or failures[0].cause)
         self._usable[number] = reason
         return reason
@@ -376,7 +381,7 @@ class Candidates:
     def _reason_against(self, number: int, file: CandidateFile) -> Unusable | None:
         """Return why the request excludes a file, by what the page says. Tags are not checked."""
         request, formats = self.request, self.request.formats
-        newest = request.exclude_newer_packages.get(self.name, request.exclude_newer)
+        newest = request.cutoff(self.name)
         if newest is not None and not _is_uploaded_before(file, newest):
             return Unusable(self.name, "date")
         if file.kind == "wheel" and not formats.allows_wheels(self.name):
@@ -391,7 +396,8 @@ class Candidates:
         if file.yanked is not None and not self._allows_yanked_files(number):
             return Unusable(self.name, "yanked", file.yanked)
         # With --require-hashes, a dependency for which the user gave no hash has no allowed file.
-        if (self.hashes or self._needs_hash) and f"sha256:{file.sha256}" not in self.hashes:
+        is_checked = self.hashes is not None or self._needs_hash
+        if is_checked and f"sha256:{file.sha256}" not in (self.hashes or ()):
             return Unusable(self.name, "hash")
         return None
 

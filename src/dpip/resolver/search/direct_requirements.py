@@ -7,12 +7,14 @@ usable only if the user names the same URL.
 
 A source (`PackageSource`) says where a package comes from *if* something requires it. It is read
 only then: a workspace may have hundreds of members, and a repository that only the documentation
-needs may be out of reach. If the search meets such a name in the metadata of a package from an
-index, it starts again with that name in `wanted`.
+needs may be out of reach. The same goes for the URL in a constraint or an override. If a package
+from an index requires such a name, or a further extra of a direct reference, the search starts
+again with that in `wanted`.
 """
 
 from __future__ import annotations
 
+from collections import defaultdict
 from typing import TYPE_CHECKING, NamedTuple
 
 from msgspec.structs import replace
@@ -28,14 +30,15 @@ from dpip.resolver.search.facts import (
     Requirement,
     UnavailableFact,
 )
+from dpip.resolver.search.request import UserRequirement
 from dpip.resolver.search.sources import for_extras, sources_of
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable, Mapping
+    from collections.abc import Collection, Iterable, Mapping, Sequence
 
     from dpip.resolver.search.environment import Environment
     from dpip.resolver.search.facts import Facts
-    from dpip.resolver.search.request import ResolveRequest, UserRequirement
+    from dpip.resolver.search.request import ResolveRequest
 
 
 class Gathered(NamedTuple):
@@ -45,28 +48,49 @@ class Gathered(NamedTuple):
     indexes: Mapping[str, PackageSource] = {}
     settled: Collection[str] = ()
     """Names whose sources were looked at. Those in neither table come from the default indexes."""
+    sources: Sequence[PackageSource] = ()
+    """All that are known, whether or not they were looked at."""
+    extras: Mapping[str, Collection[str]] = {}
+    """The extras with which the requirements of each reference were followed."""
+    of_local_projects: Sequence[UserRequirement] = ()
+    """What the folders among the references require. As for uv, that counts as the user's own."""
 
 
 def gather(
-    request: ResolveRequest, environment: Environment, facts: Facts, wanted: Iterable[str] = ()
+    request: ResolveRequest,
+    environment: Environment,
+    facts: Facts,
+    wanted: Iterable[Requirement] = (),
 ) -> Gathered | FactRequest:
     """Return where packages come from, or the URLs to read next. Raises BadDirect and Forked."""
     walk = _Walk(request, environment, facts)
-    for given in (*request.requirements, *request.constraints, *request.overrides):
-        if given.requirement.url and environment.matches(given.requirement.marker):
+    requirements = _applying(request.requirements, environment)
+    limits = _applying((*request.constraints, *request.overrides), environment)
+    # A URL without a name has to be read to learn what it is for.
+    for given in (*requirements, *(each for each in limits if not each.requirement.name)):
+        if given.requirement.url and given.requirement.name not in walk.overridden:
             walk.waiting.append((_as_source(given), given.requirement.extras))
-    for given in request.requirements:
-        if environment.matches(given.requirement.marker):
-            walk.require(replace(given.requirement, url=""), given.origin, None)
+    for given in requirements:
+        walk.require(replace(given.requirement, url=""), given.origin, None)
     walk.run()
-    for name in wanted:
-        # A package of an index may require an extra of a direct reference.
-        owners = [each for each in walk.references.values() if sources_of(name, each.sources)]
-        walk.require(Requirement(name), "", owners[0] if owners else None)
+    for each in wanted:
+        if each.extras:
+            walk.extras[each.name].update(each.extras)
+        else:
+            # A reference's source for a name holds even if only a package of an index requires it.
+            owners = (one for one in walk.references.values() if sources_of(each.name, one.sources))
+            walk.require(each, "", next(owners, None))
         walk.run()
     if walk.unread:
         return FactRequest(direct=tuple(walk.unread))
-    return Gathered(walk.references, walk.indexes, walk.settled)
+    named = (source for each in walk.references.values() for source in each.sources)
+    sources = (*request.sources, *walk.prescribed, *named)
+    local = tuple(walk.of_local_projects)
+    return Gathered(walk.references, walk.indexes, walk.settled, sources, walk.followed, local)
+
+
+def _applying(givens: Iterable[UserRequirement], environment: Environment) -> list[UserRequirement]:
+    return [each for each in givens if environment.matches(each.requirement.marker)]
 
 
 def _as_source(given: UserRequirement) -> PackageSource:
@@ -87,25 +111,35 @@ class _Walk:
         self.unread: dict[str, None] = {}
         self.waiting: list[tuple[PackageSource, tuple[str, ...]]] = []
         self.chosen: dict[str, PackageSource] = {}
-        self.extras: dict[str, set[str]] = {}
+        self.extras: defaultdict[str, set[str]] = defaultdict(set)
         """The extras that are required of each package."""
         self.followed: dict[str, set[str]] = {}
         """The extras with which the requirements of each reference were followed."""
-        active = [
-            each for each in request.overrides if environment.matches(each.requirement.marker)
-        ]
+        self.of_local_projects: dict[UserRequirement, None] = {}
+        overrides = _applying(request.overrides, environment)
         self.overridden = {each.requirement.name for each in request.overrides} - {
-            each.requirement.name for each in active if not each.requirement.url
+            "",
+            *(each.requirement.name for each in overrides if not each.requirement.url),
         }
         """Names that an override removes, or gives a URL."""
+        constraints = _applying(request.constraints, environment)
+        kept = (each for each in constraints if each.requirement.name not in self.overridden)
+        self.prescribed = [_as_source(each) for each in (*kept, *overrides) if each.requirement.url]
+        """The URLs in constraints and overrides."""
+
+    def _note(self, name: str, extras: Iterable[str]) -> None:
+        """Note that a package is needed, and so is a URL that is prescribed for it."""
+        if name not in self.settled:
+            self.settled.add(name)
+            self.waiting += ((each, ()) for each in self.prescribed if each.name == name)
+        self.extras[name].update(extras)
 
     def require(self, wanted: Requirement, origin: str, by: DirectReference | None) -> None:
         """Note where a requirement of the user, or of a direct reference, comes from."""
         name = wanted.name
         if not name:
             return
-        self.extras.setdefault(name, set()).update(wanted.extras)
-        self.settled.add(name)
+        self._note(name, wanted.extras)
         if name in self.overridden:
             return
         own = for_extras(sources_of(name, by.sources), self.extras[by.name]) if by else ()
@@ -118,10 +152,14 @@ class _Walk:
     def _active(self, name: str, sources: list[PackageSource]) -> list[PackageSource]:
         """Return the sources that apply. Raises Forked if they do in some environments only."""
         active = [each for each in sources if self.environment.matches(each.marker)]
-        cases = [Requirement(name, marker=each.marker, url=each.place) for each in active]
-        if parts := self.environment.forks((each, "") for each in (Requirement(name), *cases)):
-            raise Forked(parts)
+        for each in active:
+            self._fork_unless_everywhere(Requirement(name, marker=each.marker, url=each.place))
         return active
+
+    def _fork_unless_everywhere(self, wanted: Requirement, extra: str = "") -> None:
+        """Raise Forked if a URL is for some environments only: the others take it from elsewhere."""
+        if parts := self.environment.forks([(Requirement(wanted.name), ""), (wanted, extra)]):
+            raise Forked(parts)
 
     def run(self) -> None:
         """Read what is waiting, and follow its requirements, until nothing is new."""
@@ -129,10 +167,21 @@ class _Walk:
             while self.waiting:
                 self._add(*self.waiting.pop(0))
             for direct in self._outdated():
-                extras = self.followed[direct.name] = set(self.extras[direct.name])
-                for each in () if self.request.no_dependencies else direct.dependencies.requires:
-                    if any(self.environment.matches(each.marker, one) for one in ("", *extras)):
-                        self.require(each, f"required by {direct.name}", direct)
+                self.followed[direct.name] = set(self.extras[direct.name])
+                if self.request.follows(direct.url):
+                    for extra in ("", *sorted(self.followed[direct.name])):
+                        self._follow(direct, extra)
+
+    def _follow(self, direct: DirectReference, extra: str) -> None:
+        origin = f"required by {direct.name}"
+        for each in direct.dependencies.requires:
+            if not self.environment.matches(each.marker, extra):
+                continue
+            if each.url:
+                self._fork_unless_everywhere(each, extra)
+            if direct.url.startswith("file:") and direct.file.sha256 is None:
+                self.of_local_projects[UserRequirement(replace(each, marker=""), origin)] = None
+            self.require(each, origin, direct)
 
     def _outdated(self) -> list[DirectReference]:
         references = self.references.items()
@@ -161,12 +210,14 @@ class _Walk:
             raise BadDirect(
                 f"{_shown(source)} contains {direct.name}, not {source.name} ({source.origin})"
             )
+        self._note(direct.name, extras)
+        if not source.name and direct.name in self.overridden:
+            return
         first = self._choose(replace(source, name=direct.name))
         known = self.references.get(direct.name) or replace(
             direct, written=first.written, only_dependencies=first.only_dependencies
         )
         self.references[direct.name] = replace(known, editable=known.editable or source.editable)
-        self.extras.setdefault(direct.name, set()).update(extras)
 
     def _choose(self, source: PackageSource) -> PackageSource:
         """Return the first source of a package. Raises BadDirect if this one is another place."""

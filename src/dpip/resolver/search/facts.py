@@ -281,8 +281,8 @@ class FollowUp(Protocol):
 class FactRequest(msgspec.Struct, frozen=True):
     """Facts that the solver needs, in order of need and without duplicates.
 
-    All but `ahead` must be known, if only as UnavailableFact, before the solver can continue.
-    `ahead` are files that it will probably need next.
+    All but the `guesses` and `ahead` must be known, if only as UnavailableFact, before the solver
+    can continue. `ahead` are files that it may need later, which are not worth waiting for.
     """
 
     projects: tuple[str, ...] = ()
@@ -294,6 +294,8 @@ class FactRequest(msgspec.Struct, frozen=True):
     ahead: tuple[CandidateFile, ...] = ()
     follow_up: FollowUp | None = None
     """Predicts further requests from each fact that arrives. Its use is optional."""
+    guesses: frozenset[str] = frozenset()
+    """The `projects`, and the URLs of `metadata`, that are only predicted. These may fail."""
 
     def __bool__(self) -> bool:
         return bool(self.projects or self.metadata or self.direct)

@@ -12,20 +12,17 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from dpip.resolver.search.facts import Dependencies, FactRequest, split_page_key
-from dpip.resolver.search.provider import package_keys
+from dpip.resolver.search.provider import PackageKey, package_keys
 from dpip.resolver.search.reasons import Unusable
+from dpip.resolver.solver.pubgrub import ROOT, ROOT_VERSION
+from dpip.resolver.solver.version_set import ABSENT
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
     from dpip.resolver.search.candidates import Candidates
     from dpip.resolver.search.facts import CandidateFile, Requirement, UnavailableFact
-    from dpip.resolver.search.provider import (
-        CandidateFinder,
-        IndexProvider,
-        MissingFacts,
-        PackageKey,
-    )
+    from dpip.resolver.search.provider import CandidateFinder, IndexProvider, MissingFacts
     from dpip.resolver.solver.incompatibility import Versions
     from dpip.resolver.solver.pubgrub import Solver
 
@@ -49,14 +46,15 @@ class _Prediction:
         self.ahead: dict[str, CandidateFile] = {}
         """By URL, like `metadata`."""
         self.bounds: dict[PackageKey, Versions] = {}
-        self.is_start = not solver.partial.decided
-        """Whether pages of the user's requirements are missing."""
+        self.needed = {*self.finder.page_keys(self.projects), *self.metadata}
 
     def request(self) -> FactRequest:
         partial, numbers = self.solver.partial, self.solver.undecided()
         level = {self.provider.keys[n]: partial.remaining[n] for n in numbers if n}
-        if self.is_start:
-            level = self._add(requires.requirement for requires in self.provider.requirements(0, 2))
+        if not partial.decided:
+            # Pages of the user's requirements are missing.
+            given = self.provider.requirements(ROOT, ROOT_VERSION)
+            level = self._add(each.requirement for each in given)
         while level:
             requirements = [
                 each for key, allowed in level.items() for each in self._follow(key, allowed)
@@ -66,7 +64,10 @@ class _Prediction:
         follow_up = FollowUpPredictor(self.finder, reversed(self.new))
         metadata = tuple(self.metadata.values())
         pages = self.finder.page_keys(self.projects)
-        return FactRequest(pages, metadata, ahead=tuple(ahead), follow_up=follow_up)
+        guesses = frozenset({*pages, *self.metadata} - self.needed)
+        return FactRequest(
+            pages, metadata, ahead=tuple(ahead), follow_up=follow_up, guesses=guesses
+        )
 
     def _add(self, requirements: Iterable[Requirement]) -> dict[PackageKey, Versions]:
         """Return the packages that are new, each with the versions that all requirements allow."""
@@ -74,8 +75,9 @@ class _Prediction:
         for requirement in requirements:
             candidates = self.finder.candidates(requirement.name)
             if candidates is None:
-                self.projects[requirement.name] = None
-                self.new.append(requirement)
+                if not requirement.url:
+                    self.projects[requirement.name] = None
+                    self.new.append(requirement)
                 continue
             matching = self.finder.allowed(candidates, requirement)
             for key in package_keys(requirement):
@@ -89,7 +91,12 @@ class _Prediction:
     def _is_known(self, key: PackageKey) -> bool:
         """Return whether the solver already knows that the package is needed."""
         number = self.provider.number(key)
-        return number is not None and not self.solver.partial.remaining[number] & 1
+        return number is not None and not self.solver.partial.remaining[number] & ABSENT
+
+    def _is_only_choice(self, name: str, version: int) -> bool:
+        """Return whether the solver needs a project, and has only this version of it left."""
+        number = self.provider.number(PackageKey(name))
+        return number is not None and self.solver.partial.remaining[number] == 1 << version
 
     def _follow(self, key: PackageKey, allowed: Versions) -> list[Requirement]:
         """Return the requirements of the version that will probably be chosen."""
@@ -136,8 +143,8 @@ class _Prediction:
             files = candidates.files(number)
             if isinstance(files, Unusable):
                 continue
-            if self.is_start and files[0].kind == "sdist":
-                return  # A missing page may tell that the build is useless.
+            if files[0].kind == "sdist" and not self._is_only_choice(candidates.name, number):
+                return  # A build runs a stranger's code, so none is made on a guess.
             if self.finder.dependencies(candidates.name, files[0]) is None:
                 requested[files[0].url] = files[0]
             requested = self.ahead

@@ -58,6 +58,14 @@ class MissingFacts(Exception):
         self.metadata = metadata
 
 
+class UnfollowedExtra(Exception):
+    """The search must start again: an extra of a direct reference may have URLs and sources."""
+
+    def __init__(self, wanted: Requirement) -> None:
+        super().__init__(wanted)
+        self.wanted = wanted
+
+
 class PackageKey(NamedTuple):
     """Identifies a package of the solver: a project, or an extra of it."""
 
@@ -83,10 +91,7 @@ class CandidateFinder:
         self.facts = facts
         self.gathered = gathered
         self.direct_references = gathered.references
-        # A local project or a repository may have `[tool.uv.sources]` for its own requirements.
-        named = (source for each in gathered.references.values() for source in each.sources)
-        self._sources = (*request.sources, *named)
-        self.given = group_by_name(request.requirements)
+        self.given = group_by_name((*request.requirements, *gathered.of_local_projects))
         self.constraints = group_by_name(request.constraints)
         self.overrides = group_by_name(request.overrides)
         self._candidates: dict[str, Candidates] = {}
@@ -100,6 +105,8 @@ class CandidateFinder:
                 return None
             given = self._users_requirements(name)
             rules = self.request
+            if rules.resolution == "lowest-direct" and self._is_direct_dependency(name):
+                rules = replace(rules, resolution="lowest")
             if name in self.direct_references:
                 # These rules choose among the files of an index, but here the user has chosen.
                 # A local folder has no upload time, so --exclude-newer would exclude it, and so
@@ -115,6 +122,10 @@ class CandidateFinder:
             # Prefetching threads call this too; all must share one object.
             candidates = self._candidates.setdefault(name, fresh)
         return candidates
+
+    def _is_direct_dependency(self, name: str) -> bool:
+        given = self.given.get(name, ())
+        return any(self.environment.matches(each.requirement.marker) for each in given)
 
     def allowed(self, candidates: Candidates, requirement: Requirement) -> Versions:
         """Return the versions that match a requirement and the user's constraints."""
@@ -140,8 +151,7 @@ class CandidateFinder:
 
     def has_unread_source(self, name: str) -> bool:
         """Return whether a project has a source that the search has not looked at yet."""
-        is_known = name in self.gathered.settled or name in self.direct_references
-        return not is_known and bool(sources_of(name, self._sources))
+        return name not in self.gathered.settled and bool(sources_of(name, self.gathered.sources))
 
     def page_keys(self, names: Iterable[str]) -> tuple[str, ...]:
         """Return the pages to request for projects. One with an unread source has none."""
@@ -287,6 +297,8 @@ class IndexProvider:
             wanted = reason.requirement
             if not wanted.url:
                 continue
+            if self.finder.has_unread_source(wanted.name):
+                raise MissingFacts(projects=(wanted.name,))
             named = self.finder.direct_references.get(wanted.name)
             if named is None or not same_place(named.url, wanted.url):
                 fact = Unusable(self.keys[package].name, "url", str(wanted))
@@ -411,9 +423,12 @@ class IndexProvider:
                 for given in self.finder.request.requirements
                 for requirement in self.finder.active_requirements((given.requirement,), "")
             ]
-        if self.finder.request.no_dependencies:
-            return []
         key = self.keys[package]
+        direct = self.finder.direct_references.get(key.name)
+        if not self.finder.request.follows(direct.url if direct else ""):
+            return []
+        if direct and key.extra and key.extra not in self.finder.gathered.extras[key.name]:
+            raise UnfollowedExtra(Requirement(key.name, extras=(key.extra,)))
         candidates = self._candidates(key.name)
         parent = f"{key} {candidates.universe.text(version.bit_length() - 1)}"
         record, _ = candidates.chosen(version)

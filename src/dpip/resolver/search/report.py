@@ -441,11 +441,14 @@ class Wording:
             case "python":
                 return f"{versions} needs Python {reason.detail} (you solve for {self._python()})"
             case "date":
-                return f"{versions} {were} not uploaded before {self._cutoff()}"
+                cutoff = self.provider.finder.request.cutoff(reason.name) or 0.0
+                return f"{versions} {were} not uploaded before {times.moment(cutoff)}"
             case "format":
                 return f"{versions} has no allowed files ({reason.detail})"
             case "early":
                 return f"{versions} is a pre-release (--only-final)"
+            case "hash" if self._has_only_other_hashes(reason.name):
+                return f"dpip compares only SHA-256 hashes, and you gave none for {reason.name}"
             case "hash":
                 which = self.versions(package, unusable, bridged=False, is_choice=True)
                 return f"no file of {which} matches the hashes that you gave"
@@ -487,11 +490,13 @@ class Wording:
     def _python(self) -> str:
         request = self.provider.finder.request
         if request.universal:
-            return request.requires_python or f">={request.target.variables['python_version']}"
+            return request.pythons
         return request.target.python
 
-    def _cutoff(self) -> str:
-        return times.moment(self.provider.finder.request.exclude_newer or 0.0)
+    def _has_only_other_hashes(self, name: str) -> bool:
+        candidates = self.provider.finder.candidates(name)
+        hashes = candidates and candidates.hashes
+        return bool(hashes and not any(each.startswith("sha256:") for each in hashes))
 
     def conclusion(self, incompatibility: Incompatibility) -> str:
         """Return a learned incompatibility as a clause.

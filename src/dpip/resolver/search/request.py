@@ -137,3 +137,29 @@ class ResolveRequest(msgspec.Struct, frozen=True):
     """With `universal`: markers of the environments to resolve for; empty: all."""
     required_environments: tuple[str, ...] = ()
     """With `universal`: markers of environments that need a compatible file of every pin."""
+
+    @property
+    def pythons(self) -> str:
+        """With `universal`: the Python versions to resolve for, such as ">=3.12"."""
+        return self.requires_python or f">={self.target.variables['python_version']}"
+
+    def follows(self, url: str) -> bool:
+        """Return whether the dependencies of a package are pinned too.
+
+        Args:
+            url: That of a direct reference; empty for a package of an index.
+        """
+        if not self.no_dependencies:
+            return True
+        # Such a project only stands for its dependencies, so these are what the user requires.
+        return any(
+            one.only_dependencies and one.requirement.url == url for one in self.requirements
+        )
+
+    def cutoff(self, name: str) -> float | None:
+        """Return the time from which on uploads of a project are ignored, if there is one.
+
+        Args:
+            name: The normalized name of the project (PEP 503).
+        """
+        return self.exclude_newer_packages.get(name, self.exclude_newer)

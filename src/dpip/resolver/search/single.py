@@ -9,9 +9,15 @@ from msgspec.structs import replace
 
 from dpip.base.requires_python import RequiresPython
 from dpip.resolver.search import direct_requirements, report
-from dpip.resolver.search.facts import FactRequest
+from dpip.resolver.search.facts import FactRequest, Requirement
 from dpip.resolver.search.prefetch import predict_requests
-from dpip.resolver.search.provider import CandidateFinder, IndexProvider, MissingFacts, PackageKey
+from dpip.resolver.search.provider import (
+    CandidateFinder,
+    IndexProvider,
+    MissingFacts,
+    PackageKey,
+    UnfollowedExtra,
+)
 from dpip.resolver.search.result import Impossible, Pin, Solution
 from dpip.resolver.solver.pubgrub import NoSolution, Solver
 
@@ -33,8 +39,8 @@ class EnvironmentSearch:
 
     def __init__(self, request: ResolveRequest, environment: Environment, facts: Facts) -> None:
         self._request, self._environment, self._facts = request, environment, facts
-        self._wanted: list[str] = []
-        """Projects with a source that the search has met."""
+        self._wanted: list[Requirement] = []
+        """The projects with a source, and the extras of direct references, that the search has met."""
         self._is_started = False
         self.decided: Mapping[Package, Versions] = {}
 
@@ -52,7 +58,10 @@ class EnvironmentSearch:
                 met = list(filter(self.provider.finder.has_unread_source, missing.projects))
                 if not met:
                     return predict_requests(self.provider, self.solver, missing)
-                self._wanted += met
+                self._wanted += map(Requirement, met)
+                self._is_started = False
+            except UnfollowedExtra as unfollowed:
+                self._wanted.append(unfollowed.wanted)
                 self._is_started = False
             except NoSolution as error:
                 return Impossible(report.explain(error.proof, self.provider))
@@ -132,11 +141,13 @@ def warnings(
             for repaired in pin.record.repaired[:1]
         ]
         candidates = provider.finder.candidates(pin.name)
-        if candidates is not None and candidates.invalid:
-            number = max(candidates.invalid)
+        if candidates is not None and candidates.skipped:
+            number = max(candidates.skipped)
+            failure = candidates.skipped[number]
+            state = "is invalid" if failure.cause == "invalid" else "cannot be read"
             messages.append(
                 f"{pin.name} {candidates.universe.text(number)} was skipped, because its metadata"
-                f" is invalid: {candidates.invalid[number]}"
+                f" {state}: {failure.detail or failure.cause}"
             )
     if not provider.finder.request.ignore_requires_python:
         messages += _refused_by_pip(provider.finder.environment.python, chosen_pins)

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from dpip.base.popular_names import similar
 from dpip.resolver.markers import environment
 from dpip.resolver.search.facts import ProjectPage, Requirement
-from dpip.resolver.search.request import FormatControl, ReleaseControl, UserRequirement
+from dpip.resolver.search.request import NEVER, FormatControl, ReleaseControl, UserRequirement
 from dpip.resolver.solver.version_set import Universe
 
 if TYPE_CHECKING:
@@ -183,6 +183,13 @@ def _without_overrides(request: ResolveRequest, bound: Bound) -> Iterator[Change
 def _without_obstacle(request: ResolveRequest, bound: Bound) -> Change:
     name = bound.name
     match bound.kind:
+        case "date" if name in request.exclude_newer_packages:
+            changed = replace(
+                request, exclude_newer_packages={**request.exclude_newer_packages, name: NEVER}
+            )
+            return Change(
+                request=changed, name=name, text=f"use a later --exclude-newer-package for {name}"
+            )
         case "date":
             text = "use a later --exclude-newer"
             return Change(request=replace(request, exclude_newer=None), name=name, text=text)

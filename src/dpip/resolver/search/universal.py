@@ -32,6 +32,7 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 from packaging.version import Version
 
+from dpip.base.errors import UsageError
 from dpip.base.requires_python import RequiresPython
 from dpip.resolver.markers import algebra, wheel_tags
 from dpip.resolver.markers.algebra import PYTHON, TRUE, Cut, and_, and_not, or_
@@ -204,8 +205,7 @@ def _cut(part: Marker, at: Marker) -> list[Marker]:
 
 def requested_environments(request: ResolveRequest) -> EnvironmentSet:
     """Return the environments of a universal request: its Python versions on any platform."""
-    python = request.requires_python or f">={request.target.variables['python_version']}"
-    marker = algebra.from_text(RequiresPython.parse(python).marker)
+    marker = algebra.from_text(RequiresPython.parse(request.pythons).marker)
     required = tuple(algebra.from_text(each) for each in request.required_environments)
     return EnvironmentSet(UniversalTarget(marker, request.target, required), marker)
 
@@ -230,7 +230,13 @@ class UniversalSearch:
         # because markers are written relative to it: a lock for Linux alone must say so at each
         # pin.
         limit = algebra.any_of(map(algebra.from_text, request.environments or [""]))
-        parts = _split_by_urls(and_(self.environments.marker, limit), request)
+        limited = and_(self.environments.marker, limit)
+        if not algebra.is_possible(limited):
+            raise UsageError(
+                f"none of the environments to resolve for has Python {request.pythons}",
+                hint="give the oldest Python of the setting `environments` with --python-version",
+            )
+        parts = _split_by_urls(limited, request)
         self.waiting = [EnvironmentSet(self.environments.target, part) for part in parts]
         """The parts that are left. The first is being solved."""
         self.solved: list[Marker] = []
