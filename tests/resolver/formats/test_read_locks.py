@@ -369,3 +369,79 @@ def test_an_old_lock_of_poetry_is_read_with_its_project(entry: object, is_needed
     project = {"tool": {"poetry": {"group": {"dev": {"dependencies": {"Colorama": entry}}}}}}
     lock = read_locks.read("poetry.lock", CLICK, LINUX, project)
     assert ("colorama" in [each.name for each in lock.packages]) == is_needed
+
+
+def needed_in(filename: str, text: str) -> list[str]:
+    packages = read_locks.read(filename, text, LINUX).packages
+    return sorted(f"{each.name}{each.version}" for each in packages)
+
+
+@pytest.mark.parametrize("key", ["requirements", "dependency-groups.dev"])
+def test_the_manifest_of_uv_has_extras_and_no_versions(key: str) -> None:
+    text = f"""version = 1
+    manifest.{key} = [{{name = "web", extras = ["fast"]}}, {{name = "num"}}]
+    package = [
+        {{name = "web", optional-dependencies.fast = [{{name = "speed"}}]}}, {{name = "speed"}},
+        {{name = "num", version = "1", resolution-markers = ["python_full_version < '3.11'"]}},
+        {{name = "num", version = "2", resolution-markers = ["python_full_version >= '3.11'"]}},
+    ]"""
+    assert needed_in("uv.lock", text) == ["num2", "speed", "web"]
+
+
+@pytest.mark.parametrize(
+    ("marker", "is_in_production"),
+    [
+        ("'default' in dependency_groups", True),
+        ("'gpu' not in extras", True),
+        ("'Dev_Tools' in dependency_groups", False),
+        ("'def' in dependency_groups", False),
+        ("'default' in extras", False),
+    ],
+)
+def test_groups_and_extras_in_pylock(marker: str, is_in_production: bool) -> None:
+    text = f"""extras = ["gpu", "default"]
+    dependency-groups = ["dev-tools", "def"]
+    default-groups = ["default"]
+    packages = [{{name = "lamp", marker = "{marker}"}}]"""
+    lock = read_locks.read("pylock.toml", text, LINUX)
+    assert [each.name for each in lock.packages] == ["lamp"]
+    assert bool(lock.production) == is_in_production
+
+
+@pytest.mark.parametrize("marker", ["extra == 'a_b'", "extra == 'a' and extra == 'b'"])
+def test_a_package_for_any_choice_of_extras_is_needed(marker: str) -> None:
+    text = f"""package = [{{name = "lamp", groups = ["main"], markers = "{marker}"}}]"""
+    assert needed_in("poetry.lock", text) == ["lamp"]
+
+
+def test_extras_that_conflict_are_never_chosen_together() -> None:
+    a, b, c = (f"extra == 'extra-3-app-{each}'" for each in "abc")
+    text = f"""version = 1
+    conflicts = [[{{package = "app", extra = "a"}}, {{package = "app", extra = "b"}}]]
+    manifest.requirements = [
+        {{name = "never", marker = "{a} and {b}"}}, {{name = "lamp", marker = "{a} and {c}"}},
+    ]
+    package = [{{name = "never"}}, {{name = "lamp"}}]"""
+    assert needed_in("uv.lock", text) == ["lamp"]
+
+
+def test_old_poetry_leaves_out_what_only_an_excluded_package_requires() -> None:
+    text = """package = [
+        {name = "app", dependencies = {shim = {markers = "os_name == 'nt'"}, both = "*"}},
+        {name = "shim", dependencies = {win = "*", both = "*"}}, {name = "win"}, {name = "both"},
+    ]"""
+    assert needed_in("poetry.lock", text) == ["app", "both"]
+
+
+@pytest.mark.parametrize(
+    ("filename", "text"),
+    [
+        ("pylock.toml", 'packages = [{name = "a", archive.path = "w/a-1-py3-none-any.whl"}]'),
+        ("pylock.toml", 'packages = [{name = "a", wheels = [{path = "w/a-1-py3-none-any.whl"}]}]'),
+        ("pdm.lock", 'package = [{name = "a", path = "w/a-1-py3-none-any.whl", files = [{}]}]'),
+    ],
+)
+def test_a_local_wheel_is_no_package_of_an_index(filename: str, text: str) -> None:
+    lock = read_locks.read(filename, text, LINUX)
+    assert not lock.packages
+    assert list(map(Path, lock.local_paths)) == [Path("w/a-1-py3-none-any.whl")]

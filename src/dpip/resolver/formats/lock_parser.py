@@ -182,6 +182,8 @@ class UvDependency(msgspec.Struct):
     version: str = ""
     source: _UvSource | None = None
     extra: list[str] = []
+    extras: list[str] = []
+    """The spelling in the manifest, whose rows never have a version."""
     marker: str = ""
 
 
@@ -210,6 +212,8 @@ class UvPackage(msgspec.Struct, rename="kebab"):
     name: str
     version: str = ""
     source: _UvSource = msgspec.field(default_factory=_UvSource)
+    resolution_markers: list[str] = []
+    """Where this version is used, if the lock has others."""
     dependencies: list[UvDependency] = []
     optional_dependencies: _UvGroups = {}
     dev_dependencies: _UvGroups = {}
@@ -299,6 +303,13 @@ class PylockPackage(msgspec.Struct):
         """Return the directory of a local project."""
         return self.directory.path or None
 
+    def _links_folder(self) -> str:
+        """Return the folder of --find-links that has its files, if they all have only a path."""
+        files = self.file_entries()
+        if self.archive or not files or any(each.url or not each.path for each in files):
+            return ""
+        return files[0].path.rpartition("/")[0] or "."
+
     def file_entries(self) -> list[FileEntry]:
         """Return its files as they are written."""
         return [each for each in (self.archive, self.sdist, *self.wheels) if each is not None]
@@ -315,8 +326,8 @@ class PylockPackage(msgspec.Struct):
             normalize(self.name),
             self.version,
             _locked_files(self.file_entries()),
-            index=self.index,
-            url=(self.vcs or archive).url,
+            index=self.index or self._links_folder(),
+            url=self.vcs.url if self.vcs else archive.url or archive.path,
             archive=archive.url or archive.path,
             repository=repository,
             subdirectory=archive.subdirectory,
@@ -428,12 +439,13 @@ class PdmPackage(msgspec.Struct):
     def locked(self) -> LockedPackage:
         """Return the package in the form that all formats share."""
         repository = LockedRepository(self.git, self.revision, self.subdirectory, self.ref)
+        archive = self.url or (self.path if self.files else "")
         return LockedPackage(
             normalize(self.name),
             self.version,
             _locked_files(self.files),
-            url=self.git or self.url,
-            archive=self.url or (self.path if self.files else ""),
+            url=self.git or archive,
+            archive=archive,
             repository=repository if self.git else None,
             subdirectory="" if self.git else self.subdirectory,
         )

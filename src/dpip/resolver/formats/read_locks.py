@@ -10,7 +10,9 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from itertools import filterfalse
+from contextlib import suppress
+from functools import cache, lru_cache, partial
+from itertools import combinations, filterfalse, islice
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -37,18 +39,20 @@ from dpip.resolver.formats.lock_parser import (
     UvPackage,
     parse,
 )
+from dpip.resolver.markers import parser
 from dpip.resolver.markers.parser import InvalidMarker, check_strings
 from dpip.resolver.names import normalize
 from dpip.tools.files import table
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Hashable, Iterable, Iterator, Sequence
+    from collections.abc import Collection, Hashable, Iterable, Iterator, Sequence, Set
 
     from dpip.resolver.markers.environment import Target
 
 
 MAX_ALTERNATIVES = 32
-_EXTRA = r"""\bextra\s*([=!])=\s*['"]([^'"]+)['"]"""
+MAX_CHOICES = 256
+"""Limit of the combinations of extras with which one marker is tried, the smallest first."""
 _MarkedPackage = PylockPackage | PoetryPackage | PdmPackage | PipenvPackage
 
 
@@ -147,29 +151,70 @@ def _is_local(package: LockedPackage) -> bool:
     return place.startswith("file:") or (place != "" and not REMOTE.match(place))
 
 
-def _applies(marker: str, target: Target | None) -> bool:
-    """Return whether a marker is true with any extra. An unknown marker is taken for true.
+def _applies(
+    marker: str,
+    target: Target | None,
+    omitted: Collection[str] | None = None,
+    conflicts: Sequence[Set[str]] = (),
+) -> bool:
+    """Return whether a marker is true if all extras and groups are installed but the `omitted`.
 
-    Raises InvalidMarker for an invalid string, with which the marker may be false for its tool.
+    Without `omitted`, any choice of them will do that has at most one of each of the `conflicts`.
+    An unknown marker is taken for true. Raises InvalidMarker for an invalid string, with which the
+    marker may be false for its tool.
     """
-    if target is None:
+    if target is None or not marker:
         return True
-    extras = re.findall(r"extra\s*==\s*['\"]([^'\"]+)", marker)
     try:
-        return any(target.matches(marker, extra) for extra in ("", *extras))
+        tree = parser.parse(marker)
     except InvalidMarker:
         check_strings(marker)
         return True
+    named = _parts_in(marker)
+    if omitted is not None:
+        return _holds(tree, target, set(named).difference(omitted))
+    choices = (set(each) for size in range(len(named) + 1) for each in combinations(named, size))
+    return any(
+        _holds(tree, target, chosen)
+        for chosen in islice(choices, MAX_CHOICES)
+        if all(len(chosen & each) < 2 for each in conflicts)
+    )
 
 
-def _without_extras(marker: str, omitted: Collection[str]) -> str:
-    """Return a marker as it is if all extras are installed but the `omitted` ones."""
+def _holds(node: parser.Node, target: Target, chosen: Set[str]) -> bool:
+    if not isinstance(node, parser.Comparison):
+        results = (_holds(each, target, chosen) for each in node.parts)
+        return all(results) if isinstance(node, parser.And) else any(results)
+    if part := _part(node):
+        return (part in chosen) == (node.operator in {"==", "in"})
+    return parser.evaluate(node, target.variables)
 
-    def decided(match: re.Match[str]) -> str:
-        is_true = (match[1] == "=") != (match[2] in omitted)
-        return f"python_version {'>' if is_true else '<'} '0'"
 
-    return re.sub(_EXTRA, decided, marker) if omitted else marker
+def _part(node: parser.Comparison) -> str:
+    """Return the normalized extra, or the `_group`, that a comparison asks for; else ""."""
+    if node.variable == "extra" and node.operator in {"==", "!="}:
+        return node.literal
+    if node.variable in {"extras", "dependency_groups"} and node.operator in {"in", "not in"}:
+        return normalize(node.literal) if node.variable == "extras" else _group(node.literal)
+    return ""
+
+
+def _group(name: str) -> str:
+    return f"group {normalize(name)}"
+
+
+@lru_cache(maxsize=1024)
+def _parts_in(marker: str) -> tuple[str, ...]:
+    """Return the extras and groups that a marker names, sorted."""
+    parts, waiting = set(), []
+    with suppress(InvalidMarker):
+        waiting.append(parser.parse(marker))
+    while waiting:
+        if isinstance(node := waiting.pop(), parser.Comparison):
+            parts.add(_part(node))
+        else:
+            waiting += node.parts
+    return tuple(sorted(parts - {""}))
 
 
 def _repeated(packages: Iterable[LockedPackage]) -> set[str]:
@@ -195,8 +240,10 @@ def _alternatives(
             yield chosen.extra or chosen.group, graph.packages
     elif isinstance(lock, PoetryLock):
         # It does not record conflicts, but the markers of the versions name their extras.
-        texts = (str(each.markers) for each in lock.packages if normalize(each.name) in repeated)
-        extras = sorted({name for text in texts for _, name in re.findall(_EXTRA, text)})
+        markers = (
+            x for each in lock.packages if normalize(each.name) in repeated for x in _markers(each)
+        )
+        extras = sorted({name for marker in markers for name in _parts_in(marker)})
         for extra in extras[:MAX_ALTERNATIVES]:
             needed = (x for x in lock.packages if _is_needed(x, target, {*extras} - {extra}))
             yield extra, tuple(each.locked() for each in needed)
@@ -219,9 +266,9 @@ def _production(
             needed = _production_of_uv(document, local, target, members)
         case Pylock():
             has_parts = bool(document.extras or document.dependency_groups)
-            named = {"extras": "", "dependency_groups": str(document.default_groups)}
-            plain = replace(target, variables={**target.variables, **named})
-            needed = [each for each in document.packages if _applies(each.marker, plain)]
+            optional = {part for each in document.packages for part in _parts_in(each.marker)}
+            optional -= set(map(_group, document.default_groups))
+            needed = [each for each in document.packages if _applies(each.marker, target, optional)]
         case PoetryLock():
             needed = _production_of_poetry(document, target, project)
             has_parts = len(_production_of_poetry(document, None, project)) < len(document.packages)
@@ -265,9 +312,8 @@ def _production_of_poetry(
         marker = package.markers
         if not isinstance(marker, str):
             marker = marker.get("main", "")
-        extras = {name for _, name in re.findall(_EXTRA, marker)}
         is_in_main = "main" in package.groups and not package.optional
-        if is_in_main and _applies(_without_extras(marker, extras), target):
+        if is_in_main and _applies(marker, target, _parts_in(marker)):
             needed.append(package)
     return needed
 
@@ -288,7 +334,10 @@ def _production_of_old_poetry(lock: PoetryLock, project: dict[str, Any]) -> list
 
 
 def _reached(
-    lock: UvLock, roots: Iterable[UvDependency], target: Target | None, omitted: Collection[str]
+    lock: UvLock,
+    roots: Iterable[UvDependency],
+    target: Target | None,
+    omitted: Collection[str] | None,
 ) -> dict[Hashable, UvPackage]:
     """Return the packages that some dependencies lead to, by their keys."""
     by_name: dict[str, list[UvPackage]] = {}
@@ -297,18 +346,23 @@ def _reached(
     needed: dict[Hashable, UvPackage] = {}
     seen: set[tuple[Hashable, str]] = set()
     waiting = list(roots)
+    conflicts = [{item.in_markers for item in each} for each in lock.conflicts[:MAX_ALTERNATIVES]]
+    applies = cache(partial(_applies, target=target, omitted=omitted, conflicts=conflicts))
     while waiting:
         wanted = waiting.pop()
-        if not _applies(_without_extras(wanted.marker, omitted), target):
+        if not applies(wanted.marker):
             continue
         for package in by_name.get(wanted.name, ()):
             if wanted.version not in {"", package.version}:
                 continue
             if wanted.source not in {None, package.source}:
                 continue
+            is_ambiguous = not wanted.version and len(by_name[wanted.name]) > 1
+            if is_ambiguous and not any(map(applies, package.resolution_markers or [""])):
+                continue
             needed[package.key] = package
-            for extra in ("", *wanted.extra):
-                is_omitted = extra and UvConflict(package.name, extra).in_markers in omitted
+            for extra in ("", *wanted.extra, *wanted.extras):
+                is_omitted = extra and UvConflict(package.name, extra).in_markers in (omitted or ())
                 if (key := (package.key, extra)) not in seen and not is_omitted:
                     seen.add(key)
                     more = package.optional_dependencies.get(extra, [])
@@ -316,7 +370,9 @@ def _reached(
     return needed
 
 
-def _follow_graph(lock: UvLock, target: Target | None, omitted: Collection[str] = ()) -> Lock:
+def _follow_graph(
+    lock: UvLock, target: Target | None, omitted: Collection[str] | None = None
+) -> Lock:
     """`omitted` are the extras and groups to leave out, each as its `UvConflict.in_markers`."""
     # The projects themselves; a locked script has requirements instead.
     local = [package for package in lock.packages if package.source.folder is not None]
@@ -328,7 +384,7 @@ def _follow_graph(lock: UvLock, target: Target | None, omitted: Collection[str] 
     groups = [("", lock.manifest.dependency_groups), *((x.name, x.dev_dependencies) for x in local)]
     for owner, by_group in groups:
         for group, dependencies in by_group.items():
-            if UvConflict(owner, group=group).in_markers not in omitted:
+            if UvConflict(owner, group=group).in_markers not in (omitted or ()):
                 roots += dependencies
     needed = _reached(lock, roots, target, omitted)
     packages = (each for each in needed.values() if each.source.folder is None)
@@ -344,10 +400,6 @@ def _follow_graph(lock: UvLock, target: Target | None, omitted: Collection[str] 
 def _select_by_markers(
     lock: Pylock | PoetryLock | PdmLock | PipenvLock, target: Target | None, project: dict[str, Any]
 ) -> Lock:
-    if isinstance(lock, Pylock) and target is not None:
-        # It has markers such as `"dev" in dependency_groups`, which search this string.
-        named = {"extras": str(lock.extras), "dependency_groups": str(lock.dependency_groups)}
-        target = replace(target, variables={**target.variables, **named})
     listed: Sequence[_MarkedPackage] = lock.packages
     needed = [each for each in listed if _is_needed(each, target)]
     if isinstance(lock, PoetryLock) and not any(each.groups for each in lock.packages):
@@ -371,16 +423,18 @@ def _select_by_markers(
 
 
 def _is_needed(
-    package: _MarkedPackage, target: Target | None, omitted: Collection[str] = ()
+    package: _MarkedPackage, target: Target | None, omitted: Collection[str] | None = None
 ) -> bool:
+    return any(_applies(marker, target, omitted) for marker in _markers(package))
+
+
+def _markers(package: _MarkedPackage) -> list[str]:
     if package.marker or not isinstance(package, PoetryPackage):
-        return _applies(package.marker or "", target)
+        return [package.marker or ""]
     if isinstance(package.markers, str):
-        return _applies(_without_extras(package.markers, omitted), target)
+        return [package.markers]
     # A group that needs the package everywhere has no entry.
-    groups = package.groups or package.markers
-    markers = (_without_extras(package.markers.get(group, ""), omitted) for group in groups)
-    return any(_applies(marker, target) for marker in markers)
+    return [package.markers.get(group, "") for group in package.groups or package.markers]
 
 
 def _excluded_by_dependents(packages: list[PoetryPackage], target: Target | None) -> set[str]:
@@ -388,13 +442,22 @@ def _excluded_by_dependents(packages: list[PoetryPackage], target: Target | None
 
     Before version 2, poetry wrote no markers for packages.
     """
-    wanted: dict[str, bool] = {}
+    dependents: dict[str, set[str]] = {}
+    requires: dict[str, set[str]] = {}
     for package in packages:
         for name, written in package.dependencies.items():
+            wanted_by = dependents.setdefault(normalize(name), set())
             for each in written if isinstance(written, list) else [written]:
-                applies = not isinstance(each, dict) or _poetry_entry_applies(each, target)
-                wanted[normalize(name)] = wanted.get(normalize(name), False) or applies
-    return {name for name, is_wanted in wanted.items() if not is_wanted}
+                if not isinstance(each, dict) or _poetry_entry_applies(each, target):
+                    wanted_by.add(normalize(package.name))
+                    requires.setdefault(normalize(package.name), set()).add(normalize(name))
+    excluded = [name for name, wanted_by in dependents.items() if not wanted_by]
+    for name in excluded:  # The list grows by what only excluded packages require.
+        for required in requires.pop(name, ()):
+            dependents[required].remove(name)
+            if not dependents[required]:
+                excluded.append(required)
+    return set(excluded)
 
 
 def _poetry_groups(project: dict[str, Any]) -> Iterator[PoetryPackage]:
