@@ -220,6 +220,14 @@ def test_a_clone_cannot_have_a_token_sent_as_the_name_of_a_package(
     assert not resolve.index.requests
 
 
+@pytest.mark.parametrize("scheme", ["https", "HTTPS"])
+def test_a_folder_cannot_pass_for_a_url(resolve: Resolve, tmp_path: Path, scheme: str) -> None:
+    write(tmp_path / "token", "0123abcd")
+    Path(f"{scheme}:").mkdir()
+    write("requirements.in", f"-r {scheme}://../../token")
+    assert "offline" in resolve("--no-build --offline -r requirements.in", code=2).err
+
+
 def test_files_of_one_project_may_include_each_other(resolve: Resolve) -> None:
     write("base.in", "lamp")
     write("requirements/dev.in", "-r ../base.in")

@@ -256,3 +256,11 @@ def test_an_upload_has_only_the_spaces_that_pip_allows(tmp_path: Path) -> None:
     (path := tmp_path / archive.filename).write_bytes(archive.content)
     with pytest.raises(DistributionInvalid, match="invalid Requires-Dist"):
         read_distribution(path, archive.filename)
+
+
+@pytest.mark.parametrize("marker", ["python_full_version >= '3.8'", "python_full_version < '3.9'"])
+def test_a_python_that_was_built_from_a_branch(marker: str) -> None:
+    environment = {"python_full_version": "3.13.1+"}
+    assert parser.evaluate(parser.parse(marker), environment) == Marker(marker).evaluate(
+        environment
+    )

@@ -202,3 +202,25 @@ def test_the_output_installs_from_a_checkout_at_another_path(
     subprocess.run([*command, output], cwd=moved, env=environ, check=True)
     code = "import json, lib, local, stool; print(json.dumps(local.__file__))"
     assert json.loads(subprocess.check_output([python, "-c", code])) == str(moved / "a b/local.py")
+
+
+def test_a_variable_with_more_than_a_url(
+    checkout: Checkout, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("OPTION", f"--extra-index-url {checkout.own.url}")
+    checkout.write({"in.txt": "${OPTION}\ninhouse"})
+    checkout.run("resolve -r in.txt")
+    assert "the value of ${OPTION} is written" in checkout.stderr
+    monkeypatch.setenv("NAME", "inhouse")
+    monkeypatch.setenv("TOKEN", "packages")
+    [file] = checkout.own.projects["inhouse"]
+    checkout.write({"in.txt": f"${{NAME}} @ {checkout.own.origin}/${{TOKEN}}/{file.filename}"})
+    assert "/${TOKEN}/" in checkout.run("resolve -r in.txt")
+
+
+def test_a_relative_url_keeps_its_subdirectory(checkout: Checkout) -> None:
+    wanted = "lib @ {root:uri}/all#subdirectory=lib"
+    checkout.write(
+        {"pyproject.toml": project("app", wanted), "all/lib/pyproject.toml": project("lib")}
+    )
+    assert checkout.pins("pyproject.toml") == ["file:./all#subdirectory=lib"]

@@ -115,6 +115,15 @@ def test_extra_is_substituted() -> None:
     assert algebra.given_extra(meaning, "") is FALSE
 
 
-@pytest.mark.parametrize("written", ["python_version != 'dev'", "platform_release == ''"])
+@pytest.mark.parametrize(
+    "written",
+    [
+        "python_version != 'dev'",
+        "platform_release == ''",
+        "python_version ~= '3'",
+        "python_version < '3.12.*'",
+        "python_version >= '3.13.0rc1'",
+    ],
+)
 def test_odd_comparisons_are_written_as_they_were(written: str) -> None:
     assert algebra.text(from_text(written)) == written

@@ -203,7 +203,14 @@ def index_config(options: ResolveOptions, inputs: Inputs, default: DefaultIndex)
         builds=_builds(options, inputs),
         no_sources=tuple(inputs.no_sources),
         credentials=tuple(inputs.credentials),
-        rule=IndexRule(options.index_strategy or inputs.index_strategy or "first-index"),
+        rule=IndexRule(
+            options.index_strategy or inputs.index_strategy or "first-index",
+            included=tuple(
+                (root, name)
+                for name in inputs.from_default_index
+                if (root := index_root(main or ""))
+            ),
+        ),
     )
 
 

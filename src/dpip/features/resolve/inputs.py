@@ -24,6 +24,7 @@ from dpip import settings
 from dpip.base.errors import UsageError
 from dpip.base.file_arguments import refuse_file
 from dpip.base.http.transport import Transport, get
+from dpip.base.http.urls import is_on_web
 from dpip.base.pip.config import install_settings
 from dpip.base.python_versions import NamedPython
 from dpip.features.resolve.indexes import (
@@ -287,7 +288,7 @@ def _bytes(options: ResolveOptions, connection: ConnectionSettings, location: st
     """Return what is not a regular file: standard input, a pipe, or a URL."""
     if location == "-":
         return sys.stdin.read().encode()
-    if not location.startswith(("http://", "https://")):
+    if not is_on_web(location):
         return Path(location).read_bytes()
     if options.offline:
         raise UsageError(f"cannot read {location} offline")

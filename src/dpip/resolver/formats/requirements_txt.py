@@ -22,7 +22,7 @@ from dpip.base.hashes import checked_digest
 from dpip.base.http.urls import is_on_web
 from dpip.base.pip.option_table import options_of_files
 from dpip.base.pip.options import extra_indexes_in_force
-from dpip.base.url_secrets import VARIABLE, bare_url, expand_variables
+from dpip.base.url_secrets import VARIABLE, bare_url, expand_variables, with_variables
 from dpip.resolver.formats import requirement as requirement_line
 from dpip.resolver.locations import check_fragment, file_url, fragment
 from dpip.resolver.names import normalize
@@ -132,8 +132,10 @@ class Inputs(msgspec.Struct):
     """By file."""
     index_strategy: IndexStrategy | None = None
     """uv's `index-strategy`; None if it is not set."""
+    from_default_index: list[str] = []
+    """The names for which no extra index is asked."""
     index_warnings: list[str] = []
-    """Like `warnings`, for the rules by which poetry and pdm choose among indexes."""
+    """Like `warnings`, about indexes. Prefetch has the rules of each tool, and ignores these."""
     resolution: Resolution = "highest"
     """Whether the highest or the lowest versions are preferred."""
     exclude_newer: float | None = None
@@ -158,6 +160,12 @@ class Inputs(msgspec.Struct):
             self.choices.append((option, value))
         match option:
             case "--index-url":
+                before = self.index_url or value
+                if before != value and (option, before) not in self.index_lines:
+                    self.index_warnings.append(
+                        f"a project's index {bare_url(self.written.get(before, before))} is ignored"
+                        " as the default index: a later input names another one"
+                    )
                 self.index_url = value
                 self.index_lines.append((option, value))
             case "--extra-index-url":
@@ -305,6 +313,11 @@ class RequirementsReader(msgspec.Struct):
 
     def _line(self, line: str, origin: str, *, constraints: bool) -> None:
         if VARIABLE.fullmatch(line) and (value := self._expand(line)).startswith("-"):
+            if "://" in value:
+                self.inputs.index_warnings.append(
+                    f"{origin}: the value of {line} is written to the output; to keep a secret"
+                    " out of it, put only the URL into the variable"
+                )
             line = value
         if editable := _EDITABLE.match(line):
             # Without quotes too, this may have spaces: `-e name @ URL ; marker`.
@@ -483,7 +496,10 @@ def _given(
     written = _split(text, is_path=True)[1]
     if expand_variables(written, environ) != location:
         # A variable has more than the location in it, so it cannot stand in its place.
-        written = location
+        used = {name: environ[name] for name in VARIABLE.findall(text) if name in environ}
+        written = with_variables(location, used)
+        if expand_variables(written, environ) != location:
+            written = location
     return UserRequirement(wanted, origin, editable=editable, written=written)
 
 

@@ -33,6 +33,7 @@ from functools import cache, lru_cache, reduce
 from itertools import pairwise
 from typing import TYPE_CHECKING, NamedTuple
 
+from packaging.specifiers import InvalidSpecifier, Specifier
 from packaging.version import InvalidVersion, Version
 
 from dpip.resolver.markers import parser
@@ -234,7 +235,7 @@ def _comparison(node: Comparison) -> Marker:
             return listed if operator == "in" else not_(listed)
     elif variable in parser.VERSIONS:
         # One such as `python_version == "dev"` is compared as text (PEP 508), see below.
-        with suppress(InvalidVersion):
+        with suppress(InvalidSpecifier, InvalidVersion):
             return _versions(node)
     elif operator in {"==", "===", "!="}:
         equal = _equals(*_SYNONYMS.get((variable, literal), (variable, literal)))
@@ -257,9 +258,12 @@ def _equals(variable: str, value: str) -> Marker:
 
 
 def _versions(node: Comparison) -> Marker:
-    """Return the diagram of a comparison of versions. Raises InvalidVersion."""
+    """Return the diagram of a comparison of versions. Raises InvalidSpecifier, InvalidVersion."""
     operator, literal = node.operator, node.literal
+    is_prerelease = Specifier(operator + literal).prereleases
     if node.variable == "python_version":
+        if is_prerelease:
+            raise InvalidVersion(literal)  # It has no place among the versions with two parts.
         return _python_version(operator, literal)
     return _interval(node.variable, operator, literal)
 

@@ -226,8 +226,11 @@ def evaluate(node: Node, environment: Mapping[str, str], extra: str = "") -> boo
         return is_inside is (operator == "in")
     # Values are compared as versions if both are valid versions, else as text (PEP 508).
     if variable in VERSIONS or variable == "platform_release":
+        # A Python that was built from a branch calls itself "3.13.1+". pip repairs that so.
+        is_branch = variable == "python_full_version" and value.endswith("+")
         with suppress(InvalidSpecifier, InvalidVersion):
-            return _specifier(operator + literal).contains(parse_version(value), prereleases=True)
+            version = parse_version(f"{value}local" if is_branch else value)
+            return _specifier(operator + literal).contains(version, prereleases=True)
     return operator in _FOR_STRINGS and _FOR_STRINGS[operator](value, literal)
 
 

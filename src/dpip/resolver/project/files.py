@@ -72,7 +72,9 @@ class ProjectFiles:
                 self.remote_texts[name] = decode(self._read_url(name))
                 return self.remote_texts[name]
             path = path_of(name) if name.startswith("file:") else Path(name)
-            if name != "-" and path.is_file() and path.stat().st_size <= MAX_SIZE:
+            # A clone may have a folder `https:`, and URLs are exempt from `inside`.
+            is_path = name != "-" and not is_on_web(name)
+            if is_path and path.is_file() and path.stat().st_size <= MAX_SIZE:
                 self.texts[path] = decode(path.read_bytes())
                 return self.texts[path]
             if self._read_other is not None:

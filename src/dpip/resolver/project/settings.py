@@ -25,6 +25,7 @@ from dpip.resolver.formats.toml_document import dotted
 from dpip.resolver.locations import relative_path
 from dpip.resolver.names import normalize
 from dpip.resolver.project.indexes import credentials_of, declared_indexes, with_credentials
+from dpip.resolver.project.sources import names_from_pypi
 from dpip.resolver.project.workspace import UV
 from dpip.resolver.search.index_rule import INDEX_STRATEGIES
 from dpip.resolver.search.request import ALL, NEVER, RESOLUTIONS
@@ -298,18 +299,23 @@ class _Settings(msgspec.Struct):
 
     def add_uv_indexes(self, table: Keys) -> None:
         """Add the indexes that uv asks for any package. `table` has uv's keys."""
-        inputs = self.inputs
+        inputs, default = self.inputs, self.merged.default_index
+        if default and default.is_flat and len(self.merged.declared_indexes) == 1:
+            inputs.no_index |= not (inputs.index_url or inputs.extra_index_urls)
         for index in self.merged.indexes:
             if index.is_flat:
                 inputs.find_links.append(self.place(index.url))
+                if not inputs.no_index:
+                    effect = "is read like --find-links: a newer version on an index wins"
+                    self.warn((*table, *index.setting.keys), effect)
             elif not index.is_default:
                 inputs.extra_index_urls.append(index.url)
-        default = self.merged.default_index
-        if default is None or default.is_flat:
-            return
-        inputs.index_url = inputs.index_url or default.url
-        if inputs.index_url != default.url:
-            keys = (*table, *default.setting.keys)
+        if default and not default.is_flat:
+            self._set_default(default.url, (*table, *default.setting.keys))
+
+    def _set_default(self, url: str, keys: Keys) -> None:
+        self.inputs.index_url = self.inputs.index_url or url
+        if self.inputs.index_url != url:
             self.warn(keys, "is ignored as the default index: an earlier input names another one")
 
     def add_indexes(self, kind: str, *, has_uv_settings: bool = True) -> None:
@@ -321,9 +327,17 @@ class _Settings(msgspec.Struct):
         priorities = {x.keys: self.document.get(str, *x.keys, "priority") for x in indexes}
         ranked = [each for each in indexes if each.tool.index_choice is IndexChoice.BY_PRIORITY]
         primary = [each for each in ranked if priorities[each.keys] in {"", "primary"}]
-        # With a primary source, poetry asks the default index only if that is listed, too.
-        has_default = any(not each.url for each in ranked)
-        last = primary[-1] if primary and not has_default else None
+        public = [each for each in ranked if not each.url]
+        from_public = list(names_from_pypi(self.document)) if ranked else []
+        self.inputs.from_default_index += from_public
+        for index in public:
+            if index.is_explicit and from_public:
+                self.warn((*index.keys, "priority"), "is ignored: PyPI is asked last for any name")
+        # With a primary source, poetry asks PyPI only if that is listed, too. So the last one takes
+        # its place, unless another index has done so.
+        keeps_public = any(from_public or not each.is_explicit for each in public)
+        is_replaced = self.inputs.index_url or any(each.is_default for each in ranked)
+        last = primary[-1] if primary and not (keeps_public or is_replaced) else None
         for index in indexes:
             for key in sorted(index.row.keys() - INDEX_KEYS):
                 if (key, index.row[key]) != ("verify_ssl", True):
@@ -363,6 +377,6 @@ class _Settings(msgspec.Struct):
         elif index.is_flat:
             inputs.find_links.append(self.place(url))
         elif is_default:
-            inputs.index_url = inputs.index_url or url
-        else:
+            self._set_default(url, index.keys)
+        elif url != inputs.index_url:
             inputs.extra_index_urls.append(url)

@@ -106,7 +106,8 @@ def _in_setup_cfg(project: ProjectFolder, path: Path) -> tuple[str, Lines]:
         raise UsageError(" ".join(str(error).split())) from None
     if parser.has_section("files") or parser.has_section("pbr"):
         raise DynamicProject(f"{path} is for pbr, which finds the dependencies in a build")
-    values = {"": parser.get("options", "install_requires", fallback="")}
+    with_dash = parser.get("options", "install-requires", fallback="")
+    values = {"": parser.get("options", "install_requires", fallback=with_dash)}
     if parser.has_section("options.extras_require"):
         values |= parser["options.extras_require"]
 

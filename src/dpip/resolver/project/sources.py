@@ -10,7 +10,7 @@ import os
 import re
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
-from urllib.parse import unquote
+from urllib.parse import quote, unquote
 
 from msgspec.structs import replace
 
@@ -31,7 +31,7 @@ from dpip.tools.pdm import PDM
 from dpip.tools.poetry import POETRY
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable, Iterator, Mapping
+    from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 
     from dpip.resolver.formats.toml_document import Keys, TomlDocument
     from dpip.resolver.project.indexes import DeclaredIndex
@@ -94,7 +94,11 @@ def located(source: PackageSource, folder: Path, environ: Mapping[str, str]) -> 
     elif re.match(r"[\w+.-]+:/|\$", location):
         return replace(source, url=expand_variables(source.url, environ), written=source.url)
     local = local_source(source, folder, unquote(location.removeprefix("file:")))
-    return replace(local, url=local.url + mark + fragment)
+    if not fragment:
+        return local
+    # Only a URL can have a fragment.
+    written = local.url if Path(local.written).is_absolute() else f"file:{quote(local.written)}"
+    return replace(local, url=local.url + mark + fragment, written=written + mark + fragment)
 
 
 def _member(project: ProjectFolder, origin: str) -> PackageSource:
@@ -203,13 +207,25 @@ def _on_index(source: PackageSource, name: str, declared: Iterable[DeclaredIndex
     return replace(source, index=index.url)
 
 
+def _poetry_tables(document: TomlDocument) -> Sequence[tuple[str, ...]]:
+    groups = document.get(dict, *_POETRY, "group")
+    in_groups = (("group", name, "dependencies") for name in groups)
+    return [("dependencies",), ("dev-dependencies",), *in_groups]
+
+
+def names_from_pypi(document: TomlDocument) -> Iterator[str]:
+    """Yield the packages with poetry's `source = "pypi"`, which stands for the default index."""
+    for table in _poetry_tables(document):
+        for name in document.get(dict, *_POETRY, *table):
+            for _, entry in _entries(document, *_POETRY, *table, name):
+                if isinstance(entry, dict) and str(entry.get("source")).lower() == "pypi":
+                    yield normalize(name)
+
+
 def _poetry_sources(project: ProjectFolder) -> Iterator[PackageSource]:
     document = project.document
-    groups = document.get(dict, *_POETRY, "group")
-    tables = [("dependencies",), ("dev-dependencies",)]
-    tables += [("group", name, "dependencies") for name in groups]  # type: ignore[misc]
     taken: set[str] = set()
-    for table in tables:
+    for table in _poetry_tables(document):
         sources = [
             source
             for name in document.get(dict, *_POETRY, *table)

@@ -168,6 +168,11 @@ def test_setup_cfg_counts_if_setup_py_adds_nothing(
     assert bool(problems(found)) != is_known
 
 
+def test_setup_cfg_may_spell_its_key_with_a_dash(tmp_path: Path) -> None:
+    write(tmp_path / "setup.cfg", "[options]\ninstall-requires = web")
+    assert names(needs(tmp_path, "requirements.txt", "-e ."))[-1] == ["web"]
+
+
 def test_local_packages_are_not_requested_from_an_index(tmp_path: Path) -> None:
     inhouse = wheel("inhouse", "1.0", requires=["deep", "never ; extra == 'x'"])
     write(tmp_path / "wheels" / inhouse.filename).write_bytes(inhouse.content)
