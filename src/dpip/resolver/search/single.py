@@ -9,9 +9,15 @@ from msgspec.structs import replace
 
 from dpip.base.requires_python import RequiresPython
 from dpip.resolver.search import direct_requirements, report
-from dpip.resolver.search.facts import FactRequest
+from dpip.resolver.search.facts import FactRequest, Requirement
 from dpip.resolver.search.prefetch import predict_requests
-from dpip.resolver.search.provider import CandidateFinder, IndexProvider, MissingFacts, PackageKey
+from dpip.resolver.search.provider import (
+    CandidateFinder,
+    IndexProvider,
+    MissingFacts,
+    PackageKey,
+    UnfollowedExtra,
+)
 from dpip.resolver.search.result import Impossible, Pin, Solution
 from dpip.resolver.solver.pubgrub import NoSolution, Solver
 
@@ -33,8 +39,8 @@ class EnvironmentSearch:
 
     def __init__(self, request: ResolveRequest, environment: Environment, facts: Facts) -> None:
         self._request, self._environment, self._facts = request, environment, facts
-        self._wanted: list[str] = []
-        """Projects with a source that the search has met."""
+        self._wanted: list[Requirement] = []
+        """The projects with a source, and the extras of direct references, that the search has met."""
         self._is_started = False
         self.decided: Mapping[Package, Versions] = {}
 
@@ -52,7 +58,10 @@ class EnvironmentSearch:
                 met = list(filter(self.provider.finder.has_unread_source, missing.projects))
                 if not met:
                     return predict_requests(self.provider, self.solver, missing)
-                self._wanted += met
+                self._wanted += map(Requirement, met)
+                self._is_started = False
+            except UnfollowedExtra as unfollowed:
+                self._wanted.append(unfollowed.wanted)
                 self._is_started = False
             except NoSolution as error:
                 return Impossible(report.explain(error.proof, self.provider))
