@@ -259,7 +259,6 @@ def test_a_tool_that_locks_is_not_sent_to_pypi_for_its_urls(replaced_pypi: Publi
     assert not replaced_pypi.requests
 
 
-@pytest.mark.full
 def test_offline_holds_for_an_index_that_is_not_cached(public: FixtureIndex) -> None:
     with FixtureIndex() as extra:
         extra.add("lamp", wheel("lamp", "1.0"))

@@ -236,7 +236,7 @@ def test_uv_gets_the_file_of_a_snapshot_whose_hash_is_locked(
         assert not (tmp_path / "other" / "forged.py").exists()
 
 
-@pytest.mark.full
+@pytest.mark.full_except("dpip")
 @pytest.mark.parametrize("way", ["dpip", "run pip"])
 def test_other_indexes_of_a_command_give_a_snapshot_no_way_in(
     index: FixtureIndex, tmp_path: Path, way: str

@@ -168,7 +168,6 @@ def test_status_says_what_strangers_may_use(tmp_path: Path) -> None:
         assert may_use["ipfs-gateway"] == "dpip index publish"
 
 
-@pytest.mark.full
 def test_subscribers_that_never_poll_take_no_more_than_the_quota(tmp_path: Path) -> None:
     with node(tmp_path, **OPENED) as server:
         koi = koi_node(server)

@@ -11,7 +11,7 @@ import zlib
 from .places import COMMAND, cache, environment_path, is_complete
 
 
-def main(archive: str, key: str, sees_packages: bool) -> int:  # noqa: FBT001
+def main(archive: str, key: str, sees_packages: bool) -> int:
     """Run the packed program, and return an exit code. `key` identifies the archive's contents.
 
     If the program `sees_packages` of this Python, it needs an environment for each virtual one.

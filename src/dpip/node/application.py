@@ -1,4 +1,4 @@
-"""Builds the ASGI application of a node, dpip's caching server, with the table of all its routes.
+"""Builds the ASGI application of a node, with the table of all its routes.
 
 `Node` (`lifecycle.py`) serves it. The application has three groups of routes:
 

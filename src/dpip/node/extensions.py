@@ -1,4 +1,4 @@
-"""The extension points of a node, dpip's caching server: all that a feature can add to it.
+"""The extension points of a node: all that a feature can add to it.
 
 Without features, a node only answers the requests of pip and uv from their index, and keeps the
 project pages and files. Features such as teams, peers and blocks add behaviour by putting objects

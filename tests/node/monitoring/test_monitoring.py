@@ -103,7 +103,9 @@ def test_an_internal_error_is_answered_and_logged(caplog: pytest.LogCaptureFixtu
 
 
 def test_an_interrupted_response_is_logged(caplog: pytest.LogCaptureFixture) -> None:
-    answer = ask(RequestStats(), broken_off)
+    answer = ask(stats := RequestStats(), broken_off)
+    (remembered,) = stats.recent.since(0, "127.0.0.1")
+    assert "the index went away" in str(remembered), "the command asks for this reason"
     assert (answer.status, answer.body, answer.broken) == (200, b"a", True)
     with caplog.at_level(logging.WARNING):
         assert "broke off /simple/demo/" in caplog.records[0].getMessage()

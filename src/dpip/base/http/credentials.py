@@ -33,8 +33,8 @@ RENEWAL_INTERVAL = 10.0
 """Seconds after a refusal in which further ones do not make a node read its credentials again."""
 HOW_TO_AUTHENTICATE = (
     "add credentials to the index URL or to .netrc, or renew them there; an index with a name in"
-    " uv's settings also takes UV_INDEX_NAME_USERNAME and UV_INDEX_NAME_PASSWORD; those in a keyring"
-    " need dpip's extra `keyring`"
+    " uv's settings also takes UV_INDEX_NAME_USERNAME and UV_INDEX_NAME_PASSWORD; those in a"
+    " keyring need dpip's extra `keyring`"
 )
 
 

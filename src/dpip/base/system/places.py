@@ -20,7 +20,7 @@ PIP_FILE = "pip.ini" if _IS_WINDOWS else "pip.conf"
 
 def expand_home(path: str | Path) -> Path:
     """Return a path with `~` expanded. As in a shell, `~name` of no user stays as it is."""
-    return Path(os.path.expanduser(path))  # noqa: PTH111 - pathlib would raise RuntimeError
+    return Path(os.path.expanduser(path))  # pathlib would raise RuntimeError
 
 
 def environment_program(folder: str | Path) -> Path:

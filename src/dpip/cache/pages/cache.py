@@ -1,9 +1,9 @@
 """The cache of project pages (`/simple/NAME/`). Each request for one calls `PageCache.get`.
 
-The node, dpip's caching server, has one `PageCache` for each index. The pages are kept in the
-*catalog*, the node's database. A `PageClient` sends the requests to the index, and has the
-credentials. It is either the node's own client, or stands for a *tool*: a pip or uv whose request
-dpip's proxy has intercepted. Both kinds of request take the same steps:
+The node has one `PageCache` for each index. The pages are kept in the *catalog*, the node's
+database. A `PageClient` sends the requests to the index, and has the credentials. It is either the
+node's own client, or stands for a *tool*: a pip or uv whose request dpip's proxy has intercepted.
+Both kinds of request take the same steps:
 
 1. `freshness.py` decides whether the stored page is recent enough.
 2. If not, the index is asked. Clients that would send the same request share a single one.

@@ -1,8 +1,8 @@
 """Collects the hashes that a command allows for each project, in lock files or with `--hash`.
 
 pip looks for a locked file on its project's page on the index, and fails if the index has deleted
-the file. So dpip's proxy adds the allowed hashes to the request for that page. The node, dpip's
-caching server, can then list the file again (`node/index/deleted_files.py`).
+the file. So dpip's proxy adds the allowed hashes to the request for that page. The node can then
+list the file again (`node/index/deleted_files.py`).
 
 The hashes are read at the first request, because a tool with nothing to do makes none.
 """

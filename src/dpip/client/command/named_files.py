@@ -2,8 +2,8 @@
 
 When pip or uv downloads a file, its request does not say which hash it expects: neither the one in
 its lock file, nor the one in the URL's fragment. So dpip collects the hashes beforehand, and its
-proxy adds the hash to the request. The node, dpip's caching server, can then find the file by its
-hash, and need not read the project's page on the index (`node/relay/files/`).
+proxy adds the hash to the request. The node can then find the file by its hash, and need not read
+the project's page on the index (`node/relay/files/`).
 
 The proxy also tells the node whether a URL is *direct*: a requirement in itself, as in
 `lamp @ https://files.example/lamp-1.0.tar.gz`. No index page says what such a URL must contain.

@@ -1,7 +1,7 @@
 """Finds options that may make pip bypass dpip's proxy, such as `--proxy`.
 
-dpip gives pip a proxy in its environment variables. The proxy leads to the node, dpip's caching
-server, which enforces the user's rules, such as blocked releases. Without the proxy, none apply.
+dpip gives pip a proxy in its environment variables. The proxy leads to the node, which enforces the
+user's rules, such as blocked releases. Without the proxy, none apply.
 
 New versions of pip add options, so this module reports all that are not known to be safe, which are
 those in `base/pip/option_table.py` except `BYPASSES`.

@@ -16,7 +16,7 @@ LOCAL = frozenset(
     {"cache", "check", "completion", "config", "debug", "freeze", "hash", "help", "inspect"}
     | {"show", "uninstall"}
 )
-"""Commands of pip that use no index: dpip's caching server is not started for them."""
+"""Commands of pip that use no index: the node is not started for them."""
 REMOTE = frozenset({"download", "index", "install", "list", "lock", "search", "wheel"})
 """Commands of pip that may use an index."""
 INSTALLS = frozenset({"download", "install"})

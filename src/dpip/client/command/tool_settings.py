@@ -1,8 +1,8 @@
 """Finds the proxy, certificates and trusted hosts with which each tool would connect without dpip.
 
-The node, dpip's caching server, connects to an index in place of a tool, and has to use the same
-settings. Each tool has its own: a `--trusted-host` of pip must not turn off verification for uv. So
-dpip's proxy chooses the settings for each request by its User-Agent.
+The node connects to an index in place of a tool, and has to use the same settings. Each tool has
+its own: a `--trusted-host` of pip must not turn off verification for uv. So dpip's proxy chooses
+the settings for each request by its User-Agent.
 """
 
 from __future__ import annotations

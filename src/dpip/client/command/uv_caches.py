@@ -1,4 +1,4 @@
-"""Finds uv's cache folders, and records them for the node, dpip's caching server.
+"""Finds uv's cache folders, and records them for the node.
 
 uv installs from its cache without any request, so the node has to delete from that cache what the
 user's rules forbid, such as a blocked release. But the node does not see the user's shell variables

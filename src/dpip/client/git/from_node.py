@@ -1,4 +1,4 @@
-"""Gets the archives of git commits from the node (dpip's caching server), and unpacks them.
+"""Gets the archives of git commits from the node, and unpacks them.
 
 The node stores the archive of a commit (`archives.py`) like a package file, under a made-up project
 name such as `git-lamp-<digest>`. It stores *records* in the same way: small files that say, for

@@ -8,7 +8,7 @@ by the id of its commit. Two kinds of records fill the gaps:
 
 A command finds a ref record by the URL and the revision in its requirements. An indirect record is
 for a dependency that dpip cannot see in advance, such as one in a tox.ini or in the metadata of a
-wheel. The node (dpip's caching server) lists all of these, and each gives a URL and a revision.
+wheel. The node lists all of these, and each gives a URL and a revision.
 
 Records are zip files with one member in JSON, so that they can be stored and exported like any
 package file. They contain no time, so the same commit always gives the same bytes. A record may

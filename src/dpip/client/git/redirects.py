@@ -1,7 +1,7 @@
 """Makes the git that pip or uv runs use stored repositories in place of unreachable hosts.
 
-`dpip prefetch` stores the commits of git dependencies on the node, dpip's caching server. Before a
-later command, `Redirects` unpacks them (`from_node.py`) and writes a configuration for git:
+`dpip prefetch` stores the commits of git dependencies on the node. Before a later command,
+`Redirects` unpacks them (`from_node.py`) and writes a configuration for git:
 
     [url "file:///…/unpacked-repository"]
     insteadOf = "https://git.example/lamp"

@@ -1,7 +1,7 @@
 """Makes a command's change to `state.db`, the database in dpip's data directory (the *home*).
 
-If the node, dpip's caching server, is running, it makes the change, so that it applies at once.
-Otherwise the command opens the database itself. Callers need not know which:
+If the node is running, it makes the change, so that it applies at once. Otherwise the command opens
+the database itself. Callers need not know which:
 
     change(home, function, name="lamp")  # runs function(databases, name="lamp") here or in the node
 

@@ -1,4 +1,4 @@
-"""Opens a command's connections to the node, dpip's caching server, and restarts a node that ends.
+"""Opens a command's connections to the node, and restarts a node that ends.
 
 A node may be stopped or killed while a long command runs. The proxy and dpip's own HTTP client get
 all their connections from a `NodeLink`, which then starts a new node, so that the command goes on.

@@ -1,4 +1,4 @@
-"""Finds settings that the node, dpip's caching server, was given on its command line.
+"""Finds settings that the node was given on its command line.
 
 After `dpip node start --offline`, no configuration file says that the node is offline. A command
 that has to know must ask the running node.

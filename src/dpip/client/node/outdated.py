@@ -1,4 +1,4 @@
-"""Tells whether a running node, dpip's caching server, has older code than the command.
+"""Tells whether a running node has older code than the command.
 
 That happens after an upgrade of dpip. `control.py` decides whether such a node is restarted.
 """

@@ -1,7 +1,7 @@
 """Finds the known problems of a home (dpip's data directory) for `dpip status` and `dpip doctor`.
 
-If the node, dpip's caching server, is running, it is asked. Otherwise the home's databases are read
-directly. A *lost upload* is a private package that the databases list, but whose file is gone.
+If the node is running, it is asked. Otherwise the home's databases are read directly. A *lost
+upload* is a private package that the databases list, but whose file is gone.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Which commands are using the node, dpip's caching server, at this moment.
+"""Which commands are using the node at this moment.
 
 A command must not restart the node while another one is installing through it. So each command
 registers itself in the *home* (dpip's data directory), with a file that is named after its process

@@ -1,9 +1,9 @@
 """Advises the user to configure a mirror, if a command has failed because PyPI cannot be reached.
 
 A lock file such as uv.lock may have PyPI's own URLs, while a company's network allows only its
-mirror. The node, dpip's caching server, could get the same files from the mirror. But it does so
-only after the user has named the mirror in the setting `index_url` (`DefaultIndexes.replaces`). An
-index in pip.conf is not enough.
+mirror. The node could get the same files from the mirror. But it does so only after the user has
+named the mirror in the setting `index_url` (`DefaultIndexes.replaces`). An index in pip.conf is not
+enough.
 
 A network can block PyPI in many ways, and some never lead to an answer. So the advice does not
 depend on the type of an error, but on whether requests to PyPI have got no useful response.

@@ -1,7 +1,7 @@
 """Serves a client's connection to dpip's proxy, after `server.py` has admitted it.
 
 The proxy stands between a package tool and its indexes. It sends requests for an index to the node,
-dpip's caching server, and all others to their hosts. There are three kinds of connections:
+and all others to their hosts. There are three kinds of connections:
 
 - `serve_index`: a CONNECT to an index. The proxy terminates TLS itself, and reads the requests.
 - `serve_tunnel`: any other CONNECT. The proxy only copies bytes.

@@ -1,4 +1,4 @@
-"""Sends the requests of dpip's own HTTP client to the node (dpip's caching server) without a proxy.
+"""Sends the requests of dpip's own HTTP client to the node without a proxy.
 
 A tool such as pip can only be led to the node by a proxy, with a certificate and TLS. dpip's own
 commands need none of that: they send the node the request that the proxy would have made

@@ -1,7 +1,7 @@
 """Starts dpip's proxy, and builds the environment variables with which package tools use it.
 
-Tools keep their index URLs. The proxy (`proxy.py`) sends their requests to the node, dpip's caching
-server. The user's own proxy and certificates still apply to the connections behind it.
+Tools keep their index URLs. The proxy (`proxy.py`) sends their requests to the node. The user's own
+proxy and certificates still apply to the connections behind it.
 
 To answer for `https://index.example`, the proxy must show a certificate for that host. dpip makes
 one, and only this command trusts it: each variable that names trusted certificates, such as
@@ -271,7 +271,7 @@ def proxy_variables(
 
 
 def _may_match(rule: str, index: Origin) -> bool:
-    """Return whether any tool may take an entry of NO_PROXY for an index. They differ in details."""
+    """Return whether any tool may take an entry of NO_PROXY for an index; tools differ."""
     name = rule.lower().partition(":")[0].strip("*.")
     return name in index.host or ConnectionSettings(no_proxy=rule).bypasses_proxy(index.url)
 

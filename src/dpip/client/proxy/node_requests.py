@@ -1,9 +1,8 @@
 """Rewrites a request for an index into a request to the node, and takes notes on the response.
 
-The node is dpip's caching server. `GET https://index.example/simple/lamp/` reaches it as
-`GET /upstream/index.example/simple/lamp/`, with headers that say how to connect to the index.
-Headers of its response say what the user must be told, for example that a page is out of date.
-That goes into the command's `ProxyReport`.
+`GET https://index.example/simple/lamp/` reaches it as `GET /upstream/index.example/simple/lamp/`,
+with headers that say how to connect to the index. Headers of its response say what the user must be
+told, for example that a page is out of date. That goes into the command's `ProxyReport`.
 
 Tools reach the node through the proxy (`connections.py`), and dpip's own commands without it
 (`direct.py`). Both use these functions, so rules, credentials and warnings are the same for both.

@@ -1,4 +1,4 @@
-"""Lets dpip's own commands reach indexes through the node, dpip's caching server.
+"""Lets dpip's own commands reach indexes through the node.
 
 `dpip resolve`, `dpip pack`, `dpip prefetch` and the Python API ask each index at its own URL, and
 their HTTP client sends these requests to the node (`direct.py`). So lock files name no node, and

@@ -1,7 +1,7 @@
 """The proxy through which package tools reach their indexes while dpip runs them.
 
-A tool keeps its own index URL, so its lock file names that index and not the node, dpip's caching
-server. The proxy handles a connection in one of two ways:
+A tool keeps its own index URL, so its lock file names that index and not the node. The proxy
+handles a connection in one of two ways:
 
     intercepted    For a CONNECT to the host of an index. The proxy ends TLS itself, and sends each
                    request to the node (`node/relay/relay.py`).

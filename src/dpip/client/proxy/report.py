@@ -8,7 +8,7 @@ each difference in a `ProxyReport`, and `run/tool_run.py` prints its `lines` at 
 
 The terms used here:
 
-- The *node* is dpip's caching server. A *page* is the list of a project's files on an index.
+- A *page* is the list of a project's files on an index.
 - *Rules* are the user's restrictions on packages, such as blocked releases. A *route* is a rule
   that ties a project name to one source.
 - A *followed index* is one that somebody else has published with dpip (`dpip index use`). A

@@ -1,8 +1,8 @@
 """The routing of one command: which of its requests go to the node, and what the node is told.
 
-The node is dpip's caching server. A request reaches it in one of two ways, which both ask the
-command's `Routing`. Tools such as pip and uv send their requests to a proxy (`proxy.py`). dpip's
-own installer and resolver send theirs straight to the node (`direct.py`), and need no proxy.
+A request reaches it in one of two ways, which both ask the command's `Routing`. Tools such as pip
+and uv send their requests to a proxy (`proxy.py`). dpip's own installer and resolver send theirs
+straight to the node (`direct.py`), and need no proxy.
 
 The node answers for the hosts of the command's indexes. If the user has rules, such as blocks or
 private names, or is offline, it answers for all hosts, because a script may name an index that dpip

@@ -1,4 +1,4 @@
-"""Explains in one line why a command has failed that ran through the node, dpip's caching server.
+"""Explains in one line why a command has failed that ran through the node.
 
 pip says "no matching distribution" whether a release does not exist, is blocked by the user's
 rules, or is not stored while the node is offline. The node knows the difference, so after a failure
@@ -52,13 +52,14 @@ def ignored_trust_hint(command: CommandLine) -> str:
     """Return advice if a command has a `--trusted-host` that counted for no tool; else ""."""
     named = command.possible_values(PIP, "trusted-host")
     named += command.possible_values(UV, "allow-insecure-host")
-    certain = (call for call in command.calls if call.is_certain)
-    obeyed = {x for call in certain for x in call.values("trusted-host", "allow-insecure-host")}
+    obeyed = {*PIP.trusted_hosts(command), *UV.trusted_hosts(command)}
+    # uv also takes a URL, of which only the host counts.
+    named = [host.rpartition("://")[2].partition("/")[0] for host in named]
     if obeyed.issuperset(named):
         return ""
     return (
-        "dpip cannot tell whether a tool gets this command's `--trusted-host`, and has ignored it;"
-        " if you need it, set PIP_TRUSTED_HOST or UV_INSECURE_HOST"
+        "dpip cannot tell which requests should get this command's `--trusted-host`, and has"
+        " ignored it; if you need it, set PIP_TRUSTED_HOST or UV_INSECURE_HOST"
     )
 
 

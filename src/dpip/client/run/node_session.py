@@ -1,4 +1,4 @@
-"""What one command needs in order to use the node, dpip's caching server."""
+"""What one command needs in order to use the node."""
 
 from __future__ import annotations
 

@@ -1,9 +1,8 @@
 """The interface through which features take part in the run of a package tool, such as pip.
 
 Code in `client/` does not import features. Instead, `open_node_session` (`tool_environment.py`) is
-given a `ToolAdditions`. From that it gets checks of the node, dpip's caching server, and *steps*:
-context managers that are entered before the tool starts and left after it has ended. Each step
-receives a `ToolRun`.
+given a `ToolAdditions`. From that it gets checks of the node, and *steps*: context managers that
+are entered before the tool starts and left after it has ended. Each step receives a `ToolRun`.
 """
 
 from __future__ import annotations

@@ -1,8 +1,7 @@
 """Prepares the run of a package tool, such as pip or uv, so that it downloads through the node.
 
-The *node* is dpip's caching server. The tool keeps its own index URLs, and is given a local HTTP
-proxy that sends the requests for those indexes to the node. `tool_run.py` calls
-`open_node_session`, which prepares a run in four steps:
+The tool keeps its own index URLs, and is given a local HTTP proxy that sends the requests for those
+indexes to the node. `tool_run.py` calls `open_node_session`, which prepares a run in four steps:
 
 1. It looks for settings with which the tool would bypass the proxy (`without_node.py`).
 2. It finds or starts the node, and asks it which indexes it answers for and whether it has rules.

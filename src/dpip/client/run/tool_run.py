@@ -1,4 +1,4 @@
-"""Runs a package tool through the node, dpip's caching server, and prints dpip's notes afterwards.
+"""Runs a package tool through the node, and prints dpip's notes afterwards.
 
 `dpip run` and pip's commands, such as `dpip install`, call `run_through_node`. The notes say where
 the result may differ from a run without dpip (`proxy/report.py`), and why a command has failed.

@@ -1,4 +1,4 @@
-"""Decide whether a package tool may run without the node, dpip's caching server.
+"""Decide whether a package tool may run without the node.
 
 `dpip install` and `dpip run` send a tool's requests through a local proxy to the node
 (`tool_environment.py`). That can fail for two reasons: the tool has a setting that leads around

@@ -1,6 +1,6 @@
 """`dpip setup`: makes pip, uv and poetry use the node even when they are run without dpip.
 
-The node is dpip's caching server. A tool that is run without dpip is called *plain*.
+A tool that is run without dpip is called *plain*.
 
 `cli/commands/setup.py` is the command. `setup.py` plans the settings of pip, uv and poetry, and
 `shell_files.py` the script that sets uv's environment variables. Each new shell also runs the

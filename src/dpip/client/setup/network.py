@@ -1,10 +1,10 @@
-"""Lets the node (dpip's caching server) follow a laptop from one network to another.
+"""Lets the node follow a laptop from one network to another.
 
 The node gets its proxy and its certificates from *network variables*, such as HTTPS_PROXY and
 SSL_CERT_FILE. It outlives the shell that has started it, so their values are kept for all that may
-start it again: new shells (`shell_check.py`), its service (`service.py`), and installs (`record.py`).
-They are out of date when the user leaves the office, say. `dpip node restart` replaces them by the
-values in the shell from which it is run.
+start it again: new shells (`shell_check.py`), its service (`service.py`), and installs
+(`record.py`). They are out of date when the user leaves the office, say. `dpip node restart`
+replaces them by the values in the shell from which it is run.
 """
 
 from __future__ import annotations

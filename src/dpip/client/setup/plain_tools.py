@@ -1,8 +1,8 @@
 """Tells whether *plain* pip, uv and poetry, which are run without dpip, use the node.
 
-The node is dpip's caching server, and `dpip setup` points the tools to it. `dpip doctor` shows the
-verdicts of this module, each with a reason and a remedy. `setup.py` reads the tools' settings and
-passes them in: nothing here opens a file or runs a program.
+`dpip setup` points the tools to the node. `dpip doctor` shows the verdicts of this module, each
+with a reason and a remedy. `setup.py` reads the tools' settings and passes them in: nothing here
+opens a file or runs a program.
 
 pip uses the node as its index. uv uses it as a *proxy index*: uv fetches from the proxy's URL, but
 writes the URL of the real index (`proxy-for`) into lock files. poetry needs a plugin for mirrors.

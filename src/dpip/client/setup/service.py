@@ -1,4 +1,4 @@
-"""Installs and controls the node (dpip's caching server) as a service that starts by itself.
+"""Installs and controls the node as a service that starts by itself.
 
 After `dpip setup`, pip and uv fail without the node, so a service manager such as systemd or
 launchd can be asked to keep it running. Each *home* (dpip's data directory) has its own service.

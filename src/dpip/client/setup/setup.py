@@ -1,9 +1,9 @@
 """Plans the configuration with which pip, uv and poetry use the node when run without dpip.
 
-The node is dpip's caching server. The functions here return the new text of each configuration file
-as a `ConfigChange`, and the command `dpip setup` (`cli/commands/setup.py`) writes the files. A tool
-that cannot be set up safely is left as it is, with a reason for the user: it still works, and uses
-the node under `dpip run`. A `scope` is "user" for the current user, or "global" for all users.
+The functions here return the new text of each configuration file as a `ConfigChange`, and the
+command `dpip setup` (`cli/commands/setup.py`) writes the files. A tool that cannot be set up safely
+is left as it is, with a reason for the user: it still works, and uses the node under `dpip run`. A
+`scope` is "user" for the current user, or "global" for all users.
 
 Lock files must not name the node, or they would not work on other machines. So:
 

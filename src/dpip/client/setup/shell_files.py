@@ -1,4 +1,4 @@
-"""The files through which each new shell points uv to the node, dpip's caching server.
+"""The files through which each new shell points uv to the node.
 
 `dpip setup` configures uv with environment variables, because an older uv ignores those, but stops
 at an unknown key in uv.toml. Three kinds of file are involved, each of which runs the next:

@@ -1,10 +1,10 @@
 """Gives uv and poetry, when run without dpip, the credentials for a team's private packages.
 
-A member of a team has a node (dpip's caching server) on their own machine, and has joined the
-team's server with an invitation. A project names the team server by its URL, so that its lock file
-works for everybody. A uv that uses the member's node never contacts that server itself
-(`proxied_index`). But poetry does, and so does any uv that cannot use a proxy index. So `dpip
-setup` writes the invitation's token, which allows only reading, into their configuration files.
+A member of a team has a node on their own machine, and has joined the team's server with an
+invitation. A project names the team server by its URL, so that its lock file works for everybody. A
+uv that uses the member's node never contacts that server itself (`proxied_index`). But poetry does,
+and so does any uv that cannot use a proxy index. So `dpip setup` writes the invitation's token,
+which allows only reading, into their configuration files.
 
 For uv, the token goes into the URL of an index with `explicit = true`. All versions of uv send the
 credentials in the URL of any configured index to that host and port, and use an explicit index for

@@ -81,7 +81,7 @@ def run(args: argparse.Namespace) -> int:
             def make_plan() -> PackPlan:
                 wheels = WheelReader(engine, public_hosts, include=args.include, node=given.node)
                 request = partial(_request, given, lock)
-                planner = PackPlanner(engine, wheels, request, program, pythons, lock)
+                planner = PackPlanner(engine, wheels, request, program, pythons, lock=lock)
                 others_if_pure = platforms == [None] and not args.platform
                 return planner.plan(platforms, others_if_pure=others_if_pure)
 

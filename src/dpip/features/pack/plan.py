@@ -133,6 +133,7 @@ class PackPlanner:
         request_for: Callable[[str, str | None], ResolveRequest],
         program: PackedProgram,
         pythons: Sequence[NamedPython],
+        *,
         lock: ProjectLock | None,
     ) -> None:
         self._lock = lock

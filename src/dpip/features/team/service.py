@@ -1,4 +1,4 @@
-"""Adds the team feature to a running node (dpip's caching server): routes, tasks and admin API.
+"""Adds the team feature to a running node: routes, tasks and admin API.
 
 In a team, one node is the *team server*. The other nodes, its *members*, follow its rules, such as
 blocks and the cooldown, and get private packages from it. A node can have both roles: it may be a

@@ -92,9 +92,9 @@ class RequestMonitor:
             if broke_off:
                 # The server closes the connection, because the response is incomplete.
                 self._note_broken_off(path, error)
-                # A large file is refused for its hash only at its end. Its tool sees a broken
-                # connection, so the command has to give the reason.
-                refused = error if (error.http_status or 500) < 500 else None
+                # The tool sees a broken connection, or a wrong hash, so the command has to give the
+                # reason.
+                refused = error
             else:
                 error = stopping_poetry(error, request)
                 await deliver(await self._error_response(error, request))

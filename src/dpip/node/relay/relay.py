@@ -1,8 +1,8 @@
 """The relay: answers a package tool's request in the place of the host that the tool has asked.
 
 dpip runs pip or uv behind a local proxy. When the tool requests `https://index.example/simple/a/`,
-the proxy sends that to the node, dpip's caching server, as `/upstream/index.example/simple/a/`. The
-part after `/upstream/` is called the *location*. A header says how the tool would have connected.
+the proxy sends that to the node as `/upstream/index.example/simple/a/`. The part after `/upstream/`
+is called the *location*. A header says how the tool would have connected.
 
 Through dpip a command must give the same result as without it. So the node sends the tool's own
 request (target, Accept, User-Agent, credentials), connects as the tool would, and returns the

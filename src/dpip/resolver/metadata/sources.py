@@ -20,8 +20,8 @@ attempt could help:
     broken          perhaps: the link is dead, or the file is no archive of this release
     offline         yes, with a network
 
-All other errors are raised: an outage, or bytes with the wrong hash, must not make the solver choose
-an older version.
+All other errors are raised: an outage, or bytes with the wrong hash, must not make the solver
+choose an older version.
 """
 
 from __future__ import annotations

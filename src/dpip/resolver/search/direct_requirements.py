@@ -157,7 +157,7 @@ class _Walk:
         return active
 
     def _fork_unless_everywhere(self, wanted: Requirement, extra: str = "") -> None:
-        """Raise Forked if a URL is for some environments only: the others take it from elsewhere."""
+        """Raise Forked if a URL is for some environments only: the others need an index."""
         if parts := self.environment.forks([(Requirement(wanted.name), ""), (wanted, extra)]):
             raise Forked(parts)
 

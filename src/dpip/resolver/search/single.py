@@ -40,7 +40,7 @@ class EnvironmentSearch:
     def __init__(self, request: ResolveRequest, environment: Environment, facts: Facts) -> None:
         self._request, self._environment, self._facts = request, environment, facts
         self._wanted: list[Requirement] = []
-        """The projects with a source, and the extras of direct references, that the search has met."""
+        """What the search has met: projects with a source, and extras of direct references."""
         self._is_started = False
         self.decided: Mapping[Package, Versions] = {}
 

@@ -101,15 +101,7 @@ def run(args: argparse.Namespace) -> int:
             _keep_pages(loaded, archives, roots)
             changed = len(roots)
         else:
-            name = None if args.all_names else args.name
-            of_team = (pin for pin in team_pins.holding(loaded.home) if name in {None, pin.name})
-            ended = team_pins.withdraw(loaded.home, [pin for pin in of_team if pin.cid in roots])
-            unpinned = {pin.cid for pin in ended}
-            for root in roots:
-                for each in pins.names_of(root):
-                    if name in {None, each} and not _is_automatic(each) and pins.remove(root, each):
-                        unpinned.add(root)
-            changed = len(unpinned)
+            changed = _unpin(loaded, pins, roots, None if args.all_names else args.name)
             if not changed and not args.json:
                 _name_other_pins(pins, roots)
         noun = "file" if all(map(archives.published_as, roots)) else "CID"
@@ -122,6 +114,18 @@ def run(args: argparse.Namespace) -> int:
         answer |= {"taken": installed.from_pip_cache, "missing": installed.missing}
     print_result(answer, result[0].upper() + result[1:], as_json=args.json)
     return 0 if changed else 1
+
+
+def _unpin(loaded: Settings, pins: Pins, roots: list[CID], name: str | None) -> int:
+    """Remove the pins of a name, or with None of all; return how many roots had one."""
+    of_team = (pin for pin in team_pins.holding(loaded.home) if name in {None, pin.name})
+    ended = team_pins.withdraw(loaded.home, [pin for pin in of_team if pin.cid in roots])
+    unpinned = {pin.cid for pin in ended}
+    for root in roots:
+        for each in pins.names_of(root):
+            if name in {None, each} and not _is_automatic(each) and pins.remove(root, each):
+                unpinned.add(root)
+    return len(unpinned)
 
 
 def _is_automatic(name: str) -> bool:

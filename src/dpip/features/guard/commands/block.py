@@ -129,7 +129,8 @@ def _add(entry: RuleEntry, home: Path, *, is_member: bool) -> list[str]:
             lines.append(
                 "This is in the team's database, and applies on all servers that reach it."
                 if has_other_servers
-                else f"No node is running on {home}: members and peers get this after `dpip node start`."
+                else f"No node is running on {home}: members and peers get this after"
+                " `dpip node start`."
             )
         elif action is Action.BLOCK and admin.get(IS_PRIVATE, subject=subject):
             lines.append(

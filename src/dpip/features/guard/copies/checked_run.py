@@ -1,7 +1,7 @@
 """Checks one run of pip, uv or another tool against the user's rules, such as blocks and cooldown.
 
-A tool can install from its own cache or from a local file, and then never asks the node (dpip's
-caching server), which enforces the rules. So `tool_runs.py` wraps the run in a `CheckedRun`:
+A tool can install from its own cache or from a local file, and then never asks the node, which
+enforces the rules. So `tool_runs.py` wraps the run in a `CheckedRun`:
 
 1. Before the run, forbidden packages are deleted from uv's caches, and what is installed is noted.
 2. After the run, each package that is new (a *copy*, see `copies.py`) is sent to the node to be

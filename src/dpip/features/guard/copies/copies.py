@@ -1,9 +1,9 @@
 """Describes packages outside dpip's store, so that they can be checked against the user's rules.
 
 A *copy* is a release that is installed in an environment, unpacked in a tool's cache, or downloaded
-into a folder. The node (dpip's caching server) has the rules, but may run in a sandbox that hides
-those folders. So dpip's commands read each copy into a `Copy`, and send it to the node with
-`NodeJudge`. The node (`judge.py`) answers with a `Judgement` for each copy that breaks a rule.
+into a folder. The node has the rules, but may run in a sandbox that hides those folders. So dpip's
+commands read each copy into a `Copy`, and send it to the node with `NodeJudge`. The node
+(`judge.py`) answers with a `Judgement` for each copy that breaks a rule.
 
 Only standard files are read: the name of a `.dist-info` folder, its `METADATA`, its `WHEEL` and its
 `direct_url.json` (PEP 610). For a package from an index, none of them records the hash of the file.

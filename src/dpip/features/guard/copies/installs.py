@@ -2,10 +2,10 @@
 
 `checked_run.py` has these packages (*copies*, see `copies.py`) checked against the user's rules.
 
-Tools have many options that install a package without asking dpip's caching server, and each
-release adds more. So this module lists no such options: every new package is reported, however it
-came. Nor does it know which options name a folder. It tries each argument of the command, and each
-environment variable of pip and uv, as a path. A wrong guess only costs a look into a folder.
+Tools have many options that install a package without asking the node, and each release adds more.
+So this module lists no such options: every new package is reported, however it came. Nor does it
+know which options name a folder. It tries each argument of the command, and each environment
+variable of pip and uv, as a path. A wrong guess only costs a look into a folder.
 
 For example, for `pip install --target libs lamp` it tries `install`, `libs` and `lamp` among
 others, and finds that `libs` is a folder. One `PackageInventory` lists the packages there before

@@ -1,8 +1,8 @@
 """Decides whether a package that is installed, or is in a tool's cache, breaks the user's rules.
 
 Such a package is called a *copy* (`copies.py`). dpip's commands find copies on disk, and send their
-descriptions to the node (dpip's caching server), which has the rules and runs this module. The
-node's own sweep of uv's caches uses it too (`uv_sweeper.py`). A copy can have one of four faults:
+descriptions to the node, which has the rules and runs this module. The node's own sweep of uv's
+caches uses it too (`uv_sweeper.py`). A copy can have one of four faults:
 
     BLOCKED    a block, a malware feed or an index's quarantine (PEP 792) forbids it
     FOREIGN    its name is private or routed to one index, and that source does not list it; so it

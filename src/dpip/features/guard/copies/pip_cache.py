@@ -1,9 +1,9 @@
 """Keeps pip from using its own cache to install a file that the user has blocked.
 
-Blocks are enforced by the node, dpip's caching server. But for a direct URL or a pylock.toml, pip
-reads no project page, and with the file in its cache it makes no request at all. The command cannot
-simply be refused, because a marker may exclude that file. So `tool_runs.py` gives pip an empty
-cache for this one command. If pip needs the file, it then has to ask the node, which refuses it.
+Blocks are enforced by the node. But for a direct URL or a pylock.toml, pip reads no project page,
+and with the file in its cache it makes no request at all. The command cannot simply be refused,
+because a marker may exclude that file. So `tool_runs.py` gives pip an empty cache for this one
+command. If pip needs the file, it then has to ask the node, which refuses it.
 
 The node also says which files are blocked. Each URL is described to it as a `Copy` (`copies.py`).
 """

@@ -1,7 +1,7 @@
 """Enforces the user's rules, such as blocks and the cooldown, around one run of pip or uv.
 
-The node (dpip's caching server) withholds forbidden releases, but a tool that finds a package in
-its own cache never asks the node. So if the user has rules, `guarded_run` does three more things:
+The node withholds forbidden releases, but a tool that finds a package in its own cache never asks
+the node. So if the user has rules, `guarded_run` does three more things:
 
 - Before the run, it deletes forbidden packages from the user's own caches of uv, and keeps uv
   out of a project's cache (`checked_run.py`).

@@ -1,8 +1,8 @@
 """Deletes the packages that the user's rules forbid from uv's cache.
 
-uv installs from its cache without any request, so the node (dpip's caching server) cannot withhold
-a blocked release that uv already has. `checked_run.py` cleans the cache before a command, and
-`uv_sweeper.py` when the rules change.
+uv installs from its cache without any request, so the node cannot withhold a blocked release that
+uv already has. `checked_run.py` cleans the cache before a command, and `uv_sweeper.py` when the
+rules change.
 
 uv's layout is private and changes often, so this module does not rely on it. It walks the whole
 cache, and recognizes packages by the standard files of packaging, wherever they are:

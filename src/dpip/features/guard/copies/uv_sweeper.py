@@ -1,4 +1,4 @@
-"""A background task of the node (dpip's caching server) that cleans uv's caches when rules change.
+"""A background task of the node that cleans uv's caches when rules change.
 
 uv installs from its cache without any request. So a new block would not stop a `uv` that is run
 without `dpip` in front, unless the blocked package is deleted from the cache at once. To *sweep* a

@@ -1,4 +1,4 @@
-"""Plans how the node, dpip's caching server, answers a request for a wheel or an sdist.
+"""Plans how the node answers a request for a wheel or an sdist.
 
 `decide` takes the request (`FileQuery`) and what is known about the file (`FileState`). It returns
 a `FilePlan`: the file's hash, who may have it, the sources to try in order, and a reason for the
