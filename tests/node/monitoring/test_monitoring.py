@@ -104,7 +104,7 @@ def test_an_internal_error_is_answered_and_logged(caplog: pytest.LogCaptureFixtu
 
 def test_an_interrupted_response_is_logged(caplog: pytest.LogCaptureFixture) -> None:
     answer = ask(stats := RequestStats(), broken_off)
-    (remembered,) = stats.recent.since(0, "127.0.0.1")
+    (remembered,) = stats.recent.since(0, client="")
     assert "the index went away" in str(remembered), "the command asks for this reason"
     assert (answer.status, answer.body, answer.broken) == (200, b"a", True)
     with caplog.at_level(logging.WARNING):
