@@ -80,7 +80,9 @@ class FakeFiles:
         path = self.stored.get(sha256)
         return WholeFile(local_archive(path, sha256)) if path else None
 
-    async def open(self, sha256: str, filename: str) -> WholeFile | ArrivingFile:
+    async def open(
+        self, sha256: str, filename: str, *, needs_hash: bool = False
+    ) -> WholeFile | ArrivingFile:
         if self.error is not None:
             raise self.error
         if sha256 not in self.arriving:

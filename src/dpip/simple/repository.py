@@ -228,13 +228,17 @@ class FileSource(Protocol):
         """
         ...
 
-    async def open(self, sha256: str, filename: str) -> WholeFile | ArrivingFile:
+    async def open(
+        self, sha256: str, filename: str, *, needs_hash: bool = False
+    ) -> WholeFile | ArrivingFile:
         """Return the file, and download it if necessary. Concurrent requests share one download.
 
         Args:
             sha256: The key of the file in the node's URLs (`file_key`), usually its SHA-256 in
                 hexadecimal.
             filename: The name of the file without a folder, such as "lamp-1.0.tar.gz".
+            needs_hash: Whether the SHA-256 must be recorded by the end of the file. One that
+                cannot be stored is then refused, instead of being forwarded.
         """
         ...
 

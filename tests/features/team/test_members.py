@@ -23,7 +23,7 @@ from tests.node.operations import operation
 from dpip.base.errors import DiskFull
 from dpip.cli.output import lines_of
 from dpip.compose import build
-from dpip.features.guard.rules import Action
+from dpip.features.guard.rules import Action, Subject
 from dpip.features.private.packages import ImportedFile, PrivatePackages
 from dpip.features.team.members import Contact, Members
 from dpip.features.team.status import team_field
@@ -220,6 +220,38 @@ async def test_who_has_covers_members_and_names_those_that_are_away(office: Offi
     places = {(copy["url"], copy["where"]) for copy in found["copies"] if copy["kind"] == "stored"}
     assert places == {("", BAD.filename), (f"member {of_alice}", BAD.filename)}
     assert list(found["unanswered"]) == [f"member {of_bob}"]
+
+
+@in_office()
+async def test_a_member_reports_the_copies_that_concern_the_team(office: Office) -> None:
+    company_index(office)
+    alice = await office.member(share_upstream=False)
+    for archive in (BAD, TOOL):
+        assert (await alice.download(archive))[0] == 200
+    for subject in ("demo==1.1", TOOL.sha256):
+        asking = asyncio.create_task(office.server.features.team.as_server.who_has(subject))
+        while not asking.done():
+            assert await alice.problem() is None
+        assert any(copy["url"] for copy in asking.result()["copies"]), subject
+
+
+@in_office()
+async def test_an_exception_on_a_member_names_the_block_of_the_team(office: Office) -> None:
+    await office.rule(Action.BLOCK, "demo==1.1")
+    assert await (await office.member()).versions("demo") == ["1.0"]
+    _, output = await dpip(office, "alice", "rules", "allow", "demo==1.1", "--why", "a fix")
+    assert "demo==1.1 is blocked by the team server" in output
+
+
+@in_office()
+async def test_a_download_is_remembered_although_a_write_has_failed(office: Office) -> None:
+    alice = await office.member()
+    guard = alice.node.features.guard
+    with patch.object(guard.inventory.history, "add", raising(DiskFull("no room"))):
+        await alice.download(BAD)
+        with pytest.raises(DiskFull):
+            await guard.review()
+    assert "downloaded" in {copy.kind for copy in await guard.holdings(Subject("demo"))}
 
 
 @in_office()

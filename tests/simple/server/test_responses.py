@@ -32,7 +32,9 @@ class OneFile(FakeFiles):
         self.is_stored = is_stored
         self.file = io.BytesIO(bytes(SIZE))
 
-    async def open(self, sha256: str, filename: str) -> WholeFile | ArrivingFile:
+    async def open(
+        self, sha256: str, filename: str, *, needs_hash: bool = False
+    ) -> WholeFile | ArrivingFile:
         if self.is_stored:
             return WholeFile(StoredArchive(KEY, filename, SIZE, 0, lambda: self.file, Path("p")))
         self.chunks = self._from_the_host()

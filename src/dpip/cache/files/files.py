@@ -228,7 +228,9 @@ class Files:
                     self._archives.delete(archive.sha256)
         self.damaged.discard(archive.sha256 if archive else key)
 
-    async def open(self, key: str, filename: str) -> WholeFile | ArrivingFile:
+    async def open(
+        self, key: str, filename: str, *, needs_hash: bool = False
+    ) -> WholeFile | ArrivingFile:
         """Return a file, downloading it if necessary; concurrent requests share one download."""
         if self._downloader.is_about_to_store(key):
             # It may have come from another URL, whose download this request would not join.
@@ -248,7 +250,7 @@ class Files:
             return self._edition(key, made)
         if not self._offline and not self._downloader.has_room(record.size):
             self.catalog.failures.note("file", DiskFull("no room on the disk"))
-            return await self._stream_unstored(record, "no room on the disk")
+            return await self._stream_unstored(record, "no room on the disk", needs_hash=needs_hash)
         download = self._fetch(record)
         if self._downloader.is_about_to_store(key):
             # Only since the check above. This client may go on to look for the file in the store.
@@ -259,7 +261,7 @@ class Files:
             # Files from peers pass through the disk, and an offline node must not ask upstream.
             if self._offline:
                 raise
-            return await self._stream_unstored(record, error.message)
+            return await self._stream_unstored(record, error.message, needs_hash=needs_hash)
         if stored is None:
             return ArrivingFile(download.chunks(), download.size, key, download.edition)
         # It has arrived within the first moment, as most small files do, and is verified.
@@ -366,14 +368,16 @@ class Files:
             return False
         return True
 
-    async def _stream_unstored(self, record: FileRecord, reason: str) -> ArrivingFile:
+    async def _stream_unstored(
+        self, record: FileRecord, reason: str, *, needs_hash: bool = False
+    ) -> ArrivingFile:
         """Return a file as upstream sends it; the end is held back until the hash is verified.
 
         It cannot be resumed, so that clients do not join parts of two unverified transfers. After a
         failure the file gets a new edition.
         """
-        if record.is_known_by_digest:
-            # Rules about its SHA-256 could not be applied. The caller gets that from the page.
+        if record.is_known_by_digest or (needs_hash and not record.sha256):
+            # Rules about its SHA-256 could not be applied: only a stored file has it recorded.
             raise FileNotFound(f"{record.filename} cannot be stored: {reason}")
         if record.is_verifiable and is_plain_http(self.fetcher_of(record.project)):
             # A tool may use the beginning of a file, and never notice that its end is held back.

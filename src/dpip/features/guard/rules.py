@@ -20,6 +20,7 @@ from __future__ import annotations
 import contextlib
 import enum
 import re
+import shlex
 from dataclasses import dataclass, field
 from fnmatch import fnmatchcase
 from functools import lru_cache
@@ -271,9 +272,8 @@ class ProjectRules:
         # The name is empty if only the hash of a file is known.
         subject = str(Subject(self.name, version)) or sha256
         message = f"{subject} is blocked {short_line(reason)}"
-        hint = (
-            f"use another {'version' if version else 'package'}; see `dpip rules explain {subject}`"
-        )
+        other = "version" if version else "package"
+        hint = f"use another {other}; see `dpip rules explain {shlex.quote(subject)}`"
         return Notice(NoticeKind.BLOCKED, self.name, version, filename, message, hint)
 
     def _reason(self, version: str, filename: str, sha256: str) -> str | None:

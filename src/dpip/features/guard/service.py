@@ -127,13 +127,17 @@ class GuardService(Service, Explainer):
 
     def is_private(self, subject: Subject) -> bool:
         """Return whether only readers may learn of a project, a release or a file. Blocks."""
-        index, name = self._core.index, subject.name
-        if index.is_restricted():
+        if self._core.index.is_restricted():
             # `share_upstream` is off, as it is if upstream needs credentials: any name may be a
             # secret.
             return True
         if subject.sha256:
             return self._may_be_private_file(subject.sha256)
+        return self.is_private_release(subject)
+
+    def is_private_release(self, subject: Subject) -> bool:
+        """Return whether a project or a release comes from elsewhere than upstream. Blocks."""
+        index, name = self._core.index, subject.name
         if index.routes().extends(name):
             return self._is_only_uploaded(subject)
         return index.is_private(name) or self.guards.is_only_on_extra_index(name)
@@ -237,7 +241,13 @@ class GuardService(Service, Explainer):
         async with self._reviewing:
             await self._core.pages.writes.finish_all()
             activity, self.guard.activity = self.guard.activity, ClientActivity()
-            self._downloaded |= await asyncio.to_thread(self.alarm_monitor.review, activity)
+            try:
+                self._downloaded |= await asyncio.to_thread(self.alarm_monitor.review, activity)
+            except DpipError:
+                # The history may not have been written, so the next review gets this again.
+                self.guard.activity.requests.update(activity.requests)
+                self.guard.activity.downloads.update(activity.downloads)
+                raise
 
     async def holdings(self, subject: Subject) -> list[Holding]:
         """Return the copies that this node knows of."""

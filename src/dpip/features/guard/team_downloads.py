@@ -60,9 +60,10 @@ class TeamDownloads:
         """Return release, client and time of each download. Raises DatabaseUnavailable."""
         downloads = []
         for note in self._notes.read(containing=f" {wanted.sha256 or wanted.name} "):
-            _, name, _, client = note.subject.split(" ", 3)
+            _, name, sha256, client = note.subject.split(" ", 3)
             version = version_in(note.body, name)
-            if wanted.covers(version):
+            # The word may also have been found in the name of the client.
+            if (wanted.sha256 == sha256 or wanted.name == name) and wanted.covers(version):
                 downloads.append((Subject(name, version), client, note.at))
         return downloads
 

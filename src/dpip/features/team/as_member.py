@@ -158,10 +158,14 @@ class MemberRole:
 
     async def _holdings_for_team(self, subject: Subject) -> list[Holding]:
         """Return the copies that the team may know of: not those of this home's own names."""
-        is_of_team = subject.name and self._guard.guard.source_of(subject.name) == TEAM
-        if not is_of_team and await asyncio.to_thread(self._guard.is_private, subject):
-            return []
-        return await self._guard.holdings(subject)
+        holdings = await self._guard.holdings(subject)
+        return await asyncio.to_thread(lambda: list(filter(self._concerns_team, holdings)))
+
+    def _concerns_team(self, holding: Holding) -> bool:
+        release = Subject(holding.release.partition("==")[0], holding.version)
+        if self._guard.guard.source_of(release.name) == TEAM:
+            return True
+        return not self._guard.is_private_release(release)
 
 
 async def list_team_packages(core: NodeCore) -> TeamPackages:

@@ -150,7 +150,7 @@ async def file_response(
         whole = None
     if whole is None and (response := await _without_download(files, request, wanted)):
         return response
-    file = whole or await files.open(key, filename)
+    file = whole or await files.open(key, filename, needs_hash=wanted.needs_hash)
     if isinstance(file, WholeFile):
         return await _whole_file(request, file, key)
     return await _arriving_file(request, file, key)

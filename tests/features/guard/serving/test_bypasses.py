@@ -9,6 +9,7 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 from tests.features.guard.records import (
@@ -25,11 +26,12 @@ from tests.features.peers.processes import filenames, page
 from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import dpip, node, node_process
 from tests.lib.programs import require
-from tests.lib.timeouts import STREAMING
+from tests.lib.stand_ins import returning
+from tests.lib.timeouts import STREAMING, expiring
 from tests.lib.waiting import until
 from tests.lib.wheels import wheel
 
-from dpip.__main__ import main
+from dpip.cache.files.downloads import Downloader
 from dpip.client.node import queries
 from dpip.features.guard.copies.tool_runs import SET_LOCKED_HASHES
 from dpip.features.guard.policy.store import RuleLog
@@ -148,6 +150,32 @@ def test_blocks_on_an_index_without_hashes(home: Path, index: FixtureIndex) -> N
             assert ask(f"{running.url}/files/{OLD.sha256}/{name}")[0] == 403
 
 
+def test_a_file_that_cannot_be_stored_is_not_forwarded_past_a_block_of_its_hash(
+    home: Path, index: FixtureIndex
+) -> None:
+    index.switches.hashes = False
+    command(home, "block", NEW.sha256, "--why", "bad")
+    with node(home) as running, patch.object(Downloader, "has_room", returning(False)):
+        _, new = (page(running.url, "demo") or {})["files"]
+        status, body = ask(running.url + new["url"].removeprefix("../.."))
+    assert status == 404
+    assert b"cannot be stored" in body
+
+
+def test_a_locked_file_in_cooldown_is_served_before_its_page_was_read(home: Path) -> None:
+    with node(home, DPIP_COOLDOWN="7 days") as running:
+        assert ask(running.url + path_of(NEW)) == (200, NEW.content)
+
+
+def test_a_block_holds_for_a_routed_file_before_its_page_was_read(
+    home: Path, extra: FixtureIndex
+) -> None:
+    command(home, "rules", "route", "set", "acme", extra.url)
+    command(home, "block", "acme==1.0", "--why", "bad")
+    with node(home, **expiring(file_decision=3600)) as running:
+        assert [ask(running.url + path_of(FIRST))[0] for _ in range(2)] == [403, 403]
+
+
 def test_a_killed_command_leaves_no_exception_from_the_cooldown(home: Path) -> None:
     with (
         node_process(home, DPIP_COOLDOWN="7d") as running,
@@ -158,11 +186,6 @@ def test_a_killed_command_leaves_no_exception_from_the_cooldown(home: Path) -> N
         assert NEW.filename in filenames(running.url, "demo")
         child.kill()
         until(lambda: filenames(running.url, "demo") == [OLD.filename])
-
-
-@pytest.mark.parametrize("subject", [NEW.filename, NEW.sha256[:-1], "demo==1.x"])
-def test_a_block_that_would_match_nothing_is_refused(subject: str) -> None:
-    assert main(["block", subject, "--why", "bad"]) == 2
 
 
 @pytest.mark.parametrize("root", ["whl/cpu", "api/pypi/team/simple"])

@@ -5,17 +5,15 @@ Rules need no node. A running node has applied them when the command returns.
 
 from __future__ import annotations
 
-import re
+import shlex
 import sys
 import time
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
 import msgspec
-from packaging.version import InvalidVersion, Version
 
 from dpip import settings
-from dpip.base.archive_suffixes import ANY_INSTALLER_PATTERN
 from dpip.base.errors import DpipError, UsageError
 from dpip.base.invitation import Invitation
 from dpip.base.popular_names import PROJECTS
@@ -26,13 +24,15 @@ from dpip.cli.arguments import PACKAGE_HELP, add_json
 from dpip.cli.output import print_result
 from dpip.client.node import changes
 from dpip.features.guard.answers import IS_PRIVATE
+from dpip.features.guard.commands.subjects import typed_subject
+from dpip.features.guard.policy.policy import Guard, GuardPolicy
 from dpip.features.guard.policy.store import RuleLog, add_ruling
 from dpip.features.guard.rules import (
     MAX_REASON,
     Action,
+    Notice,
     RuleEntry,
     Subject,
-    issuer_name,
     short_line,
 )
 from dpip.home import Home
@@ -84,10 +84,9 @@ def run(args: argparse.Namespace) -> int:
 
 
 def _rule_entry(action: Action, text: str, args: argparse.Namespace, home: Path) -> RuleEntry:
-    subject, now = Subject.parse(text), time.time()
-    if action is not Action.UNBLOCK:
-        _check_spelling(text.strip(), subject)
-    why, until = short_line(args.why), None
+    # Any block that exists can be lifted, however it is spelt.
+    subject = Subject.parse(text) if action is Action.UNBLOCK else typed_subject(text)
+    why, now, until = short_line(args.why), time.time(), None
     if not why and action is not Action.UNBLOCK:
         raise UsageError("a reason is required", hint="add --why TEXT; clients are shown it")
     if len(why) > MAX_REASON:
@@ -141,26 +140,28 @@ def _add(entry: RuleEntry, home: Path, *, is_member: bool) -> list[str]:
                 " or share_upstream is off."
             )
     if action is Action.BLOCK:
-        shown = f"'{subject}'" if subject.is_range else subject
+        shown = shlex.quote(str(subject))
         lines.append(
             f"Installed copies are not removed. Find them with `dpip rules who-has {shown}`."
         )
         if subject.name and not _is_known(subject.name, home):
             sys.stderr.write(f"warning: this node has never seen {subject.name}; is it misspelt?\n")
-    elif remaining := _describe_blocks(subject, home):
+    elif remaining := _remaining_block(subject):
         # A block of the team comes before an exception, and outlasts the end of our own block.
         lines[0] = f"Saved, but this does not make {subject} available"
-        lines += remaining
+        lines.append(remaining.message)
     return lines
 
 
-def _describe_blocks(subject: Subject, home: Path) -> list[str]:
-    return [
-        f"{each.subject} is still blocked by {issuer_name(each)}: {each.why}"
-        for each in _blocks(home)
-        if (each.subject.name, each.subject.sha256) == (subject.name, subject.sha256)
-        and each.subject.covers(subject.version or each.subject.version)
-    ]
+def _remaining_block(subject: Subject) -> Notice | None:
+    """Return why a node would still refuse a subject: a block, a feed or a quarantine."""
+    loaded = settings.load()
+    with Databases(loaded.home) as databases:
+        policy = GuardPolicy(loaded, databases.state)
+        guard = Guard(
+            policy, databases.catalog, databases.routes().source_of, lambda: loaded.index_url or ""
+        )
+        return guard.rules(subject.name).block(subject.version, "", subject.sha256)
 
 
 def _is_known(name: str, home: Path) -> bool:
@@ -190,20 +191,3 @@ def _may_be_in_bucket(name: str, databases: Databases) -> bool:
 def _blocks(home: Path) -> list[RuleEntry]:
     with Databases(home) as databases:
         return [each for each in RuleLog(databases.state).latest() if each.action is Action.BLOCK]
-
-
-def _check_spelling(text: str, subject: Subject) -> None:
-    """Raise UsageError for mistakes that would make a rule that matches nothing."""
-    hint = "use NAME, NAME==VERSION with one exact version, a range, or all 64 digits of a SHA-256"
-    if re.search(rf"-\d.*{ANY_INSTALLER_PATTERN}$", text):
-        raise UsageError(f"{text} is a file name", hint=hint)
-    if re.fullmatch(r"v?\d+\.\d[\w.]*", text):
-        # `dpip block flask 3.1.3` would block all of flask, and a project called 3.1.3.
-        hint = f"use NAME=={text}. If a project really has this name, write it as {subject.name}"
-        raise UsageError(f"{text} is a version without a name", hint=hint)
-    if re.fullmatch(r"[0-9a-f]{32,}", subject.name) and not subject.version:
-        raise UsageError(f"{text} is not a SHA-256", hint=hint)
-    try:
-        Version("0" if subject.is_range else subject.version or "0")
-    except InvalidVersion:
-        raise UsageError(f"{subject.version} is not a version", hint=hint) from None

@@ -6,7 +6,7 @@ They start the node if necessary.
 from __future__ import annotations
 
 import os
-import re
+import shlex
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -21,6 +21,7 @@ from dpip.cli.output import Progress, print_result
 from dpip.client.node import on_demand
 from dpip.client.node.servers import note_on_member, note_only_here
 from dpip.features.guard.answers import DISMISS_ALARMS, EXPLAIN, WHO_HAS
+from dpip.features.guard.commands.subjects import typed_subject
 from dpip.features.guard.copies.environments import remember_environments, used_environments
 from dpip.features.guard.rules import Subject, short_line
 from dpip.installer.places import cache as launcher_cache
@@ -36,7 +37,6 @@ if TYPE_CHECKING:
 
 Result = tuple[object, list[str]]
 """What `--json` prints, and the lines for people."""
-_ADVISORY_ID = re.compile(r"(?i)(CVE|PYSEC|MAL|OSV|PSF)-\d{4}-\d+|GHSA(-\w{4}){3}")
 NOT_SEEN = (
     "environments that only plain pip, uv or other tools have used, those of scripts in uv's cache,"
     " those of CI jobs that have not answered at once, and containers;"
@@ -83,7 +83,8 @@ def _explain(args: argparse.Namespace, loaded: Settings) -> Result:
         lines += [f"{decision}: {reason}", *files]
         if decision == "blocked":
             show_in_full(reason)
-            lines.append(f"  hint: find installed copies with `dpip rules who-has {subject}`")
+            shown = shlex.quote(str(subject))
+            lines.append(f"  hint: find installed copies with `dpip rules who-has {shown}`")
         elif hint:
             lines.append(f"  hint: {hint}")
     lines += explanation.get("quarantines", ())
@@ -111,13 +112,7 @@ def _release_or_subject(text: str) -> Subject:
 
 def _who_has(args: argparse.Namespace, loaded: Settings) -> Result:
     """Find the copies of a package. The node asks the members of its team."""
-    if _ADVISORY_ID.fullmatch(args.subject.strip()):
-        # It is a valid name of a project too, and "found nowhere" would be a false comfort.
-        raise UsageError(
-            f"{args.subject} is the ID of an advisory, not a package",
-            hint="name the releases that it affects, as in `dpip rules who-has 'jinja2<3.1.3'`",
-        )
-    subject = Subject.parse(args.subject)
+    subject = typed_subject(args.subject)
     admin = Admin(loaded.home, on_demand.ensure_running(loaded))
     packed = Path(launcher_cache()).glob("packs/*")
     tools = uv_tools(os.environ).glob("*/")

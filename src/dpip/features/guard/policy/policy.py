@@ -53,7 +53,7 @@ from dpip.store.state.quarantine_table import Quarantines
 from dpip.store.team_config import with_team_settings
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import Callable, Mapping, Sequence
 
     from dpip.features.guard.feeds.osv import Advisory
     from dpip.settings import Settings
@@ -257,6 +257,18 @@ class KnownFile(NamedTuple):
     filename: str
 
 
+class _FileIdentity(NamedTuple):
+    """What the catalog knows about the file that a client has asked for."""
+
+    sha256: str
+    """Its key, if the hash is unknown."""
+    names: Mapping[tuple[str, str], Tombstone | None]
+    """Its projects and file names, each with a tombstone if it is not listed there any more."""
+    is_known: bool
+    """Whether a page lists it, or has listed it."""
+    is_stored: bool
+
+
 class Guard:
     """Decides about the files of a catalog. Methods that are not async are thread-safe.
 
@@ -367,10 +379,14 @@ class Guard:
         if (period := self.policy.period()) != self._checked_at:
             self._checked, self._checked_at = {}, period
         asked = key, filename, by_url
-        if asked not in self._checked or self.depends_on_download(key):
-            quarantine_of = self.quarantines.of_file_at_url if by_url else None
-            self._checked[asked] = self.about_file(key, filename, quarantine_of)
-        notice = self._checked[asked]
+        if asked in self._checked:
+            notice = self._checked[asked]
+        else:
+            file = self._identify(key, filename)
+            notice = self._judge(file, self.quarantines.of_file_at_url if by_url else None)
+            # The next request may find the page of an unknown file stored, or its hash recorded.
+            if file.is_known and not self.depends_on_download(key):
+                self._checked[asked] = notice
         if notice is not None and notice.kind is NoticeKind.BLOCKED:
             raise PackageBlocked(notice.message, hint=notice.hint)
         return notice
@@ -386,18 +402,23 @@ class Guard:
 
         `quarantine_of` finds the quarantine of a file. The default is `QuarantineScope.of_file`.
         """
+        return self._judge(self._identify(key, filename), quarantine_of)
+
+    def _identify(self, key: str, filename: str) -> _FileIdentity:
+        """Look up the file with a key. `filename` is the client's word, and counts last."""
         names: dict[tuple[str, str], Tombstone | None] = {}
         sha256 = key
         with contextlib.suppress(DpipError):
-            sha256 = key = self.catalog.sha256_of(key) or key
-            for file in self.catalog.files_with_hash(key):
+            sha256 = self.catalog.sha256_of(key) or key
+            for file in self.catalog.files_with_hash(sha256):
                 names[file.project, file.filename] = self.catalog.tombstone(file)
                 sha256 = file.sha256 or sha256
             if not names or self.catalog.index_url in BY_URL:
                 # It is requested by its hash alone, so what any index has done to it counts.
                 for each in deletions.tombstones_with_hash(self.catalog, sha256):
                     names[each.project, each.filename] = each
-        if not names:
+        is_known = bool(names)
+        if not is_known:
             project = project_from_filename(filename) or ""
             # Clients choose the file name, and must not learn from it which names are private.
             project = project if self.is_public(project) else ""
@@ -408,14 +429,18 @@ class Guard:
             if stored := self.catalog.archive(sha256):
                 project = project_from_filename(stored.filename) or ""
                 names.setdefault((project, stored.filename), None)
+        return _FileIdentity(sha256, names, is_known=is_known, is_stored=stored is not None)
+
+    def _judge(self, file: _FileIdentity, quarantine_of: QuarantineOf | None) -> Notice | None:
+        sha256 = file.sha256
         warning = None
-        for (project, listed), tombstone in names.items():
+        for (project, listed), tombstone in file.names.items():
             quarantine = (quarantine_of or self.quarantines.of_file)(project, listed, sha256)
             rules = replace(self.rules(project), quarantine=quarantine)
             if rules and (notice := rules.block(version_in(listed, project), listed, sha256)):
                 return notice
             if tombstone and tombstone.has_vanished and self._has_page_of_its_index(project):
-                warning = alarms.vanished(project, listed, is_stored=stored is not None)
+                warning = alarms.vanished(project, listed, is_stored=file.is_stored)
         return warning
 
     def _has_page_of_its_index(self, name: str) -> bool:
