@@ -1,4 +1,4 @@
-"""The composition root: creates all parts of a node, dpip's caching server, and connects them.
+"""The composition root: creates all parts of a node, and connects them.
 
 The core of a node is a cache for a package index, and imports no feature. `build` adds the features
 to it (see `node/extensions.py`) in four steps, each of which uses the results of the earlier ones:

@@ -85,12 +85,13 @@ def test_a_path_is_decoded_once(running: AnyNode) -> None:
 def test_another_user_cannot_open_the_link_of_the_owner(tmp_path: Path) -> None:
     """It stands in the command line of the owner's browser, for everybody to read."""
     # All threads of a process have the same user.
-    with node_process(tmp_path / "home", "--offline") as running:
+    with node_process(tmp_path / "home", "--offline", DPIP_TRUSTED_PROXIES="127.0.0.1") as running:
         link = dpip("node", "open", "--print", DPIP_HOME=str(running.home)).stdout.strip()
         path = link.removeprefix(running.url)
         os.seteuid(65534)
         try:
             assert ask(running.url, path).status == 403
+            assert ask(running.url, path, **{"X-Forwarded-For": "192.0.2.1"}).status == 403
         finally:
             os.seteuid(0)
         assert ask(running.url, path).status == 303

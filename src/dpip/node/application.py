@@ -99,6 +99,14 @@ class NodeApplication:
         self.shared_home = SharedHome(core, self._settings, self._reload)
         database = core.stored.state.database
         self.follower = DatabaseFollower(core, database, self._reload) if database else None
+        # These checks refuse all pages and files while the node's rules may be incomplete: another
+        # machine has changed the shared data directory, or this server of a team has been started
+        # without the team's database.
+        core.before_packages += [
+            self.shared_home.require_current,
+            core.problems.forgotten_database.refuse_packages,
+            *extensions.before_packages,
+        ]
         self._policy = policy = Policy(
             core.access,
             core.owner,
@@ -106,14 +114,7 @@ class NodeApplication:
             rules=core.rules,
             require_open=self._require_open,
             blockstore_wrappers=extensions.blockstore_wrappers,
-            # These checks refuse all pages and files while the node's rules may be incomplete:
-            # another machine has changed the shared data directory, or this server of a team has
-            # been started without the team's database.
-            before_packages=[
-                self.shared_home.require_current,
-                core.problems.forgotten_database.refuse_packages,
-                *extensions.before_packages,
-            ],
+            before_packages=core.before_packages,
         )
         self._packages = PackageHandlers(core)
         # The relay also sends files from the store, with the same checks as the route `/files/`.

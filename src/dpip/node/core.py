@@ -23,6 +23,8 @@ from dpip.node.index.pages import Pages
 from dpip.node.maintenance.schedule import StoreMaintenance
 
 if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable
+
     from dpip.cache.files.sources import BlobSource
     from dpip.node.extensions import CacheExtensions
     from dpip.node.foundation import Foundation
@@ -52,6 +54,8 @@ class NodeCore:
         """Once it is set, the servers end, and so must responses that would go on for ever."""
         self.restarts = False
         """Whether the node is to be built again once it has stopped."""
+        self.before_packages: list[Callable[[], Awaitable[None]]] = []
+        """The steps of `require_current_rules`. The application adds them."""
         self.owner = owner_of(settings.home, stored.state)
         self.certificate = ServerCertificate(*settings.tls_files) if settings.tls_files else None
 
@@ -125,3 +129,8 @@ class NodeCore:
         # All pages would take longer than the install.
         await self.pages.writes.finish_one()
         return sorted(map(str, self.stored.catalog.failures.since(since)))
+
+    async def require_current_rules(self) -> None:
+        """Raise DpipError while the rules may be incomplete, so that no index may be asked."""
+        for step in self.before_packages:
+            await step()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
 import socket
 import time
@@ -130,6 +131,8 @@ class Node:
         await self._save_page_entries()
         await self._keep_pages()
         await self._save_traffic()
+        with contextlib.suppress(DpipError):
+            await self._save_uses()
         for service in reversed(self._services):
             await service.aclose()
         await self.index.aclose()

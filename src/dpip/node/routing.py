@@ -1,4 +1,4 @@
-"""Hands the table of routes (`compose.py`) to Starlette's router."""
+"""Hands the table of routes (`application.py`) to Starlette's router."""
 
 from __future__ import annotations
 

@@ -25,12 +25,15 @@ from dpip.cli.output import lines_of
 from dpip.compose import build
 from dpip.features.guard.rules import Action, Subject
 from dpip.features.private.packages import ImportedFile, PrivatePackages
+from dpip.features.team.client import TeamError
 from dpip.features.team.members import Contact, Members
 from dpip.features.team.status import team_field
 from dpip.features.team.stored_rules import Teams
+from dpip.node.for_commands.page_explanation import explain_page
 from dpip.settings import Settings
 from dpip.simple.routing import TEAM, Routes, add_team_routes
 from dpip.simple.upload import UploadForbidden
+from dpip.store.catalog.file_records import OWN_INDEX
 
 
 def age(members: Members, member: str, seconds: float) -> None:
@@ -426,8 +429,11 @@ async def test_no_file_vanishes_because_a_member_leaves(office: Office) -> None:
 @in_office()
 async def test_without_any_rules_a_member_serves_nothing(office: Office) -> None:
     office.go_away()
-    status, body = await (await office.member()).get("/simple/demo/")
+    alice = await office.member()
+    status, body = await alice.get("/simple/demo/")
     assert (status, b"rules of the team are not known yet" in body) == (504, True)
+    with pytest.raises(TeamError, match="not known yet"):
+        await explain_page(alice.node.core, "demo", OWN_INDEX, asks_upstream=True)
     assert office.index.requests == []
 
 

@@ -30,6 +30,7 @@ def is_answered(asked: Request, **settings: Any) -> bool:
     [
         ("LOCALHOST:4747", True, True),
         ("[::1]:4747", True, True),
+        ("[::ffff:7f00:1]:4747", False, False),
         ("listed.example", True, True),
         ("public.example", True, True),
         ("192.0.2.1", False, True),

@@ -89,7 +89,7 @@ class AccessControl:
 
     def _is_at_public_url(self, request: Request, host: str) -> bool:
         # A proxy that is not told otherwise names the node's own address as the host.
-        return host.lower() == self._public_origin or _is_proxied(request)
+        return host.lower() == self._public_origin or is_proxied(request)
 
     def _name_client(self, request: Request) -> None:
         """Put the client in the place of trusted proxies, for records. It is no reader by that."""
@@ -109,7 +109,9 @@ class AccessControl:
         # as 127.0.0.1%2A.example.
         literal = None if "%" in name else parse_address(name)
         if literal is not None and literal.is_loopback:
-            return True
+            # To browsers, http://[::ffff:127.0.0.1]/ is not this machine. They would not tell the
+            # node that another web site has sent the request.
+            return literal.version == 6 or ":" not in name
         # Clients on the network may call this node by any IP address or short name: behind a port
         # mapping or in a container it cannot know its own. A web site can own neither.
         server = parse_address((request.get("server") or ("",))[0])
@@ -154,7 +156,7 @@ class Readers:
         if request.get(CROSS_SITE):
             return False
         client = request.get("client")
-        return client is not None and self._is_near(client[0]) and not _is_proxied(request)
+        return client is not None and self._is_near(client[0]) and not is_proxied(request)
 
     def is_allowed_by_credential(self, request: Request) -> bool:
         """Return whether a request has a valid token or session."""
@@ -168,7 +170,7 @@ class Readers:
         return secret is not None and self._grants(secret)
 
 
-def _is_proxied(request: Request) -> bool:
+def is_proxied(request: Request) -> bool:
     """Return whether a proxy forwarded the request: its client address is then the proxy's."""
     # Without settings of its own nginx adds nothing, but asks in HTTP/1.0, which no installer does.
     is_old = request.get("http_version") == "1.0"

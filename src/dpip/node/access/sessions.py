@@ -16,6 +16,7 @@ from dpip.base.http.node_proof import PROOF, proof
 from dpip.base.system.sockets import is_other_user
 from dpip.ipc.owner import SESSION_TIME, member_in
 from dpip.ipc.process import this_process
+from dpip.node.access.access_control import is_proxied
 from dpip.simple.upload import token_from_header
 
 if TYPE_CHECKING:
@@ -45,8 +46,8 @@ async def open_page(owner: Owner, request: Request) -> Response:
     client, server = request.get("client"), request.get("server")
     if member_in(ticket):
         is_ours = True
-    elif client is None or server is None:
-        # ASGI allows that, although the node's own server always knows both.
+    elif client is None or server is None or is_proxied(request):
+        # The socket is unknown, and so is its user. Behind a trusted proxy, `client` is a claim.
         is_ours = False
     else:
         is_ours = not await asyncio.to_thread(is_other_user, client, server)

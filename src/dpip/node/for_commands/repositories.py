@@ -74,7 +74,10 @@ class RepositoryArchives:
 
     async def _listed(self, project: str, stored: list[tuple[str, str]]) -> list[tuple[str, str]]:
         """Return the files of uploads and snapshots. On PyPI, anybody could register the name."""
-        is_upload = self.index.routes().source_of(project) in {PRIVATE, TEAM}
+        routes = self.index.routes()
+        # To a member, the names that its team takes from another index are the team's too. But an
+        # upload has a route of its own.
+        is_upload = routes.source_of(project) == PRIVATE or routes.names.get(project) == TEAM
         of_snapshots = {
             x for layer in self.index.layers for x in await layer.fallback_files(project)
         }

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 import msgspec
 from starlette.responses import Response
 
+from dpip.base.handlers.requests import CROSS_SITE
 from dpip.simple.codecs.rendering import is_file_key
 from dpip.simple.repository import FileNotFound
 
@@ -27,15 +28,17 @@ MEDIA_TYPE = "application/vnd.pypi.integrity.v1+json"
 
 
 async def provenance_of_download(
-    find: Callable[[str, str], Awaitable[bytes]], _request: Request, file: RequestedFile
+    find: Callable[[str, str], Awaitable[bytes]], request: Request, file: RequestedFile
 ) -> Response:
     """Answer for a file of another index. `find` returns its provenance by key and name.
 
     Args:
         find: Returns the provenance object (PEP 740) as JSON.
+        request: The client's HTTP request.
         file: The distribution that the request is about.
     """
-    if not is_file_key(file.key):
+    # Another web site must start no download.
+    if not is_file_key(file.key) or request.get(CROSS_SITE):
         raise FileNotFound(f"no provenance for {file.filename[:200]!r}")
     return Response(await find(file.key, file.filename), media_type=MEDIA_TYPE)
 

@@ -383,6 +383,7 @@ class RulesJudge:
 
         async def get(name: str) -> None:
             with contextlib.suppress(DpipError):
+                await self._core.require_current_rules()
                 cache = self._core.pages.of_source(self._guard.source_of(name))
                 pages[name] = await cache.get(PageRequest(name, freshness))
 
