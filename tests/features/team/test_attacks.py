@@ -219,6 +219,8 @@ async def test_a_home_has_one_team_and_leave_ends_its_rules(office: Office) -> N
     assert invitation.token not in (await dpip(office, "laptop", "config", "list"))[1]
     other = invitation._replace(key="0" * 64).text
     assert "run `dpip leave` first" in (await dpip(office, "laptop", "join", other))[1]
+    elsewhere = invitation._replace(url="http://127.0.0.1:9").text
+    assert (await dpip(office, "laptop", "join", "--no-setup", elsewhere))[0] == 6
 
     assert (await dpip(office, "laptop", "leave"))[0] == 0
     assert "No blocks" in (await dpip(office, "laptop", "rules"))[1]

@@ -26,6 +26,7 @@ from dpip.compose import build
 from dpip.features.guard.rules import Action, Subject
 from dpip.features.private.packages import ImportedFile, PrivatePackages
 from dpip.features.team.client import TeamError
+from dpip.features.team.issuer import RulesIssuer
 from dpip.features.team.members import Contact, Members
 from dpip.features.team.status import team_field
 from dpip.features.team.stored_rules import Teams
@@ -282,6 +283,7 @@ async def test_the_name_of_the_team_wins_over_an_earlier_upload(office: Office) 
     assert (code, "warning: acme-tool: these come from the team" in output) == (0, True), output
     assert "sees this machine's name and address" in output
     assert (await dpip(office, "alice", "rules", "route", "list"))[1] == "acme-tool  team\n"
+    assert (await dpip(office, "alice", "private", "yank", "acme-tool==9.0"))[0] != 0
 
     alice = await office.member()
     assert await alice.versions("acme-tool") == ["1.0"]
@@ -424,6 +426,33 @@ async def test_no_file_vanishes_because_a_member_leaves(office: Office) -> None:
     assert [(each.kind, each.version) for each in guard.notices("acme-tool")] == [
         ("vanished", "99.0")
     ]
+
+
+@in_office(osv_feeds=("feed.json",), cooldown="7d", cooldown_exceptions=("acme-*",))
+async def test_the_server_of_another_office_passes_on_the_rules_of_the_team(office: Office) -> None:
+    office.server.features.guard.policy.feeds_tried.set()
+    home = office.server.settings.home
+    (home / "feed.json").write_text(json.dumps(record("MAL-2026-1", "demo", "1.1")))
+    (home / "config.toml").write_text('osv_feeds = ["feed.json"]')
+    await asyncio.to_thread(command, home, "rules", "osv", "update")
+    await office.server.core.rules.reload()
+    other = await office.member()
+    assert await other.problem() is None
+    issue = RulesIssuer(other.node.core, other.node.features.guard)._build((), None)
+    assert issue is not None
+    assert (issue.rules.cooldown, issue.rules.cooldown_exceptions) == (7 * 86400, ("acme-*",))
+    assert list(issue.rules.malicious) == ["demo"]
+
+
+@in_office()
+async def test_a_node_that_stays_a_member_after_leave_asks_for_the_rules_again(
+    office: Office,
+) -> None:
+    await office.rule(Action.BLOCK, "demo==1.1")
+    alice = await office.member()
+    assert await alice.versions("demo") == ["1.0"]
+    await operation(alice.node.features.team.admin_handlers, "leave_team")(user="alice")
+    assert await alice.versions("demo") == ["1.0"]
 
 
 @in_office()

@@ -52,6 +52,27 @@ def test_join_is_brief_and_points_to_the_gaps(server: LocalNode) -> None:
     assert "an earlier install" in dpip("doctor", "--gaps").stdout
 
 
+def join_and_agree(*arguments: str) -> None:
+    keyboard, terminal = os.openpty()
+    with os.fdopen(keyboard, "r+b", 0) as person, os.fdopen(terminal, "r+b", 0) as tty:
+        person.write(b"y\n")
+        subprocess.run([*DPIP, "join", *arguments], stdin=tty, stderr=tty, check=True)
+
+
+def test_the_switch_to_the_teams_index_lasts_until_leave(server: LocalNode, user: Path) -> None:
+    config = user / ".config" / "pip" / "pip.conf"
+    config.parent.mkdir(parents=True)
+    config.write_text(PIP.format(url="http://127.0.0.1:9/simple/"))
+    join_and_agree("--no-setup", invitation(server))
+    of_team = dpip("config", "get", "index_url").stdout.strip()
+    assert of_team
+    assert dpip("setup", "--no-service").returncode == 0
+    assert dpip("setup", "--undo").returncode == 0
+    assert dpip("config", "get", "index_url").stdout.strip() == of_team
+    assert dpip("leave").returncode == 0
+    assert not dpip("config", "get", "index_url").stdout.strip()
+
+
 @pytest.mark.full
 @pytest.mark.parametrize("has_terminal", [True, False])
 def test_join_offers_the_teams_index_in_place_of_the_old_one(
@@ -62,12 +83,7 @@ def test_join_offers_the_teams_index_in_place_of_the_old_one(
     with FixtureIndex() as old:
         config.write_text(before := PIP.format(url=old.url))
         if has_terminal:
-            keyboard, terminal = os.openpty()
-            with os.fdopen(keyboard, "r+b", 0) as person, os.fdopen(terminal, "r+b", 0) as tty:
-                person.write(b"y\n")
-                subprocess.run(
-                    [*DPIP, "join", invitation(server)], stdin=tty, stderr=tty, check=True
-                )
+            join_and_agree(invitation(server))
         else:
             last = dpip("join", invitation(server)).stdout.splitlines()[-1]
             assert f"still come from {old.url}" in last

@@ -180,7 +180,7 @@ def set_up(
             _create_folders(plan.files, record)
             record.node = answer["node"]
             record.keep_network_of(os.environ)
-            change_settings(config.home, own, record)
+            _change_settings(config.home, own, record)
             for_all_machines = Home(config.home).shared.root
             uv_caches.remember_caches(for_all_machines, uv_caches.caches_of_user(os.environ))
             if not (record.files and service.is_installed(config.home)):
@@ -520,7 +520,7 @@ def _is_outdated(home: Path) -> bool:
 # The files.
 
 
-def change_settings(home: Path, own: dict[str, Any], record: SetupRecord) -> None:
+def _change_settings(home: Path, own: dict[str, Any], record: SetupRecord) -> None:
     """Change settings of a home, so that `undo` restores them."""
     configured = settings.from_file(Home(home).config)
     for name, value in own.items():

@@ -38,6 +38,8 @@ class SetupRecord:
     values: dict[str, list[ChangedValue]] = field(default_factory=dict)
     created: list[str] = field(default_factory=list)
     settings: dict[str, list[Any]] = field(default_factory=dict)
+    index_of_team: list[Any] = field(default_factory=list)
+    """The setting `index_url` before and after `dpip join` has switched it, for `dpip leave`."""
     path: Path = Path()
 
     @classmethod
@@ -62,7 +64,7 @@ class SetupRecord:
         try:
             yield
         finally:
-            if self.files or self.settings:
+            if self.files or self.settings or self.index_of_team:
                 facts = {key: value for key, value in asdict(self).items() if key != "path"}
                 output.write(self.path, json.dumps(facts, indent=1).encode(), private=True)
             else:

@@ -13,6 +13,7 @@ import msgspec
 from dpip.features.private.packages import NoSuchFile, PrivatePackages, YankRefused
 from dpip.features.private.selection import of_release
 from dpip.simple.names import normalize
+from dpip.simple.routing import TEAM
 
 if TYPE_CHECKING:
     from dpip.simple.upload import TokenPermissions
@@ -44,10 +45,9 @@ def yank(
 ) -> YankResult:
     """Yank files, all or none, or undo that. Raises NoSuchFile, and with a `token` YankRefused."""
     subject = request.subject
-    name, is_release, _ = subject.partition("==")
-    project = normalize(name.strip()) if is_release else private.project_with(subject)
+    project = _project_of(private, subject)
     files = private.files(project)
-    if is_release:
+    if "==" in subject:
         kind, chosen = "release", of_release(subject, files)
     else:
         kind, chosen = "file", [file for file in files if file.filename == subject]
@@ -64,9 +64,18 @@ def yank(
     return YankResult(release, changed, not_yanked)
 
 
+def _project_of(private: PrivatePackages, subject: str) -> str:
+    name, is_release, _ = subject.partition("==")
+    return normalize(name.strip()) if is_release else private.project_with(subject)
+
+
 def yank_uploads(
     databases: Databases, subject: str, reason: str | None, user: str
 ) -> dict[str, object]:
     """Do `yank` for a command; return the fields of its result. See `client/node/changes.py`."""
-    result = yank(PrivatePackages(databases.state), YankRequest(subject, reason), user)
+    private = PrivatePackages(databases.state)
+    # An own upload of a name that the team has taken over is served to nobody.
+    if databases.routes().source_of(_project_of(private, subject)) == TEAM:
+        raise NoSuchFile(f"{subject!r} comes from the team server")
+    result = yank(private, YankRequest(subject, reason), user)
     return msgspec.structs.asdict(result)

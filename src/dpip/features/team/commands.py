@@ -175,8 +175,7 @@ def _join(args: argparse.Namespace) -> Result:
     with _storing_sign_in(loaded, invitation, signed_in):
         before = config.change(loaded.home, "team", invitation.text)
         if switches_index:
-            with record.saved():
-                setup.change_settings(loaded.home, {"index_url": team_index}, record)
+            _switch_index(loaded.home, team_index, record)
         config.apply(loaded.home, "team", before)
     lines = [
         f"joined:  {short_line(rules.name)} at {invitation.url}",
@@ -215,6 +214,25 @@ def _join(args: argparse.Namespace) -> Result:
         "overridden": overridden,
         "has_other_index": has_other_index and not switches_index,
     }, lines
+
+
+def _switch_index(home: Path, url: str | None, record: SetupRecord) -> None:
+    """Make the team's index the upstream of a home, so that `_switch_index_back` undoes it."""
+    configured = settings.from_file(Home(home).config).get("index_url")
+    before = record.index_of_team[0] if record.index_of_team else configured
+    with record.saved():
+        record.index_of_team = [before, url]
+        config.change(home, "index_url", url)
+
+
+def _switch_index_back(home: Path, record: SetupRecord) -> None:
+    if record.index_of_team:
+        with record.saved():
+            before, of_team = record.index_of_team
+            # The user may have chosen another index since.
+            if settings.from_file(Home(home).config).get("index_url") == of_team:
+                config.change(home, "index_url", before)
+            record.index_of_team = []
 
 
 def _uv_method(chosen: str | None, signed_in: sign_in.SignedIn | None) -> UvConfigMethod | None:
@@ -373,7 +391,9 @@ def _current_or_stored_rules(invitation: Invitation, loaded: Settings) -> tuple[
     try:
         return asyncio.run(_ask_rules(invitation, loaded)), time.time()
     except (TeamUnreachable, TeamRestored) as error:
-        if not Home(loaded.home).has_state():
+        # An address that does not answer must not replace one that may work.
+        is_new_address = loaded.team and Invitation.parse(loaded.team).url != invitation.url
+        if is_new_address or not Home(loaded.home).has_state():
             raise
         with Databases(loaded.home) as databases:
             stored = Teams(databases.state).of(invitation.key)
@@ -452,6 +472,7 @@ def _leave(_: argparse.Namespace) -> Result:
         url = invitation.url
         sign_in.sign_out(invitation, is_offline=is_offline)
     record = SetupRecord.of(home)
+    _switch_index_back(home, record)
     restored = [name for name, scope in record.files.items() if scope == "user"]
     has_own_setup = bool(restored) and not record.is_for_team
     restored = restored if record.is_for_team else []

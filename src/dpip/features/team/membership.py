@@ -183,6 +183,10 @@ class Membership:
             kind = InvitationRefused if isinstance(problem, InvitationRefused) else TeamError
             raise kind(message, hint=problem.hint)
 
+    def forget_rules(self) -> None:
+        """Note that the stored rules were deleted, so that the next request asks for them."""
+        self._stored_rules, self._asked_at = None, 0.0
+
     async def refresh(self, pushed: RulesAnswer | None = None) -> None:
         """Ask for the rules, and wait a while for them. Concurrent callers share one query.
 
@@ -293,6 +297,8 @@ class Membership:
             # The team server cannot reach a member, so its query comes as an answer.
             for subject in answer.subjects:
                 copies = await self._copies(Subject.parse(subject))
+                # If there are too many, those in the store matter least.
+                copies.sort(key=lambda copy: copy.kind == "stored")
                 await self._client.ask(CopiesReport(self._machine, subject, copies[:MAX_COPIES]))
 
     async def _adopt(self, answer: RulesAnswer, now: float) -> None:

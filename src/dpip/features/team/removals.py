@@ -83,8 +83,8 @@ def readmit_person(databases: Databases, name: str, user: str, issuer: str = "")
     """Let `NAME` sign in again; return the fields of the `readmitted`. Raises UsageError."""
     people = People(databases.state)
     named = _people_named(databases.state, name, issuer)
-    named = _with_present_name(named, name) or named
-    removed = [person for person in named if people.removals(person).in_force]
+    exact = _with_present_name(named, name)
+    removed = [person for person in exact or named if people.removals(person).in_force]
     if not removed:
         hint = "`dpip team` lists the removed people. For a revoked invitation, make a new one"
         raise UsageError(f"nobody with the name {name!r} was removed after signing in", hint=hint)

@@ -123,6 +123,8 @@ class TeamServer:
         secret = token_from_header(header(request, b"authorization") or "")
         if not secret or (grant := await self._tokens.check_again(secret)) is None:
             return TokenRefused()
+        # The server of another office must not answer without the rules of its own team.
+        await self._core.require_current_rules()
         if isinstance(query, AskPage):
             return await self._page(request, query)
         if isinstance(query, protocol.AskTicket):

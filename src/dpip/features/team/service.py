@@ -84,11 +84,16 @@ class TeamService(Service, Explainer):
             TEAM_OVERVIEW.handled_by(self.current_overview),
             core.changes.operation(recovery.resume_team),
             core.changes.operation(log_joining),
-            core.changes.operation(leave_team),
+            core.changes.operation(leave_team, self._after_leaving),
             core.changes.operation(forget_server),
             core.changes.operation(removals.remove_person),
             core.changes.operation(removals.readmit_person),
         ]
+
+    async def _after_leaving(self, _result: None) -> None:
+        # A node that was started with DPIP_TEAM stays a member, and must not go on without rules.
+        if self.as_member is not None:
+            self.as_member.membership.forget_rules()
 
     def start(self, url: str) -> None:
         """Start the background tasks."""

@@ -128,6 +128,15 @@ class GuardPolicy:
         """The seconds of the owner's cooldown, or of the team's if that is longer."""
         return max(self.cooldown.seconds, self.team.cooldown)
 
+    def common_cooldown_exceptions(self) -> tuple[str, ...]:
+        """Return the exceptions from `longest_cooldown`, without credentials."""
+        own, of_team = self.cooldown.exceptions_without_credentials(), self.team.cooldown_exceptions
+        if not self.team.cooldown:
+            return own
+        if not self.cooldown.seconds:
+            return tuple(of_team)
+        return tuple(each for each in own if each in of_team)
+
     def cooldown_of(self, name: str, index: str) -> float:
         """Return the cooldown of a project from an index. Own exceptions do not lift the team's."""
         of_team = Cooldown(self.team.cooldown, self.team.cooldown_exceptions)
