@@ -17,12 +17,15 @@ import zipfile
 import zlib
 from collections.abc import Callable, Iterator
 from pathlib import Path
+from urllib.parse import urlsplit
 
 import pytest
 from tests.attacks.uploading import upload
 from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import NodeProcess, dpip, node_process
 from tests.lib.wheels import Archive, sdist
+
+from dpip.client.node import queries
 
 pytestmark = pytest.mark.process
 
@@ -236,7 +239,8 @@ def test_reading_the_metadata_of_a_bomb_does_not_stall_the_node(
     kind: str, running: NodeProcess
 ) -> None:
     """For poetry, the node reads the dependencies of wheels and of source archives."""
-    url = f"{running.url}/upstream/index.example/pypi/{kind}/1.0/json"
+    upstream = urlsplit(queries.indexes(running.home, running.url)["urls"][0]).netloc
+    url = f"{running.url}/upstream/{upstream}/pypi/{kind}/1.0/json"
     request = urllib.request.Request(url, headers={"User-Agent": "poetry/2"})
     with Watch(running) as watch, urllib.request.urlopen(request, timeout=60) as answer:
         assert json.load(answer)["info"]["version"] == "1.0"

@@ -180,8 +180,7 @@ class Case:
             case Source.CHOSEN:
                 return ("-i", self._extra, self.name)
             case Source.URL:
-                # Without an extra index, the URL of a private name is even refused.
-                return ("--extra-index-url", self._extra, self._url)
+                return (self._url,)
             case Source.LOCAL:
                 return (self._local_file(),)
         return (self.name,)

@@ -126,6 +126,9 @@ async def test_a_server_is_no_open_proxy(office: Office) -> None:
     internal.add("lamp", CPU)
     for url in (
         f"{internal.url}lamp/",
+        # Upstream has this project, but must not answer for another index.
+        f"{internal.url}demo/",
+        f"{internal.origin}/pypi/demo/json",
         file_at(internal),
         f"{file_at(internal)}?sha256={CPU.sha256}",
     ):

@@ -159,6 +159,15 @@ def test_a_release_that_a_rule_hides_is_reported(world: ProxiedNode) -> None:
         assert command.proxy.routing.report.withheld_releases == {"lamp 2.0 (blocked)"}
 
 
+def test_no_redirect_leads_a_tool_past_the_rules(world: ProxiedNode) -> None:
+    world.company.replaced["lamp"] = Response(302, headers={"Location": "index.html"})
+    with world.command() as command:
+        assert command.get(COMPANY, PAGE).status == 302
+    assert dpip("block", "lamp==2.0", "--why", "steals").returncode == 0
+    with world.command(has_rules=True) as command:
+        assert b"the rules cannot be applied" in command.get(COMPANY, PAGE).body
+
+
 def test_the_next_command_learns_where_an_index_has_its_files(world: ProxiedNode) -> None:
     world.company.files, world.network.hosts[STORE] = "other-host", world.company
     with world.command() as command:

@@ -120,6 +120,13 @@ def test_an_index_gets_no_names_or_passwords_of_another_on_its_host(host: Shared
     assert host.main.count("/simple/acme") == 0
 
 
+def test_a_mirror_does_not_take_the_files_of_another_index_on_its_host(host: SharedHost) -> None:
+    host.a.add("acme", wheel("acme", "1.0"))
+    succeed("mirror", "init", "--allow", "demo")
+    succeed("download", "acme", "-i", host.of("a"))
+    assert host.main.count("/simple/acme") == 0
+
+
 @pytest.mark.full_except("")
 @pytest.mark.parametrize("credentials", ["", "me:secret"])
 def test_a_locked_file_of_an_unnamed_index_is_not_taken_for_one_that_upstream_has_deleted(

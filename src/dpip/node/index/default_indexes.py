@@ -17,6 +17,8 @@ from dpip.simple.server import METADATA_SUFFIX
 from dpip.store.team_config import with_team_settings
 
 if TYPE_CHECKING:
+    from collections.abc import Iterable
+
     from dpip.base.pip.indexes import PublicIndex
     from dpip.cache.pages.cache import PageCache
     from dpip.ipc.answers import NodeIndexes
@@ -103,6 +105,13 @@ class DefaultIndexes:
         """Return whether a URL is that of the public index."""
         return self._public_index.is_root(url)
 
+    def explicit_indexes(self, roots: Iterable[str]) -> set[str]:
+        """Return those of a command's explicit indexes that may be asked for private names.
+
+        A lock file makes each of its indexes an explicit one, upstream and PyPI too.
+        """
+        return set(roots).difference(self.roots)
+
     def replaces(self, root: str) -> bool:
         """Return whether the node's own index answers in the place of one of the `roots`.
 
@@ -165,6 +174,14 @@ class DefaultIndexes:
             return location[len(root) :]
         match = _PAGE.fullmatch(location)
         return match and match[1]
+
+    def is_page_of_other_index(self, location: str) -> bool:
+        """Return whether a location asks for a project on a host that is none of the `roots`."""
+        is_page = self.project_in(location) is not None or JSON_API.fullmatch(location) is not None
+        # Without pip, the node cannot know the host of the public index.
+        if not is_page or self.public is None:
+            return False
+        return not any(_is_on_host(location, root) for root in self.roots)
 
     def is_at_public_index(self, location: str) -> bool:
         """Return whether a location is on a host of the public index."""

@@ -55,13 +55,16 @@ class LinkPages:
         context = request.context
         if context.is_direct or not context.link_pages or request.is_metadata:
             return request
+        if request.url in context.link_pages:
+            # A page may link to itself, or to another one of the command.
+            return request
         # The tool may have got the page a moment ago, before it was stored.
         await self._writes.finish(LINKS)
         sha256 = await asyncio.to_thread(self._listed_hash, request)
         if sha256 is None:
             return request
         direct = context._replace(is_direct=True, sha256=context.sha256 or sha256, read_from=())
-        return replace(request, context=direct)
+        return replace(request, context=direct, is_from_link_page=True)
 
     def _listed_hash(self, request: ToolRequest) -> str | None:
         """Return the SHA-256 in the link to a URL, or an empty string; None if there is no link."""

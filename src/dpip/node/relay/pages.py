@@ -13,9 +13,9 @@ import time
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import TYPE_CHECKING
-from urllib.parse import unquote
+from urllib.parse import unquote, urljoin, urlsplit
 
-from dpip.base.http.urls import DENIES_UNKNOWN_NAMES, index_root
+from dpip.base.http.urls import DENIES_UNKNOWN_NAMES, REDIRECTS, index_root
 from dpip.cache.pages.clients import IndexFailure, IndexRefusal, PageClient
 from dpip.cache.pages.freshness import FreshnessPolicy
 from dpip.node.relay.errors import NotForPackages
@@ -194,7 +194,7 @@ class RelayedPages:
     async def may_ask(self, request: ToolRequest, address: PageAddress) -> bool:
         """Return whether an index may be asked for a name. This prevents dependency confusion."""
         root = address.root
-        is_explicit = root in request.context.explicit and root != self._index.upstream.root
+        is_explicit = root in self._defaults.explicit_indexes(request.context.explicit)
         return is_explicit or await self._index.may_ask(address.name, root)
 
     async def answer(self, request: ToolRequest, address: PageAddress) -> Response:
@@ -208,6 +208,8 @@ class RelayedPages:
         except IndexRefusal as refusal:
             if request.has_password_in(refusal.response):
                 raise NotForPackages("a redirect with a password is not cached") from None
+            if has_rules:
+                _require_page_as_target(request, refusal.response, address.name)
             return relayed(request, refusal.response, address.name, is_stale=refusal.is_stale)
         except IndexFailure as failure:
             return relayed(request, failure.response, address.name)
@@ -381,3 +383,20 @@ def is_anonymous(content: PageContent) -> bool:
 
 def _known_indexes(defaults: DefaultIndexes, request: ToolRequest) -> set[str]:
     return {*request.context.indexes, *defaults.roots}
+
+
+def _require_page_as_target(request: ToolRequest, response: PageResponse, name: str) -> None:
+    """Raise UpstreamInvalid for a redirect to a URL that `address_in` would not take for a page.
+
+    The tool would follow it, and see the releases that the rules withhold.
+    """
+    if response.status not in REDIRECTS:
+        return
+    path = urlsplit(urljoin(request.url, response.headers.get("location", ""))).path
+    # Without the name, it is a page for all projects, such as a login form.
+    if not path.endswith("/") and name in normalize(path):
+        raise UpstreamInvalid(
+            "the rules cannot be applied to this page, because it redirects to a URL that does not"
+            " end in a slash",
+            retry_after=0,
+        )

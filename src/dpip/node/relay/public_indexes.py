@@ -249,4 +249,4 @@ def _has_room_for_decoy(archive: str, name: str) -> bool:
 
     Otherwise a stranger could make up a file name that is valid for an unknown project only.
     """
-    return is_valid_name(name) and is_safe_filename(archive + decoy_for(name))
+    return "-" in archive and is_valid_name(name) and is_safe_filename(archive + decoy_for(name))

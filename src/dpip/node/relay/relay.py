@@ -35,7 +35,7 @@ from dpip.base.handlers.responses import uncached_json
 from dpip.base.http.async_transport import noting_asked_servers
 from dpip.base.http.urls import origin_of
 from dpip.base.url_secrets import hide_urls
-from dpip.ipc.relay_protocol import ASKED_SERVERS, OWN_SOURCE, RELAY, RelayContext
+from dpip.ipc.relay_protocol import ASKED_SERVERS, INDEX_FOR_LOCKS, OWN_SOURCE, RELAY, RelayContext
 from dpip.node.access.sessions import has_token
 from dpip.node.index.default_indexes import project_in_json_api
 from dpip.node.index.extended_pages import ExtendedPages
@@ -145,15 +145,24 @@ class Relay:
         """Answer a client that asks the node directly, as uv does after `dpip setup`.
 
         Such a client may name only a source of the node, or a host in the setting `public_hosts`.
-        For any other location, `own_index` answers: the node's own index as this client may see it.
+        For upstream and PyPI, `own_index` answers: the node's own index as this client may see it.
         """
         for source in self.index.named_sources.values():
             if path := source.path_at(location):
                 if not own_index.is_reader:
                     return await require_credentials(http)
                 return await self._for_named_source(http, source, path)
-        response = await self.public_hosts.answer(http, location, own_index)
-        return response or await own_index.answer(http, location)
+        if response := await self.public_hosts.answer(http, location, own_index):
+            return response
+        if not f"/upstream/{location}".startswith(INDEX_FOR_LOCKS):
+            await self.defaults.load()
+            # Upstream's project of the same name may be a stranger's.
+            if self.defaults.is_page_of_other_index(location):
+                raise ProjectNotFound(
+                    f"this node does not relay the index of {location[:200]!r}",
+                    hint="add it to the setting public_hosts, or ask that index itself",
+                )
+        return await own_index.answer(http, location)
 
     async def aclose(self) -> None:
         """Close all connections."""

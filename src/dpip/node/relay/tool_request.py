@@ -35,6 +35,8 @@ class ToolRequest:
     context: RelayContext
     page_url: str = ""
     """Set if the node itself needs a page, to find the file of this request."""
+    is_from_link_page: bool = False
+    """Whether `context.is_direct` is set because a page of `--find-links` has the URL."""
 
     @cached_property
     def _target(self) -> str:

@@ -211,6 +211,10 @@ PRIVACY: dict[str, tuple[Facts, str]] = {
         LOCK | LISTED | PRIVATE,
         "caller, everybody: store, host, tool",
     ),
+    "a private name by its URL": (
+        DIRECT | PRIVATE | {"is_requirement": True},
+        "nobody, owner: host, tool",
+    ),
     "a private name at a stranger's index": (PAGE | OF_PRIVATE, "FileNotFound"),
     "a private name at its route": (PAGE | OF_PRIVATE | {"route": EXTRA}, "tool"),
     "a private name at an explicit index": (
@@ -437,9 +441,9 @@ def test_the_tables_notice_a_missing_check_of_privacy(
             PAGE | COMPANY | {"is_synthetic_url": True}, "own index", id="a link of the node"
         ),
         pytest.param(
-            PAGE | COMPANY | {"is_replaced": True, "url": EXTRA + NAME},
+            PAGE | COMPANY | {"is_replaced": True, "is_nearer_to_extra_index": True},
             "page, owner: store, host, tool",
-            id="below a named index",
+            id="beside a named index",
         ),
         pytest.param(
             LOCK | PAGE | listed(OF_EXTRA._replace(sha256=None)),

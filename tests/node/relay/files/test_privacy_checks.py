@@ -102,6 +102,9 @@ async def test_the_decision_is_told_the_facts_of_a_request(office: Office) -> No
     upstream = (office.index.url,)
     assert query(AT_COMPANY, indexes=(COMPANY,), explicit=(COMPANY,)).has_explicit_index
     assert not query(at_upstream, indexes=upstream, explicit=upstream).has_explicit_index
+    pypi = (defaults.roots[-1],)
+    assert not query(at_pypi.url, indexes=pypi, explicit=pypi).has_explicit_index
+    assert query(AT_COMPANY, is_direct=True).is_requirement
     assert query(AT_COMPANY, is_own_command=True).is_own_command
     office.route("demo", COMPANY)
     assert query(AT_COMPANY).route == COMPANY

@@ -115,6 +115,9 @@ def _why_own_index(query: FileQuery) -> str:
     if query.is_synthetic_url:
         # The node has made this URL up for one of its pages, so the host has no such file.
         return "only a followed index has it"
+    if query.is_private and query.is_requirement and not query.is_at_default_host:
+        # The user wants this file, and not an upload of the same name. The command reports that.
+        return ""
     if query.is_private and not query.indexes:
         # `indexes` are the extra indexes that the command uses on this host. Without any, the host
         # cannot be the source of the name.
@@ -124,7 +127,7 @@ def _why_own_index(query: FileQuery) -> str:
         # is really this host's only if the project is routed to one of the command's indexes.
         return "" if query.route in query.indexes else "its project is private"
     # The command's extra indexes may have their files on the same host as the replaced index.
-    if query.is_replaced and not query.url.startswith(query.indexes):
+    if query.is_replaced and not query.is_nearer_to_extra_index:
         return "the node's own index takes the place of its index"
     return ""
 

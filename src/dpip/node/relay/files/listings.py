@@ -100,13 +100,16 @@ class ToolListings:
             return listing
         return None
 
+    def nearest_indexes(self, request: ToolRequest) -> list[str]:
+        """Return the indexes on the host of a file whose URLs share the most folders with it."""
+        roots = [*request.context.indexes, *self.defaults.roots_with_files_at(request.location)]
+        shared = {url: _shared_length(decoded_location(url), request.location) for url in roots}
+        return [url for url in shared if shared[url] == max(shared.values())]
+
     async def addresses(self, request: ToolRequest) -> list[PageAddress]:
         """Return the pages that may list the file of a request, and may be requested."""
-        roots = [*request.context.indexes, *self.defaults.roots_with_files_at(request.location)]
         # Indexes on one host may have different owners and credentials: only the nearest are asked.
-        shared = {url: _shared_length(decoded_location(url), request.location) for url in roots}
-        nearest = [url for url in shared if shared[url] == max(shared.values())]
-        pages = [PageAddress(url, request.project) for url in nearest]
+        pages = [PageAddress(url, request.project) for url in self.nearest_indexes(request)]
         return [page for page in pages if await self.pages.may_ask(request, page)]
 
     async def fetch_pages(self, request: ToolRequest) -> None:

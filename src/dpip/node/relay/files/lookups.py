@@ -51,7 +51,8 @@ class FileLookups:
         index, defaults = self.index, self.defaults
         context = request.context
         project = request.project
-        explicit = set(context.explicit) - {index.upstream.root}
+        explicit = defaults.explicit_indexes(context.explicit)
+        nearest = set(self.tool_listings.nearest_indexes(request))
         is_private = bool(project) and index.is_private(project)
         return FileQuery(
             kind=kind,
@@ -66,6 +67,8 @@ class FileLookups:
             verify_tls=request.verify_tls,
             indexes=context.indexes,
             has_explicit_index=not explicit.isdisjoint(context.indexes),
+            is_nearer_to_extra_index=bool(nearest) and nearest.isdisjoint(defaults.roots),
+            is_requirement=context.is_direct and not request.is_from_link_page,
             has_read_page=bool(context.read_from),
             is_own_command=context.is_own_command,
             locks_all_files=agent_of(request.http).locks_all_files,

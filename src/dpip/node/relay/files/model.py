@@ -58,6 +58,10 @@ class FileQuery:
     """The extra indexes that the command uses on this host."""
     has_explicit_index: bool = False
     """Whether the user has tied certain packages to one of `indexes`, as with uv's `explicit`."""
+    is_nearer_to_extra_index: bool = False
+    """Whether the URL shares more folders with one of `indexes` than with upstream or PyPI."""
+    is_requirement: bool = False
+    """Whether the command names this very URL, as in `lamp @ URL`."""
     has_read_page: bool = False
     """Whether the command has requested the project's page, unlike an install from a lock file."""
     is_own_command: bool = False
