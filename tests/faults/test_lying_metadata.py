@@ -98,3 +98,12 @@ def test_corrected_metadata_reaches_resolvers_and_pages(tmp_path: Path) -> None:
             assert file["core-metadata"] is not True
             done = dpip("resolve", "app>=1", "-i", running.simple, "--refresh", *cache)
             assert "lib==2.0" in done.stdout, done.stderr
+
+
+def test_metadata_has_the_hash_on_the_page_even_if_the_stored_wheel_differs(tmp_path: Path) -> None:
+    with FixtureIndex() as index, node(tmp_path, "--index-url", index.url) as running:
+        index.add("app", Archive(HONEST.filename, HONEST.content, LIE))
+        url = f"{running.url}/files/{HONEST.sha256}/{HONEST.filename}"
+        assert get(f"{running.simple}app/")[0] == get(url)[0] == 200
+        running.wait_until_idle()
+        assert [get(f"{url}.metadata")[1] for _ in range(2)] == [LIE, LIE]

@@ -25,7 +25,7 @@ from dpip.base.errors import DpipError
 from dpip.base.http.async_transport import AsyncPool, AsyncTransport
 from dpip.base.http.connection_settings import Identity
 from dpip.base.http.credentials import RenewedCredentials
-from dpip.base.http.urls import filename_in, index_root, without_credentials
+from dpip.base.http.urls import Origin, filename_in, index_root, origin_of, without_credentials
 from dpip.base.pip.indexes import is_public_index
 from dpip.base.pip.program import configuration
 from dpip.cache.outages import HostHealth
@@ -88,6 +88,8 @@ class ConfiguredIndex:
         self._configured: tuple[str, list[str]] = "", []
         """The URL with credentials, and the state of pip's files when it was read."""
         self._credentials: RenewedCredentials | None = None
+        self._failed_file_host: Origin | None = None
+        """Set while the last request without a response was for a file, and not for a page."""
         self._last_failed: tuple[str | None, Probe] = None, self._open_root
         """The last request that has failed, and its project."""
         self._network_check: asyncio.Task[None] | None = None
@@ -153,7 +155,7 @@ class ConfiguredIndex:
         try:
             yield
         except UpstreamUnavailable:
-            self._last_failed = project, probe
+            self._last_failed, self._failed_file_host = (project, probe), None
             raise
 
     @property
@@ -183,7 +185,7 @@ class ConfiguredIndex:
         self, url: str, *, offset: int = 0, known: Validators | None = None
     ) -> AsyncIterator[FileStream]:
         """Open a file from `offset` on."""
-        project = project_from_filename(url.partition("#")[0].rpartition("/")[2])
+        project = project_from_filename(filename_in(url))
         repeating = self.repeating(project, lambda upstream: upstream.read_range(url, 0, 1))
         await self.prepare()
         async with contextlib.AsyncExitStack() as stack:
@@ -277,11 +279,13 @@ class ConfiguredIndex:
     @contextlib.contextmanager
     def _ending_retries(self, url: str) -> Iterator[None]:
         """Raise NotStored for a file if upstream has not responded for a while."""
-        if self.health.is_watched:
+        # An index may link to several hosts, and one dead link says nothing about the others.
+        if self.health.is_watched and self._failed_file_host in {None, origin_of(url)}:
             self._check_outage(url)
         try:
             yield
         except NoResponse:
+            self._failed_file_host = origin_of(url)
             self._check_outage(url)
             raise
 

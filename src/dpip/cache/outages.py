@@ -140,7 +140,8 @@ class HostHealth:
             self._down_since = None
         elif self._down_since is None or is_after_gap:
             # If nobody has asked since a failure an hour ago, the host may have been up meanwhile.
-            self._down_since = began
+            # And it was up when it answered another request, while this one was waiting.
+            self._down_since = max(began, self._answered_at)
         self.failure, self._failed_at, self._answered_at = error, now, -inf
         self.has_failed.set()
 

@@ -143,6 +143,19 @@ async def test_wrong_bytes_from_the_address_of_the_team_are_not_served(office: O
 
 
 @in_office()
+async def test_a_wrong_size_from_the_address_of_the_team_cuts_no_file(office: Office) -> None:
+    async def tampering(scope: Any, receive: Any, send: Any) -> None:
+        is_file = scope["path"].startswith("/files/")
+        await (Response(bytes(100)) if is_file else office.server.application)(scope, receive, send)
+
+    office.front = tampering
+    alice = await office.member(timeouts=patient(hash_check=0))
+    await alice.versions("demo")
+    office.index.switches.delay = 0.2
+    assert await alice.download(GOOD) == (200, GOOD.content)
+
+
+@in_office()
 async def test_without_a_token_the_node_tells_nothing(office: Office) -> None:
     office.route("acme-*", "private")
     key = (await office.invite()).key

@@ -12,6 +12,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, closing
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 from tests.lib import programs
@@ -23,6 +24,7 @@ from tests.lib.waiting import until
 from tests.lib.wheels import Archive, sdist, wheel
 
 from dpip.base.timeouts import Timeouts
+from dpip.cache.files.downloads import Downloader
 from dpip.client.node import queries
 from dpip.home import Home
 from dpip.ipc.admin import REFUSAL
@@ -211,6 +213,38 @@ def test_the_newest_stored_release_installs_during_an_outage(
     index.stop()
     with node(home, *flags, DPIP_PAGE_MAX_AGE="0") as running:
         assert install(installer, running.simple, tmp_path / "project", "demo") == "1.0"
+
+
+def test_a_dead_link_is_no_outage_of_the_other_files(tmp_path: Path) -> None:
+    dead = wheel("dead", "1.0")
+
+    class LinksElsewhere(FixtureIndex):
+        def _file_url(self, archive: Archive) -> str:
+            url = super()._file_url(archive)
+            return f"http://127.0.0.1:1/{dead.filename}" if archive is dead else url
+
+    with (
+        LinksElsewhere() as index,
+        node(tmp_path, "--index-url", index.url, **expiring(outage=0.1)) as running,
+    ):
+        index.add("dead", dead)
+        index.add("demo", OLD)
+        assert running.ask("/simple/dead/").status == running.ask("/simple/demo/").status == 200
+        until(lambda: running.ask(f"/files/{dead.sha256}/{dead.filename}").status == 404)
+        assert running.ask(f"/files/{OLD.sha256}/{OLD.filename}").body == OLD.content
+
+
+def test_a_file_without_a_listed_size_is_forwarded_if_it_does_not_fit(
+    tmp_path: Path, index: FixtureIndex
+) -> None:
+    index.switches.sizes = False
+    with (
+        patch.object(Downloader, "has_room", lambda _self, size: size is None),
+        node(tmp_path, "--index-url", index.url) as running,
+    ):
+        assert listed(running) == [OLD.filename]
+        assert running.ask(f"/files/{OLD.sha256}/{OLD.filename}").body == OLD.content
+    assert "is forwarded without storing it" in Home(tmp_path).log.read_text()
 
 
 def test_unavailable_file_is_refused_without_retries(tmp_path: Path, index: FixtureIndex) -> None:

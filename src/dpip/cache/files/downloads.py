@@ -288,7 +288,9 @@ class Downloader:
     async def _download(self, request: FileRequest, download: PartialDownload) -> StoredArchive:
         """Store a file, and count which source has sent how much of it."""
         readers = [reader for source in self._sources if (reader := source.open(request))]
-        transfer = FileTransfer(request, readers, download, self.editions, self.timeouts)
+        transfer = FileTransfer(
+            request, readers, download, self.editions, self.timeouts, has_room=self.has_room
+        )
         stored, sizes = None, transfer.sizes
         try:
             stored = await self._transfer(transfer)
@@ -413,6 +415,9 @@ class Downloader:
         loop, size = asyncio.get_running_loop(), part.stat().st_size
         # If the store is a bucket, `put` is an upload, during which installers could time out.
         timer = loop.call_later(self.timeouts.storing, download.release, part, size)
+        if not (record.sha256 or record.is_known_by_digest):
+            # Its clients do have to wait: rules look up its hash in the catalog.
+            timer.cancel()
         try:
             put = self._archives.put
             return await loop.run_in_executor(self._storing, put, part, sha256, record.filename)

@@ -47,14 +47,14 @@ from collections import Counter
 from math import inf
 from typing import TYPE_CHECKING, NamedTuple
 
-from dpip.base.errors import DpipError
+from dpip.base.errors import DiskFull, DpipError
 from dpip.cache.files.partial_download import PartState, PartWriter
 from dpip.cache.files.sources import ORIGIN, StoredCopy
 from dpip.cache.files.traffic import MissReason
 from dpip.simple.repository import FileNotFound, UpstreamInvalid, UpstreamUnavailable
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Callable, Sequence
 
     from dpip.base.timeouts import Timeouts
     from dpip.cache.files.partial_download import Editions, PartialDownload
@@ -96,7 +96,10 @@ class FileTransfer:
         download: PartialDownload,
         editions: Editions,
         timeouts: Timeouts,
+        *,
+        has_room: Callable[[int], bool],
     ) -> None:
+        self._has_room = has_room
         self._request = request
         self.record = request.record
         self.path = request.path
@@ -338,9 +341,13 @@ class FileTransfer:
         return self._writer.received
 
     def start(self, size: int | None) -> None:
-        """Let clients read, unless untrusted bytes are in the way; see `Sink`."""
-        if self._writer.has_untrusted:
+        """Let clients read, unless an untrusted source is in the way; see `Sink`."""
+        # Its size may be wrong too, and clients would take a file that is cut there for complete.
+        if self._writer.has_untrusted or not self._reader.is_trusted:
             return
+        # Many pages give no size. So far no client has a byte, and the file can still be forwarded.
+        if size is not None and not self.position and not self._has_room(size):
+            raise DiskFull("no room on the disk")
         if size is not None and self.is_from_origin:
             self._expect_from_origin(size)
         self.download.start(self.path, size)

@@ -19,6 +19,7 @@ import copy
 import hashlib
 import logging
 import time
+from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -69,6 +70,13 @@ STORE_BACKOFF = 30.0
 _DAMAGED = {"fault": "damaged-file"}
 
 
+@dataclass(slots=True)
+class _Backoff:
+    """Until when a store is not tried first. The copies that `Files.for_file` makes share it."""
+
+    until: float = 0.0
+
+
 class Files:
     """The FileSource of a node: stored archives first, then downloads.
 
@@ -106,7 +114,7 @@ class Files:
         self._is_for_stranger = False
         self._waiter = Waiter.CLIENT
         self._must_download = False
-        self._store_backoff_until = 0.0
+        self._store_backoff = _Backoff()
         self._sizes: FIFOCache[str, int] = FIFOCache(MAX_CACHED)
         """What the catalog says, by SHA-256."""
         self._unstored_sizes: LRUCache[str, int] = LRUCache(MAX_UNSTORED)
@@ -216,6 +224,9 @@ class Files:
 
         Its hash decides, because the recorded size may be wrong instead, or the file be mended.
         """
+        if self._must_download:
+            # This request does not see the stored file, and so cannot clear it.
+            return
         archive = self.find_stored(key, filename)
         if archive is not None and self._is_suspect(archive):
             if await to_storage_thread(archive.hash_if_present) == archive.sha256:
@@ -251,11 +262,11 @@ class Files:
         if not self._offline and not self._downloader.has_room(record.size):
             self.catalog.failures.note("file", DiskFull("no room on the disk"))
             return await self._stream_unstored(record, "no room on the disk", needs_hash=needs_hash)
-        download = self._fetch(record)
-        if self._downloader.is_about_to_store(key):
-            # Only since the check above. This client may go on to look for the file in the store.
-            await self.store_now()
         try:
+            download = self._fetch(record)
+            if self._downloader.is_about_to_store(key):
+                # Only since the check above. This client may go on to look for it in the store.
+                await self.store_now()
             stored = await download.wait_started()
         except (DiskFull, HomeNotWritable) as error:
             # Files from peers pass through the disk, and an offline node must not ask upstream.
@@ -344,7 +355,7 @@ class Files:
         Raises FileNotFoundError if the store has lost it.
         """
         # After a failure the store is not tried first, or each file would wait for its time-out.
-        is_backing_off = time.monotonic() < self._store_backoff_until
+        is_backing_off = time.monotonic() < self._store_backoff.until
         if not is_backing_off and await self._is_readable(whole.archive):
             return whole
         reason, record = "the object store is unavailable", self.find_record(key, filename)
@@ -364,7 +375,7 @@ class Files:
                 await to_storage_thread(archive.read, max(0, archive.size - 1))
         except (RemoteStoreError, TimeoutError) as error:
             log.warning("the object store is unavailable: %s", error.strerror or "timed out")
-            self._store_backoff_until = time.monotonic() + STORE_BACKOFF
+            self._store_backoff.until = time.monotonic() + STORE_BACKOFF
             return False
         return True
 

@@ -186,8 +186,23 @@ class MetadataFiles:
             return None
 
     async def _own_metadata(self, key: str, filename: str) -> bytes:
-        """Return the metadata of the wheel itself, or the sidecar until the wheel is stored."""
+        """Return the metadata of a wheel. If its page has a hash for that, tools will check it."""
         record = self._archives.find_record(key, filename)
+        body = await self._best_metadata(key, filename, record)
+        if record is None or not record.metadata_sha256:
+            return body
+        if hashlib.sha256(body).hexdigest() == record.metadata_sha256:
+            return body
+        # The index serves other bytes than the wheel contains.
+        claimed = self._catalog.claimed_metadata(record)
+        if claimed is None and not self._offline:
+            claimed = await self._fetch_sidecar(record)
+            if claimed is not None:
+                await wait_for_write(self._catalog.put_sent_metadata(record, claimed))
+        return claimed or body
+
+    async def _best_metadata(self, key: str, filename: str, record: FileRecord | None) -> bytes:
+        """Return the metadata of the wheel itself, or the sidecar until the wheel is stored."""
         sha256 = record.sha256 if record and record.sha256 else key
         if (of_wheel := self._catalog.archive_metadata(sha256)) is not None:
             self._add_verified(key)

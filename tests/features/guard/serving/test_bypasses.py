@@ -162,6 +162,16 @@ def test_a_file_that_cannot_be_stored_is_not_forwarded_past_a_block_of_its_hash(
     assert b"cannot be stored" in body
 
 
+def test_a_slow_store_lets_no_file_past_a_block_of_its_hash(
+    home: Path, index: FixtureIndex
+) -> None:
+    index.switches.hashes = False
+    command(home, "block", NEW.sha256, "--why", "bad")
+    with node(home, **expiring(storing=0)) as running:
+        _, new = (page(running.url, "demo") or {})["files"]
+        assert ask(running.url + new["url"].removeprefix("../.."))[0] == 403
+
+
 def test_a_locked_file_in_cooldown_is_served_before_its_page_was_read(home: Path) -> None:
     with node(home, DPIP_COOLDOWN="7 days") as running:
         assert ask(running.url + path_of(NEW)) == (200, NEW.content)
