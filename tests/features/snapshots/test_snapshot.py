@@ -490,7 +490,7 @@ def test_archives_are_not_held_in_memory(use: Use, tmp_path: Path) -> None:
 
 @pytest.mark.parametrize(
     ("old", "new", "reason"),
-    [('"sha256":"', '"sha256":"../', "invalid hash"), ('"sha256"', '"blake2b"', "no SHA-256")],
+    [('"sha256":"', '"sha256":"../', "invalid hash"), ('"sha256"', '"sha3_256"', "no SHA-256")],
 )
 def test_a_page_needs_a_plain_hash_for_each_file(
     use: Use, tmp_path: Path, old: str, new: str, reason: str
