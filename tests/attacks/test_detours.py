@@ -9,6 +9,7 @@ import subprocess
 from collections.abc import Iterator
 from contextlib import AbstractContextManager
 from pathlib import Path
+from typing import Any
 
 import pytest
 from tests.attacks.web_pages import BROWSER
@@ -91,7 +92,8 @@ def test_another_user_cannot_open_the_link_of_the_owner(tmp_path: Path) -> None:
         os.seteuid(65534)
         try:
             assert ask(running.url, path).status == 403
-            assert ask(running.url, path, **{"X-Forwarded-For": "192.0.2.1"}).status == 403
+            claim: dict[str, Any] = {"X-Forwarded-For": "192.0.2.1"}
+            assert ask(running.url, path, **claim).status == 403
         finally:
             os.seteuid(0)
         assert ask(running.url, path).status == 303

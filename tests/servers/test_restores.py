@@ -349,6 +349,29 @@ def test_a_server_with_later_changes_learns_new_names_and_can_save_the_team(
 
 
 @pytest.mark.full
+def test_keeping_later_changes_lists_what_was_decided_since_the_restore(
+    team: PostgresTeam, postgres: Postgres
+) -> None:
+    team.run("first", "private", "token", "add", "bob")
+    path, running = dump_of(team), with_rules(team)
+    # So the lost history has higher numbers than the restored database reaches.
+    for number in range(20):
+        team.run("one", "private", "token", "add", f"job-{number}")
+    restore(team.database_url, path, "--clean")
+    new = team.start("new")
+    team.run("new", "private", "token", "remove", "bob")
+    team.run("new", "block", "oil", "--why", "malware")
+    team.publish(new)
+    assert keeps_the_rules(running)
+    running.stop()
+    postgres.replace(team.database_url, postgres.database())
+    team.run("one", "node", "migrate")
+    shown = team.run("one", "team")
+    assert "revoking the token bob" in shown
+    assert "the rule about oil" in shown
+
+
+@pytest.mark.full
 @pytest.mark.parametrize("revealed_by", ["the bucket", "the running server"])
 def test_an_earlier_backup_of_dpip_makes_no_name_public(
     team: PostgresTeam, postgres: Postgres, revealed_by: str

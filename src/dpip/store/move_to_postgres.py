@@ -25,6 +25,7 @@ from dpip.store import team_config
 from dpip.store.archives.content_store import ipfs_errors, open_team_bucket, open_uploads_at
 from dpip.store.archives.uploads import ObjectStoreUnavailable
 from dpip.store.checks.home_check import check_home
+from dpip.store.state import restores
 from dpip.store.state.postgres import schema, servers, watermarks
 from dpip.store.state.postgres.checks import BATCH
 from dpip.store.state.postgres.connections import Connections
@@ -177,7 +178,12 @@ def _save_settings(settings: Settings) -> None:
     """Update `config.toml`: it names the database, which has the team's settings."""
     path = Home(settings.home).config
     document = toml_files.read(path)
-    for name in set(OF_THE_TEAM) - {"name"}:
+    moved = set(OF_THE_TEAM) - {"name"}
+    with closing(State(settings.home, without_database=True)) as state:
+        if "followed_indexes" not in team_config.saved_settings(state):
+            # A server keeps its own list until the team has one; `team_config.py` says why.
+            moved.remove("followed_indexes")
+    for name in moved:
         document.pop(name, None)
     # So that a service starts as before, without the variables that this command has had.
     document["database_url"] = settings.database_url
@@ -266,11 +272,18 @@ def _fill(state: State, settings: Settings, database_id: str, key: bytes) -> Non
         )
         if state.is_in_postgres:
             cached, _ = read_cached_position(local)
-            origin = (cached.database_id, cached.change_number)
+            # A restored database uses its numbers again. So if this copy is from before a restore,
+            # no number says that it has the changes of another server.
+            is_from_lost_history = local.execute(restores.IS_WAITING).fetchone() is not None
+            origin = (cached.database_id, 0 if is_from_lost_history else cached.change_number)
             database.execute("INSERT INTO dpip_copied_from VALUES (?,?)", origin)
         else:
             _store_config(local, settings, home, key)
-        for table in on_servers(OnServers.CACHED, OnServers.UNCACHED):
+        tables = on_servers(OnServers.CACHED, OnServers.UNCACHED)
+        if state.is_in_postgres:
+            # A server has no copy of the others, at most their rows from before it became one.
+            tables = on_servers(OnServers.CACHED)
+        for table in tables:
             database.execute(f"DELETE FROM {table}")  # Migrations insert some rows.
             statement = insert_into(table, columns(local, table))
             rows = local.execute(f"SELECT * FROM {table}")

@@ -30,7 +30,8 @@ def set_route(databases: Databases, pattern: str, source: str, user: str = "") -
             f"{pattern} comes from the team, so a route here would have no effect",
             hint="change it on the team server",
         )
-    if state.routing_table().get(pattern) == source:
+    # Not the routes in force: on a member, some of those only follow from other routes.
+    if state.own_routing_table().get(pattern) == source:
         return False
     if source != PRIVATE:
         _check_not_uploaded(databases, pattern)

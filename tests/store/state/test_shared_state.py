@@ -122,6 +122,17 @@ def test_a_rule_entry_that_cannot_be_passed_on_holds_nowhere(primary: Path) -> N
     assert not has_rule_entries(secondary)
 
 
+def test_an_interrupted_rule_entry_holds_nowhere(primary: Path) -> None:
+    def interrupted(databases: Databases) -> None:
+        add_ruling(databases)
+        raise KeyboardInterrupt
+
+    secondary = secondary_of(primary, "secondary")
+    with pytest.raises(KeyboardInterrupt):
+        changes.change(secondary, interrupted)
+    assert not has_rule_entries(secondary)
+
+
 def test_a_secondary_can_block_although_the_home_is_full(primary: Path) -> None:
     reserve = Home(primary).reserve
 

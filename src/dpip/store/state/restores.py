@@ -18,6 +18,8 @@ MEMBERS_MARK = "members"
 WAITING = "this server was restored, and sends no rules to its members until you resume it"
 RESUME_HINT = "see what it has lost with `dpip team`, and then run `dpip team resume`"
 
+IS_WAITING = "SELECT 1 FROM team_recovery WHERE is_waiting=1"
+
 
 def note_restore(
     state: State, backup_created: datetime | None, *, had_members: bool = False
@@ -41,4 +43,4 @@ def note_restore(
 
 def is_waiting(state: State) -> bool:
     """Return whether a team's server issues no rules until its owner runs `dpip team resume`."""
-    return bool(state.read("SELECT 1 FROM team_recovery WHERE is_waiting=1"))
+    return bool(state.read(IS_WAITING))

@@ -111,19 +111,19 @@ def passing_on(home: Home, database: sqlite3.Connection) -> Iterator[None]:
         before = _rows(database)
         # If this process is killed before the change is passed on, the next one copies anew.
         home.state_version.unlink(missing_ok=True)
-        yield
-        after = _rows(database)
-        change = _difference(before, after, database)
         try:
+            yield
+            change = _difference(before, _rows(database), database)
             if change.tables.keys() - {table.name for table in _PASSED_ON}:
                 home.require_primary("this change")
             if change.tables:
                 with_room(home.shared.root, lambda: _write(home, change, database))
         except BaseException:
             # The node of this machine reads the same database, and a copy removes no rule entries.
+            database.rollback()
             with database:
                 database.execute("BEGIN IMMEDIATE")
-                _apply(_difference(after, before, database), database, _COPIED)
+                _apply(_difference(_rows(database), before, database), database, _COPIED)
             raise
 
 

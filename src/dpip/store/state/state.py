@@ -431,7 +431,7 @@ class State:
 
     def routing_table(self) -> dict[str, str]:
         """Return all routes in force: the team's, then uploads, then the owner's."""
-        table, of_team = self._own_table(), self.team_routes()
+        table, of_team = self.own_routing_table(), self.team_routes()
         return add_team_routes(table, of_team) if of_team else table
 
     def has_team(self) -> bool:
@@ -445,7 +445,7 @@ class State:
 
     def overridden(self) -> list[str]:
         """Return the uploaded names and own routes that the team's routes have replaced, sorted."""
-        own, in_force = self._own_table(), self.routing_table()
+        own, in_force = self.own_routing_table(), self.routing_table()
         return sorted(pattern for pattern in own if in_force.get(pattern) != own[pattern])
 
     def team_hosts(self) -> list[str]:
@@ -470,7 +470,8 @@ class State:
         uploaded = self.read("SELECT DISTINCT project FROM uploads ORDER BY project")
         return [name for (name,) in uploaded if name == project_of(name)]
 
-    def _own_table(self) -> dict[str, str]:
+    def own_routing_table(self) -> dict[str, str]:
+        """Return the routes of the owner and those of uploads, without the team's."""
         return self.routes() | dict.fromkeys(self.uploaded_names(), PRIVATE)
 
     def uploaded_hashes(self) -> set[str]:

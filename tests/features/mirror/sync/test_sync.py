@@ -273,6 +273,17 @@ def test_projects_of_other_sources_are_ignored(follower: Follower) -> None:
     assert follower.listed("b")
 
 
+def test_a_name_that_becomes_private_is_not_synced(follower: Follower) -> None:
+    follower.release("acme", "1.0", 1)
+    follower.release("b", "1.0", 1)
+    follower.sync()
+    follower.release("acme", "99.0", 2)
+    asked = follower.mirror.index.asked["acme"]
+    follower.sync(own=lambda name: name != "acme")
+    assert follower.mirror.index.asked["acme"] == asked
+    assert "acme-99.0-py3-none-any.whl" not in follower.listed("acme")
+
+
 def test_page_of_another_source_does_not_count_as_stored(follower: Follower) -> None:
     catalog = follower.mirror.catalog
     record = PageRecord("a", 1.0, etag='"x"', source="http://other.invalid/")

@@ -68,8 +68,9 @@ def run(args: argparse.Namespace) -> int:
     if was_cache:
         sys.stderr.write(
             "warning: this was a copy of the team's earlier database, without the changes since"
-            " this node last reached it\nhint: point all servers at the new database, and check"
-            " `dpip status` on each before you delete its data directory\n"
+            " this node last reached it, and without the records of sign-ins and downloads\n"
+            "hint: point all servers at the new database, and check `dpip status` on each before"
+            " you delete its data directory\n"
         )
     for loss in migrated.lost_uploads:
         sys.stderr.write(f"warning: {loss}\n")

@@ -175,6 +175,10 @@ class Sync:
 
     async def _project(self, one: FollowedProject) -> None:
         """Update one project, and record in the queue whether that has worked."""
+        if not self._is_own(one.name):
+            # It has got another source since it was queued, so upstream must not be asked for it.
+            await asyncio.wrap_future(self._queue.remove(one.name))
+            return
         try:
             problem = await self._page(one) or await self._all_files(one.name)
         except DpipError as error:

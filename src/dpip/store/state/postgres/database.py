@@ -459,8 +459,9 @@ class TeamDatabase:
             with self._changing_cache(cached) as cache:
                 if cache is not None:
                     own = restore_detection.summarize(cache, names.issued_at)
-                    lost_changes.take_back_names(cache, names, own, "the restored database")
+                    # First, because it replaces the notes that the next step adds to.
                     _run_statements(cache, fetched)
+                    lost_changes.take_back_names(cache, names, own, "the restored database")
                     _renew_copy_id(cache)
         self._kept_at = current
 
