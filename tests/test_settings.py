@@ -1,5 +1,6 @@
 from __future__ import annotations
 
+from collections.abc import Callable
 from pathlib import Path
 
 import pytest
@@ -39,6 +40,15 @@ def test_invalid_file_is_a_usage_error(line: str, tmp_path: Path) -> None:
 def test_a_value_of_another_type_is_refused(line: str, tmp_path: Path) -> None:
     (tmp_path / "config.toml").write_text(line)
     with pytest.raises(UsageError, match=" is not "):
+        settings.saved(tmp_path)
+
+
+@pytest.mark.parametrize("make", [Path.mkdir, lambda path: path.symlink_to("gone")])
+def test_a_file_that_cannot_be_read_is_not_taken_for_empty(
+    make: Callable[[Path], None], tmp_path: Path
+) -> None:
+    make(tmp_path / "config.toml")
+    with pytest.raises(UsageError, match="cannot read"):
         settings.saved(tmp_path)
 
 

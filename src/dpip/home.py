@@ -174,6 +174,7 @@ class Home:
     mirror_lock = _Entry("mirror.lock")
     kubo_lock = _Entry("kubo.lock")
     refresh_lock = _Entry("refresh.lock")
+    following_lock = _SharedEntry("indexes.lock")
 
     claim = _SharedEntry(machines.CLAIM)
     """Names the primary: the one machine that opens the databases."""
@@ -430,24 +431,44 @@ def renew_times(home: Path) -> None:
     Scratch disks have cleaners that delete files by their age. These files change rarely, and a
     home that has lost them looks like a new one: its blocks would end without a word.
     """
-    yesterday = time.time() - _DAY
     for paths in {each.root: each for each in (Home(home), Home(home).shared)}.values():
-        for path in _irreplaceable_files(paths):
+        # To a shell, settings that are newer than this mark have been edited, and may have rules.
+        is_mark_valid = _is_as_new(paths.no_rules_mark, paths.config)
+        for path in filter(_is_due, _irreplaceable_files(paths)):
             with contextlib.suppress(OSError):
-                status = path.stat()
-                # Not at each use, because a new time makes others read the file again.
-                if min(status.st_mtime, status.st_atime) < yesterday:
-                    os.utime(path)
+                os.utime(path)
+                if path == paths.config and is_mark_valid:
+                    os.utime(paths.no_rules_mark)
+
+
+def _is_as_new(path: Path, other: Path) -> bool:
+    try:
+        return path.stat().st_mtime_ns >= other.stat().st_mtime_ns
+    except OSError:
+        return False
+
+
+def _is_due(path: Path) -> bool:
+    """Return whether a file's times are a day old. A new time makes others read the file again."""
+    try:
+        status = path.stat()
+    except OSError:
+        return False
+    return min(status.st_mtime, status.st_atime) < time.time() - _DAY
 
 
 def _irreplaceable_files(home: Home) -> Iterator[Path]:
     """Yield those whose loss nobody would notice. Lost uploads are reported, and may be many."""
+    folders = [home.keys, home.sign_in, home.changes, home.uv_caches]
+    if _is_due(home.state_mark):
+        # Once a day, because there is a mark for each private archive.
+        folders += [home.owner_files, home.reader_files]
+    for folder in folders:
+        with contextlib.suppress(OSError):
+            yield from folder.iterdir()
     yield from (home.state, Path(f"{home.state}-wal"), home.state_mark)
     yield from (home.config, home.mirror_config, home.setup_record, home.gitignore)
     yield from (home.owner_key, home.node_key, home.koi_identity, home.upstream_credentials_mark)
-    for folder in (home.keys, home.sign_in, home.changes, home.uv_caches):
-        with contextlib.suppress(OSError):
-            yield from folder.iterdir()
 
 
 def on_this_machine(home: Path, *, creates: bool = False) -> Path:

@@ -512,7 +512,7 @@ def from_file(path: Path) -> dict[str, Any]:
 
     Raises UsageError for a file that cannot be read and for unknown settings.
     """
-    if not path.is_file():
+    if not (path.exists() or path.is_symlink()):
         return {}
     try:
         values = toml.parse(path.read_text("utf-8"))
