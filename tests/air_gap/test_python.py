@@ -20,7 +20,8 @@ import pytest
 from tests.air_gap.projects import SOURCES, project
 from tests.air_gap.world import AirGap, AirGapMachine, follow_advice
 from tests.lib import programs
-from tests.lib.network import FORGE, PYTHONS, Response
+from tests.lib.network import FORGE, PYTHONS, Request, Response
+from tests.lib.wheels import tar_bytes
 from tests.parity.tools import program_of
 
 pytestmark = [pytest.mark.process, pytest.mark.timeout(600)]
@@ -61,6 +62,10 @@ def download(tmp_path_factory: pytest.TempPathFactory) -> Download:
     row["url"] = listed["url"].replace(f"{PYTHONS}/github", f"{FORGE}/astral-sh")
     row |= {"name": "cpython", "arch": {"family": listed["arch"], "variant": None}}
     return Download(content, row | {"sha256": hashlib.sha256(content).hexdigest()})
+
+
+def any_archive(request: Request) -> Response:
+    return Response(200, tar_bytes({"python/URL": request.path.encode()}))
 
 
 def serve(world: AirGap, download: Download, *machines: AirGapMachine) -> None:
@@ -136,7 +141,7 @@ def test_a_python_that_cannot_be_downloaded_is_no_package_to_exclude(world: AirG
 
 @pytest.mark.full
 def test_each_version_and_platform_gets_the_archive_that_uv_names(world: AirGap) -> None:
-    world.network.hosts[PYTHONS] = lambda request: Response(200, request.path.encode())
+    world.network.hosts[PYTHONS] = any_archive
     connected = world.connected("connected")
     triples = ["aarch64-apple-darwin", "x86_64-pc-windows-msvc"]
     triples += ["aarch64-unknown-linux-gnu", "x86_64-unknown-linux-musl"]
@@ -145,3 +150,20 @@ def test_each_version_and_platform_gets_the_archive_that_uv_names(world: AirGap)
     connected.run(f"dpip snapshot create --format wheelhouse -o house --with-python {options}")
     found = re.findall(r"cpython-([\d.]+)\+\d+-(.*)-install", connected.run("ls house/python/*"))
     assert set(found) == {(version, x) for version in ("3.12.11", "3.13.5") for x in triples}
+
+
+@pytest.mark.full
+@pytest.mark.parametrize(
+    ("allowed", "variables"),
+    [("==3.12.4", ""), (">=3.12,<3.12.5", ""), (">=3", "UV_PYTHON=3.12.4")],
+)
+def test_it_is_a_release_that_the_project_accepts(
+    world: AirGap, allowed: str, variables: str
+) -> None:
+    world.network.hosts[PYTHONS] = any_archive
+    connected = world.connected("connected")
+    text = f"[project]\nname = 'a'\nversion = '1'\nrequires-python = '{allowed}'\n"
+    connected.write({"pyproject.toml": f"{text}dependencies = ['desk']\n[tool.uv]\n"})
+    connected.run("rm -r .venv")
+    connected.run(f"{variables} dpip snapshot create --format wheelhouse -o house --with-python")
+    assert re.findall(r"cpython-([\d.]+)", connected.run("ls house/python/*")) == ["3.12.4"]

@@ -139,6 +139,25 @@ def test_an_archive_without_a_name_gets_one(world: AirGap, tool: str) -> None:
 
 
 @pytest.mark.full
+@pytest.mark.parametrize(
+    "wanted", ["--no-binary chair\nchair", f"chair @ https://{FORGE}/a.tar.gz"]
+)
+def test_a_source_archive_is_not_hidden_by_the_wheel_of_another_file(
+    world: AirGap, wanted: str
+) -> None:
+    fork = SourceArchive("chair", "1.0", "a build")
+    world.network.hosts[FORGE] = lambda _request: Response(200, fork.content)
+    world.pypi.wheels.append(Wheel("chair", "1.0", "PyPI"))
+    connected = world.connected("connected")
+    connected.write({"requirements.txt": wanted})
+    line, _ = pip_lines(connected.run(f"{CREATE} --include-private --with chair"))
+    by_pip, by_uv = world.without_dpip("pip"), with_uv(world, "uv")
+    by_pip.run(line)
+    by_uv.run("cd ../../house; eval $(grep -o 'uv pip install.*' requirements.txt)")
+    assert by_pip.installed() == by_uv.installed() == {"chair 1.0 by a build"}
+
+
+@pytest.mark.full
 @pytest.mark.parametrize("lock", ["uv lock", "true"])
 def test_extras_that_exclude_each_other_have_a_file_each(world: AirGap, lock: str) -> None:
     connected = world.connected("connected")

@@ -20,7 +20,7 @@ from dpip.base.http.urls import filename_in, index_root
 from dpip.base.system.programs import find_program
 from dpip.features.prefetch import platforms
 from dpip.features.prefetch.reading.needs import InstallTask, LocalProject
-from dpip.features.prefetch.reading.pythons import in_version_file, minor
+from dpip.features.prefetch.reading.pythons import in_version_file, minor, requires_python_in
 from dpip.tools.uv import UV
 from dpip.tools.uv_pythons import PythonArchive
 
@@ -51,6 +51,7 @@ class PythonNotFound(DpipError):
 class _Download(msgspec.Struct):
     """A row of `uv python list --output-format json`."""
 
+    version: str
     url: str
     implementation: str
     variant: str
@@ -91,7 +92,7 @@ def find_pythons(tasks: Sequence[InstallTask], chosen: Sequence[str]) -> PythonD
 
 def _versions_for(task: InstallTask, chosen: Sequence[str]) -> list[str]:
     """Return what to ask uv for: "3.13" means its newest release, unless somebody names one."""
-    named = (*chosen, in_version_file(task.project.folder))
+    named = (*chosen, os.environ.get("UV_PYTHON", ""), in_version_file(task.project.folder))
     exact = [each for each in named if each != task.python == minor(each)]
     return exact or [task.python]
 
@@ -103,8 +104,11 @@ def _url_for(task: InstallTask, version: str, downloads: Sequence[_Download]) ->
         *("cpython", "default", _SYSTEMS.get(variables["sys_platform"])),
         *(_ARCHITECTURES.get(machine, machine), system.system == "musllinux"),
     )
-    # The newest comes first. On ARM, the wheels of Linux need hardware floating point.
-    for x in (each for each in downloads if not each.libc.endswith("eabi")):
+    allowed = requires_python_in(task.project.folder)
+    # uv lists the newest first.
+    preferred = sorted(downloads, key=lambda each: not allowed.includes(each.version))
+    # On ARM, the wheels of Linux need hardware floating point.
+    for x in (each for each in preferred if not each.libc.endswith("eabi")):
         if (x.implementation, x.variant, x.os, x.arch, x.libc.startswith("musl")) != wanted:
             continue
         if not (index_root(x.url) and PythonArchive.parse(filename_in(x.url))):

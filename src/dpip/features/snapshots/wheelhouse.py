@@ -245,6 +245,7 @@ def lay_out(
     requirements = []
     for name, (task, packages) in zip(_file_names(sets, left_out), sets, strict=True):
         pins = _pins(task, packages.packages, record_of, with_local)
+        pins += _source_options(task, packages.packages, archives)
         requirements.append(RequirementsFile(name, task, packages, pins))
     return Wheelhouse(archives, requirements, sorted(pythons), installs)
 
@@ -346,6 +347,20 @@ def _pins(
         options = sorted(("--hash", f"sha256:{each}") for each in allowed)
         lines.append(format_line(f"{name}{operator}{version}", options))
     return lines
+
+
+def _source_options(
+    task: InstallTask, packages: Iterable[PlannedPackage], paths: Iterable[str]
+) -> list[str]:
+    """Return the lines that keep pip from a wheel that is in the folder for something else.
+
+    pip would prefer it to the source archive of the same release, and then refuse its hash.
+    """
+    wheels = (path for path in paths if path.endswith(".whl"))
+    fitting = {release_of(path) for path in wheels if task.target.rank(path) is not None}
+    built = (x for x in packages if all(file.kind != "wheel" for file in x.files))
+    names = {x.name for x in built if (x.name, parse_version(_version_of(x))) in fitting}
+    return [format_line(options=[("--no-binary", name)]) for name in sorted(names)]
 
 
 def _file_names(

@@ -122,7 +122,7 @@ class Pythons:
             return _one_for_each_minor([existing, active])
         if tool.names_python_in_project and named:
             return [named]
-        allowed = _requires_python(folder)
+        allowed = requires_python_in(folder)
         if tool.manages_pythons:
             managed = [each for each in self._managed if allowed.includes(each)]
             usual = [*self._first_on_path_for_uv(allowed), *managed[:1]]
@@ -266,7 +266,8 @@ def in_version_file(folder: Path) -> str:
     return next(filter(None, versions), "")
 
 
-def _requires_python(folder: Path) -> RequiresPython:
+def requires_python_in(folder: Path) -> RequiresPython:
+    """Return the versions that the project in a folder accepts."""
     document = read_toml(folder / PROJECT_FILE)
     of_poetry = str(table(document, "tool", "poetry", "dependencies").get("python", ""))
     return RequiresPython.of_poetry(
