@@ -82,6 +82,26 @@ def test_a_yanked_release_that_another_file_could_get_is_named(index: FixtureInd
     assert "It is complete" not in said
 
 
+@pytest.mark.parametrize("source", ["index", "URL"])
+def test_so_is_a_release_from_another_source(source: str) -> None:
+    with FixtureIndex() as other:
+        other.add("lamp", fork := wheel("lamp", "2.0+cpu"))
+        link = f"{other.origin}/packages/{fork.filename}"
+        of_fork = f"--extra-index-url {other.url}\nlamp" if source == "index" else f"lamp @ {link}"
+        lines = {"any": "lamp==2.0", "fork": of_fork, "old": "lamp<2", "safe": "lamp!=2.0+cpu"}
+        for name, line in lines.items():
+            Path(f"requirements-{name}.txt").write_text(line)
+        said = dpip("snapshot", "create", "-o", "a.car", "--include-private").stderr
+    assert re.findall(r"may take it for (\S+)", said) == ["requirements-any.txt"], said
+    assert "It may be incomplete" in said
+
+
+def test_a_newer_release_from_the_same_index_is_no_doubt(index: FixtureIndex) -> None:
+    index.add("desk", wheel("desk", "1.0", requires=["lamp<2"]))
+    Path("requirements.txt").write_text("desk")
+    assert "It is complete" in dpip("snapshot", "create", "--with", "lamp").stderr
+
+
 def test_pip_takes_a_yanked_release_only_if_something_pins_it(index: FixtureIndex) -> None:
     index.add("lamp", replace(wheel("lamp", "3.0"), yanked="broken"))
     for version, lamp in {"1.0": "lamp", "2.0": "lamp==3.0", "3.0": "lamp>=3"}.items():

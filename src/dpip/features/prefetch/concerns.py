@@ -45,7 +45,7 @@ class ConcernKind(enum.Enum):
     MAY_BE_BLOCKED = enum.auto()
     """A package has blocked releases, and only a build can tell its version."""
     WITHDRAWN = enum.auto()
-    """An index has yanked or deleted a file. A snapshot has no way to say that."""
+    """An index has yanked, deleted or never had a file. A snapshot has no way to say that."""
 
 
 @dataclass(frozen=True, slots=True)

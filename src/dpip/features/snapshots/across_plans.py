@@ -11,32 +11,56 @@ from dpip.features.prefetch.concerns import Concern, ConcernKind
 from dpip.features.prefetch.planning.required import all_requirements
 from dpip.simple.filenames import parse_version
 from dpip.simple.names import normalize
+from dpip.simple.routing import project_of
+from dpip.store.catalog.digest_paths import DigestPath
+from dpip.store.catalog.file_records import OWN_INDEX
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Sequence
+    from collections.abc import Iterable, Iterator
 
+    from dpip.features.prefetch.fetching.fetch import FetchedPlans
     from dpip.features.prefetch.planning.plan import Plan, PlannedPackage
     from dpip.features.prefetch.reading.needs import InstallTask
 
 
-def yanked_releases(plans: Iterable[Plan]) -> list[PlannedPackage]:
-    """Return the releases that some plans have although their index has yanked them."""
-    packages = dict.fromkeys(package for plan in plans for package in plan.packages)
-    return [each for each in packages if any(file.yanked is not None for file in each.files)]
+class AllReleases:
+    """The releases of some plans. A snapshot has them on one page, without yanks or sources."""
 
+    def __init__(self, fetched: FetchedPlans) -> None:
+        self._record_of = fetched.catalog_entries
+        self._releases = dict.fromkeys(each for plan in fetched.plans for each in plan.packages)
 
-def about_yanked(
-    task: InstallTask, plan: Plan, yanked: Sequence[PlannedPackage]
-) -> Iterator[Concern]:
-    """Yield a doubt for each release that a task may prefer, since a snapshot has no yanks."""
-    for release in yanked:
-        if release.name in plan.looked_up and _is_newer(release, plan) and _allows(task, release):
-            yield Concern(
-                ConcernKind.WITHDRAWN,
-                f"{release.name} {release.version} is yanked, but another file needs it, so the"
-                f" closed machine may take it for {task.project} too",
-                f"add `{release.name}!={release.version}` there",
-            )
+    def doubts(self, task: InstallTask, plan: Plan) -> Iterator[Concern]:
+        """Yield one for each release that a task may prefer, although its indexes hide or lack it."""
+        for release in self._releases:
+            if release.name not in plan.looked_up:
+                continue
+            why = self._why_not_offered(release, plan)
+            if why and _is_newer(release, plan) and _allows(task, release):
+                yield Concern(
+                    ConcernKind.WITHDRAWN,
+                    f"{release.name} {release.version} is {why}, but another file needs it, so the"
+                    f" closed machine may take it for {task.project} too",
+                    f"add `{release.name}!={release.version}` there",
+                )
+
+    def _why_not_offered(self, release: PlannedPackage, plan: Plan) -> str:
+        if any(file.yanked is not None for file in release.files):
+            return "yanked"
+        own = [each for each in plan.packages if each.name == release.name]
+        if own and self._sources([release]) - self._sources(own):
+            return "from another source"
+        return ""
+
+    def _sources(self, releases: Iterable[PlannedPackage]) -> set[str]:
+        """Return the indexes of those files that a snapshot lists on the page of their project."""
+        sources = set()
+        for release in releases:
+            for record in filter(None, map(self._record_of.get, release.files)):
+                if project_of(record.project) == release.name:
+                    # Lock files name PyPI even if upstream is a mirror.
+                    sources.add(OWN_INDEX if DigestPath.of(record.url) else record.index_url)
+        return sources
 
 
 def _is_newer(release: PlannedPackage, plan: Plan) -> bool:

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import sys
+from collections import Counter
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING
 
@@ -33,7 +35,7 @@ from dpip.features.prefetch.verdict import Completeness, InstallFrom, verdict_on
 from dpip.features.published import kubo
 from dpip.features.published.commands import following
 from dpip.features.snapshots import verdicts
-from dpip.features.snapshots.across_plans import about_yanked, left_out, yanked_releases
+from dpip.features.snapshots.across_plans import AllReleases, left_out
 from dpip.features.snapshots.common import (
     PrivateInSnapshot,
     coverage_of,
@@ -46,6 +48,7 @@ from dpip.features.snapshots.common import (
     print_coverage,
     summary_of,
 )
+from dpip.features.snapshots.importing import BadSnapshot, root_of
 from dpip.features.snapshots.pythons import find_pythons
 from dpip.features.snapshots.snapshot import PIN, SnapshotFile, blocks_of, make_snapshot, write_car
 from dpip.features.snapshots.verdicts import IncompleteSnapshot, JudgedInstall
@@ -54,6 +57,7 @@ from dpip.features.snapshots.wheelhouse_folder import check_folder, write_wheelh
 from dpip.home import prepare
 from dpip.ipfs import CID
 from dpip.ipfs.disk import ArchiveBlockstore, ContentPin
+from dpip.simple.filenames import release_key
 from dpip.simple.routing import DEFAULT_SOURCE, project_of
 from dpip.store.archives.content_store import opened, with_file_errors
 from dpip.store.catalog.digest_paths import DigestPath
@@ -165,7 +169,7 @@ def _create_car(config: Settings, args: argparse.Namespace) -> None:
     known: set[bytes] = set()
     if args.since:
         earlier = CID.parse(named_snapshot(args.since).root)
-        if is_file(args.since) and args.output.exists() and args.output.samefile(args.since):
+        if _is_file_of(args.output, args.since):
             raise UsageError(
                 f"-o would overwrite {args.since}, without which the new file cannot be imported",
                 hint="write to another file, or leave out --since",
@@ -174,6 +178,7 @@ def _create_car(config: Settings, args: argparse.Namespace) -> None:
             known = blocks_of(ArchiveBlockstore(archives), earlier)
     contents = _gather(config, args)
     public, private = _needed_files(config, contents, args)
+    _refuse_twins(private)
     if not args.quiet:
         _mention_other_hosts(contents.tasks, contents.records)
     mention_repositories([*public, *private])
@@ -228,6 +233,28 @@ def _create_car(config: Settings, args: argparse.Namespace) -> None:
         cids = format_cids(snapshot.root, snapshot.private_root)
         output.report(args.output, json.dumps(answer) if args.json else cids)
     contents.print_verdict(args)
+
+
+def _is_file_of(path: Path, snapshot: str) -> bool:
+    """Return whether a path has the snapshot that an argument names, by its file or its CID."""
+    if not path.is_file():
+        return False
+    if is_file(snapshot):
+        return path.samefile(snapshot)
+    with contextlib.suppress(BadSnapshot, OSError):
+        return str(root_of(path)) == named_snapshot(snapshot).root
+    return False
+
+
+def _refuse_twins(private: Sequence[SnapshotFile]) -> None:
+    """Raise UsageError for private files that no machine could import together."""
+    counts = Counter(release_key(file.filename) for file in private)
+    if twins := [file.filename for file in private if counts[release_key(file.filename)] > 1]:
+        raise UsageError(
+            "a private release can have only one source archive, and one wheel for each platform:"
+            f" {printable(short_list(twins))}",
+            hint="let the projects use the same file, or make a snapshot of each",
+        )
 
 
 def _create_wheelhouse(config: Settings, args: argparse.Namespace) -> None:
@@ -312,12 +339,11 @@ def _gather(config: Settings, args: argparse.Namespace) -> _Contents:
 
     fetched = fetch(tasks, config, quiet=args.quiet)
     print_commits(fetched.commits)
-    installs, yanked = [], []
-    if args.format != "wheelhouse":
-        # The requirements files of a wheelhouse leave no choice.
-        yanked = yanked_releases(fetched.plans)
+    installs = []
+    # The requirements files of a wheelhouse leave no choice.
+    offered = AllReleases(FetchedPlans() if args.format == "wheelhouse" else fetched)
     for task, alone in zip(tasks, fetched.plans, strict=True):
-        plan = alone.with_concerns(about_yanked(task, alone, yanked))
+        plan = alone.with_concerns(offered.doubts(task, alone))
         verdict = verdict_on(plan, _SOURCES[args.format], brings_python=args.with_python)
         installs.append(JudgedInstall(task, plan, verdict))
     verdicts.refuse_if_incomplete(
@@ -521,7 +547,10 @@ def _stored_files(
         uploaded = _upload_time(databases, record) if with_times else None
         project = project_of(record.project)
         file = SnapshotFile(project, record.filename, stored.sha256, stored.size, uploaded)
-        by_name.setdefault(file.filename, set()).add(file)
+        same = by_name.setdefault(file.filename, set())
+        if uploaded:
+            same.discard(file)  # a copy by URL is equal, but has no time
+        same.add(file)
     files: set[SnapshotFile] = set()
     for filename, same in by_name.items():
         if len(same) > 1:
