@@ -291,3 +291,15 @@ def test_private_files_of_a_snapshot_take_over_no_project(
     allowed = dpip(*argv, "--allow-project", name)
     assert (allowed.returncode == 0) == (new.filename in allowed.stderr) == (name != "routed")
     assert index.count("/simple/a") == 0
+
+
+def test_a_snapshot_does_not_bring_back_a_deleted_upload(
+    index: FixtureIndex, tmp_path: Path
+) -> None:
+    bad = wheel("acme", "1.0")
+    with node(find_home(), "--index-url", index.url) as running:
+        assert upload(running, token(running), bad)[0] == 200
+    assert dpip("private", "delete", bad.filename).returncode == 0
+    export(file := tmp_path / "a.car", [], [bad])
+    refused = dpip("snapshot", "use", str(file), "--include-private")
+    assert (refused.returncode, "--allow-project acme" in refused.stderr) == (2, True)

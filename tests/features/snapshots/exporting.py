@@ -26,7 +26,12 @@ from dpip.store.databases import Databases
 
 
 def export(
-    path: Path, public: Sequence[Archive], private: Sequence[Archive] = (), since: CID | None = None
+    path: Path,
+    public: Sequence[Archive],
+    private: Sequence[Archive] = (),
+    since: CID | None = None,
+    *,
+    with_times: bool = False,
 ) -> Snapshot:
     """Write a snapshot, in a home beside the file."""
     with opened(path.parent / "maker") as archives, path.open("wb") as file:
@@ -35,7 +40,8 @@ def export(
             (part := archives.files.scratch / "part").write_bytes(archive.content)
             archives.files.put(part, archive.sha256, archive.filename)
             project = project_from_filename(archive.filename) or ""
-            return SnapshotFile(project, archive.filename, archive.sha256, len(archive.content))
+            size, uploaded = len(archive.content), archive.upload_time if with_times else None
+            return SnapshotFile(project, archive.filename, archive.sha256, size, uploaded)
 
         made = make_snapshot(archives, [*map(stored, public)], [*map(stored, private)], max)
         write_car(made, file, blocks_of(made.blocks, since) if since else (), max)

@@ -363,3 +363,55 @@ def test_a_removed_snapshot_is_not_offered_during_an_outage(
         assert succeeds("snapshot", "remove", second)
         assert get(running, "/simple/lamp/")[0] == 504
         assert not succeeds("prefetch", "--check", wanted)
+
+
+def test_an_earlier_snapshot_hides_no_upload_times(index: FixtureIndex, tmp_path: Path) -> None:
+    lamp, home = wheel("lamp", "1.0"), tmp_path / "home"
+    index.stop()
+    for with_times in (False, True):
+        export(file := tmp_path / "a.car", [lamp], with_times=with_times)
+        assert dpip("snapshot", "use", str(file), DPIP_HOME=str(home)).returncode == 0
+    with node(home, "--index-url", index.url) as running:
+        [listed] = running.ask("/simple/lamp/").json()["files"]
+    assert listed.get("upload-time") == lamp.upload_time
+
+
+def test_no_file_is_written_that_cannot_be_imported(index: FixtureIndex, tmp_path: Path) -> None:
+    home, file, lamp = tmp_path / "home", tmp_path / "a.car", wheel("lamp", "1.0")
+    fork = replace(wheel("lamp", "1.0", size=9), filename=lamp.filename.capitalize())
+    index.add("lamp", lamp)
+    (wanted := tmp_path / "requirements.txt").write_text("lamp")
+    with Forge() as forge, node(home, "--index-url", index.url):
+        forge.add("files", fork)
+        argv = ("--with", f"lamp @ {forge.origin}/releases/{fork.filename}", "--include-private")
+        done = dpip("snapshot", "create", str(wanted), "-o", str(file), *argv, DPIP_HOME=str(home))
+    assert (done.returncode, file.exists()) == (2, False), done.stderr
+    assert f"{fork.filename}, {lamp.filename}" in done.stderr
+
+
+def test_a_copy_by_url_hides_no_upload_time(index: FixtureIndex, tmp_path: Path) -> None:
+    home, file, lamp = tmp_path / "home", tmp_path / "a.car", wheel("lamp", "1.0")
+    index.add("lamp", lamp)
+    text = PROJECT.replace('"demo", "source"', '"lamp"')
+    (project := tmp_path / "pyproject.toml").write_text(
+        f'{text}[tool.uv]\nexclude-newer = "2026-02-01"'
+    )
+    (by_url := tmp_path / "other" / "requirements.txt").parent.mkdir()
+    with Forge() as forge, node(home, "--index-url", index.url, DPIP_PUBLIC_HOSTS=forge.origin):
+        forge.add("files", lamp)
+        by_url.write_text(f"lamp @ {forge.origin}/releases/{lamp.filename}")
+        create(home, by_url, project, "-o", file, "--include-private")
+    assert lamp.upload_time.encode() in file.read_bytes()
+
+
+@pytest.mark.full
+def test_the_first_snapshot_decides_what_a_url_has(index: FixtureIndex, tmp_path: Path) -> None:
+    home = tmp_path / "home"
+    index.stop()
+    url = "https://files.invalid/lamp-1.0-py3-none-any.whl"
+    with node(home, "--index-url", index.url, "--offline"):
+        for night, options in {"old": (), "new": ("--first",)}.items():
+            export(file := tmp_path / "a.car", [wheel("lamp", "1.0", files={f"{night}.py": b""})])
+            assert dpip("snapshot", "use", str(file), *options, DPIP_HOME=str(home)).returncode == 0
+            install("pip", home, tmp_path / night, f"lamp @ {url}")
+            assert (tmp_path / night / f"{night}.py").exists()

@@ -12,6 +12,7 @@ import sys
 import tracemalloc
 from collections.abc import Callable
 from contextlib import aclosing
+from itertools import product
 from pathlib import Path
 from typing import Any
 
@@ -31,7 +32,7 @@ from dpip.features.published.following.subscribed import PublishedIndex
 from dpip.features.published.indexes import Subscription
 from dpip.features.published.own_index import publish
 from dpip.features.published.tree import FILE_LIST
-from dpip.features.snapshots import importing
+from dpip.features.snapshots import commands, importing
 from dpip.ipfs import car, unixfs
 from dpip.ipfs.blockstore import Block, MemoryBlockstore
 from dpip.ipfs.cid import CID, DAG_PB
@@ -120,6 +121,54 @@ def test_a_snapshot_behind_a_closed_one_gets_a_warning(
     assert said("b.car", "--only", "--first") == ""
 
 
+def test_a_file_behind_another_of_the_same_name_gets_a_warning(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    def said(name: str, *argv: str) -> str:
+        assert main(["snapshot", "use", "-q", str(tmp_path / name), *argv]) == 0
+        return capsys.readouterr().err
+
+    first = export(tmp_path / "a.car", [LAMP, OIL]).root
+    export(tmp_path / "b.car", [wheel("lamp", "1.0"), OIL])
+    assert said("a.car") == ""
+    assert f"{first} comes first, and has other content for {LAMP.filename}\n" in said("b.car")
+    assert said("b.car", "--first") == ""
+
+
+@pytest.mark.parametrize("meanwhile", ["use", "remove"])
+def test_an_import_keeps_what_another_command_has_changed_meanwhile(
+    use: Use, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, meanwhile: str
+) -> None:
+    slow, other = export(tmp_path / "a.car", [LAMP]).root, export(tmp_path / "b.car", [OIL]).root
+    if meanwhile == "remove":
+        use(tmp_path / "b.car")
+
+    def store_slowly(*given: Any) -> None:
+        monkeypatch.setattr(commands, "store_index", importing.store_index)
+        importing.store_index(*given)
+        assert main(["snapshot", meanwhile, str(tmp_path / "b.car")]) == 0
+
+    monkeypatch.setattr(commands, "store_index", store_slowly)
+    use(tmp_path / "a.car")
+    expected = [other, slow] if meanwhile == "use" else [slow]
+    assert settings.load().followed_indexes == tuple(map(str, expected))
+
+
+def test_an_interrupted_import_can_be_removed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def interrupt(*_: object) -> None:
+        raise KeyboardInterrupt
+
+    root = export(path := tmp_path / "a.car", [OIL]).root
+    monkeypatch.setattr(commands, "compare_with_index", interrupt)
+    assert main(["snapshot", "use", str(path)]) != 0
+    assert read(root, FILE_LIST)
+    assert main(["snapshot", "remove", str(path)]) == 0
+    with pytest.raises(NotInStore):
+        read(root, FILE_LIST)
+
+
 def test_a_file_is_shown_without_being_imported(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -195,12 +244,12 @@ def test_a_later_snapshot_has_only_what_is_new(use: Use, tmp_path: Path) -> None
 def test_a_later_snapshot_does_not_overwrite_the_earlier_one(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    export(path := tmp_path / "a.car", [OIL])
+    root = export(path := tmp_path / "a.car", [OIL]).root
     (link := tmp_path / "link.car").hardlink_to(path)
-    for output in (path, link, tmp_path / "maker/../a.car"):
-        argv = [tmp_path, "-o", output, "--since", path, "--home", tmp_path / "maker"]
+    for output, since in product((path, link, tmp_path / "maker/../a.car"), (path, root)):
+        argv = [tmp_path, "-o", output, "--since", since, "--home", tmp_path / "maker"]
         assert main(["snapshot", "create", *map(str, argv)]) == 2
-        assert f"-o would overwrite {path}" in capsys.readouterr().err
+        assert f"-o would overwrite {since}" in capsys.readouterr().err
 
 
 def test_an_unknown_earlier_snapshot_is_an_error(tmp_path: Path) -> None:
@@ -382,6 +431,48 @@ def test_only_a_snapshot_is_a_fallback_for_another_index(use: Use, tmp_path: Pat
     assert asyncio.run(fallback_for("oil", {})) == {(OIL.filename, OIL.sha256)}
     assert not asyncio.run(fallback_for("oil", {"oil": "https://company.example/simple/"}))
     assert not asyncio.run(fallback_for("lamp", {}))
+
+
+@pytest.mark.parametrize("is_snapshot", [True, False])
+def test_a_check_counts_only_a_snapshot_for_another_index(
+    use: Use, tmp_path: Path, *, is_snapshot: bool
+) -> None:
+    chunked_anew(tmp_path, lambda tree: None if is_snapshot else (tree / FILE_LIST).unlink())
+    use(tmp_path / "other.car")
+    for line, is_ready in {
+        "lamp": True,
+        "--index-url https://index.invalid/simple/\nlamp": is_snapshot,
+        f"lamp @ https://files.invalid/{LAMP.filename}": is_snapshot,
+    }.items():
+        (wanted := tmp_path / "requirements.txt").write_text(line)
+        assert (main(["prefetch", "--check", str(wanted)]) == 0) == is_ready, line
+
+
+def test_an_import_does_not_take_a_name_that_was_given_back(use: Use, tmp_path: Path) -> None:
+    export(path := tmp_path / "a.car", [], [LAMP])
+    use(path, "--include-private")
+    assert main(["private", "give-back", "lamp", "--delete"]) == 0
+    assert "routed to upstream" in use(path, "--include-private", code=1)
+    with Databases(settings.load().home) as databases:
+        assert databases.routes().source_of("lamp") != "private"
+
+
+@pytest.mark.parametrize("later", [LAMP, NEW_LAMP], ids=["the same", "a new one"])
+def test_a_private_file_is_named_when_it_follows_a_deleted_one(
+    use: Use, tmp_path: Path, capsys: pytest.CaptureFixture[str], later: Archive
+) -> None:
+    export(path := tmp_path / "a.car", [], [LAMP])
+    use(path, "--include-private")
+    assert main(["private", "delete", LAMP.filename]) == 0
+    export(path, [], [later])
+    assert main(["snapshot", "use", str(path), "--include-private"]) == 0
+    assert f"Adding {later.filename}" in capsys.readouterr().err
+
+
+def test_no_token_passes_for_a_snapshot(capsys: pytest.CaptureFixture[str]) -> None:
+    """Any snapshot could add files to the projects that it has uploaded."""
+    assert main(["private", "token", "add", "snapshot"]) == 2
+    assert "choose another name" in capsys.readouterr().err
 
 
 def test_private_packages_stay_private(use: Use, tmp_path: Path) -> None:

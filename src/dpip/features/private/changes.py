@@ -7,7 +7,12 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import UsageError
-from dpip.features.private.packages import NoSuchToken, PrivatePackages, format_time
+from dpip.features.private.packages import (
+    SNAPSHOT_UPLOADER,
+    NoSuchToken,
+    PrivatePackages,
+    format_time,
+)
 from dpip.features.private.uploads import storing
 from dpip.simple.archive_metadata import describe
 from dpip.simple.model import is_valid_name
@@ -32,6 +37,8 @@ def add_token(
     user: str = "",
 ) -> NewToken:
     """Create an upload token; return its fields and its `secret`. Raises UsageError."""
+    if name == SNAPSHOT_UPLOADER:
+        raise UsageError(f"{name!r} is the uploader of imported files", hint="choose another name")
     projects = projects and [normalize_route(each, PRIVATE)[0] for each in projects]
     token, secret = PrivatePackages(databases.state).add_token(name, projects, now, expires, user)
     return {**token.as_dict(), "secret": secret}
@@ -60,7 +67,7 @@ def add_upload(databases: Databases, path: str, project: str, filename: str, sha
     """
     source = Path(path)
     made = describe(source, filename, project)
-    upload = Upload(made, source, source.stat().st_size, sha256, owner="snapshot")
+    upload = Upload(made, source, source.stat().st_size, sha256, owner=SNAPSHOT_UPLOADER)
     marks = ReaderFiles(databases.home.root)
     marks.add(sha256)
     marks.sync()

@@ -46,6 +46,8 @@ if TYPE_CHECKING:
 
 TOKEN_PREFIX = "dpip-"
 """Lets secret scanners recognize tokens."""
+SNAPSHOT_UPLOADER = "snapshot"
+"""In place of a token's name, for the files that have come with a snapshot."""
 _ADD_TOKEN = insert_into("tokens", ["id", "name", "digest", "projects", "created", "expires"])
 _ADD_LOG_ENTRY = """
 INSERT INTO upload_log (filename, at, action, "user", reason, number)

@@ -14,12 +14,11 @@ from typing import TYPE_CHECKING
 from dpip.base.errors import DpipError, UsageError
 from dpip.base.git_sources import is_repository_archive
 from dpip.cache.configured import ConfiguredIndex
-from dpip.features.private.packages import PrivatePackages
+from dpip.features.private.packages import SNAPSHOT_UPLOADER, PrivatePackages
 from dpip.features.private.public_names import NOT_CHECKED, check_route, is_served, listed_by
 from dpip.features.published.following.comparison import WORKERS, upstream_files
-from dpip.features.snapshots.importing import ORIGIN
 from dpip.simple.repository import AccessDenied, UpstreamUnavailable
-from dpip.simple.routing import DEFAULT_SOURCE, uploads_of
+from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store.stores import saved_index_url
 from dpip.tools.uv_pythons import PYTHON_PROJECT, python_version_in
 
@@ -111,7 +110,6 @@ async def check_private_names(
     """
     routes = databases.routes()
     packages = PrivatePackages(databases.state)
-    uploaders = packages.uploaders()
     names = {file.project for file in files}
     for name in sorted(names):
         if not routes.extends(name):
@@ -120,9 +118,9 @@ async def check_private_names(
 
     def is_own(name: str) -> bool:
         # A project that only snapshots have brought is meant to be updated by the next one.
-        page = packages.project(uploads_of(name) if routes.extends(name) else name)
-        owners = {uploaders[file.filename] for file in page.files} if page else set()
-        return (page is not None or routes.extends(name)) and owners != {ORIGIN}
+        if set(packages.uploaders(name).values()) == {SNAPSHOT_UPLOADER}:
+            return False
+        return packages.has_project(name) or routes.extends(name)
 
     _refuse("add files to projects of this node", set(filter(is_own, names)))
     new_names = {

@@ -23,6 +23,7 @@ from typing import TYPE_CHECKING, Any
 
 from dpip import settings
 from dpip.base.errors import DpipError, UsageError
+from dpip.base.git_sources import is_repository_archive
 from dpip.base.units import counted, format_size, short_list
 from dpip.cache.files.restricted_files import PrivateFiles
 from dpip.cli import team_pins
@@ -32,11 +33,12 @@ from dpip.cli.streams import print_summary
 from dpip.cli.text import printable
 from dpip.client.node import changes
 from dpip.features.private.changes import add_upload
-from dpip.features.private.packages import PrivatePackages
+from dpip.features.private.packages import SNAPSHOT_UPLOADER, PrivatePackages
 from dpip.features.published import ipfs_content, kubo
 from dpip.features.published.commands import following
 from dpip.features.published.following import reading
 from dpip.features.published.indexes import Subscription
+from dpip.features.published.project_page import read_page
 from dpip.features.snapshots.checks import (
     SnapshotComparison,
     check_private_names,
@@ -65,8 +67,10 @@ from dpip.features.snapshots.snapshot import PIN, SnapshotFile
 from dpip.home import check_format
 from dpip.ipfs import CID
 from dpip.ipfs.disk import ContentPin
+from dpip.ipfs.errors import IpfsError
 from dpip.simple.filenames import is_distribution_of, release_key
 from dpip.simple.names import normalize
+from dpip.simple.repository import UpstreamInvalid
 from dpip.simple.routing import TEAM, uploads_of
 from dpip.simple.upload import FileExists
 from dpip.store.archives.content_store import NotInStore, opened, with_file_errors
@@ -83,6 +87,7 @@ if TYPE_CHECKING:
     from dpip.ipfs import Blockstore
     from dpip.ipfs.disk import Archives
     from dpip.settings import Settings
+    from dpip.simple.model import File
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -191,12 +196,7 @@ def _use(config: Settings, args: argparse.Namespace) -> None:
     comparison = _compare(config._replace(upstream_timeout=seconds), public, quiet=args.quiet)
     order = map(Subscription.parse, following.follow(config, wanted, args))
     for earlier in takewhile(lambda one: not one.is_same(wanted), order):
-        if earlier.only:
-            sys.stderr.write(
-                f"warning: {earlier.label} comes first and is used with --only, so it hides this"
-                " snapshot's releases of its projects\n"
-                "hint: add --first, or stop using the other one\n"
-            )
+        _warn_if_hidden(config, public, earlier)
     following.serve(config, args.serve, f"dpip snapshot use {wanted.root}")
     answer: dict[str, Any] = {
         "root": wanted.root,
@@ -206,6 +206,38 @@ def _use(config: Settings, args: argparse.Namespace) -> None:
     if comparison.not_on_index:
         answer["not_on_index"] = comparison.not_on_index
     print_result(answer, format_cids(wanted.root, private_root), as_json=args.json)
+
+
+def _warn_if_hidden(config: Settings, files: Sequence[SnapshotFile], earlier: Subscription) -> None:
+    """Say if an index with a higher priority keeps tools from the files of a snapshot."""
+    if earlier.only:
+        reason = " and is used with --only, so it hides this snapshot's releases of its projects"
+    elif names := _with_other_content(config, files, earlier):
+        reason = f", and has other content for {printable(short_list(names))}"
+    else:
+        return
+    sys.stderr.write(
+        f"warning: {earlier.label} comes first{reason}\n"
+        "hint: add --first, or stop using the other one\n"
+    )
+
+
+def _with_other_content(
+    config: Settings, files: Sequence[SnapshotFile], other: Subscription
+) -> list[str]:
+    """Return the names of those files that another snapshot has with different hashes."""
+    if not other.root:
+        return []
+    # For the branch of a repository, the last import counts.
+    hashes = {
+        x.filename: x.sha256 for x in files if not is_repository_archive(x.project, x.filename)
+    }
+    listed: list[File] = []
+    with ipfs_content.opened(config) as blocks:
+        for project in {file.project for file in files}:
+            with contextlib.suppress(IpfsError, UpstreamInvalid):
+                listed += read_page(blocks, CID.parse(other.root), project).files
+    return sorted(x.filename for x in listed if hashes.get(x.filename, x.sha256) != x.sha256)
 
 
 def _files_if_readable(config: Settings, address: str, root: str) -> list[SnapshotFile]:
@@ -320,8 +352,8 @@ def _check_private(
 def _check_new_uploads(
     config: Settings, private: Sequence[VerifiedFile], databases: Databases, allowed: Sequence[str]
 ) -> None:
-    """Check the names of the private files that the home does not have yet, and list them."""
-    known = PrivatePackages(databases.state).uploaders()
+    """Check the names of the private files that the home lacks or has deleted, and list them."""
+    known = {file.filename for file in PrivatePackages(databases.state).files()}
     new = [each.file for each in private if each.file.filename not in known]
     if warning := asyncio.run(check_private_names(config, databases, new, allowed)):
         sys.stderr.write(f"warning: {warning}\n")
@@ -337,14 +369,15 @@ def _remove(config: Settings, args: argparse.Namespace) -> None:
     if was_used:
         following.unfollow(config, gone)
     root = CID.parse(gone.root)
-    # After a restore of the database, a team may have the import without the setting.
+    # An import that was interrupted, or a restored database, has the pin without the setting.
     names = (PIN, IMPORTED + gone.root)
     was_of_team = team_pins.withdraw(config.home, [ContentPin(root, name) for name in names])
     with opened(config.home) as archives:
-        was_made = archives.pins.remove(root, PIN) or bool(was_of_team)
-    if was_made:
+        unpinned = [name for name in names if archives.pins.remove(root, name)]
+    was_kept = bool(unpinned or was_of_team)
+    if was_kept:
         kubo.update_daemon(config, f"the snapshot {gone.root} is removed from this node")
-    if was_used or was_made:
+    if was_used or was_kept:
         with Databases(config.home) as databases:
             note_removal(databases.catalog, str(root))
         print_summary(
@@ -354,16 +387,15 @@ def _remove(config: Settings, args: argparse.Namespace) -> None:
         _mention_private(config)
     else:
         sys.stderr.write(f"warning: no snapshot {gone.root} here: see `dpip snapshot list`\n")
-    print_result({"root": gone.root, "removed": was_used or was_made}, as_json=args.json)
+    print_result({"root": gone.root, "removed": was_used or was_kept}, as_json=args.json)
 
 
 def _mention_private(config: Settings) -> None:
     """Say what `remove` does if files with private packages were imported."""
     with Databases(config.home) as databases:
         private = PrivatePackages(databases.state)
-        imported = {name for name, owner in private.uploaders().items() if owner == "snapshot"}
-        pages = filter(None, map(private.project, private.projects()))
-        left = sorted(imported & {file.filename for page in pages for file in page.files})
+        names, uploaders = [file.filename for file in private.files()], private.uploaders()
+    left = sorted(name for name in names if uploaders[name] == SNAPSHOT_UPLOADER)
     if left:
         sys.stderr.write(
             "note: files that differ only in their private packages are one snapshot, so this has"

@@ -56,7 +56,6 @@ if TYPE_CHECKING:
     """An archive, its CID, and that of its metadata file."""
 
 MAX_FILES = 200_000
-ORIGIN = "snapshot"
 
 
 class BadSnapshot(DpipError):
@@ -293,7 +292,7 @@ def _unpack_all(path: Path, index: VerifiedIndex, folder: Path, progress: ShowPr
             blocks.budget.earn(len(own))
 
 
-def store_archive(archives: Archives, catalog: Catalog, each: VerifiedFile) -> None:
+def _store_archive(archives: Archives, catalog: Catalog, each: VerifiedFile) -> None:
     """Move a verified archive into the home. Raises DiskFull and HomeNotWritable."""
     file = each.file
     if each.path.exists():
@@ -304,7 +303,7 @@ def store_archive(archives: Archives, catalog: Catalog, each: VerifiedFile) -> N
         filename=file.filename,
         size=file.size,
         cid=None,
-        origin=ORIGIN,
+        origin="snapshot",
         stored_at=time.time(),
     )
     # Commands look for a repository in the store, where no page has to list it.
@@ -320,7 +319,7 @@ def store_index(
     total, done, stored = sum(each.file.size for each in index.public), 0, set[bytes]()
     for each in index.public:
         progress(total, done)
-        store_archive(archives, catalog, each)
+        _store_archive(archives, catalog, each)
         stored.add(archives.add(each.file.sha256, split=False).root.multihash)
         done += each.file.size
     # The pages, and the blocks of archives that another program has chunked in its own way.

@@ -7,8 +7,8 @@ files with which it would answer (`fallback_files.py`).
 from __future__ import annotations
 
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass
-from functools import cache
+from dataclasses import dataclass, replace
+from functools import cache, partial
 from typing import TYPE_CHECKING
 
 from dpip.features.prefetch.stored.packages import team_snapshots
@@ -17,9 +17,10 @@ from dpip.features.published import ipfs_content
 from dpip.features.published.following import snapshot_rules as rules
 from dpip.features.published.indexes import Subscription
 from dpip.features.published.project_page import find_project, read_page
+from dpip.features.published.tree import FILE_LIST
 from dpip.features.snapshots.snapshot import seeds_of
-from dpip.ipfs import CID
-from dpip.ipfs.errors import IpfsError
+from dpip.ipfs import CID, unixfs
+from dpip.ipfs.errors import IpfsError, NoLink
 from dpip.simple.repository import UpstreamInvalid
 from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, TEAM
 from dpip.store.databases import Databases
@@ -28,6 +29,7 @@ from dpip.store.team_config import settings_in_force
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
 
+    from dpip.ipfs import Blockstore
     from dpip.settings import Settings
     from dpip.simple.model import File, Project
     from dpip.store.catalog.catalog import Catalog
@@ -42,6 +44,8 @@ class StoredSnapshots:
     has_other_indexes: bool
     """Whether the home also follows indexes by name, whose files are not known here."""
     has_any: bool = True
+    for_other_hosts: StoredSnapshots | None = None
+    """Those that stand in for other hosts too, which a mirror from a file does not."""
 
     def offline_page(self, page: Project, catalog: Catalog) -> Project:
         """Return a stored page with the files that `SnapshotPages` adds to it during an outage."""
@@ -72,8 +76,7 @@ def open_snapshots(settings: Settings) -> Iterator[StoredSnapshots]:
     with ipfs_content.opened(settings) as blocks, Databases(settings.home) as databases:
         routes = databases.routes()
 
-        @cache
-        def files_of(name: str) -> list[File]:
+        def files_of(snapshots: Sequence[Subscription], name: str) -> list[File]:
             source = routes.source_of(name)
             if source == PRIVATE and (uploads := PrivatePackages(databases.state).project(name)):
                 return list(uploads.files)
@@ -92,4 +95,19 @@ def open_snapshots(settings: Settings) -> Iterator[StoredSnapshots]:
                         break
             return files
 
-        yield StoredSnapshots(files_of, databases.home.mirror_config.is_file(), has_others)
+        def among(chosen: Sequence[Subscription]) -> StoredSnapshots:
+            is_mirror = databases.home.mirror_config.is_file()
+            read = cache(partial(files_of, chosen))
+            return StoredSnapshots(read, is_mirror, has_others, has_any=bool(chosen))
+
+        fallbacks = [each for each in snapshots if not _lacks_file_list(blocks, each)]
+        yield replace(among(snapshots), for_other_hosts=among(fallbacks))
+
+
+def _lacks_file_list(blocks: Blockstore, followed: Subscription) -> bool:
+    try:
+        unixfs.resolve(blocks, CID.parse(followed.root), [FILE_LIST])
+    except IpfsError as error:
+        # Of a snapshot that is used by its CID, the home may have nothing yet.
+        return isinstance(error, NoLink)
+    return False

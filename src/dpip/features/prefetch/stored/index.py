@@ -74,6 +74,11 @@ class SnapshotFiles(Protocol):
         """Whether it uses any."""
         ...
 
+    @property
+    def for_other_hosts(self) -> SnapshotFiles | None:
+        """Those with which the node also answers for other hosts than its index."""
+        ...
+
     def files_of(self, name: str) -> Sequence[File]:
         """Return the files that they have of a project."""
         ...

@@ -62,7 +62,7 @@ class StoredPackages:
         prefetched: Collection[str] | None = None,
         snapshots: SnapshotFiles | None = None,
     ) -> None:
-        self._snapshots = snapshots
+        self._snapshots = snapshots.for_other_hosts if snapshots else None
         self._prefetched = prefetched
         self._catalog = catalog
         self._archives = archives
@@ -73,7 +73,7 @@ class StoredPackages:
         self.own = StoredIndex(
             OWN, catalog, archives, guards.main, routes, prefetched=prefetched, snapshots=snapshots
         )
-        self.urls = StoredUrls(catalog, archives, guards.of(OWNER_URLS), snapshots)
+        self.urls = StoredUrls(catalog, archives, guards.of(OWNER_URLS), self._snapshots)
         self._open = {OWN: self.own}
 
     def _get(self, key: str) -> StoredIndex:

@@ -5,6 +5,7 @@ Both change the setting `followed_indexes`, because a snapshot is an index that 
 
 from __future__ import annotations
 
+import contextlib
 import os
 import sys
 from dataclasses import replace
@@ -14,6 +15,7 @@ from urllib.parse import urlsplit
 from dpip import settings
 from dpip.base.errors import UsageError
 from dpip.base.http.addresses import is_loopback
+from dpip.base.system.locks import writing
 from dpip.cache.sharing import UpstreamSharing
 from dpip.cli import team_pins
 from dpip.cli.commands.config import apply, change, update
@@ -26,7 +28,7 @@ from dpip.features.published.following import reading
 from dpip.features.published.following import refresh_heads as refresh
 from dpip.features.published.indexes import Subscription, check_followed_indexes
 from dpip.features.published.keep import release_ended
-from dpip.home import Home, prepare
+from dpip.home import Home, disk_errors, prepare
 from dpip.ipc.starting import started_node
 from dpip.ipfs import CID
 from dpip.ipfs.disk import ContentPin
@@ -34,10 +36,11 @@ from dpip.node.access.public_services import PublicService
 from dpip.store.archives.content_store import opened
 from dpip.store.archives.pin_names import IMPORTED
 from dpip.store.databases import Databases
-from dpip.store.team_config import change_followed_indexes, is_server_of_team
+from dpip.store.team_config import change_followed_indexes, is_server_of_team, settings_in_force
 
 if TYPE_CHECKING:
     import argparse
+    from collections.abc import Iterator
 
 
 def add_options(parser: argparse.ArgumentParser, noun: str) -> None:
@@ -68,15 +71,27 @@ def follow(config: settings.Settings, wanted: Subscription, args: argparse.Names
     wanted = replace(wanted, only=wanted.only or args.only, keep=wanted.keep or args.keep)
     if wanted.keep:
         _keep(config, wanted, quiet=args.quiet)
-    if str(wanted) not in config.followed_indexes:
-        wanted.marker(config.home).unlink(missing_ok=True)
-    others = [str(one) for one in followed(config) if not one.is_same(wanted)]
-    return _save(config, [str(wanted), *others] if args.first else [*others, str(wanted)])
+    with _changing(config) as present:
+        if str(wanted) not in present.followed_indexes:
+            wanted.marker(config.home).unlink(missing_ok=True)
+        others = [str(one) for one in followed(present) if not one.is_same(wanted)]
+        return _save(present, [str(wanted), *others] if args.first else [*others, str(wanted)])
 
 
 def unfollow(config: settings.Settings, gone: Subscription) -> list[str]:
     """Stop following an index, and release what is kept of it; return the new setting."""
-    return _save(config, [str(one) for one in followed(config) if not one.is_same(gone)])
+    with _changing(config) as present:
+        return _save(present, [str(one) for one in followed(present) if not one.is_same(gone)])
+
+
+@contextlib.contextmanager
+def _changing(config: settings.Settings) -> Iterator[settings.Settings]:
+    """Lock the setting, and read it again: another command may have changed it during an import."""
+    prepare(config.home)
+    with contextlib.ExitStack() as stack:
+        with disk_errors(config.home):
+            stack.enter_context(writing(Home(config.home).following_lock))
+        yield settings_in_force(settings.load({"home": config.home}))
 
 
 def _keep(config: settings.Settings, wanted: Subscription, *, quiet: bool) -> None:

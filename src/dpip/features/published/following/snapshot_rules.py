@@ -128,13 +128,16 @@ def for_request(
 def with_added(page: Project, added: Sequence[File]) -> Project:
     """Return a page with more files, which replace its own of the same name.
 
-    If several added files have one name, the first counts.
+    If several added files have one name, the first counts. It may get its upload time from a copy,
+    because only the snapshots of projects with `exclude-newer` have those.
     """
     if not added:
         return page
     by_name: dict[str, File] = {}
     for file in added:
-        by_name.setdefault(file.filename, file)
+        first = by_name.setdefault(file.filename, file)
+        if file.upload_time and not first.upload_time and file.sha256 == first.sha256:
+            by_name[file.filename] = structs.replace(first, upload_time=file.upload_time)
     files = (*(file for file in page.files if file.filename not in by_name), *by_name.values())
     versions = dict.fromkeys([*page.versions, *versions_of(added)])
     return replace(page, files=files, versions=tuple(versions))
