@@ -18,7 +18,8 @@ INVITATION = Invitation("http://team.example", "0" * 64, "dpip-" + "x" * 43)
 NEEDS = '[project]\nname = "shop"\ndependencies = ["Acme_Tool>1", "flask"]\n'
 INDEX = f'[[tool.uv.index]]\nname = "team"\nurl = "{INVITATION.private_url}"\n'
 LOCK = '[[package]]\nname = "acme-tool"\nsource = {registry = "https://public.example/simple"}'
-
+OLD_INDEX = '[[tool.uv.index]]\nname = "old"\nurl = "https://old.example/private/"\n'
+OLD_LOCK = LOCK.replace("public.example/simple", "old.example/private/")
 GIVEN_BACK = f'[[package]]\nname = "flask"\nsource = {{registry = "{INVITATION.private_url}"}}'
 
 
@@ -102,6 +103,7 @@ def test_an_earlier_token_is_replaced_although_poetry_is_not_on_path(
         (NEEDS + '[tool.uv.sources]\nacme-tool = {path = "tool"}', "", True, ""),
         (NEEDS, "", True, "no index is named for the team's acme-tool"),
         (NEEDS + INDEX, LOCK, True, "from another index"),
+        (NEEDS + INDEX + OLD_INDEX, OLD_LOCK, True, f"replace it with {INVITATION.private_url}"),
         (NEEDS + INDEX, GIVEN_BACK, True, "uv lock --upgrade-package flask"),
         (NEEDS + INDEX, GIVEN_BACK.replace("flask", "acme-tool"), True, ""),
         (NEEDS + INDEX, "", False, "no credentials"),
@@ -141,3 +143,11 @@ def test_doctor_finds_sources_that_let_a_stranger_in(
     (tmp_path / "pyproject.toml").write_text(text)
     problems = problems_in(tmp_path, {}, INVITATION, Routes.from_patterns({"acme-*": TEAM}))
     assert ["from another source" in each for each in problems] == ([] if is_safe else [True])
+
+
+def test_doctor_demands_no_index_of_a_project_that_pip_installs(tmp_path: Path) -> None:
+    (tmp_path / "pyproject.toml").write_text(f"{NEEDS}[build-system]\nrequires = ['hatchling']")
+    routes = Routes.from_patterns({"acme-*": TEAM})
+    assert not list(problems_in(tmp_path, {}, INVITATION, routes))
+    (tmp_path / "uv.lock").touch()
+    assert list(problems_in(tmp_path, {}, INVITATION, routes))

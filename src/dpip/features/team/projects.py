@@ -19,6 +19,7 @@ from dpip.simple.routing import TEAM
 from dpip.store.state.routing_table import routes_at
 from dpip.tools import tool_of_project
 from dpip.tools.files import read_toml, table
+from dpip.tools.uv import UV
 from dpip.tools.uv_settings import settings_of_uv
 
 if TYPE_CHECKING:
@@ -39,7 +40,12 @@ def examine_project(settings: Settings) -> DoctorReport:
     problems = list(problems_in(folder, os.environ, team, routes))
     lines = [f"problem: {problem}" for problem in problems]
     if not problems and TEAM in routes.sources and not _asks_team_first(folder, team):
-        lines.append(f"note: to use the team's packages in this project, {_remedy(folder, team)}")
+        if tool_of_project(folder).project_file:
+            start, remedy = "to use the team's packages in this project", _remedy(folder, team)
+        else:
+            start = "pip gets the team's packages in this project; for `uv lock` and `uv sync`"
+            remedy = UV.how_to_name_index(team)
+        lines.append(f"note: {start}, {remedy}")
     return DoctorReport({"team_project": problems}, lines, failed=bool(problems))
 
 
@@ -47,7 +53,9 @@ def problems_in(
     folder: Path, environ: Mapping[str, str], team: Invitation, routes: Routes
 ) -> Iterator[str]:
     """Yield each problem of the project in a folder, with its remedy."""
-    pyproject = read_toml(folder / "pyproject.toml")
+    tool, pyproject = tool_of_project(folder), read_toml(folder / "pyproject.toml")
+    if not tool.project_file:
+        return  # pip writes no lock file, so the node gives it the team's packages as they are.
     is_named = any(_is_of_team(index.url, team) for index in project_indexes(folder))
     needed = sorted(name for name in _dependencies(pyproject) if routes.source_of(name) == TEAM)
     if needed and not is_named:
@@ -57,13 +65,13 @@ def problems_in(
         index = package.index
         if routes.source_of(name) == TEAM:
             if index and not _is_of_team(index, team):
-                yield f"uv.lock has the team's {name} from another index: run `uv lock` again"
+                remedy = _how_to_leave(index, folder, team)
+                yield f"uv.lock has the team's {name} from another index: {remedy}"
         elif index_root(index) == index_root(team.private_url) and not routes.extends(name):
             remedy = f"run `uv lock --upgrade-package {name}`"
             yield f"uv.lock has {name} from the team's index, which gave it back: {remedy}"
     if not is_named:
         return
-    tool = tool_of_project(folder)
     if tool.may_confuse_sources(pyproject, team):
         yield f"{tool.name} may take a private name from another source: {_remedy(folder, team)}"
     if not tool.reads_uv_settings:
@@ -79,6 +87,18 @@ def problems_in(
 def _remedy(folder: Path, team: Invitation) -> str:
     """Return how a project names the team's index."""
     return tool_of_project(folder).how_to_name_index(team)
+
+
+def _how_to_leave(index: str, folder: Path, team: Invitation) -> str:
+    """Return how uv.lock gets a package from the team in place of another index."""
+    root = index_root(index)
+    if all(index_root(each.url) != root for each in project_indexes(folder)):
+        return "run `uv lock` again"
+    # `uv lock` alone would keep an index that the project names.
+    return (
+        f"the project names {root}; if the team's server had that address, replace it with"
+        f" {team.private_url}, or else make that the package's source, and run `uv lock` again"
+    )
 
 
 def _asks_team_first(folder: Path, team: Invitation) -> bool:

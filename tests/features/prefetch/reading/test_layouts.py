@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
+import os
 from pathlib import Path
 
 import pytest
 from tests.features.prefetch.reading.first_step import doubts, problems, read
 
-from dpip.features.prefetch.concerns import ConcernKind
 from dpip.features.prefetch.reading.needs import InstallTask
 from dpip.features.prefetch.reading.tasks import PrefetchRequest, read_projects
 from dpip.features.prefetch.reading.tools import install_commands
@@ -201,14 +201,27 @@ def test_a_workspace_needs_a_lock_file() -> None:
     assert concern.remedy == "run `uv lock`"
 
 
-def test_settings_of_pip_are_not_dropped_silently(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("dpip.tools.lookup.find_program", lambda name: name)
-    name, text = "pyproject.toml", project("app", "ant") + BUILD
-    assert not tasks({name: text, "limits.txt": "ant<2"})[name].needs.concerns
+@pytest.mark.parametrize(
+    ("more", "tool"),
+    [
+        ({}, "pip"),
+        ({"app/uv.toml": ""}, "uv"),
+        ({"app/pyproject.toml": f"{project('app', 'ant')}{BUILD}[tool.uv]"}, "uv"),
+        ({"pyproject.toml": WORKSPACE.replace("parts/", "")}, "uv"),
+    ],
+)
+def test_the_tool_of_a_package_does_not_depend_on_what_is_installed(
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
+    more: dict[str, str],
+    tool: str,
+) -> None:
+    Path("uv.exe" if os.name == "nt" else "uv").touch(0o755)
+    monkeypatch.setenv("PATH", str(Path.cwd()))
     monkeypatch.setenv("PIP_CONSTRAINT", "limits.txt")
-    assert doubts(tasks({})[name].needs) == [
-        "it is resolved for uv, which ignores pip's constraint"
-    ]
-    # A trial install, which uses uv, would settle any other doubt.
-    assert tasks({})[name].needs.has_concern(ConcernKind.OTHER_TOOL)
-    assert not tasks({name: f"{text}[tool.uv]"})[name].needs.concerns
+    name = "app/pyproject.toml"
+    task = tasks({name: project("app", "ant") + BUILD, "limits.txt": "ant<2"} | more, name)[name]
+    assert install_commands(Path(name), [])[0][0] == tool
+    assert task.needs.requirements
+    assert bool(task.needs.requirements.everything.constraints) == (tool == "pip")
+    assert ("is for `pip install`" in capsys.readouterr().err) == (tool == "pip")

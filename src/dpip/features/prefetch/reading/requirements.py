@@ -13,7 +13,6 @@ from dpip.features.prefetch.reading.index_rules import index_roots
 from dpip.features.prefetch.reading.indexes import credentials_in, with_extra_indexes
 from dpip.features.prefetch.reading.needs import IndexSettings, Needs, Requirements
 from dpip.features.prefetch.reading.other_installer import (
-    about_settings_of_pip,
     limits_of_uv_pip,
     older_choices_of_uv_pip,
 )
@@ -143,7 +142,6 @@ def _concerns(
             yield from _hidden_dependencies(
                 project, target, f"dpip does not read the groups in tool.{tool.name}.{key}"
             )
-    yield from about_settings_of_pip(project.path, files)
     if tool.reads_uv_settings and is_project(project.path) and inputs.requirements:
         yield from _about_workspace(project.path, files)
     if not inputs.no_index:

@@ -13,7 +13,9 @@ from typing import TYPE_CHECKING
 from msgspec import structs
 
 from dpip.base.errors import UsageError
+from dpip.base.system.programs import find_program
 from dpip.base.system.venv_file import venv_in
+from dpip.base.units import short_list
 from dpip.cli.text import printable
 from dpip.client.command.project_indexes import credentials_in_variables, user_indexes
 from dpip.features.prefetch import platforms
@@ -33,9 +35,10 @@ from dpip.features.prefetch.reading.pythons import ENVIRONMENT, Pythons, minor, 
 from dpip.features.prefetch.reading.search import find
 from dpip.features.prefetch.reading.tools import tool_of
 from dpip.features.prefetch.reading.unread import unread_files, unread_script
-from dpip.resolver.inputs import is_project
+from dpip.resolver.inputs import PROJECT_FILE, is_project
 from dpip.resolver.markers import environment
 from dpip.resolver.without_builds import working_directory
+from dpip.tools.uv import UV
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
@@ -114,6 +117,7 @@ def read_projects(
     for requirement in dict.fromkeys(request.requirements):
         tasks += _tasks_of(_project_of_argument(requirement), request, usual, pythons, remote)
     tasks = _without_dependent_projects(_without_workspace_members(tasks))
+    _note_projects_of_pip(tasks)
 
     commands: list[Recording] = []
     for folder in folders_in(request.places, recordings):
@@ -225,6 +229,17 @@ def _without_dependent_projects(tasks: Sequence[InstallTask]) -> list[InstallTas
         line = f"note: {project} counts only as {whole} installs it, with the other packages there"
         sys.stderr.write(f"{printable(line)}\n")
     return [task for task in tasks if task.project not in left_out]
+
+
+def _note_projects_of_pip(tasks: Sequence[InstallTask]) -> None:
+    """Tell those who have uv that an answer about a plain pyproject.toml is not for `uv sync`."""
+    paths = {task.project.path for task in tasks if task.project.path.name == PROJECT_FILE}
+    of_pip = sorted(str(path) for path in paths if not tool_of(path).project_file)
+    if of_pip and find_program(UV.name):
+        sys.stderr.write(
+            f"note: the answer for {printable(short_list(of_pip))} is for `pip install`; if you use"
+            " `uv sync`, run `uv lock` first\n"
+        )
 
 
 def _built_folders(task: InstallTask) -> set[Path]:

@@ -58,12 +58,14 @@ if TYPE_CHECKING:
 
 MAX_COPY = 2 * 2**30
 """Bytes of a repository that are copied, without the objects of git."""
-MAX_REASON = 300
+MAX_REASON = 500
 _PIP_SECTION = "pip-section-of-environment.txt"
 """As conda does, a trial gives pip that section in a file beside the environment.yml."""
 _NOT_COPIED = frozenset({"node_modules", "__pycache__", ".tox", ".nox", ".pdm-python"})
 _PROXIES = ("HTTP_PROXY", "HTTPS_PROXY", "ALL_PROXY", "http_proxy", "https_proxy", "all_proxy")
 _ERROR = re.compile(r"(?i)^\W*(?:\w*error\b|failed\b|unable\b)|\[\w+Error\]")
+_CAUSE = re.compile(r"(?i)(?:cause:|caused by:|[├╰]─▶) *")
+"""How uv begins each line below an error. The last one has the real reason."""
 
 
 class _Run(NamedTuple):
@@ -292,7 +294,7 @@ def _isolating(environment: Path, cache: Path) -> dict[str, str]:
 
 
 def _run(command: Sequence[str | Path], folder: Path, environ: Mapping[str, str]) -> str:
-    """Run a command; return the line that says why it has failed, or ""."""
+    """Run a command; return in one line why it has failed, or ""."""
     with tempfile.TemporaryFile() as log:
         code = subprocess.call(
             command, cwd=folder, env=environ, stdin=subprocess.DEVNULL, stdout=log, stderr=log
@@ -302,7 +304,10 @@ def _run(command: Sequence[str | Path], folder: Path, environ: Mapping[str, str]
         log.seek(max(0, log.tell() - 2**16))
         lines = [line.strip() for line in log.read().decode("utf-8", "replace").splitlines()]
     lines = [line for line in lines if line] or [f"exit code {code}"]
-    reason = next(filter(_ERROR.search, reversed(lines)), lines[-1])
+    errors = [number for number, line in enumerate(lines) if _ERROR.search(line)]
+    reason, *below = lines[errors[-1] if errors else -1 :]
+    if causes := [line[match.end() :] for line in below if (match := _CAUSE.match(line))]:
+        reason += f": {causes[-1]}"
     # It is stored, and a URL may have a password or a token.
     return hide_secrets(reason)[:MAX_REASON]
 
