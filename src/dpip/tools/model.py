@@ -141,6 +141,8 @@ class Tool:
     """The one for a project with a lock file, if that is another."""
     options_for_everything: tuple[str, ...] = ()
     """The options of that subcommand for all extras and groups."""
+    may_omit_locked_groups = False
+    """Whether a lock file may have extras or groups that even these options do not install."""
     package_switch = ""
     """The key in its table of pyproject.toml that says whether the project is built."""
     keys_that_fetch_more: tuple[tuple[str, ...], ...] = ()

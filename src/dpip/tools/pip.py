@@ -50,6 +50,7 @@ class _Pip(Tool):
     lock_name = "pylock.toml"
     lock_patterns = (lock_name, "pylock.*.toml")
     lock_format = "pylock"
+    may_omit_locked_groups = True
 
     def user_agent(self, header: str) -> UserAgent:
         # `pip lock` does not name itself. It is known by its index, see `node/relay/host_links.py`.

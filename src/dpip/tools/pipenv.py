@@ -44,6 +44,7 @@ class _Pipenv(Tool):
     install_command = "install"
     install_command_for_lock = "sync"
     options_for_everything = ("--dev",)
+    may_omit_locked_groups = True
     names_python_in_project = True
 
     def index_role(self, row: Table, position: int) -> tuple[bool, bool]:

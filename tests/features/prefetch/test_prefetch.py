@@ -191,7 +191,8 @@ def test_what_may_take_a_tool_to_other_files_or_indexes_is_unknown(
         found = prefetch(tmp_path / "home", tmp_path / "code", code=1)["projects"]
     doubt = "inhouse is in a folder of --find-links, but the tool asks the indexes for it too"
     links = f"find-links in {linked / 'uv.toml'} is not taken into account"
-    assert [each["unknown"] for each in found] == [[doubt], [], [links]]
+    reasons = [[text.partition(";")[0] for text in each["unknown"]] for each in found]
+    assert reasons == [[doubt], [], [links]]
 
 
 def test_one_bad_line_does_not_stop_the_others(index: FixtureIndex, tmp_path: Path) -> None:

@@ -2,15 +2,20 @@
 
 from __future__ import annotations
 
+import json
 import os
 import sys
+import venv
 from pathlib import Path
 
+import pip
 import pytest
-from tests.features.prefetch.prefetching import BACKEND, prefetch
+from tests.features.prefetch.prefetching import BACKEND, add_source, prefetch, requirements
 from tests.features.prefetch.several_indexes import Indexes
 from tests.lib import programs
 from tests.lib.wheels import wheel
+
+from dpip.base.system.places import PIP_FILE
 
 pytestmark = pytest.mark.full
 APP = "[project]\nname = 'app'\nversion = '1.0'\ndependencies = ['desk']\n"
@@ -41,3 +46,85 @@ def test_the_cause_below_an_error_of_uv_is_shown(indexes: Indexes) -> None:
     [answer] = prefetch(indexes.home, "--build", code=1, UV_HTTP_RETRIES="0")["projects"]
     [reason] = answer["unknown"]
     assert f"Failed to fetch: {indexes.extra.url}desk/: connection closed" in reason
+
+
+@pytest.mark.parametrize("arguments", [(), ("--with", "desk")])
+def test_a_name_on_an_index_of_uv_reaches_no_other(
+    indexes: Indexes, arguments: tuple[str, ...]
+) -> None:
+    indexes.write({"requirements.txt": "" if arguments else "desk"})
+    found = prefetch(indexes.home, "--build", *arguments, UV_INDEX=indexes.extra.url)
+    assert found["projects"][0]["proved_by"][0].startswith("uv pip install")
+    assert indexes.main.count("/simple/desk") == 0
+
+
+def test_no_tool_is_tried_without_an_index_of_the_plan(indexes: Indexes) -> None:
+    indexes.write({"requirements.txt": "lamp==1.0"})
+    settings = {"UV_INDEX_STRATEGY": "first-index", "PIP_EXTRA_INDEX_URL": indexes.extra.url}
+    [answer] = prefetch(indexes.home, "--build", code=1, **settings)["projects"]
+    assert f"only pip's name {indexes.extra.url}" in answer["unknown"][0]
+    assert indexes.main.count("/simple/lamp") == 0
+
+
+def test_a_trial_has_the_settings_of_the_active_environment(
+    indexes: Indexes, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    venv.create(active := tmp_path / "active", symlinks=os.name != "nt")
+    monkeypatch.delenv("PIP_CONFIG_FILE", raising=False)
+    (active / PIP_FILE).write_text(f"[global]\nextra-index-url = {indexes.extra.url}")
+    packages = next(active.rglob("site-packages"))
+    (packages / "pip.pth").write_text(str(Path(pip.__file__).parents[1]))
+    indexes.write({"requirements.txt": "lamp==1.0"})
+    assert prefetch(indexes.home, "--build", VIRTUAL_ENV=str(active))["projects"][0]["proved_by"]
+
+
+def test_a_trial_has_the_settings_of_uv_above_the_project(indexes: Indexes) -> None:
+    indexes.write({"../uv.toml": "[[index]]\nurl = 'EXTRA'", "pyproject.toml": APP})
+    assert prefetch(indexes.home, "--build")["projects"][0]["proved_by"]
+    assert indexes.main.count("/simple/desk") == 0
+
+
+def test_a_trial_installs_into_no_folder_of_the_user(indexes: Indexes, tmp_path: Path) -> None:
+    indexes.write({"requirements.txt": "desk"})
+    found = prefetch(indexes.home, "--build", code=1, PIP_TARGET=str(tmp_path / "libs"))
+    assert "`target`" in found["projects"][0]["unknown"][0]
+    assert not (tmp_path / "libs").exists()
+    prefetch(indexes.home, "--build", PIP_USER="1")
+
+
+def test_the_copy_has_the_included_files_without_a_repository(indexes: Indexes) -> None:
+    indexes.write({"base.txt": "desk"})
+    requirements(Path("docs"), "-r ../base.txt")
+    assert prefetch(indexes.home, "--build")["projects"][0]["proved_by"]
+
+
+def test_a_trial_of_pipenv_says_nothing_about_other_categories(
+    indexes: Indexes, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("PATH", str(programs.require("pipenv").parent), prepend=os.pathsep)
+    add_source(indexes.main)
+    source = {"name": "main", "url": "MAIN", "verify_ssl": True}
+    lock = {
+        "_meta": {"hash": {"sha256": ""}, "pipfile-spec": 6, "requires": {}, "sources": [source]},
+        "default": {"desk": {"version": "==1.0"}},
+        "develop": {},
+        "docs": {"source": {"version": "==1.0"}},
+    }
+    pipfile = "[[source]]\nname = 'main'\nurl = 'MAIN'\nverify_ssl = true\n[packages]\ndesk = '*'"
+    indexes.write({"Pipfile": pipfile, "Pipfile.lock": json.dumps(lock)})
+    [answer] = prefetch(indexes.home, "--build", code=1)["projects"]
+    assert [each[:30] for each in answer["unknown"]] == ["the build of source-1.0.tar.gz"]
+
+
+@pytest.mark.parametrize(
+    "files",
+    [
+        {"requirements.txt": "desk", "uv.toml": "constraint-dependencies = ['desk<2']"},
+        {"requirements.txt": "desk", "uv.toml": "find-links = ['wheels']"},
+        {"requirements.txt": "--extra-index-url http://127.0.0.1:9/\n-i MAIN\ndesk"},
+    ],
+)
+def test_a_trial_of_pip_settles_nothing_for_uv_pip(indexes: Indexes, files: dict[str, str]) -> None:
+    indexes.write(files)
+    [answer] = prefetch(indexes.home, "--build", code=1)["projects"]
+    assert "--build has failed" not in str(answer)

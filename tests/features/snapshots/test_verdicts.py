@@ -146,7 +146,9 @@ def test_a_setting_of_uv_pip_is_named_until_all_versions_are_pinned() -> None:
 def test_a_setting_that_dpip_cannot_follow_comes_with_advice() -> None:
     Path("requirements.txt").write_text("lamp")
     Path("uv.toml").write_text("find-links = ['wheels']")
-    assert "is not taken into account\nhint: `dpip prefetch --build` finds out" in create()
+    assert "is not taken into account; to try `uv pip`, set UV_INDEX_STRATEGY=" in create()
+    said = create(UV_INDEX_STRATEGY="first-index")
+    assert "is not taken into account\nhint: `dpip prefetch --build` finds out" in said
 
 
 def test_a_block_of_a_locked_package_is_listed_once() -> None:

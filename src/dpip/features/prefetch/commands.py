@@ -33,6 +33,7 @@ from dpip.features.prefetch.fetching.fetch import (
 )
 from dpip.features.prefetch.fetching.seeds import fetch_seeds
 from dpip.features.prefetch.reading import unread
+from dpip.features.prefetch.reading.needs import Installer
 from dpip.features.prefetch.reading.pythons import Pythons
 from dpip.features.prefetch.reading.tasks import (
     PrefetchRequest,
@@ -197,7 +198,7 @@ def _build(
 ) -> FetchedPlans:
     """Record a trial install of each project; return what was fetched beforehand."""
     # A file that has tasks for both pip and uv needs only one trial.
-    tasks = [task for task in tasks if not task.needs.indexes.is_for_uv_pip]
+    tasks = [task for task in tasks if task.needs.indexes.installer is not Installer.UV_PIP_TOO]
     # An earlier trial would hide which builds are in question.
     tasks = [replace(task, recordings=()) for task in tasks if not task.project.is_additions]
     fetched = fetch(tasks, loaded, quiet=quiet, for_this_home=True)

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from dpip.base.units import counted, shortened
 from dpip.cli.text import printable
+from dpip.features.prefetch.concerns import ConcernKind
 from dpip.features.prefetch.verdict import Completeness
 
 if TYPE_CHECKING:
@@ -78,7 +79,9 @@ def summary(answers: Sequence[OfflineAnswer], unread: int, *, has_built: bool) -
     line = f"{verdicts.count(Completeness.COMPLETE)} of {len(verdicts)} projects install offline"
     if unread:
         line += f", apart from what {counted(unread, 'unread file')} may need"
-    if not has_built and (unknown := verdicts.count(Completeness.UNKNOWN)):
+    kinds = {doubt.kind for each in answers for doubt in each.verdict.doubts}
+    can_find_out = not has_built and kinds != {ConcernKind.OTHER_TOOL}
+    if can_find_out and (unknown := verdicts.count(Completeness.UNKNOWN)):
         yield f"{unknown} unknown: `dpip prefetch --build` finds out, and runs the project's code"
     yield line
 

@@ -21,6 +21,7 @@ from dpip.features.prefetch.reading.needs import LocalProject, Needs
 from dpip.features.prefetch.reading.project import needs_of
 from dpip.features.prefetch.reading.pythons import Pythons
 from dpip.features.prefetch.reading.tools import install_commands
+from dpip.features.prefetch.running.trial_settings import needs_uv_pip
 from dpip.resolver.markers.environment import target
 from dpip.tools import package_tool
 
@@ -436,8 +437,9 @@ def test_a_trial_does_not_give_the_sources_of_uv_to_pip(tmp_path: Path) -> None:
     path = write(tmp_path / "requirements/dev.txt", "-e .")
     argv = ("pip", "install", "-r", str(Path("requirements/dev.txt")))
     assert install_commands(path, []) == [argv]
+    assert not needs_uv_pip(read([path])[0], "")
     write(tmp_path / "pyproject.toml", "[tool.uv.sources]\ninhouse = { workspace = true }")
-    assert install_commands(path, []) == [("uv", *argv)]
+    assert needs_uv_pip(read([path])[0], "")
 
 
 @pytest.mark.parametrize("claimed", ["my-corp", "My-Corp", "my_corp", "my.corp"])

@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.features.prefetch.platforms import system_of
+from dpip.features.prefetch.reading.needs import Installer
 from dpip.store.archives.content_store import opened
 from dpip.store.databases import Databases
 from dpip.store.kept_pages import KeptPages
@@ -49,6 +50,6 @@ def _key(task: InstallTask) -> str:
         # A later prefetch for this machine alone must not free the wheels of the others.
         platform.append(system_of(task.target).system)
     text = repr((task.project.path.resolve(), task.python, platform)) + task.project.requirement
-    if task.needs.indexes.is_for_uv_pip:
+    if task.needs.indexes.installer is Installer.UV_PIP_TOO:
         text += " uv pip"  # The file has another task, whose files must stay too.
     return f"trial-{hashlib.sha256(text.encode()).hexdigest()}"

@@ -24,6 +24,7 @@ from dpip.features.prefetch.planning.required import (
     combined,
     is_prerelease,
 )
+from dpip.features.prefetch.reading.needs import Installer
 from dpip.features.prefetch.reading.tools import advice_to_lock
 from dpip.features.prefetch.stored.index import OWN
 from dpip.features.prefetch.stored.offered import IndexOrder
@@ -201,8 +202,9 @@ def _after_trial(
         return _after_failed_trial(plan, trial, task)
     if not trial.has_everything and not _is_only_way_to_read(task):
         return _after_partial_trial(plan, trial, task)
-    if any(each.commit not in trial.commits for each in plan.commits):
-        # A branch has moved, and may have other dependencies now.
+    has_moved = any(each.commit not in trial.commits for each in plan.commits)
+    if has_moved or task.needs.indexes.installer is Installer.UV_PIP_TOO:
+        # The trial has had another commit of a branch, or pip's indexes: other dependencies.
         return _without_builds(plan, trial.sources)
     plan = replace(plan, proved_by=trial.command)
     if not _knows_better(trial, plan):

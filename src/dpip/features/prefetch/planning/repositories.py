@@ -23,6 +23,7 @@ from dpip.features.prefetch.concerns import missing, unbuilt, unsolved
 from dpip.features.prefetch.planning.plan import Plan, PlannedPackage, RecordedCommit
 from dpip.features.prefetch.planning.solver import lists_everything, request_without
 from dpip.features.prefetch.reading.build_needs import build_files, build_needs
+from dpip.features.prefetch.reading.needs import Installer
 from dpip.resolver import UserRequirement
 from dpip.resolver.inputs import (
     PROJECT_FILE,
@@ -140,7 +141,7 @@ class GitDependencies:
         name, by_extra = dependencies_of(project)
         name = wanted.name or name
         urls = {}
-        if not self._task.needs.indexes.is_for_pip:
+        if self._task.needs.indexes.installer is Installer.PROJECT_TOOL:
             sources = sources_of_project(project, {})
             urls = {each.name: each.url for each in sources if target.matches(each.marker)}
         # As in `all = ["lamp[led]"]` among the extras of lamp.

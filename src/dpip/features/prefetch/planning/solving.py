@@ -24,6 +24,7 @@ from dpip.features.prefetch.planning.required import (
 )
 from dpip.features.prefetch.planning.solver import lists_everything
 from dpip.features.prefetch.reading.index_rules import PIP_RULE
+from dpip.features.prefetch.reading.needs import Installer
 from dpip.features.prefetch.reading.pythons import (
     about_early_release,
     early_release_of,
@@ -103,7 +104,8 @@ class RequirementsPlanner:
             self._about_prereleases(wanted.everything, whole.pins_of_oldest_pip, OLDEST_PIP)
         )
         plan = plan.with_concerns(_about_early_python(wanted.everything, pins))
-        return plan.with_concerns([*_about_hashes(wanted, pins), *_about_uv_pip(wanted, pins)])
+        of_uv_pip = _about_uv_pip(wanted, pins, self.task.needs.indexes.installer)
+        return plan.with_concerns([*_about_hashes(wanted, pins), *of_uv_pip])
 
     def plan_build(self, build: BuildNeeds) -> Plan:
         """Plan the environment of a build."""
@@ -280,22 +282,26 @@ def _about_early_python(request: ResolveRequest, pins: Sequence[Pin]) -> list[Co
     return about_early_release(request.target, required_on(early) - required_on(request.target))
 
 
-def _about_uv_pip(wanted: Requirements, pins: Sequence[Pin]) -> Iterator[Concern]:
+def _about_uv_pip(
+    wanted: Requirements, pins: Sequence[Pin], installer: Installer
+) -> Iterator[Concern]:
     """Yield a doubt for each of pip's choices that the settings of uv do not allow."""
+    kind = ConcernKind.UNCERTAIN if installer is Installer.UV_PIP else ConcernKind.OTHER_TOOL
     versions = {pin.name: pin.version for pin in pins}
     remedy = "for `uv pip`, name the result of `uv pip compile` instead"
     for setting in wanted.older_choices_of_uv_pip:
         given = all_requirements(wanted.everything, ())
         pinned = {x.name for x in given if is_pin(x)}
         if any(pin.name not in pinned and not pin.url for pin in pins):
-            yield uncertain(f"it is resolved for pip, which ignores uv's {setting}", remedy)
+            yield Concern(kind, f"it is resolved for pip, which ignores uv's {setting}", remedy)
     for limit in wanted.limits_of_uv_pip:
         version = versions.get(limit.name)
         if version is None or not wanted.everything.target.matches(limit.marker):
             continue
         with suppress(InvalidSpecifier):
             if not SpecifierSet(limit.specifier).contains(version, prereleases=True):
-                yield uncertain(
+                yield Concern(
+                    kind,
                     f"pip takes {limit.name} {version}, but uv's settings say {limit.specifier}",
                     remedy,
                 )

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 
 from dpip.base.http.urls import index_root
+from dpip.features.prefetch.reading.needs import Installer
 from dpip.features.prefetch.stored.index import OWN
 from dpip.features.prefetch.stored.offered import IndexOrder, OfferedPackages
 from dpip.resolver.stored import archive_at, solve_stored
@@ -105,7 +106,8 @@ def _default_last(
     first = dict.fromkeys(url for url in relayed if url != last)
     order = IndexOrder(
         urls=(*first, last),
-        has_other_sources=indexes.is_for_pip and last != OWN,
+        # Whichever index pip asks, the node answers for the names that have another source.
+        has_other_sources=indexes.installer is not Installer.PROJECT_TOOL and last != OWN,
         link_pages=indexes.link_pages,
         has_only_links=indexes.no_index,
     )

@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 import os
-from contextlib import suppress
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from dpip.base.errors import UsageError
 from dpip.base.http.urls import index_root, split_credentials
 from dpip.client.command.project_indexes import (
     SETUP_INDEX_PREFIX,
@@ -23,9 +21,9 @@ from dpip.features.prefetch.reading.index_rules import (
     of_poetry,
     uv_strategy,
 )
-from dpip.features.prefetch.reading.tools import default_index, tool_of
-from dpip.resolver.inputs import IndexRule, is_script
-from dpip.resolver.project_files import ProjectFiles, script_metadata
+from dpip.features.prefetch.reading.needs import Installer
+from dpip.features.prefetch.reading.tools import default_index, metadata_of, script_of, tool_of
+from dpip.resolver.inputs import IndexRule
 from dpip.tools import IndexChoice, is_lock
 from dpip.tools.files import table
 from dpip.tools.pdm import pdm_sources
@@ -34,11 +32,9 @@ from dpip.tools.uv_merge import UvSettings
 from dpip.tools.uv_settings import settings_of_uv
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
-    from pathlib import Path
+    from collections.abc import Collection, Iterable, Sequence
 
     from dpip.features.prefetch.reading.needs import IndexSettings, LocalProject
-    from dpip.resolver.inputs import IndexStrategy
 
 
 def credentials_in(urls: Iterable[str]) -> dict[str, tuple[str, str]]:
@@ -68,64 +64,71 @@ def with_indexes_of_tool(
     `of_pip` are the extra indexes in pip's settings.
     """
     tool, folder = tool_of(project.path), project.folder.absolute()
-    configured = list(user_indexes(folder, os.environ))
-    indexes = _with_credentials(of_file, [each.url for each in configured])
+    indexes = _with_credentials(of_file, [each.url for each in user_indexes(folder, os.environ)])
     if not indexes.default:
         indexes = replace(indexes, default=default_index(tool, folder, os.environ))
-    # The other tools do not read pip's configuration.
-    more = [
-        each.url
-        for each in configured
-        if each.for_all_names and (tool.reads_pip_settings or each.read_by == tool.name)
-    ]
-    match tool.index_choice:
-        case IndexChoice.BEST_VERSION:
-            of_pip = [x for x in of_pip if index_root(x) not in of_file.turned_off_in_settings]
-            indexes, more = _as_pip(indexes, folder, of_pip)
-        case IndexChoice.BY_STRATEGY:
-            return _as_uv(indexes, project)
-        case IndexChoice.BY_PRIORITY:
-            public = default_index(tool, folder, os.environ)
-            indexes = replace(indexes, of_tool=of_poetry(folder, public))
-        case IndexChoice.BY_PATTERNS:
-            urls = [str(each.get("url")) for each in pdm_sources(folder, os.environ)]
-            indexes = _with_credentials(indexes, urls)
-            indexes = replace(indexes, of_tool=of_pdm(folder, indexes.default, os.environ))
-        case IndexChoice.ONE_SOURCE:
-            indexes = replace(indexes, of_tool=of_pipenv(folder))
-    if not is_lock(project.path.name):
-        return with_extra_indexes(indexes, more)
+    if tool.index_choice is IndexChoice.BY_STRATEGY:
+        return _as_uv_sync(indexes, project)
     if tool.project_file:
-        more += [each.url for each in project_indexes(folder) if each.for_all_names]
-    return replace(indexes, for_builds=index_roots(more))
+        return _as_other_tool(indexes, project)
+
+    of_pip = [url for url in of_pip if index_root(url) not in indexes.turned_off_in_settings]
+    settings = settings_of_uv((), folder, os.environ).for_pip()
+    if _suggests_uv_pip(settings, {indexes.default, default_index(UV, folder, os.environ)}):
+        indexes = _as_uv_pip(indexes, settings)
+    else:
+        # Among equal files, pip takes that of its last index.
+        indexes, of_pip = replace(indexes, extra=indexes.extra[::-1]), of_pip[::-1]
+        indexes = replace(indexes, installer=Installer.PIP_INSTALL, of_tool=ToolIndexes(PIP_RULE))
+    return _with_configured(indexes, project, [*of_pip, *(each.url for each in settings.indexes)])
 
 
-def indexes_of_uv_pip(of_pip: IndexSettings) -> IndexSettings:
-    """Return where `uv pip` looks for a file that has indexes `only_for_uv`, given pip's."""
-    # `_as_pip` has reversed them.
-    indexes = replace(of_pip, extra=of_pip.extra[::-1], is_for_uv_pip=True)
-    return _with_rule_of_uv_pip(indexes, "first-index")
+def _with_configured(
+    indexes: IndexSettings, project: LocalProject, urls: Sequence[str]
+) -> IndexSettings:
+    """Add the indexes in a tool's settings. A lock file leaves only the builds to them."""
+    if is_lock(project.path.name):
+        return replace(indexes, for_builds=index_roots(urls))
+    return with_extra_indexes(indexes, urls)
 
 
-def _with_rule_of_uv_pip(indexes: IndexSettings, strategy: IndexStrategy) -> IndexSettings:
+def _suggests_uv_pip(settings: UvSettings, defaults: Collection[str]) -> bool:
+    """Return whether a file of pip is taken to be installed with `uv pip`.
+
+    That is so if uv has a strategy or an extra index, because pip's rule could replace a package of
+    that index by a stranger's.
+    """
+    own = [each for each in settings.indexes if not each.name.startswith(SETUP_INDEX_PREFIX)]
+    return bool(uv_strategy(settings)) or any(index_root(each.url) not in defaults for each in own)
+
+
+def _as_uv_pip(indexes: IndexSettings, settings: UvSettings) -> IndexSettings:
+    # uv asks the extra indexes of its settings before those of the file.
+    first = [each.url for each in settings.indexes if not each.is_default]
     return replace(
         indexes,
-        of_tool=ToolIndexes(IndexRule(strategy)),
-        extra=index_roots([*indexes.only_for_uv, *indexes.extra]),
+        installer=Installer.UV_PIP,
+        of_tool=ToolIndexes(IndexRule(uv_strategy(settings) or "first-index")),
+        extra=index_roots([*first, *indexes.only_for_uv, *indexes.extra]),
         only_for_uv=(),
     )
 
 
-def _as_uv(indexes: IndexSettings, project: LocalProject) -> IndexSettings:
+def indexes_of_uv_pip(of_pip: IndexSettings) -> IndexSettings:
+    """Return where `uv pip` looks for a file that has indexes `only_for_uv`, given pip's."""
+    # pip's are in reverse.
+    in_order = replace(of_pip, extra=of_pip.extra[::-1])
+    return replace(_as_uv_pip(in_order, UvSettings({}, {})), installer=Installer.UV_PIP_TOO)
+
+
+def _as_uv_sync(indexes: IndexSettings, project: LocalProject) -> IndexSettings:
     """Return the indexes and the rule of `uv sync`. They replace those of the file alone."""
     folder = project.folder.absolute()
     settings = settings_of_uv((), folder, os.environ)
-    script = project.path.with_name(project.path.name.removesuffix(".lock"))
-    if is_script(script):
+    if script := script_of(project.path):
         # Its own table comes before all files.
-        with suppress(UsageError):
-            own = table(script_metadata(ProjectFiles().text(script), "").data, "tool", "uv")
-            settings = UvSettings({script: own, **settings.files}, os.environ)
+        own = table(metadata_of(script), "tool", "uv")
+        settings = UvSettings({script: own, **settings.files}, os.environ)
     named = settings.default_index
     default = (named and index_root(named.url)) or default_index(UV, folder, os.environ)
     urls = index_roots(each.url for each in settings.indexes if not each.is_flat)
@@ -134,36 +137,29 @@ def _as_uv(indexes: IndexSettings, project: LocalProject) -> IndexSettings:
     indexes = replace(
         _with_credentials(indexes, [each.url for each in settings.indexes]),
         default=default,
+        extra=(),
         of_tool=ToolIndexes(IndexRule(uv_strategy(settings) or "first-index"), order),
     )
-    if is_lock(project.path.name):
-        return replace(indexes, for_builds=urls)
-    return replace(indexes, extra=urls)
+    return _with_configured(indexes, project, urls)
 
 
-def _as_pip(
-    indexes: IndexSettings, folder: Path, of_pip: Sequence[str]
-) -> tuple[IndexSettings, list[str]]:
-    """Add the rule for a file of pip, and also return the extra indexes that settings add to it.
-
-    `uv pip` installs such files too. It is taken to be the tool if uv has a strategy or an extra
-    index, because pip's rule could replace a package of that index by a stranger's.
-    """
-    settings = settings_of_uv((), folder, os.environ).for_pip()
-    of_uv = settings.indexes
-    defaults = {indexes.default, default_index(UV, folder, os.environ)}
-    has_extra_index = any(
-        index_root(each.url) not in defaults and not each.name.startswith(SETUP_INDEX_PREFIX)
-        for each in of_uv
-    )
-    strategy = uv_strategy(settings)
-    if strategy or has_extra_index:
-        indexes = _with_rule_of_uv_pip(indexes, strategy or "first-index")
-        # uv asks the extra indexes of its settings before those of the file.
-        first = [each.url for each in of_uv if not each.is_default]
-        indexes = replace(indexes, extra=index_roots([*first, *indexes.extra]))
+def _as_other_tool(indexes: IndexSettings, project: LocalProject) -> IndexSettings:
+    """Return the indexes and the rule of poetry, pdm or pipenv."""
+    tool, folder = tool_of(project.path), project.folder.absolute()
+    if tool.index_choice is IndexChoice.BY_PRIORITY:
+        of_tool = of_poetry(folder, default_index(tool, folder, os.environ))
+    elif tool.index_choice is IndexChoice.BY_PATTERNS:
+        of_tool = of_pdm(folder, indexes.default, os.environ)
+        sources = pdm_sources(folder, os.environ)
+        indexes = _with_credentials(indexes, [str(each.get("url")) for each in sources])
     else:
-        # Among equal files, pip takes that of its last index.
-        indexes = replace(indexes, of_tool=ToolIndexes(PIP_RULE), extra=indexes.extra[::-1])
-        of_pip = of_pip[::-1]
-    return replace(indexes, is_for_pip=True), [*of_pip, *(each.url for each in of_uv)]
+        of_tool = of_pipenv(folder)
+    configured = [
+        each
+        for each in user_indexes(folder, os.environ)
+        if tool.reads_pip_settings or each.read_by == tool.name
+    ]
+    if is_lock(project.path.name):
+        configured += project_indexes(folder)
+    urls = [each.url for each in configured if each.for_all_names]
+    return _with_configured(replace(indexes, of_tool=of_tool), project, urls)

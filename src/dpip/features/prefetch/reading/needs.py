@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import enum
 import shlex
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -109,6 +110,17 @@ class LocalBuild(NamedTuple):
     needs: BuildNeeds
 
 
+class Installer(enum.Enum):
+    """The command for which a file is planned. `indexes.py` decides that, and nothing else does."""
+
+    PROJECT_TOOL = enum.auto()
+    """`uv sync`, or the like of poetry, pdm or pipenv."""
+    PIP_INSTALL = enum.auto()
+    UV_PIP = enum.auto()
+    UV_PIP_TOO = enum.auto()
+    """`uv pip`, for a file that also has a task for pip."""
+
+
 @dataclass(frozen=True, slots=True)
 class IndexSettings:
     """Where a tool looks for packages. No URL of an index has credentials."""
@@ -121,18 +133,17 @@ class IndexSettings:
     """More of those, which it asks only for the requirements of builds."""
     of_tool: ToolIndexes = field(default_factory=ToolIndexes)
     """How it chooses among them."""
-    is_for_pip: bool = False
-    """Whichever index pip asks, the node answers for the names that have another source."""
+    installer: Installer = Installer.PROJECT_TOOL
     sources: frozenset[str] = frozenset()
     """Those that are only for the packages that have them as their source."""
+    named_in_file: frozenset[str] = frozenset()
+    """Those in the lines of a requirements file, which pip and `uv pip` both read."""
     named_as_extra: frozenset[str] = frozenset()
     """The values of --extra-index-url."""
     only_for_uv: tuple[str, ...] = ()
     """Extra indexes in the file that a later --index-url turns off for pip, but not for uv."""
     turned_off_in_settings: frozenset[str] = frozenset()
     """The extra indexes in pip's settings that the file turns off."""
-    is_for_uv_pip: bool = False
-    """Whether these are the indexes of `uv pip`, for a file that also has a task for pip."""
     link_pages: tuple[str, ...] = ()
     """The URLs in --find-links."""
     no_index: bool = False
@@ -187,6 +198,8 @@ class Needs:
     indexes: IndexSettings = field(default_factory=IndexSettings)
     limits: ToolLimits = field(default_factory=ToolLimits)
     concerns: tuple[Concern, ...] = ()
+    included_files: tuple[Path, ...] = ()
+    """The requirements files that were read."""
     shown_repositories: tuple[GitSource, ...] = field(default=(), repr=False)
     """The git dependencies that a command finds in the files that it names."""
     remote_hosts: frozenset[str] = frozenset()

@@ -19,7 +19,7 @@ from dpip.features.prefetch.reading.build_inputs import build_inputs
 from dpip.features.prefetch.reading.files import files_of
 from dpip.features.prefetch.reading.indexes import with_indexes_of_tool
 from dpip.features.prefetch.reading.locks import needs_of_lock
-from dpip.features.prefetch.reading.needs import Needs
+from dpip.features.prefetch.reading.needs import Installer, Needs
 from dpip.features.prefetch.reading.requirements import needs_of_requirements
 from dpip.features.prefetch.reading.tools import ignored_settings, tool_of
 from dpip.features.prefetch.recordings import digest_of
@@ -64,7 +64,7 @@ def needs_of(project: LocalProject, target: Target, remote: RemoteIncludes) -> N
     ignored = dict(ignored_settings(path, os.environ))
     remote_texts = files.remote_texts | pip_files.remote_texts
     concerns = [*needs.concerns, *map(_about_remote_file, remote_texts)]
-    concerns += (uncertain(f"{name} is not taken into account") for name in ignored)
+    concerns += (_about_ignored(name, indexes.installer) for name in ignored)
 
     texts = {*files.texts.values(), *pip_files.texts.values(), *remote_texts.values()}
     texts.update(_texts_beside([project.folder, *(build.folder for build in needs.builds)]))
@@ -77,6 +77,7 @@ def needs_of(project: LocalProject, target: Target, remote: RemoteIncludes) -> N
         needs,
         indexes=indexes,
         concerns=tuple(dict.fromkeys(concerns)),
+        included_files=tuple(path for path in files.texts if path.suffix in {".txt", ".in"}),
         shown_repositories=tuple(_shown_repositories(path, files)),
         remote_hosts=frozenset(urlsplit(url).hostname or "" for url in remote_texts),
         digest=digest_of([*sorted(texts), *settings]),
@@ -97,6 +98,15 @@ def _read(project: LocalProject, files: ProjectFiles, target: Target, pip: Input
         # Such as a path that is too long, has a null byte, or is a loop of links.
         reason = f"{path} is invalid: {error}"
     return Needs(concerns=(unsolved(reason),))
+
+
+def _about_ignored(setting: str, installer: Installer) -> Concern:
+    reason = f"{setting} is not taken into account"
+    if installer is not Installer.PIP_INSTALL:
+        return uncertain(reason)
+    # It is a setting of `uv pip`, about which a trial with pip says nothing.
+    remedy = "to try `uv pip`, set UV_INDEX_STRATEGY=first-index and run `dpip prefetch --build`"
+    return Concern(ConcernKind.OTHER_TOOL, reason, remedy)
 
 
 def _about_remote_file(url: str) -> Concern:

@@ -120,6 +120,7 @@ def _indexes(parts: Sequence[Inputs], of_pip: Sequence[str]) -> IndexSettings:
     indexes = IndexSettings(
         default=index_root(everything.index_url or "") or "",
         sources=frozenset(index_roots(sources)),
+        named_in_file=frozenset(index_roots(url for _, url in everything.index_lines)),
         named_as_extra=frozenset(index_roots([*only_for_uv, *extra])),
         only_for_uv=index_roots(only_for_uv),
         turned_off_in_settings=frozenset(index_roots(turned_off)),

@@ -9,12 +9,14 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from dpip.base.errors import UsageError
 from dpip.base.http.urls import index_root
 from dpip.base.pip.indexes import pip_index, public_index_url
 from dpip.base.pip.program import PipMissing
 from dpip.base.url_secrets import hide_secrets
 from dpip.client.command.project_indexes import project_indexes
 from dpip.resolver.inputs import PROJECT_FILE, is_project, is_script
+from dpip.resolver.project_files import ProjectFiles, script_metadata
 from dpip.resolver.without_builds import working_directory
 from dpip.tools import Tool, is_lock, tool_of_file
 from dpip.tools.files import read_toml, table
@@ -39,24 +41,34 @@ def tool_of(path: Path) -> Tool:
     return tool_of_file(path, is_script=is_script(path))
 
 
+def script_of(path: Path) -> Path | None:
+    """Return a script for itself and for its lock file; None for other files."""
+    script = path.with_name(path.name.removesuffix(".lock")) if path.suffix == ".lock" else path
+    return script if is_script(script) else None
+
+
+def metadata_of(script: Path) -> dict[str, Any]:
+    """Return the inline metadata of a script; empty if that is missing or invalid."""
+    with suppress(UsageError):
+        return script_metadata(ProjectFiles().text(script), script.name).data
+    return {}
+
+
 def install_commands(path: Path, extras: Sequence[str]) -> list[tuple[str, ...]]:
     """Return the command that installs all that a file names, then the tool's plain command.
 
     There are two because extras may exclude each other. They run in `working_directory(path)`.
     """
     tool = tool_of(path)
-    if is_script(path):
-        return [("uv", "sync", f"--script={path.name}", "--active")]
+    if script := script_of(path):
+        return [("uv", "sync", f"--script={script.name}", "--active")]
     if tool.install_command:
         command = (is_lock(path.name) and tool.install_command_for_lock) or tool.install_command
         return [(tool.name, command, *tool.options_for_everything), (tool.name, command)]
     if not is_project(path):
         folder = working_directory(path)
-        # For a name that has a source of uv, pip would install a stranger's package.
-        sources = table(read_toml(folder / PROJECT_FILE), "tool", "uv", "sources")
-        pip = ("uv", "pip") if sources else ("pip",)
         relative = os.path.relpath(path.parent.resolve() / path.name, folder.resolve())
-        return [(*pip, "install", "-r", relative)]
+        return [("pip", "install", "-r", relative)]
     groups = [f"--group={name}" for name in table(read_toml(path), "dependency-groups")]
     plain = ("pip", "install", "-e", ".")
     wide = (*plain[:-1], f".[{','.join(extras)}]" if extras else ".", *groups)
@@ -66,8 +78,8 @@ def install_commands(path: Path, extras: Sequence[str]) -> list[tuple[str, ...]]
 def advice_to_lock(path: Path) -> str:
     """Return how to make or update the lock file for a file of a project."""
     name = tool_of(path).name
-    if is_script(path):
-        return f"run `{name} lock --script {shlex.quote(str(path))}`, and name that lock file"
+    if script := script_of(path):
+        return f"run `{name} lock --script {shlex.quote(str(script))}`"
     if path.parent.resolve() == Path.cwd():
         return f"run `{name} lock`"
     return f"run `{name} lock` in {path.parent}"

@@ -36,10 +36,12 @@ from dpip.features.prefetch.fetching.fetch import plan_without_wheels
 from dpip.features.prefetch.platforms import platform_of
 from dpip.features.prefetch.reading.conda import is_environment_file
 from dpip.features.prefetch.reading.files import RemoteIncludes, files_of
+from dpip.features.prefetch.reading.needs import Installer
 from dpip.features.prefetch.reading.pythons import ENVIRONMENT
 from dpip.features.prefetch.reading.search import is_readable
-from dpip.features.prefetch.reading.tools import install_commands
+from dpip.features.prefetch.reading.tools import install_commands, tool_of
 from dpip.features.prefetch.recordings import RecordedFile, Recording, Trial, digest_of
+from dpip.features.prefetch.running import trial_settings
 from dpip.features.prefetch.running.observed import installed_in, observed_files, wheels_in
 from dpip.resolver.inputs import ProjectFolder
 from dpip.resolver.project_files import ProjectFiles, repository_of
@@ -163,31 +165,41 @@ class TrialInstall:
     def _install_most(self) -> tuple[Sequence[str], _Run, bool]:
         """Install with the network; return the command, its run, and whether that is everything."""
         requirements = self.task.needs.requirements
-        extras: tuple[str, ...] = ()
-        if requirements:
-            extras = requirements.extras
-        commands = self._commands(extras)
+        commands = self._commands(requirements.extras if requirements else ())
         for command in commands:
             run = self._install(command, {})
             if not run.error:
                 break
-        widest = commands[0]
-        if run.own and not requirements:
-            # Only now are the extras known, and pip has no option for all of them.
-            widest = self._commands(run.own.extras)[0]
-        if widest not in commands:
-            with_extras = self._install(widest, {})
-            if not with_extras.error:
-                command, run = widest, with_extras._replace(without_extras=run)
-        return command, run, command == widest
+        if requirements or not run.own:
+            return command, run, command == commands[0] and not self._lacks_locked(run)
+
+        # Only now are the extras known, and pip has no option for all of them.
+        widest = self._commands(run.own.extras)[0]
+        if widest in commands:
+            return command, run, command == widest and not self._lacks_locked(run)
+        with_extras = self._install(widest, {})
+        if with_extras.error:
+            return command, run, False
+        return widest, with_extras._replace(without_extras=run), True
+
+    def _lacks_locked(self, run: _Run) -> bool:
+        """Return whether a run has left out a part of a lock file for which it has no option."""
+        if not tool_of(self.task.project.path).may_omit_locked_groups:
+            return False
+        installed = {each.metadata.name for each in run.installed}
+        return any(each.name not in installed for each in self.task.needs.lock.packages)
 
     def _commands(self, extras: Sequence[str]) -> list[tuple[str, ...]]:
-        project = self.task.project
-        if project.requirement:
-            return [("pip", "install", project.requirement)]
-        if is_environment_file(project.path):
-            return [("pip", "install", "-r", _PIP_SECTION)]
-        return install_commands(project.path, extras)
+        task, commands = self.task, install_commands(self.task.project.path, extras)
+        if task.project.requirement:
+            commands = [("pip", "install", task.project.requirement)]
+        elif is_environment_file(task.project.path):
+            commands = [("pip", "install", "-r", _PIP_SECTION)]
+        is_file_of_pip = task.needs.indexes.installer is not Installer.PROJECT_TOOL
+        if is_file_of_pip and trial_settings.needs_uv_pip(task, self.node.url):
+            commands = [("uv", *command) for command in commands]
+        trial_settings.require_own_destination(task, package_tool(commands[0]))
+        return commands
 
     def _error_without_network(self, command: Sequence[str], online: _Run) -> str:
         """Return why a command fails without the network; "" if it succeeds."""
@@ -221,7 +233,11 @@ class TrialInstall:
             create = (str(self.python), "-I", "-m", "venv", "--without-pip", str(environment))
             if error := _run(create, work, os.environ):
                 raise UsageError(f"cannot create an environment with {self.python}: {error}")
-            variables = {**_isolating(environment, caches), **variables}
+            if package_tool(command).reads_uv_settings:
+                original = working_directory(self.task.project.path)
+                trial_settings.bring_settings_of_uv(original, folder, work)
+            of_pip = trial_settings.bring_settings_of_pip(environment)
+            variables = {**_isolating(environment, caches), **of_pip, **variables}
             report, fallback = ProxyReport(is_recording=True), "the project is not installed"
             opening = open_node_session(argv, fallback, variables, report, self.additions)
             with contextlib.chdir(folder), opening as session:
@@ -283,6 +299,7 @@ def _isolating(environment: Path, cache: Path) -> dict[str, str]:
         "PDM_CHECK_UPDATE": "0",
         "PDM_LOG_DIR": str(cache),
         "PIPENV_IGNORE_VIRTUALENVS": "0",
+        "PIP_USER": "0",
         "PIP_DISABLE_PIP_VERSION_CHECK": "1",
         # Nothing is imported from this environment.
         "PIP_COMPILE": "0",
@@ -322,6 +339,10 @@ def _copy(task: InstallTask, target: Path) -> Path:
     if task.project.requirement and not built:
         return folder  # Nothing there is built, and so nothing is changed.
     around = [ProjectFolder(folder, ProjectFiles()).root.folder, *built]
+    # An archive elsewhere is usually named by its absolute path, which works in a copy too.
+    place = (task.project.place or folder).resolve()
+    archives = [path for path in task.needs.local_archives if path.resolve().is_relative_to(place)]
+    around += [path.parent for path in (*task.needs.included_files, *archives)]
     top = Path(os.path.commonpath([repository_of(folder, folder), *map(Path.resolve, around)]))
     if Path.home().resolve().is_relative_to(top):
         raise UsageError(f"the project would have to be copied with all of {top}")

@@ -1,0 +1,91 @@
+"""Keeps a trial install from running with other settings than its plan has obeyed.
+
+A tool that does not know the index of a private package asks the public one, and would run a
+stranger's package of that name. All functions raise UsageError if a trial cannot be made safe.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
+from dpip.base.errors import UsageError
+from dpip.base.pip.config import install_settings, is_on_node, pip_files
+from dpip.base.pip.indexes import is_public_index
+from dpip.base.pip.program import CONFIGURED_PYTHON, PipMissing, environment_python
+from dpip.client.command.project_indexes import SETUP_INDEX_PREFIX
+from dpip.features.prefetch.reading.index_rules import index_roots
+from dpip.features.prefetch.reading.needs import Installer
+from dpip.resolver.inputs import PROJECT_FILE
+from dpip.resolver.without_builds import working_directory
+from dpip.tools.files import read_toml, table
+from dpip.tools.uv_settings import settings_of_uv
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+    from dpip.features.prefetch.reading.needs import InstallTask
+    from dpip.tools import Tool
+
+_DESTINATIONS = ("target", "prefix", "root")
+
+
+def needs_uv_pip(task: InstallTask, node_url: str) -> bool:
+    """Return whether `uv pip` has to take the place of pip in the trial of a file of pip."""
+    indexes, folder = task.needs.indexes, working_directory(task.project.path)
+    of_uv = settings_of_uv((), folder, os.environ).for_pip().declared_indexes
+    of_setup = index_roots(each.url for each in of_uv if each.name.startswith(SETUP_INDEX_PREFIX))
+    planned = {
+        url
+        for url in {indexes.default, *indexes.extra, *indexes.for_builds}
+        - {"", *indexes.named_in_file, *of_setup}
+        if not (is_public_index(url) or is_on_node(url, node_url))
+    }
+    of_pip = [x.value for x in install_settings("", os.environ) if x.name.endswith("index-url")]
+    has_sources = bool(table(read_toml(folder / PROJECT_FILE), "tool", "uv", "sources"))
+    if task.project.requirement:
+        has_sources = False  # They are for the dependencies of the project.
+    is_known_to_pip = planned.issubset(index_roots(of_pip)) and not has_sources
+    if indexes.installer is Installer.PIP_INSTALL and is_known_to_pip:
+        return False
+    if unknown := planned.difference(index_roots(each.url for each in of_uv)):
+        raise UsageError(
+            f"uv's settings are needed to try it, but only pip's name {min(unknown)};"
+            " give both tools the same indexes"
+        )
+    return True
+
+
+def require_own_destination(task: InstallTask, tool: Tool) -> None:
+    """Refuse the settings with which a tool would install into a folder of the user."""
+    named = []
+    if tool.reads_pip_settings:
+        named = [x.name for x in install_settings("", os.environ) if x.name in _DESTINATIONS]
+    elif task.needs.indexes.installer is not Installer.PROJECT_TOOL:
+        settings = settings_of_uv((), task.project.folder.absolute(), os.environ).for_pip()
+        named = [key for key in _DESTINATIONS if settings.value(key)]
+    if named:
+        raise UsageError(f"with `{named[0]}` set, {tool.name} would install into your folder")
+
+
+def bring_settings_of_pip(environment: Path) -> dict[str, str]:
+    """Copy the pip.conf of the active environment; return the variables that go with it."""
+    with suppress(PipMissing):
+        for path in filter(os.path.isfile, pip_files(os.environ).get("site", ())):
+            shutil.copyfile(path, environment / path.name)
+            # The new environment has no pip that dpip could ask for the indexes in there.
+            return {CONFIGURED_PYTHON: str(environment_python(os.environ))}
+    return {}
+
+
+def bring_settings_of_uv(folder: Path, copy: Path, above_copy: Path) -> None:
+    """Let uv find the same settings in the copy of a folder, even if they are above the project."""
+    wanted = {x: own for x, own in settings_of_uv((), folder, os.environ).files.items() if own}
+    for path, settings in wanted.items():
+        if settings in settings_of_uv((), copy, os.environ).files.values():
+            continue
+        if path.name == PROJECT_FILE:
+            raise UsageError(f"uv's settings are in {path}, which is outside of the project")
+        shutil.copyfile(path, above_copy / "uv.toml")
