@@ -73,7 +73,8 @@ class FileUnreadable(DpipError):
 
 
 CERTIFICATE_HINT = (
-    "if its certificate has expired, check your clock, and else ask its owner to renew it; if your"
+    "if its certificate is for another name, ask its owner for the server's current address;"
+    " if its certificate has expired, check your clock, and else ask its owner to renew it; if your"
     " company has issued it, set SSL_CERT_FILE to the company's certificates, and run"
     " `dpip node restart`"
 )

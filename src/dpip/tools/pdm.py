@@ -94,8 +94,7 @@ class _Pdm(Tool):
         return [*named, environ.get("PDM_PYPI_URL"), *configured[:1]]
 
     def settings_beside(self, path: Path, environ: Mapping[str, str]) -> dict[Path, Table]:
-        own = path.with_name(_OWN_FILE)
-        return {own: read_toml(own)}
+        return {each: read_toml(each) for each in _configuration_files(path.parent, environ)}
 
     def may_confuse_sources(self, pyproject: Table, team: Invitation) -> bool:
         # It ignores the errors of a source, so it must have none but the team's.

@@ -58,8 +58,8 @@ class _Poetry(Tool):
         return self.name in table(pyproject, "tool")
 
     def settings_beside(self, path: Path, environ: Mapping[str, str]) -> dict[Path, Table]:
-        own = path.with_name("poetry.toml")
-        return {own: read_toml(own)}
+        files = (path.with_name("poetry.toml"), poetry_folder(environ) / "config.toml")
+        return {each: read_toml(each) for each in files}
 
     def may_confuse_sources(self, pyproject: Table, team: Invitation) -> bool:
         priorities = {

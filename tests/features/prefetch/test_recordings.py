@@ -6,8 +6,14 @@ from pathlib import Path
 
 import pytest
 from tests.features.prefetch.reading.first_step import doubts, read
+from tests.lib.nodes import dpip
 
-from dpip.features.prefetch.reading.tasks import PrefetchRequest, read_projects
+from dpip.features.prefetch.reading.needs import LocalProject
+from dpip.features.prefetch.reading.tasks import (
+    PrefetchRequest,
+    project_of_requirement,
+    read_projects,
+)
 from dpip.features.prefetch.recordings import (
     RecordedFile,
     Recording,
@@ -72,6 +78,46 @@ def test_pure_wheels_are_enough_only_for_the_python_of_their_command(tmp_path: P
     assert doubts(other.needs) == [
         "they were fetched for Python 3.13, so the command may need more"
     ]
+
+
+def test_each_command_has_its_own_pythons(tmp_path: Path) -> None:
+    files = recording("", "lamp-1.0-py3-none-any.whl").files
+    old, new = (Recording(x, files, pythons=(x,)) for x in ("3.9", "3.13"))
+    request = PrefetchRequest([tmp_path], ["3.9"])
+    assert doubts(read_projects(request, {tmp_path: [old, new]}).tasks[0].needs)
+    assert not doubts(read_projects(request, {tmp_path: [new.after(old)]}).tasks[0].needs)
+    assert Recording("", recording("", LAMP_2).files, pythons=("3.13",)).after(old).pythons == (
+        "3.13",
+    )
+
+
+@pytest.mark.parametrize(
+    ("arguments", "left"),
+    [
+        ("requirements-dev.txt", {"tox", "requirements.txt", "uv.lock", "lamp"}),
+        ("--with lamp", {"tox", "requirements.txt", "requirements-dev.txt", "uv.lock"}),
+        ("member", {"tox", "requirements.txt", "requirements-dev.txt", "lamp"}),
+        (".", set()),
+    ],
+)
+def test_forget_spares_the_neighbours(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, arguments: str, left: set[str]
+) -> None:
+    prepare(home := tmp_path / "home")
+    monkeypatch.chdir(tmp_path)
+    Path("member").mkdir()
+    Path("member/pyproject.toml").write_text("[project]\nname = 'member'")
+    Path("pyproject.toml").write_text("[tool.uv.workspace]\nmembers = ['member']")
+    save_recording(home, tmp_path, recording("tox", DESK))
+    projects = {"lamp": project_of_requirement("lamp")}
+    for name in ("requirements.txt", "requirements-dev.txt", "uv.lock"):
+        Path(name).touch()
+        projects[name] = LocalProject(Path(name))
+    for name, project in projects.items():
+        save_recording(home, tmp_path, recording(name, DESK, trial=Trial(project.identity, "")))
+    assert dpip("prefetch", "--forget", "typo", DPIP_HOME=str(home)).returncode == 2
+    assert dpip("prefetch", "--forget", *arguments.split(), DPIP_HOME=str(home)).returncode == 0
+    assert {x.identity for own in load_recordings(home).values() for x in own} == left
 
 
 @pytest.mark.parametrize(

@@ -37,8 +37,8 @@ from dpip.features.prefetch.reading.needs import Installer
 from dpip.features.prefetch.reading.pythons import Pythons
 from dpip.features.prefetch.reading.tasks import (
     PrefetchRequest,
-    folders_in,
     read_projects,
+    recordings_of,
     with_tasks_of_uv_pip,
     with_trials,
 )
@@ -104,7 +104,9 @@ def run(args: argparse.Namespace) -> int:
     if "--" in args.argv:
         return _record(args, loaded)
     if args.forget:
-        return _forget(args.places, loaded, as_json=args.json)
+        return _forget(
+            PrefetchRequest(args.places, requirements=args.requirements), loaded, as_json=args.json
+        )
     request = PrefetchRequest(
         args.places,
         args.python,
@@ -255,12 +257,11 @@ def _record(args: argparse.Namespace, loaded: Settings) -> int:
     )
 
 
-def _forget(places: Sequence[Path], loaded: Settings, *, as_json: bool) -> int:
-    recordings = load_recordings(loaded.home)
+def _forget(request: PrefetchRequest, loaded: Settings, *, as_json: bool) -> int:
     lines, filenames = [], set[str]()
-    for folder in folders_in(places, recordings):
-        forget_recordings(loaded.home, folder)
-        files = [file for each in recordings[folder] for file in each.files]
+    for folder, recordings in recordings_of(request, load_recordings(loaded.home)):
+        forget_recordings(loaded.home, folder, recordings)
+        files = [file for each in recordings for file in each.files]
         filenames.update(file.filename for file in files)
         names = ", ".join(sorted({file.name for file in files})) or "no packages"
         lines.append(printable(f"Dropped what was recorded in {folder}: {names}"))

@@ -23,7 +23,7 @@ class ConcernKind(enum.Enum):
     UNCERTAIN = enum.auto()
     """The tool may choose differently, for example because of a setting that dpip ignores."""
     OTHER_TOOL = enum.auto()
-    """Another tool may install the file and choose differently. No trial install can show that."""
+    """Another tool or Python may install the file and choose differently. No trial shows that."""
     OTHER_MACHINE = enum.auto()
     """Another version of the system lacks a file. No trial install on this one can show that."""
     NO_LOCK = enum.auto()

@@ -150,7 +150,11 @@ class Recording(msgspec.Struct, frozen=True):
             # Another file of the same release may be the wheel for another Python.
             if file.name not in names or (file.name, file.version, file.index) in releases:
                 kept.append(file)
-        return replace(self, files=(*self.files, *kept), covered=self.covered or earlier.covered)
+        files, pythons = (*self.files, *kept), self.pythons
+        has_all = {x.filename for x in earlier.files} <= {x.filename for x in files}
+        if has_all and not earlier.has_failed and earlier.platform == self.platform:
+            pythons = tuple(sorted({*pythons, *earlier.pythons}))
+        return replace(self, files=files, pythons=pythons, covered=self.covered or earlier.covered)
 
 
 def digest_of(strings: Iterable[str]) -> str:
@@ -177,18 +181,20 @@ def save_recording(home: Path, folder: Path, recording: Recording) -> None:
     for earlier in load_recordings(home).get(folder, ()):
         if earlier.identity == recording.identity:
             recording = recording.after(earlier)
-    key = ADDITION + json.dumps([str(folder), "recording", recording.identity])
     names = [file.filename for file in recording.files]
     # Unlike msgspec, `json` can write a path that is not valid Unicode.
     text = json.dumps(msgspec.to_builtins(recording))
     with Databases(home) as databases, opened(home) as archives:
-        keep_addition(databases.state, key, folder, names, text)
+        keep_addition(databases.state, _key(folder, recording), folder, names, text)
         archives.touch({file.sha256 for file in recording.files})
         KeptPages(databases.state, databases.catalog).save(archives.pinned_names(), names)
 
 
-def forget_recordings(home: Path, folder: Path) -> None:
-    """Drop the recordings of a folder. Their files stay in the cache."""
+def forget_recordings(home: Path, folder: Path, recordings: Iterable[Recording]) -> None:
+    """Drop some recordings of a folder. Their files stay in the cache."""
     with Databases(home) as databases:
-        rows = read_additions(databases.state)
-        drop_additions(databases.state, [key for key, place, _ in rows if place == folder])
+        drop_additions(databases.state, [_key(folder, each) for each in recordings])
+
+
+def _key(folder: Path, recording: Recording) -> str:
+    return ADDITION + json.dumps([str(folder), "recording", recording.identity])

@@ -15,6 +15,7 @@ from dpip.features.prefetch.reading.tools import install_commands
 DOCS = "[project.optional-dependencies]\ndocs = ['yak']\n"
 BUILD = "[build-system]\nrequires = ['setuptools']\n"
 WORKSPACE = "[tool.uv.workspace]\nmembers = ['parts/*']\n"
+PYLOCK = "lock-version = '1.0'\npackages = [{ name = 'yak', version = '1' }]"
 COMPUTED = "setup(install_requires=read('deps.txt'))"
 LOCK = """version = 1
 requires-python = ">=3.11"
@@ -122,8 +123,9 @@ def test_a_project_stands_for_its_lock_file(place: str, production: str) -> None
         ("uv.lock", "version = 1\nsupported-markers = ['sys_platform == \"linux\"']"),
         ("poetry.lock", "metadata.python-versions = '^3.11'"),
         ("pdm.lock", "metadata.targets = [{ requires_python = '>=3.11' }]"),
+        ("pdm.lock", "metadata.targets = [{ platform = 'manylinux_2_17_x86_64' }]"),
     ],
-    ids=["uv", "environments", "poetry", "pdm"],
+    ids=["uv", "environments", "poetry", "pdm", "pdm platform"],
 )
 def test_a_lock_file_must_cover_the_target(name: str, text: str) -> None:
     Path(name).write_text(text)
@@ -225,3 +227,57 @@ def test_the_tool_of_a_package_does_not_depend_on_what_is_installed(
     assert task.needs.requirements
     assert bool(task.needs.requirements.everything.constraints) == (tool == "pip")
     assert ("is for `pip install`" in capsys.readouterr().err) == (tool == "pip")
+
+
+SCRIPT = "# /// script\n# requires-python = '>=3.97'\n# dependencies = ['ant<3']\n# ///\n"
+SCRIPT_LOCK = """version = 1
+manifest.requirements = [{ name = "ant", specifier = "<3" }]
+package = [{ name = "ant", version = "1" }]
+"""
+
+
+def test_a_script_is_installed_from_its_lock_file() -> None:
+    [task] = tasks({"tool.py": SCRIPT, "tool.py.lock": SCRIPT_LOCK}, "tool.py").values()
+    assert (task.project.path, task.needs.concerns) == (Path("tool.py.lock"), ())
+    assert install_commands(task.project.path, []) == install_commands(Path("tool.py"), [])
+    assert [each.python for each in read([Path()])] == ["3.97"]
+    [task] = tasks({"tool.py": SCRIPT.replace("'ant", "'yak', 'ant")}).values()
+    [concern] = task.needs.concerns
+    assert concern.reason == "requirements of tool.py have changed since it was locked: yak"
+    assert concern.remedy == "run `uv lock --script tool.py`"
+
+
+def test_a_dependency_by_path_has_groups_that_are_not_locked(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    lock = "version = 1\n[[package]]\nname = 'app'\nsource.virtual = '.'\n"
+    lock += "dependencies = [{ name = 'lib' }, { name = 'ant' }]\n"
+    lock += "[[package]]\nname = 'ant'\nversion = '1'\n"
+    lock += "[[package]]\nname = 'lib'\nsource.virtual = '../lib'\n"
+    lock += "metadata.requires-dist = [{ name = 'yak', marker = \"extra == 'docs'\" }]"
+    files = {"app/uv.lock": lock, "app/pyproject.toml": project("app", "lib", "ant")}
+    [task] = tasks(files | {"lib/pyproject.toml": project("lib") + DOCS}).values()
+    assert not task.needs.concerns
+    assert "counts only as" in capsys.readouterr().err
+    _, named = read([Path("app"), Path("lib/pyproject.toml")], ["3.12"])
+    assert required(named) == {"yak"}
+
+
+@pytest.mark.parametrize(
+    ("name", "text", "hides"),
+    [
+        ("pylock.docs.toml", PYLOCK, False),
+        ("Pipfile.lock", '{"_meta": {}, "default": {"yak": {"version": "==1"}}}', False),
+        ("pylock.toml", PYLOCK, True),
+    ],
+    ids=["other pylock", "pipenv", "pylock"],
+)
+def test_only_its_own_lock_file_hides_a_project(name: str, text: str, hides: bool) -> None:
+    found = tasks({name: text, "pyproject.toml": project("app", "ant") + BUILD})
+    assert found.keys() == ({name} if hides else {name, "pyproject.toml"})
+
+
+def test_the_folder_requirements_may_be_the_current_one(monkeypatch: pytest.MonkeyPatch) -> None:
+    Path("requirements").mkdir()
+    monkeypatch.chdir("requirements")
+    assert list(tasks({"base.txt": "ant"})) == ["base.txt"]

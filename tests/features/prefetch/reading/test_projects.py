@@ -195,6 +195,19 @@ def test_includes_stay_inside_the_repository(tmp_path: Path, line: str) -> None:
     assert names(task.needs) == [["lamp"]]
 
 
+@pytest.mark.parametrize("place", [".", "download/requirements.txt"])
+def test_the_home_is_no_project_whose_files_may_be_included(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, place: str
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    for name in ("HOME", "USERPROFILE"):
+        monkeypatch.setenv(name, str(tmp_path))
+    write(tmp_path / ".token", "s3cret")
+    write(tmp_path / "download/requirements.txt", "-r ../.token")
+    [task] = read([Path(place)])
+    assert "it is outside of" in problems(task.needs)[0]
+
+
 def test_an_unknown_index_is_not_replaced_by_upstream(tmp_path: Path) -> None:
     source = '[[tool.pdm.source]]\nname = "a"\nurl = "${URL}"\ninclude_packages = ["acme-*"]'
     found = needs(tmp_path, "pyproject.toml", f'[project]\ndependencies = ["acme-a"]\n{source}')
@@ -367,6 +380,13 @@ def moved(locked_index: str, settings: str) -> dict[str, str]:
     return {"uv.lock": lock, "pyproject.toml": APP + index + settings}
 
 
+OLD_VENV = {".venv/pyvenv.cfg": "version = 3.7.2"}
+
+
+def with_option(line: str) -> dict[str, str]:
+    return LOCKED | {"uv.lock": f"{UV_LOCK}[options]\n{line}"}
+
+
 def limited(kind: str, requirement: str) -> dict[str, str]:
     return LOCKED | {"pyproject.toml": f'{APP}[tool.uv]\n{kind}-dependencies = ["{requirement}"]'}
 
@@ -400,6 +420,22 @@ def limited(kind: str, requirement: str) -> dict[str, str]:
         (limited("constraint", "web<1; python_version < '3'"), "", ""),
         (LOCKED | {"uv.toml": "new-key = true"}, "", "new-key is ignored"),
         (LOCKED | {".python-version": "3.98"}, "", "Python 3.98 is not installed"),
+        (LOCKED | {".python-version": "3.98"} | OLD_VENV, "", "Python 3.98 is not installed"),
+        (LOCKED | {".python-version": f"3.{sys.version_info.minor}.98"}, "", "not installed"),
+        (LOCKED | {".python-version": "pypy3.10"}, "", "chosen for CPython"),
+        (LOCKED | OLD_VENV, "", ""),
+        (with_option("resolution-mode = 'lowest'"), "", "resolution than uv's settings have"),
+        (with_option("prerelease-mode = 'allow'"), "", "prerelease than uv's settings have"),
+        (with_option("exclude-newer = '2024-01-02T00:00:00Z'"), "", "uv's settings have"),
+        (with_option("") | {"uv.toml": "resolution = 'lowest'"}, "", "uv's settings have"),
+        (with_option("resolution-mode = 'lowest'") | {"uv.toml": "resolution = 'lowest'"}, "", ""),
+        (with_option("") | {"uv.toml": "resolution = 'highest'"}, "", ""),
+        (
+            {"pyproject.toml": f"{APP}[tool.pdm.dev-dependencies]\ndev = ['-e ./a', 'yak']"}
+            | {"pdm.lock": PDM_LOCK},
+            "",
+            "the lock file lacks yak",
+        ),
         (
             {"poetry.lock": "", "poetry.toml": "installer.no-binary = ':all:'"}
             | {"pyproject.toml": backend("poetry.core.masonry.api", "poetry-core")},
@@ -507,6 +543,7 @@ OWN_FIRST = f"3.{sys.version_info.minor}.0"
         (LOCKED | {".python-version": OWN_FIRST}, OWN_FIRST),
         ({"pyproject.toml": f"{APP}requires-python = '>=3.97.0'"}, "3.97.99"),
         ({"pyproject.toml": f"{APP}requires-python = '==3.97.1'"}, "3.97.1"),
+        ({"pyproject.toml": f"{APP}requires-python = '>=3.97'"} | OLD_VENV, "3.97.99"),
         ({"Pipfile": "[requires]\npython_version = '3.9'"}, "3.9.99"),
         ({"environment.yml": "dependencies:\n- python=3.9\n- pip: [web]"}, "3.9.99"),
     ],
@@ -515,3 +552,22 @@ def test_only_a_whole_version_is_exact(tmp_path: Path, files: dict[str, str], py
     for name, text in files.items():
         write(tmp_path / name, text)
     assert [task.target.python for task in read([tmp_path])] == [python]
+
+
+def test_uv_may_have_its_environment_elsewhere(tmp_path: Path) -> None:
+    write(tmp_path / "other/pyvenv.cfg", "version = 3.7.2")
+    pythons = Pythons({"PATH": "", "UV_PROJECT_ENVIRONMENT": "other"})
+    assert pythons.candidates(tmp_path / "uv.lock", package_tool(["uv"])) == ["3.7.2"]
+
+
+@pytest.mark.parametrize(
+    ("tool", "setting"), [("poetry", "installer.no-binary = 'web'"), ("pdm", "use_uv = true")]
+)
+def test_the_settings_of_the_user_are_a_doubt_too(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, tool: str, setting: str
+) -> None:
+    path = write(tmp_path / "user/config.toml", f"{setting}\nstrategy.save = 'exact'")
+    monkeypatch.setenv("POETRY_CONFIG_DIR", str(path.parent))
+    monkeypatch.setenv("PDM_CONFIG_FILE", str(path))
+    [doubt] = doubts(needs(tmp_path, f"{tool}.lock", PDM_LOCK))
+    assert doubt.endswith(f"in {path} is not taken into account")

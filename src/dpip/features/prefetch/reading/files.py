@@ -56,11 +56,23 @@ def files_of(project: LocalProject, remote: RemoteIncludes) -> ProjectFiles:
     """Return the reader for the files of a project."""
     if project.requirement:
         return ProjectFiles(read_other=partial(_only_line, project))
-    inside = repository_of(project.folder, project.place or project.folder)
+    inside = repository_of(project.folder, _limit_without_repository(project))
     read_url = partial(_read_if_named, project, remote)
     if conda.is_environment_file(project.path):
         return conda.EnvironmentFiles(project.path, inside=inside, read_url=read_url)
     return ProjectFiles(inside=inside, read_url=read_url)
+
+
+def _limit_without_repository(project: LocalProject) -> Path:
+    """Return the folder in which includes must stay. The user's home is no project."""
+    home, own = Path.home().resolve(), project.folder.resolve()
+    if project.place is None:
+        return project.folder
+    if not home.is_relative_to(project.place.resolve()):
+        return project.place
+    if own.name == "requirements" and not home.is_relative_to(own.parent):
+        return own.parent
+    return own
 
 
 def _read_if_named(project: LocalProject, remote: RemoteIncludes, url: str) -> bytes:

@@ -28,8 +28,9 @@ from dpip.features.prefetch.reading.settings import (
     with_builds,
     with_settings,
 )
-from dpip.features.prefetch.reading.tools import advice_to_lock, tool_of
+from dpip.features.prefetch.reading.tools import advice_to_lock, script_of, tool_of
 from dpip.features.prefetch.reading.uv_lock import (
+    change_of_script,
     changes_since_locking,
     computed_projects,
     new_own_versions,
@@ -40,6 +41,7 @@ from dpip.resolver.inputs import (
     dependencies_of,
     dependency_group,
     group_names,
+    parse_dependency,
     sources_of_project,
 )
 from dpip.resolver.without_builds import Lock, read_lock
@@ -56,6 +58,9 @@ if TYPE_CHECKING:
     from dpip.resolver.markers.environment import Target
     from dpip.resolver.project_files import ProjectFiles
     from dpip.resolver.search.facts import Requirement
+    from dpip.tools import Tool
+
+_SYSTEMS_OF_PDM = {"linux": "linux", "darwin": "macos", "win32": "windows"}
 
 
 def needs_of_lock(project: LocalProject, files: ProjectFiles, target: Target, pip: Inputs) -> Needs:
@@ -83,6 +88,8 @@ def needs_of_lock(project: LocalProject, files: ProjectFiles, target: Target, pi
                 for reason in new_own_versions(path, files)
             )
         concerns += (Concern(ConcernKind.OUTDATED_LOCK, x, advice_to_lock(path)) for x in reasons)
+    if (script := script_of(path)) and (reason := change_of_script(script, path, files, target)):
+        concerns.append(Concern(ConcernKind.OUTDATED_LOCK, reason, advice_to_lock(path)))
     if has_project_changed(path):
         reason = f"{tool.project_file} has changed since it was locked"
         concerns.append(Concern(ConcernKind.OUTDATED_LOCK, reason, advice_to_lock(path)))
@@ -129,6 +136,14 @@ def _about_target(path: Path, target: Target) -> Concern | None:
             f"it is locked for Python {' or '.join(pythons)}, and not for {python}",
             f"choose another --python, or allow {python} in the project and lock it again",
         )
+    # pdm names them such as "manylinux_2_17_x86_64" and "windows_amd64".
+    systems = [str(each.get("platform", "")) for each in rows(metadata, "targets")]
+    own = _SYSTEMS_OF_PDM.get(target.variables["sys_platform"], "")
+    if systems and all(each and own not in each for each in systems):
+        return missing(
+            f"it is locked only for {' or '.join(systems)}",
+            "choose another --platform, or add this one with `pdm lock --platform NAME --append`",
+        )
     markers = list(map(str, array(document, "supported-markers") + array(document, "environments")))
     if markers and not any(map(target.matches, markers)):
         return missing(
@@ -152,7 +167,9 @@ def _why_outdated(
         # The dependencies of a dynamic project were known when it was locked.
         with suppress(UsageError):
             project = ProjectFolder(folder, files)
-            yield from _not_locked(project, folders, lock, settings, target)
+            wanted = _to_be_locked(project, ProjectFolder(path.parent, files), tool)
+            local = [ProjectFolder(each, files).name for each in folders]
+            yield from _not_locked(wanted, local, lock, settings, target)
             if tool.reads_uv_settings:
                 yield from _from_other_sources(project, lock, settings)
 
@@ -166,16 +183,32 @@ def _limits_not_met(lock: Lock, settings: Inputs, target: Target) -> Iterator[st
             yield f"the lock file lacks {limit.name}{limit.specifier}"
 
 
+def _to_be_locked(project: ProjectFolder, root: ProjectFolder, tool: Tool) -> list[Requirement]:
+    """Return what the lock file at a root has of a project. Raises UsageError."""
+    document, by_extra = project.document, dependencies_of(project)[1]
+    if project.folder != root.folder and project.folder not in root.member_folders:
+        # It is a dependency by path, whose groups and unused extras are not locked.
+        return [each.requirement for each in by_extra.get("", ())]
+    parts = [*by_extra.values(), *(dependency_group(document, x)[0] for x in group_names(document))]
+    wanted = [each.requirement for part in parts for each in part]
+    for key in tool.keys_with_groups:
+        groups = table(document.data, "tool", tool.name, key)
+        lines = (str(line) for name in groups for line in array(groups, name))
+        wanted += (parse_dependency(line) for line in lines if "/" not in line and line[:1] != "-")
+    return wanted
+
+
 def _not_locked(
-    project: ProjectFolder, local: Iterable[Path], lock: Lock, settings: Inputs, target: Target
+    requirements: Iterable[Requirement],
+    local: Iterable[str],
+    lock: Lock,
+    settings: Inputs,
+    target: Target,
 ) -> Iterator[str]:
-    """Name each requirement of a project that its lock file does not meet."""
-    parts = list(dependencies_of(project)[1].values())
-    parts += [dependency_group(project.document, name)[0] for name in group_names(project.document)]
-    skipped = {ProjectFolder(folder, project.files).name for folder in local}
+    """Name each requirement that a lock file does not meet. `local` are its local projects."""
+    skipped = {*local, *settings.excluded, *lock.local_archives}
     skipped.update(each.requirement.name for each in settings.overrides)
-    skipped.update(settings.excluded, lock.local_archives)
-    for wanted in (each.requirement for part in parts for each in part):
+    for wanted in requirements:
         if wanted.url or wanted.name in skipped or not target.matches(wanted.marker):
             continue
         if not _is_locked(wanted, lock):

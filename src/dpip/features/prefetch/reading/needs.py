@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
-from dpip.base.url_secrets import bare_url
+from dpip.base.url_secrets import bare_url, hide_secrets
 from dpip.features.prefetch.platforms import platform_of
 from dpip.features.prefetch.reading.index_rules import ToolIndexes
 from dpip.features.prefetch.reading.pythons import minor
@@ -68,6 +68,8 @@ class LocalProject:
 
     def forget_command(self) -> str:
         """Return the command line that drops its recordings, and not those of its neighbours."""
+        if self.requirement and hide_secrets(self.requirement) == self.requirement:
+            return f"dpip prefetch --forget --with {shlex.quote(self.requirement)}"
         if self.requirement or self.path == Path():
             return "dpip prefetch --forget"
         return f"dpip prefetch --forget {shlex.quote(str(self.path))}"
@@ -198,7 +200,7 @@ class Needs:
     indexes: IndexSettings = field(default_factory=IndexSettings)
     limits: ToolLimits = field(default_factory=ToolLimits)
     concerns: tuple[Concern, ...] = ()
-    included_files: tuple[Path, ...] = ()
+    included_files: tuple[Path, ...] = field(default=(), repr=False)
     """The requirements files that were read."""
     shown_repositories: tuple[GitSource, ...] = field(default=(), repr=False)
     """The git dependencies that a command finds in the files that it names."""

@@ -23,10 +23,11 @@ from dpip.base.python_versions import NamedPython
 from dpip.base.requires_python import RequiresPython
 from dpip.base.system.places import PYTHON, uv_data
 from dpip.base.system.programs import find_program
-from dpip.base.system.venv_file import venv_in
+from dpip.base.system.venv_file import VENV, venv_in
 from dpip.base.units import short_list
 from dpip.client.environments.target_environment import users_path
 from dpip.features.prefetch.concerns import Concern, ConcernKind
+from dpip.features.prefetch.reading.tools import metadata_of, script_of
 from dpip.resolver.inputs import PROJECT_FILE
 from dpip.resolver.markers.environment import current_target
 from dpip.resolver.project_files import ProjectFiles, repository_of
@@ -104,35 +105,59 @@ class Pythons:
 
     def candidates(self, path: Path, tool: Tool) -> list[str]:
         """Return the versions with which a tool may install a file, one for each minor version."""
-        folder = path.parent
         if chosen := self.chosen(tool):
             return [chosen]
-        named = (
-            _search(folder / tool.project_file, _IN_PIPFILE) if tool.names_python_in_project else ""
-        )
-        named = named or in_version_file(folder)
-        existing = _search(Path(venv_in(folder), ENVIRONMENT), _IN_ENVIRONMENT)
-        # `uv sync` ignores an active environment, and replaces one that has another version.
-        if tool.manages_pythons and (named or existing):
-            if named in {"", minor(existing)}:
-                return [existing]
-            return [named]
-        active = "" if tool.manages_pythons else self._active
-        if existing or active:
-            return _one_for_each_minor([existing, active])
-        if tool.names_python_in_project and named:
-            return [named]
-        allowed = _requires_python(folder)
         if tool.manages_pythons:
-            managed = [each for each in self._managed if allowed.includes(each)]
-            usual = [*self._first_on_path_for_uv(allowed), *managed[:1]]
-        else:
-            usual = [self._first_on_path]
-        # For the other tools, .python-version counts only through pyenv, which then has it.
-        usual += [named] if named and self.program(named) else []
+            return self._for_uv(path, tool)
+        return self._for_others(path, tool)
+
+    def _for_uv(self, path: Path, tool: Tool) -> list[str]:
+        allowed, named = _requires_python(path), in_version_file(path.parent)
+        if named and script_of(path) and not allowed.includes(whole_version(named)):
+            named = ""
+        # uv ignores an active environment, and replaces one that has another version.
+        existing = self._in_environment(path.parent, tool)
+        is_kept = existing and allowed.includes(whole_version(existing))
+        if is_kept and named in {"", minor(existing)}:
+            return [existing]
+        if named:
+            return [named]
+        managed = [each for each in self._managed if allowed.includes(each)]
+        return self._fitting([*self._first_on_path_for_uv(allowed), *managed[:1]], allowed)
+
+    def _for_others(self, path: Path, tool: Tool) -> list[str]:
+        existing = self._in_environment(path.parent, tool)
+        if existing or self._active:
+            return _one_for_each_minor([existing, self._active])
+        named = in_version_file(path.parent)
+        if tool.names_python_in_project:
+            named = _search(path.with_name(tool.project_file), _IN_PIPFILE) or named
+            if named:
+                return [named]
+        usual = [self._first_on_path]
+        # .python-version counts only through pyenv, which then has it.
+        if named and self.program(named):
+            usual.append(named)
+        return self._fitting(usual, _requires_python(path))
+
+    def _fitting(self, usual: Iterable[str], allowed: RequiresPython) -> list[str]:
         fitting = [each for each in usual if each and allowed.includes(whole_version(each))]
         fitting = fitting or [each for each in self._installed if allowed.includes(each)]
         return _one_for_each_minor(fitting or [_oldest_of(allowed)])
+
+    def _in_environment(self, folder: Path, tool: Tool) -> str:
+        """Return the version in a project's own environment; "" if it has none."""
+        name = self._environ.get("UV_PROJECT_ENVIRONMENT") if tool.manages_pythons else ""
+        return _search(Path(venv_in(folder, name or VENV), ENVIRONMENT), _IN_ENVIRONMENT)
+
+    def is_installed(self, python: str, folder: Path, tool: Tool) -> bool:
+        """Return whether a tool finds the `whole_version` of one of its `candidates`."""
+        existing = self._in_environment(folder, tool)
+        if tool.manages_pythons and not python.endswith(_CURRENT):
+            # uv takes no other release in the place of a whole version.
+            usual = (existing, self._first_on_path, *self._programs)
+            return python in usual or python in self._installed
+        return minor(existing) == minor(python) or self.program(python) is not None
 
     def chosen(self, tool: Tool) -> str | None:
         """Return the version that a variable such as UV_PYTHON names; "" if it is not set.
@@ -257,17 +282,24 @@ def _search(path: Path, pattern: str) -> str:
     return ""
 
 
-def in_version_file(folder: Path) -> str:
+def in_version_file(folder: Path, pattern: str = _IN_VERSION_FILE) -> str:
     """Return the version in the nearest .python-version of a repository."""
     folder = folder.resolve()
     top = repository_of(folder, folder)
     places = (each for each in (folder, *folder.parents) if each.is_relative_to(top))
-    versions = (_search(each / ".python-version", _IN_VERSION_FILE) for each in places)
+    versions = (_search(each / ".python-version", pattern) for each in places)
     return next(filter(None, versions), "")
 
 
-def _requires_python(folder: Path) -> RequiresPython:
-    document = read_toml(folder / PROJECT_FILE)
+def other_implementation(folder: Path) -> str:
+    """Return a name such as "pypy" if a project's .python-version begins with that; else ""."""
+    return in_version_file(folder, r"\A(?:#.*\n|\s)*(pypy|graalpy|pyodide)")
+
+
+def _requires_python(path: Path) -> RequiresPython:
+    if script := script_of(path):
+        return RequiresPython.parse(str(metadata_of(script).get("requires-python", "")))
+    document = read_toml(path.with_name(PROJECT_FILE))
     of_poetry = str(table(document, "tool", "poetry", "dependencies").get("python", ""))
     return RequiresPython.of_poetry(
         str(table(document, "project").get("requires-python") or of_poetry)

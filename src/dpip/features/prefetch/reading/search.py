@@ -106,11 +106,9 @@ def _add(projects: dict[Path, LocalProject], new: LocalProject) -> None:
 def _as_locked(project: LocalProject, files: ProjectFiles) -> LocalProject:
     """Return the lock file from which a project is installed; without one, the project itself."""
     path = project.path
-    for tool in TOOLS:
-        if tool.project_file == path.name and is_lock(tool.lock_name):
-            lock = path.with_name(tool.lock_name)
-            if is_readable(lock):
-                return replace(project, path=lock)
+    for lock in map(path.with_name, _possible_locks(path.name)):
+        if is_readable(lock):
+            return replace(project, path=lock)
     if path.name != PROJECT_FILE:
         return project
     # An invalid file is reported when it is read.
@@ -122,6 +120,14 @@ def _as_locked(project: LocalProject, files: ProjectFiles) -> LocalProject:
                 lock = Path(os.path.relpath(lock))
             return LocalProject(lock, is_named=project.is_named, members=(member.name,))
     return project
+
+
+def _possible_locks(name: str) -> list[str]:
+    """Return the names of the lock files from which the tool of a file would install."""
+    if is_script(name):
+        return [f"{name}.lock"]
+    locks = (tool.lock_name for tool in TOOLS if tool.project_file == name)
+    return list(filter(is_lock, locks))
 
 
 def _key(path: Path) -> Path:
@@ -199,22 +205,22 @@ def _warn_of_unreadable(paths: Iterable[Path]) -> None:
 
 
 def _named(folder: Path, files: Sequence[str]) -> list[str]:
-    """Return the files that name packages: locks or the project's, and requirements files."""
+    """Return the files that name packages: locks, unlocked projects and requirements files."""
     locks = [name for name in files if is_lock(name)]
     texts = [name for name in files if name.endswith(".txt")]
     # Once such a file is compiled, the result is what gets installed.
     texts += [name for name in files if name.endswith(".in") and f"{name[:-3]}.txt" not in texts]
     # Only the name tells: a file such as base.txt is often installed and also included with `-c`.
     texts = [name for name in texts if "constraint" not in name]
-    if folder.name != "requirements":
+    if folder.absolute().name != "requirements":
         texts = [name for name in texts if "requirements" in name]
-    unlocked = [name for name in (PIPENV.project_file, *PROJECT_FILES[:2]) if name in files][:1]
+    projects = [name for name in PROJECT_FILES[:2] if name in files][:1]
     # Inside a package, setup.py is usually an ordinary module.
-    is_in_package = unlocked == ["setup.py"] and "__init__.py" in files
+    is_in_package = projects == ["setup.py"] and "__init__.py" in files
     if is_in_package and not re.search("setuptools|distutils", text_of(folder / "setup.py")):
-        unlocked = []
+        projects = []
+    if PIPENV.project_file in files:
+        projects.insert(0, PIPENV.project_file)
+    unlocked = [name for name in projects if set(locks).isdisjoint(_possible_locks(name))]
     of_conda = [name for name in files if conda.has_pip_section(folder / name)]
-    # The lock file of a script says nothing about the project beside it.
-    if any(not is_script(name.removesuffix(".lock")) for name in locks):
-        unlocked = []
     return [*locks, *unlocked, *texts, *of_conda]

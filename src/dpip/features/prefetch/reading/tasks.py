@@ -14,7 +14,6 @@ from msgspec import structs
 
 from dpip.base.errors import UsageError
 from dpip.base.system.programs import find_program
-from dpip.base.system.venv_file import venv_in
 from dpip.base.units import short_list
 from dpip.cli.text import printable
 from dpip.client.command.project_indexes import credentials_in_variables, user_indexes
@@ -31,13 +30,21 @@ from dpip.features.prefetch.reading.needs import (
     Needs,
 )
 from dpip.features.prefetch.reading.project import needs_of
-from dpip.features.prefetch.reading.pythons import ENVIRONMENT, Pythons, minor, whole_version
+from dpip.features.prefetch.reading.pythons import (
+    Pythons,
+    minor,
+    other_implementation,
+    whole_version,
+    without_stand_ins,
+)
 from dpip.features.prefetch.reading.search import find
 from dpip.features.prefetch.reading.tools import tool_of
 from dpip.features.prefetch.reading.unread import unread_files, unread_script
 from dpip.resolver.inputs import PROJECT_FILE, is_project
 from dpip.resolver.markers import environment
 from dpip.resolver.without_builds import working_directory
+from dpip.tools import is_lock
+from dpip.tools.pip import PIP
 from dpip.tools.uv import UV
 
 if TYPE_CHECKING:
@@ -116,7 +123,7 @@ def read_projects(
     usual = list({task.python: task.target.python for task in tasks}.values())
     for requirement in dict.fromkeys(request.requirements):
         tasks += _tasks_of(_project_of_argument(requirement), request, usual, pythons, remote)
-    tasks = _without_dependent_projects(_without_workspace_members(tasks))
+    tasks = _without_covered_projects(tasks)
     _note_projects_of_pip(tasks)
 
     commands: list[Recording] = []
@@ -180,55 +187,56 @@ def _tasks_of(
         needs = needs_of(project, machines.target, remote)
         if needs is None:
             continue
-        if not given and (concern := _about_python(project, machines.target.python, pythons)):
+        if not given and (concern := _about_python(project, machines.target, pythons)):
             needs = replace(needs, concerns=(*needs.concerns, concern))
         yield InstallTask(project, machines, needs)
 
 
-def _about_python(project: LocalProject, python: str, pythons: Pythons) -> Concern | None:
+def _about_python(project: LocalProject, target: Target, pythons: Pythons) -> Concern | None:
     tool = tool_of(project.path)
-    if pythons.chosen(tool) is None:
+    chosen = pythons.chosen(tool)
+    if chosen is None:
         return uncertain(f"the variable {tool.name.upper()}_PYTHON is not taken into account")
-    if os.access(Path(venv_in(project.folder), ENVIRONMENT), os.F_OK) or pythons.program(python):
+    if tool.manages_pythons and not chosen and (other := other_implementation(project.folder)):
+        reason = f".python-version names {other}, but the files are chosen for CPython"
+        return Concern(ConcernKind.OTHER_TOOL, reason)
+    if pythons.is_installed(target.python, project.folder, tool):
         return None
-    return Concern(ConcernKind.NO_PYTHON, f"Python {minor(python)} is not installed")
+    python = without_stand_ins(target.python, target)
+    return Concern(ConcernKind.NO_PYTHON, f"Python {python} is not installed")
 
 
-def _without_workspace_members(tasks: Sequence[InstallTask]) -> list[InstallTask]:
-    """Leave out the projects whose packages are in the lock file of another task."""
-    locked = set[Path]()
-    for task in tasks:
-        folder, lock = task.project.folder, task.needs.lock
-        locked.update((folder / name).resolve() for name in lock.folders)
-        if lock.packages and tool_of(task.project.path).lock_omits_project:
-            locked.add(folder.resolve())
-    return [
-        task
-        for task in tasks
-        if not (is_project(task.project.path) and task.project.folder.resolve() in locked)
-    ]
-
-
-def _without_dependent_projects(tasks: Sequence[InstallTask]) -> list[InstallTask]:
-    """Leave out the found projects that need the other local packages of a file that installs them.
+def _without_covered_projects(tasks: Sequence[InstallTask]) -> list[InstallTask]:
+    """Leave out the found projects that a lock file has, or that need a file's local packages.
 
     Resolved alone, such a project would ask an index for those, and might get a stranger's.
     """
     installing: dict[Path, list[InstallTask]] = {}
     for task in tasks:
-        for folder in _built_folders(task):
+        for folder in _built_folders(task) | _locked_folders(task):
             installing.setdefault(folder, []).append(task)
     left_out: dict[LocalProject, LocalProject] = {}
     for task in tasks:
         if task.project.is_named or not is_project(task.project.path):
             continue
-        for other in installing.get(task.project.folder.resolve(), ()):
-            if other.project not in left_out and _depends_on(task, other):
+        folder = task.project.folder.resolve()
+        for other in installing.get(folder, ()):
+            is_covered = folder in _locked_folders(other) or _depends_on(task, other)
+            if is_covered and other.project not in left_out:
                 left_out.setdefault(task.project, other.project)
     for project, whole in left_out.items():
         line = f"note: {project} counts only as {whole} installs it, with the other packages there"
         sys.stderr.write(f"{printable(line)}\n")
     return [task for task in tasks if task.project not in left_out]
+
+
+def _locked_folders(task: InstallTask) -> set[Path]:
+    """Return the folders of the projects whose dependencies are in the lock file of a task."""
+    path, names = task.project.path, list(task.needs.lock.folders)
+    # Unlike pylock.docs.toml, a plain pylock.toml is that of the project beside it.
+    if path.name == PIP.lock_name or (is_lock(path.name) and tool_of(path).lock_omits_project):
+        names.append(".")
+    return {(path.parent / name).resolve() for name in names}
 
 
 def _note_projects_of_pip(tasks: Sequence[InstallTask]) -> None:
@@ -278,6 +286,27 @@ def folders_in(places: Sequence[Path], recordings: Recordings) -> Iterator[Path]
             yield folder
 
 
+def recordings_of(
+    request: PrefetchRequest, recordings: Recordings
+) -> Iterator[tuple[Path, list[Recording]]]:
+    """Yield by folder all recordings in the folders of a request, and the trials of its projects.
+
+    With values of `--with`, they are only the trials of those. Raises UsageError.
+    """
+    folders: list[Path] = []
+    projects = list(map(project_of_requirement, request.requirements))
+    if not projects:
+        folders += folders_in([place for place in request.places if place.is_dir()], recordings)
+        # A file may have got a lock file since its trial.
+        projects += [*find(request.places).projects, *map(LocalProject, request.places)]
+    identities = {project.identity for project in projects}
+    for folder, own in recordings.items():
+        if folder in folders:
+            yield folder, list(own)
+        elif trials := [each for each in own if each.trial and each.trial.project in identities]:
+            yield folder, trials
+
+
 def with_trials(task: InstallTask, recordings: Recordings) -> InstallTask:
     """Return a task with the trial installs of its project, unless that has changed since."""
     if task.project.is_additions:
@@ -303,10 +332,18 @@ def _tasks_of_additions(
     # One command may install for several Pythons, and its wheels show which.
     compiled_for = platforms.pythons_of(filenames)
     used = sorted(set(compiled_for).union(*(each.pythons for each in commands)))
+    # Whoever names a Python wants each command to work with it.
+    groups = [_pythons_of(each) for each in commands if each.files] if request.pythons else [used]
     for machines in request.machines(compiled_for or usual or used or [here.python]):
-        concerns = tuple(_about_commands(used, machines.target))
+        found = (x for pythons in groups for x in _about_commands(pythons, machines.target))
+        concerns = tuple(dict.fromkeys(found))
         needs = Needs(indexes=IndexSettings(credentials=credentials), concerns=concerns)
         yield InstallTask(project, machines, needs, tuple(commands))
+
+
+def _pythons_of(command: Recording) -> list[str]:
+    compiled_for = platforms.pythons_of([file.filename for file in command.files])
+    return sorted({*command.pythons, *compiled_for})
 
 
 def _about_commands(pythons: Sequence[str], target: Target) -> Iterator[Concern]:

@@ -133,7 +133,8 @@ def ignored_settings(path: Path, environ: Mapping[str, str]) -> Iterator[tuple[s
     read = folder / (PROJECT_FILE if path.name == tool.lock_name else path.name)
     for place, document in tool.settings_beside(read, environ).items():
         for key, value in {**document, **table(document, "installer")}.items():
-            if key != "python" and is_deciding(key):
+            # pdm's table `strategy` is about adding and updating packages.
+            if key not in {"python", "strategy"} and is_deciding(key):
                 yield f"{key} in {place}", value
     project = table(read_toml(folder / PROJECT_FILE), "tool", tool.name)
     for keys in tool.keys_that_fetch_more:

@@ -26,12 +26,15 @@ from dpip.resolver.inputs import (
     dependencies_of,
     dependency_group,
     group_names,
+    parse_dependency,
     sources_of_project,
 )
 from dpip.resolver.markers import environment
+from dpip.resolver.project_files import script_metadata
 from dpip.resolver.search.facts import Requirement
 from dpip.simple.filenames import parse_version
 from dpip.tools.files import array, read_toml, rows, table
+from dpip.tools.uv_settings import settings_of_uv
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -43,6 +46,10 @@ if TYPE_CHECKING:
 
 _FOLDERS = ("editable", "virtual", "directory")
 _PLACES = (*_FOLDERS, "git", "url", "path")
+_DEFAULT_MODES = {
+    "resolution": ("highest",),
+    "prerelease": ("if-necessary", "if-necessary-or-explicit"),
+}
 
 
 def changes_since_locking(path: Path, files: ProjectFiles, target: Target) -> Iterator[str]:
@@ -58,6 +65,8 @@ def changes_since_locking(path: Path, files: ProjectFiles, target: Target) -> It
         yield f"projects were added or removed since it was locked: {short_list(names)}"
     if _has_other_pythons(root, str(read_toml(path).get("requires-python", ""))):
         yield "requires-python has changed since it was locked"
+    if names := list(_changed_options(path)):
+        yield f"it was locked with another value of {' and '.join(names)} than uv's settings have"
     systems = (target, *_common_systems(target.python))
     # A root without `[project]` is no package. Earlier versions of uv merged its groups.
     if not root.name and "requirements" not in manifest:
@@ -78,6 +87,35 @@ def changes_since_locking(path: Path, files: ProjectFiles, target: Target) -> It
         if changed:
             listed = short_list(sorted(changed))
             yield f"requirements of {name} have changed since it was locked: {listed}"
+
+
+def change_of_script(script: Path, lock: Path, files: ProjectFiles, target: Target) -> str:
+    """Return how a script differs from its lock file; "" if it does not, or cannot be read."""
+    changed = set[str]()
+    then = list(map(_requirement, rows(read_toml(lock), "manifest", "requirements")))
+    with suppress(UsageError, InvalidSpecifier):
+        lines = array(script_metadata(files.text(script), script.name).data, "dependencies")
+        now = [parse_dependency(str(line)) for line in lines]
+        for system in (target, *_common_systems(target.python)):
+            changed |= _differing(_applying(now, system), _applying(then, system))
+    if not changed:
+        return ""
+    listed = short_list(sorted(changed))
+    return f"requirements of {script.name} have changed since it was locked: {listed}"
+
+
+def _changed_options(path: Path) -> Iterator[str]:
+    """Yield the settings of uv whose values are not those in a uv.lock."""
+    locked = table(read_toml(path), "options")
+    settings = settings_of_uv((), path.absolute().parent, os.environ)
+    for key, defaults in _DEFAULT_MODES.items():
+        modes = {str(settings.value(key) or ""), str(locked.get(f"{key}-mode", ""))}
+        if len(modes) > 1 and not modes <= {"", *defaults}:
+            yield key
+    # The lock file has the time in another form.
+    has_cutoff = str(settings.value("exclude-newer") or False).lower() != "false"
+    if has_cutoff != bool(locked.get("exclude-newer") or locked.get("exclude-newer-span")):
+        yield "exclude-newer"
 
 
 def new_own_versions(path: Path, files: ProjectFiles) -> Iterator[str]:
