@@ -235,7 +235,7 @@ class _LocalPackages:
         self.seen: set[tuple[str, tuple[str, ...]]] = set()
         self.folders: dict[Path, None] = {}
         self.urls: dict[str, str] = {}
-        """Those of the local projects and wheels so far, by name."""
+        """Those of the local projects, wheels and repositories so far, by name."""
         # As in pip, a folder is looked for beside the file first. The reader has done that.
         named = map(Path, self.inputs.find_links)
         places = [each if each.is_dir() else directory / each for each in named]
@@ -267,12 +267,13 @@ class _LocalPackages:
         inputs.sources = [each for each in inputs.sources if each not in left_out]
         inputs.requirements = kept
         # The resolver would open their URLs.
-        for listed in (inputs.constraints, inputs.overrides):
-            listed[:] = (
-                each
-                for each in listed
-                if not each.requirement.url or self._keeps(each.requirement.url)
-            )
+        for listed in (inputs.overrides, inputs.constraints):
+            for given in [each for each in listed if each.requirement.url]:
+                limit = given.requirement
+                if not self._keeps(limit.url):
+                    listed.remove(given)
+                    if self._applies(limit.marker) and limit.name not in inputs.excluded:
+                        inputs.limits_by_url.append(limit)
         return list(self.folders)
 
     def _keeps(self, url: str) -> bool:
@@ -285,6 +286,8 @@ class _LocalPackages:
         """Follow a requirement if it is not for an index, and return whether that is so."""
         wanted, inputs = given.requirement, self.inputs
         if not self._applies(wanted.marker):
+            if wanted.url:
+                inputs.for_other_targets.append(wanted)
             return bool(wanted.url)
         limits = (each for each in (*inputs.overrides, *inputs.constraints) if each.requirement.url)
         given = next((each for each in limits if each.requirement.name == wanted.name), given)
@@ -318,11 +321,12 @@ class _LocalPackages:
             self._add_wheel(path_of(url), given)
         elif self.with_archives and url.startswith("git+"):
             self.inputs.repositories.append(replace(given.requirement, url=url))
+            self._remember(given.requirement.name, url)
         else:
             self.inputs.not_on_index.append(not_fetched(written, is_git=url.startswith("git+")))
 
     def _remember(self, name: str, url: str) -> None:
-        """Let a name stand for a local package, also where its extras were asked for earlier."""
+        """Let a name stand for a package at a URL, also where its extras were asked for earlier."""
         if not name or name in self.urls:
             return
         self.urls[name] = url

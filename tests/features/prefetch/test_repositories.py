@@ -346,3 +346,76 @@ def test_credentials_in_a_lock_file_stay_out_of_its_summary(tmp_path: Path) -> N
     assert git_sources(ToolCommand(["make"], tmp_path, {}, tmp_path / "cache")) == [source]
     (summary,) = filter(Path.is_file, (tmp_path / "cache").rglob("*"))
     assert b"sesame" not in summary.read_bytes()
+
+
+def add_room(site: Site, *requires: str, version: str = "1.0") -> None:
+    index = site.network.hosts[LOOPBACK]
+    assert isinstance(index, Index)
+    lines = tuple(f"Requires-Dist: {each}" for each in requires)
+    index.wheels.append(Wheel("room", version, "PyPI", more_metadata=lines))
+
+
+def commit_lamp(site: Site, lines: str) -> str:
+    """Return the URL of a lamp with some lines in `[project]`, whose build dpip can foresee."""
+    text = "[build-system]\nrequires = []\nbuild-backend = 'flit_core.buildapi'\n"
+    text += f"[project]\nname = 'lamp'\nversion = '1.0'\n{lines}"
+    return f"git+{URL}@{site.forge.commit(LAMP, {'pyproject.toml': text})}"
+
+
+@pytest.mark.process
+def test_a_constraint_puts_a_repository_in_the_place_of_an_indirect_dependency(site: Site) -> None:
+    add_room(site, "lamp")
+    site.require("-c limits.txt", "room")
+    unused = f"unused @ git+{URL}@absent"
+    Path("limits.txt").write_text(f"lamp @ {commit_lamp(site, '')}\n{unused}")
+    assert names(site.snapshot()) == {"room", "git_lamp"}
+    Path("limits.txt").write_text(f"lamp @ {Path('fork').absolute().as_uri()}")
+    assert "fork is not from an index" in dpip("prefetch").stdout
+
+
+@pytest.mark.full
+def test_an_override_puts_a_release_in_the_place_of_a_repository(site: Site) -> None:
+    add_room(site, f"lamp @ {commit_lamp(site, '')}")
+    text = "[project]\ndependencies = ['room']\n[tool.uv]\noverride-dependencies = ['lamp==1.0']"
+    Path("pyproject.toml").write_text(text)
+    assert "lamp" in names(site.snapshot("pyproject.toml"))
+
+
+@pytest.mark.process
+@pytest.mark.full_except("room")
+@pytest.mark.parametrize("line", ["room", "lamp[led]"])
+def test_others_may_ask_for_an_extra_of_a_repository(site: Site, line: str) -> None:
+    add_room(site, "lamp[led]")
+    lamp = commit_lamp(site, "optional-dependencies.led = ['saw']")
+    site.require(line, f"lamp @ {lamp}")
+    assert names(site.snapshot()) - {"room"} == {"git_lamp", "saw"}
+
+
+@pytest.mark.full
+def test_a_release_that_rules_out_the_version_of_a_repository_is_a_doubt(site: Site) -> None:
+    add_room(site, "lamp")
+    add_room(site, "lamp>=2", version="2.0")
+    site.require("room", f"lamp @ {commit_lamp(site, '')}")
+    assert "lamp is 1.0 in its repository, but >=2 is required" in dpip("prefetch").stdout
+
+
+@pytest.mark.full
+def test_the_repository_of_an_extra_is_not_that_of_production(site: Site) -> None:
+    text = "[build-system]\nrequires = []\nbuild-backend = 'flit_core.buildapi'\n"
+    text += "[project]\nname = 'app'\ndependencies = ['lamp']\n"
+    text += f"optional-dependencies.dev = ['lamp @ {commit_lamp(site, '')}']"
+    Path("pyproject.toml").write_text(text)
+    assert {"lamp", "git_lamp"} <= names(site.snapshot("pyproject.toml"))
+
+
+@pytest.mark.full
+@pytest.mark.parametrize(
+    ("marker", "lines"),
+    [("", "dependencies = ['terminal; os_name == \"other\"']"), (' ; os_name == "other"', "")],
+)
+def test_uv_would_lock_what_a_repository_needs_elsewhere(
+    site: Site, marker: str, lines: str
+) -> None:
+    line = f"lamp @ {commit_lamp(site, lines)}{marker}"
+    Path("pyproject.toml").write_text(f"[project]\ndependencies = ['saw', '{line}']")
+    assert "there is no lock file" in dpip("prefetch", "pyproject.toml").stdout

@@ -64,6 +64,6 @@ def left_out(task: InstallTask, plan: Plan) -> set[str]:
     # A git dependency may also be excluded by the name of its repository.
     urls = [package.url for package in task.needs.lock.packages]
     if task.needs.requirements:
-        urls += [each.url for each in task.needs.requirements.repositories]
+        urls += [each.url for each in task.needs.requirements.whole.repositories]
     in_urls = normalize(" ".join(urls))
     return {name for name in task.excluded if name in names or f"/{name}" in in_urls}

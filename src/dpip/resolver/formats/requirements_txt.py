@@ -102,6 +102,10 @@ class Inputs(msgspec.Struct):
     """Those of the `problems` that a build of the project would solve."""
     repositories: list[Requirement] = []
     """The requirements on git repositories that `read_everything` has taken out."""
+    limits_by_url: list[Requirement] = []
+    """The overrides and constraints on a repository or a path that it has taken out."""
+    for_other_targets: list[Requirement] = []
+    """The requirements on URLs that it has taken out because their marker does not apply."""
     not_on_index: list[str] = []
     """A sentence for each requirement that `read_everything` has left out."""
     linked: list[str] = []

@@ -37,7 +37,7 @@ def test_the_pip_section_is_read_for_the_python_of_the_file() -> None:
     request = task.needs.requirements.everything
     assert (task.target.python, problems(task.needs), doubts(task.needs)) == ("3.10.4", [], [])
     assert [each.requirement.name for each in request.requirements] == ["lamp", "desk", "bulb"]
-    assert [each.url for each in task.needs.requirements.repositories] == [
+    assert [each.url for each in task.needs.requirements.whole.repositories] == [
         "git+https://git.example/stool@main"
     ]
 

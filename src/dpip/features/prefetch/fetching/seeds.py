@@ -15,7 +15,7 @@ from msgspec import structs
 from dpip.base.errors import UsageError
 from dpip.features.prefetch.fetching.fetch import fetch
 from dpip.features.prefetch.reading.files import RemoteIncludes
-from dpip.features.prefetch.reading.needs import InstallTask, Requirements
+from dpip.features.prefetch.reading.needs import InstallRequest, InstallTask, Requirements
 from dpip.features.prefetch.reading.project import needs_of
 from dpip.features.prefetch.reading.tasks import project_of_requirement
 from dpip.resolver.inputs import FormatControl
@@ -75,4 +75,6 @@ def _seed_task(name: str, machines: Machines, remote: RemoteIncludes) -> Install
         return None
     # A build would need the very packages that these are meant to supply.
     request = structs.replace(needs.requirements.everything, formats=_ONLY_WHEELS)
-    return InstallTask(project, machines, replace(needs, requirements=Requirements(request)))
+    return InstallTask(
+        project, machines, replace(needs, requirements=Requirements(InstallRequest(request)))
+    )

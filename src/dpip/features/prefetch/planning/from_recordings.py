@@ -399,7 +399,7 @@ def _production_names(trial: Trial, task: InstallTask) -> set[str] | None:
     requirements, lock = task.needs.requirements, task.needs.lock
     local = [Requirement(each.name) for each in trial.installed if each.is_local]
     if requirements and requirements.production:
-        given = [each.requirement for each in requirements.production.requirements]
+        given = [each.requirement for each in requirements.production.request.requirements]
         return _required_by([*given, *local], trial, task)
     if lock.production is not None:
         given = [Requirement(package.name) for package in lock.production]

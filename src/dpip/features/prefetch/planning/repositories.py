@@ -21,7 +21,7 @@ from dpip.base.system.names import subdirectory_in
 from dpip.client.command.command_files import read_text
 from dpip.features.prefetch.concerns import missing, unbuilt, unsolved
 from dpip.features.prefetch.planning.plan import Plan, PlannedPackage, RecordedCommit
-from dpip.features.prefetch.planning.solver import lists_everything, request_without
+from dpip.features.prefetch.planning.solver import lists_everything
 from dpip.features.prefetch.reading.build_needs import build_files, build_needs
 from dpip.features.prefetch.reading.needs import Installer
 from dpip.resolver import UserRequirement
@@ -67,6 +67,16 @@ class _Followed(NamedTuple):
     dependencies: tuple[Requirement, ...] = ()
 
 
+class FromGit(NamedTuple):
+    """What some git requirements add to a request."""
+
+    plan: Plan
+    request: ResolveRequest
+    """With their dependencies. It may still ask for their own names, which no index must hear."""
+    urls: dict[str, str]
+    """The URL of each of their packages."""
+
+
 class GitDependencies:
     """The git dependencies of one task. Each is read once."""
 
@@ -76,6 +86,8 @@ class GitDependencies:
         self._checkouts: dict[tuple[GitSource, str], _Checkout] = {}
         self._shown = {source.project for source in task.needs.shown_repositories}
         """The dependencies that a command finds by itself (`client/git/named.py`)."""
+        self.for_other_targets: list[Requirement] = []
+        """The dependencies of the repositories so far whose marker does not apply."""
 
     def plan_locked(self, package: LockedPackage, locked: LockedRepository) -> Plan:
         """Return the plan for a package of a lock file."""
@@ -87,19 +99,18 @@ class GitDependencies:
             version = project.version
         return replace(plan, packages=(PlannedPackage(package.name, version, frozenset()),))
 
-    def follow(
-        self, requirements: Iterable[Requirement], request: ResolveRequest
-    ) -> tuple[Plan, ResolveRequest]:
+    def follow(self, requirements: Iterable[Requirement], request: ResolveRequest) -> FromGit:
         """Return the plan for git requirements, and a request that has their dependencies too."""
         waiting = list(dict.fromkeys(requirements))
-        plan, names, added = Plan(), set(), []
+        plan, urls, added = Plan(), dict[str, str](), []
         for count, wanted in enumerate(waiting):  # grows meanwhile
             if count == MAX_REQUIRED:
                 plan += _TOO_MANY
                 break
             followed = self._follow(wanted)
             plan += followed.plan
-            names.add(followed.name)
+            if followed.name:
+                urls.setdefault(followed.name, wanted.url)
             for each in followed.dependencies:
                 if each.url.startswith("git+"):
                     if each not in waiting:
@@ -111,7 +122,7 @@ class GitDependencies:
                     added.append(UserRequirement(each, f"the repository of {followed.name}"))
         if not lists_everything(request):
             request = structs.replace(request, requirements=(*request.requirements, *added))
-        return plan, request_without(request, names - {""})
+        return FromGit(plan, request, urls)
 
     def _follow(self, wanted: Requirement) -> _Followed:
         source = GitSource.of_requirement(wanted.url)
@@ -152,6 +163,8 @@ class GitDependencies:
                 each = given.requirement
                 if target.matches(each.marker):
                     found.append(structs.replace(each, url=each.url or urls.get(each.name, "")))
+                else:
+                    self.for_other_targets.append(each)
         return name, tuple(found)
 
     def _with_credentials(self, source: GitSource) -> GitSource:

@@ -25,11 +25,14 @@ def applying(
             yield replace(each, marker="")
 
 
-def git_requirements(pins: Iterable[Pin], target: Target) -> Iterator[Requirement]:
-    """Yield what pins require from git repositories in an environment."""
+def git_requirements(pins: Iterable[Pin], request: ResolveRequest) -> Iterator[Requirement]:
+    """Yield what pins require from git repositories, unless an override replaces it."""
+    overrides = applying((each.requirement for each in request.overrides), (), request.target)
+    replaced = {each.name for each in overrides}
     for pin in pins:
         from_git = [each for each in pin.record.requires if each.url.startswith("git+")]
-        yield from applying(from_git, pin.extras, target)
+        kept = [each for each in from_git if each.name not in replaced]
+        yield from applying(kept, pin.extras, request.target)
 
 
 def all_requirements(request: ResolveRequest, pins: Sequence[Pin]) -> Iterator[Requirement]:

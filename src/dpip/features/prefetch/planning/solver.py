@@ -111,7 +111,7 @@ class ToolSolver:
         if isinstance(solved, Concern):
             return self._as_given(request, order)
         # A name may have been from a release that was not chosen, or from another project.
-        needed = {each.name for each in git_requirements(solved.pins, request.target)}
+        needed = {each.name for each in git_requirements(solved.pins, request)}
         return self._as_given(request_without(request, needed), order)
 
     def _as_given(self, request: ResolveRequest, order: IndexOrder) -> Solution | Concern:

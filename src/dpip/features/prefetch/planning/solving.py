@@ -13,7 +13,7 @@ from packaging.specifiers import InvalidSpecifier, SpecifierSet
 from dpip.base.requires_python import RequiresPython
 from dpip.base.units import short_list
 from dpip.features.prefetch import platforms
-from dpip.features.prefetch.concerns import Concern, ConcernKind, uncertain
+from dpip.features.prefetch.concerns import Concern, ConcernKind, uncertain, unsolved
 from dpip.features.prefetch.planning.pip_releases import SearchAsPip
 from dpip.features.prefetch.planning.plan import PackageSet, Plan, PlannedPackage
 from dpip.features.prefetch.planning.required import (
@@ -22,9 +22,9 @@ from dpip.features.prefetch.planning.required import (
     git_requirements,
     is_prerelease,
 )
-from dpip.features.prefetch.planning.solver import lists_everything
+from dpip.features.prefetch.planning.solver import lists_everything, request_without
 from dpip.features.prefetch.reading.index_rules import PIP_RULE
-from dpip.features.prefetch.reading.needs import Installer
+from dpip.features.prefetch.reading.needs import Installer, InstallRequest
 from dpip.features.prefetch.reading.pythons import (
     about_early_release,
     early_release_of,
@@ -33,8 +33,10 @@ from dpip.features.prefetch.reading.tools import advice_to_lock
 from dpip.resolver import Solution
 from dpip.resolver.inputs import fragment
 from dpip.resolver.markers.environment import matches_anywhere
-from dpip.resolver.search.facts import is_pin
+from dpip.resolver.search.facts import Requirement, is_pin
 from dpip.resolver.stored import NEWEST_PIP, OLDEST_PIP, PipRules
+from dpip.resolver.without_builds import not_fetched
+from dpip.simple.filenames import parse_version
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -46,7 +48,6 @@ if TYPE_CHECKING:
     from dpip.features.prefetch.stored.offered import IndexOrder
     from dpip.resolver import Pin, ResolveRequest
     from dpip.resolver.markers.environment import Target
-    from dpip.resolver.search.facts import Requirement
 
 MAX_LINES = 1000
 """Number of requirements that are solved one by one if they have no solution together."""
@@ -75,22 +76,23 @@ class RequirementsPlanner:
 
     def plan_project(self, wanted: Requirements) -> Plan:
         """Plan all extras and groups together, or else each by itself; and the project without."""
-        whole = self._resolve(wanted.everything, wanted.repositories)
+        whole = self._resolve(wanted.whole)
         parts = [("", whole)]
         if wanted.parts and not whole.is_solved:
             # Extras such as `cpu` and `gpu` may exclude each other, but each can be installed.
-            parts = [(name, self._resolve(x, wanted.repositories)) for name, x in wanted.parts]
+            parts = [(name, self._resolve(x)) for name, x in wanted.parts]
         plan = Plan.sum(self._as_set(part, name) for name, part in parts)
 
-        if request := wanted.production:
+        if production := wanted.production:
             if wanted.universal is not None:
                 # The tool locks all groups together, whichever it installs.
                 versions = {pin.name: (pin.version,) for pin in whole.pins}
-                request = structs.replace(request, preferences=versions)
-            plan += self._as_set(self._resolve(request, wanted.repositories), is_production=True)
+                request = structs.replace(production.request, preferences=versions)
+                production = production._replace(request=request)
+            plan += self._as_set(self._resolve(production), is_production=True)
 
         pins = [pin for _, part in parts for pin in part.pins]
-        if example := next(_needed_elsewhere(wanted, pins), ""):
+        if example := next(_needed_elsewhere(wanted, pins, self.git.for_other_targets), ""):
             reason = (
                 "there is no lock file. pip needs none, but uv, poetry or pdm would first make one"
                 f" for all platforms and Pythons, and lack what only those need, such as {example}"
@@ -111,12 +113,13 @@ class RequirementsPlanner:
         """Plan the environment of a build."""
         limits, target = self.task.needs.limits, self.task.target
         request = limits.build_request(build, target)
-        from_git = [each for each in build.repositories if target.matches(each.marker)]
-        plan = self._resolve(request, from_git).plan
+        from_git = tuple(each for each in build.repositories if target.matches(each.marker))
+        plan = self._resolve(InstallRequest(request, from_git)).plan
         if limits.inherited_constraints:
             # The version of pip that will install is not known, so both kinds get their files.
             constraints = (*request.constraints, *limits.inherited_constraints)
-            of_older = self._resolve(structs.replace(request, constraints=constraints), from_git)
+            request = structs.replace(request, constraints=constraints)
+            of_older = self._resolve(InstallRequest(request, from_git))
             if of_older.is_solved:
                 plan += of_older.plan
         return plan
@@ -138,16 +141,16 @@ class RequirementsPlanner:
         packages = tuple(map(self._package_of, resolved.pins))
         return replace(resolved.plan, sets=(PackageSet(packages, name, is_production),))
 
-    def _resolve(self, request: ResolveRequest, repositories: Sequence[Requirement]) -> _Resolved:
+    def _resolve(self, selection: InstallRequest) -> _Resolved:
         """Resolve a request as the newest pip does, and add the files that the oldest one takes.
 
         It is not known which version of pip will install, and they differ about pre-releases.
         """
-        newest = self._with_git(request, repositories, NEWEST_PIP)
+        request, newest = selection.request, self._with_git(selection, NEWEST_PIP)
         prereleases = [pin for pin in newest.pins if is_prerelease(pin.version) and not pin.url]
         if self.order.rule != PIP_RULE or not prereleases:
             return newest
-        oldest = self._with_git(request, repositories, OLDEST_PIP)
+        oldest = self._with_git(selection, OLDEST_PIP)
         if oldest.is_solved:
             return replace(newest, plan=newest.plan + oldest.plan, pins_of_oldest_pip=oldest.pins)
 
@@ -167,31 +170,43 @@ class RequirementsPlanner:
                 doubts.append(uncertain(reason, f"pin {pin.name} to one version"))
         return replace(newest, plan=newest.plan.with_concerns(doubts))
 
-    def _with_git(
-        self, request: ResolveRequest, repositories: Sequence[Requirement], pip: PipRules
-    ) -> _Resolved:
+    def _with_git(self, selection: InstallRequest, pip: PipRules) -> _Resolved:
         """Resolve a request with git dependencies. A solution may reveal more of those."""
-        from_git = list(repositories)
+        from_git = list(selection.repositories)
+        # The first limit on a name counts.
+        limits = {each.name: each.url for each in reversed(selection.limits_by_url)}
         while True:
-            of_git, for_indexes = self.git.follow(from_git, request)
-            results = self._on_all_systems(for_indexes, pip)
+            followed = self.git.follow(from_git, selection.request)
+            urls = limits | followed.urls
+            results = self._on_all_systems(request_without(followed.request, urls), pip)
             solutions = [each for each in results if isinstance(each, Solution)]
             pins = [pin for solution in solutions for pin in solution.pins]
-            more = [x for x in git_requirements(pins, request.target) if x not in from_git]
+            # The solver has seen no requirement on these names, and so none of their extras.
+            wanted = list(all_requirements(structs.replace(followed.request, constraints=()), pins))
+            hidden = [
+                Requirement(each.name, extras=each.extras, url=urls[each.name])
+                for each in wanted
+                if each.name in urls and (each.extras or each.name not in followed.urls)
+            ]
+            found = [each for each in hidden if each.url.startswith("git+")]
+            found += (x for x in git_requirements(pins, selection.request) if x.name not in limits)
+            more = [each for each in found if each not in from_git]
             if not more:
                 break
             from_git += more
-        required = {each.name for each in (*all_requirements(for_indexes, pins), *from_git)}
-        plan = Plan(
+        required = {each.name for each in (*wanted, *from_git)}
+        concerns = [each for each in results if isinstance(each, Concern)]
+        concerns += (unsolved(not_fetched(each.url)) for each in hidden if each not in from_git)
+        plan = followed.plan + Plan(
             packages=tuple(map(self._package_of, pins)),
-            concerns=tuple(each for each in results if isinstance(each, Concern)),
+            concerns=(*concerns, *_about_git_versions(followed.plan, wanted)),
             # A package with a source is looked for there alone.
             looked_up=tuple(pin.name for pin in pins if not (pin.written or pin.url)),
             left_out=tuple(sorted(self.task.excluded & required)),
         )
-        if plan.concerns:
-            return _Resolved(of_git + plan, (), is_solved=False)
-        return _Resolved(of_git + plan, solutions[-1].pins, is_solved=True)
+        if concerns:
+            return _Resolved(plan, (), is_solved=False)
+        return _Resolved(plan, solutions[-1].pins, is_solved=True)
 
     def _on_all_systems(self, request: ResolveRequest, pip: PipRules) -> list[Solution | Concern]:
         """Return the results for each version of the system, the oldest last."""
@@ -255,6 +270,23 @@ class RequirementsPlanner:
         return PlannedPackage(pin.name, pin.version, frozenset(files), inside)
 
 
+def _about_git_versions(of_git: Plan, wanted: Sequence[Requirement]) -> Iterator[Concern]:
+    """Yield a doubt if a solution asks for another version of a package than its repository has."""
+    for package in of_git.packages:
+        specifier = combined(package.name, wanted).specifier
+        if parse_version(package.version) and not _allows(specifier, package.version):
+            yield uncertain(
+                f"{package.name} is {package.version} in its repository, but {specifier} is"
+                " required, so the tool may take older releases of other packages"
+            )
+
+
+def _allows(specifier: str, version: str) -> bool:
+    with suppress(InvalidSpecifier):
+        return SpecifierSet(specifier).contains(version, prereleases=True)
+    return True
+
+
 def _about_hashes(wanted: Requirements, pins: Sequence[Pin]) -> Iterator[Concern]:
     """Yield a doubt if a file with hashes lacks dependencies, as when it is for another system."""
     request = wanted.everything
@@ -298,21 +330,20 @@ def _about_uv_pip(
         version = versions.get(limit.name)
         if version is None or not wanted.everything.target.matches(limit.marker):
             continue
-        with suppress(InvalidSpecifier):
-            if not SpecifierSet(limit.specifier).contains(version, prereleases=True):
-                yield Concern(
-                    kind,
-                    f"pip takes {limit.name} {version}, but uv's settings say {limit.specifier}",
-                    remedy,
-                )
+        if not _allows(limit.specifier, version):
+            reason = f"pip takes {limit.name} {version}, but uv's settings say {limit.specifier}"
+            yield Concern(kind, reason, remedy)
 
 
-def _needed_elsewhere(wanted: Requirements, pins: Sequence[Pin]) -> Iterator[str]:
+def _needed_elsewhere(
+    wanted: Requirements, pins: Sequence[Pin], of_repositories: Sequence[Requirement]
+) -> Iterator[str]:
     """Yield what a tool that locks for all environments needs besides the pins for this one."""
     if wanted.universal is None:
         return
     target = wanted.everything.target
     requirements = [(each.requirement, "") for each in wanted.everything.requirements]
+    requirements += [(each, "") for each in (*wanted.for_other_targets, *of_repositories)]
     for pin in pins:
         for extra in ("", *pin.extras):
             requirements += [(each, extra) for each in pin.record.requires]

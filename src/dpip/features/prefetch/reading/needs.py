@@ -84,18 +84,28 @@ class LocalProject:
         return f"additions in {self.path}"
 
 
+class InstallRequest(NamedTuple):
+    """What is installed together, such as a project with one extra."""
+
+    request: ResolveRequest
+    repositories: tuple[Requirement, ...] = ()
+    """The requirements on git repositories, which are not in the request."""
+    limits_by_url: tuple[Requirement, ...] = ()
+    """Nor are the overrides and constraints that name a repository or a path."""
+
+
 @dataclass(frozen=True, slots=True)
 class Requirements:
     """What has to be resolved, because no lock file has done that."""
 
-    everything: ResolveRequest
+    whole: InstallRequest
     """With all extras and groups."""
-    repositories: tuple[Requirement, ...] = ()
-    """Those on git repositories, which are in none of the requests."""
-    parts: tuple[tuple[str, ResolveRequest], ...] = ()
+    parts: tuple[tuple[str, InstallRequest], ...] = ()
     """Each extra or group by its name, without the others: they may exclude each other."""
-    production: ResolveRequest | None = None
+    production: InstallRequest | None = None
     """Without any extra or group; None if the project has none."""
+    for_other_targets: tuple[Requirement, ...] = ()
+    """The requirements on URLs whose marker does not apply."""
     extras: tuple[str, ...] = ()
     universal: str | None = None
     """The `requires-python` of a project whose tool resolves for all platforms and versions."""
@@ -103,6 +113,11 @@ class Requirements:
     """The constraints and overrides that would apply if `uv pip` installed a file of pip."""
     older_choices_of_uv_pip: tuple[str, ...] = ()
     """The settings with which it would take older releases, such as "exclude-newer"."""
+
+    @property
+    def everything(self) -> ResolveRequest:
+        """The request with all extras and groups."""
+        return self.whole.request
 
 
 class LocalBuild(NamedTuple):

@@ -11,7 +11,7 @@ from dpip.base.http.urls import index_root
 from dpip.features.prefetch.concerns import Concern, ConcernKind, uncertain, unsolved
 from dpip.features.prefetch.reading.index_rules import index_roots
 from dpip.features.prefetch.reading.indexes import credentials_in, with_extra_indexes
-from dpip.features.prefetch.reading.needs import IndexSettings, Needs, Requirements
+from dpip.features.prefetch.reading.needs import IndexSettings, InstallRequest, Needs, Requirements
 from dpip.features.prefetch.reading.other_installer import (
     limits_of_uv_pip,
     older_choices_of_uv_pip,
@@ -91,7 +91,9 @@ def _requirements(
     everything, *others = parts
     if not (everything.requirements or everything.repositories):
         return None
-    found = Requirements(to_request(everything, target), tuple(everything.repositories))
+    found = Requirements(
+        _selection(everything, target), for_other_targets=tuple(everything.for_other_targets)
+    )
     if tool_of(path).project_file:
         found = replace(found, universal=",".join(everything.requires_python.values()))
     elif not local.requirement:
@@ -104,9 +106,14 @@ def _requirements(
         return found
     project = ProjectFolder(path.parent, files)
     extras = tuple(filter(None, dependencies_of(project)[1]))
-    production, *requests = (to_request(inputs, target) for inputs in others)
+    production, *requests = (_selection(inputs, target) for inputs in others)
     named = zip([*extras, *group_names(project.document)], requests, strict=False)
     return replace(found, parts=tuple(named), production=production, extras=extras)
+
+
+def _selection(inputs: Inputs, target: Target) -> InstallRequest:
+    request = to_request(inputs, target)
+    return InstallRequest(request, tuple(inputs.repositories), tuple(inputs.limits_by_url))
 
 
 def _indexes(parts: Sequence[Inputs], of_pip: Sequence[str]) -> IndexSettings:
