@@ -167,3 +167,22 @@ def test_a_private_name_has_one_source_under_every_strategy(indexes: Indexes) ->
     done = dpip("snapshot", "create", "--json", "-o", "a.car", "--include-private")
     assert json.loads(done.stdout)["files"] == [own.filename]
     assert indexes.main.count("/simple/desk") == indexes.extra.count("/simple/desk") == 0
+
+
+@pytest.mark.parametrize("command", ["prefetch", "snapshot create"])
+def test_upstream_stands_in_for_no_index_that_is_not_kept(indexes: Indexes, command: str) -> None:
+    indexes.write({"requirements.txt": "--index-url EXTRA\ndesk"})
+    done = dpip(*command.split(), DPIP_CACHE_EXTRA_INDEXES="off")
+    assert "dpip config unset cache_extra_indexes" in done.stderr
+    lines = [f"--extra-index-url {indexes.extra.origin}/{number}/" for number in range(33)]
+    indexes.write({"requirements.txt": "\n".join([*lines, "desk"])})
+    assert "more than 32 extra indexes" in dpip(*command.split()).stderr
+    assert indexes.main.count("/simple/desk") == 0
+
+
+def test_a_failed_download_is_named_although_an_older_release_is_stored(indexes: Indexes) -> None:
+    indexes.write({"requirements.txt": "desk==1.0"})
+    prefetch(indexes.home)
+    indexes.write({"requirements.txt": "desk"})
+    indexes.main.switches.wrong_bytes = True
+    assert "desk-2.0" in prefetch(indexes.home, code=1)["projects"][0]["missing"][0]

@@ -17,6 +17,8 @@ from tests.lib.nodes import dpip, node
 from tests.lib.wheels import Archive, sdist, wheel
 
 from dpip.features.prefetch.platforms import coverage
+from dpip.store.databases import Databases
+from dpip.store.state.prefetched import prefetched_names
 
 pytestmark = pytest.mark.process
 
@@ -124,6 +126,16 @@ def test_newer_systems_get_their_newer_releases(index: FixtureIndex) -> None:
     Path("requirements.txt").write_text("rug>1")
     prefetch(HOME, *options, "linux")
     prefetch(HOME, *options, "manylinux_2_28_x86_64", code=1)
+
+
+def test_two_versions_of_a_system_both_keep_their_files(index: FixtureIndex) -> None:
+    files = [*rugs(GLIBC[1:2]), *rugs(GLIBC[2:], "2.0")]
+    index.add("rug", *files)
+    Path("requirements.txt").write_text("rug")
+    systems = [f"--platform=manylinux_2_{minor}_x86_64" for minor in (28, 34)]
+    prefetch(HOME, "--python", PYTHON, *systems)
+    with Databases(HOME) as databases:
+        assert prefetched_names(databases.state) >= set(names(files))
 
 
 def test_a_deleted_wheel_of_other_machines_is_named(index: FixtureIndex) -> None:

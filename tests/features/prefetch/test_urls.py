@@ -166,3 +166,36 @@ def test_a_wrong_hash_does_not_get_into_the_cache_of_uv(
         install("uv", home, tmp_path / "later", "--no-deps", forge.model, cache=cache)
     assert (tmp_path / "claimed/forged.py").exists()
     assert not (tmp_path / "later/forged.py").exists()
+
+
+@pytest.mark.parametrize("name", ["poetry.lock", "uv.lock"])
+def test_a_locked_archive_is_fetched_with_its_password(
+    name: str, index: FixtureIndex, tmp_path: Path
+) -> None:
+    home, lock = tmp_path / "home", tmp_path / name
+    with Forge() as forge, node(home, "--index-url", index.url):
+        forge.switches.credentials = ("me", "sesame")
+        plain = f"{forge.origin}/packages/{LINKED.filename}"
+        url = plain.replace("://", "://me:sesame@")
+        package = "[[package]]\nname = 'linked'\nversion = '1.0'\n"
+        if name == "uv.lock":
+            required = "manifest.requirements = [{ name = 'linked' }]"
+            lock.write_text(f"version = 1\n{required}\n{package}source.url = '{plain}'")
+            (tmp_path / "pyproject.toml").write_text(f"tool.uv.sources.linked.url = '{url}'")
+        else:
+            lock.write_text(f"{package}source = {{ type = 'url', url = '{url}' }}")
+        found = prefetch(home, lock)
+    assert found["files"] == [LINKED.filename]
+    for path in filter(Path.is_file, home.rglob("*")):
+        assert b"sesame" not in path.read_bytes(), path
+
+
+def test_find_links_may_be_the_url_of_one_archive(index: FixtureIndex, tmp_path: Path) -> None:
+    home = tmp_path / "home"
+    with node(home, "--index-url", index.url):
+        with Forge() as forge:
+            text = f"--no-index\n-f {forge.origin}/packages/{LINKED.filename}\nlinked"
+            project = requirements(tmp_path / "project", text)
+            prefetch(home, project)
+            forge.switches.hangs_up = True
+        install("pip", home, tmp_path / "target", "-r", str(project / "requirements.txt"))

@@ -183,10 +183,9 @@ def _prefetch(
     answers = []
     for answer, plan in zip(_check(tasks, loaded, args), fetched.plans, strict=True):
         task, verdict = answer.task, answer.verdict
-        # Why a file could not be fetched says more than its absence. And if the node has failed to
-        # store a page, the project may only seem to be ready with an older one.
-        reasons = verdict_on(plan, InstallFrom.THIS_HOME).problems
-        if reasons and (verdict.problems or fetched.not_stored):
+        # Why a file could not be fetched says more than its absence. And after such a failure, the
+        # project may only seem to be ready, with an older page or release that nothing protects.
+        if reasons := verdict_on(plan, InstallFrom.THIS_HOME).problems:
             verdict = replace(verdict, problems=reasons)
         if args.build:
             verdict = _after_trial(verdict, task)

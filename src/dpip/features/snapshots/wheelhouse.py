@@ -256,7 +256,7 @@ def _refuse_repositories(records: Iterable[FileRecord], installs: Iterable[Judge
     if not names:
         return
     hint = (
-        "leave each out with --exclude NAME, and bring its wheel from `pip wheel --no-deps"
+        "leave each out with --exclude NAME, and bring it and its dependencies from `pip wheel"
         " git+URL`; or use --format car, and dpip on the closed machine"
     )
     for task in (each.task for each in installs if each.task.project.is_additions):
@@ -293,8 +293,8 @@ def _new_name(package: PlannedPackage, file: CandidateFile) -> str:
         # `--find-links` has no way to say that, and pip would build the project at the top.
         raise NotForWheelhouse(
             f"a wheelhouse cannot hold {package.name}, which is in a subdirectory of its archive",
-            hint=f"leave it out with --exclude {package.name}, and bring its wheel from `pip wheel"
-            " --no-deps URL`; or use --format car, and dpip on the closed machine",
+            hint=f"leave it out with --exclude {package.name}, and bring it and its dependencies"
+            " from `pip wheel URL`; or use --format car, and dpip on the closed machine",
         )
     version = _version_of(package)
     is_named_right = release_of(file.filename) == (package.name, parse_version(version))

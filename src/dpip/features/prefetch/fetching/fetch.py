@@ -10,9 +10,10 @@ from operator import add
 from typing import TYPE_CHECKING
 
 from dpip.base import debug_log
-from dpip.base.errors import DpipError
+from dpip.base.errors import DpipError, UsageError
 from dpip.base.http.urls import index_root, split_credentials
 from dpip.base.pip.config import connection_settings
+from dpip.base.pip.indexes import is_public_index
 from dpip.cli.text import printable
 from dpip.client.node import queries
 from dpip.client.proxy.own_commands import HomeNode, OwnRelay
@@ -230,13 +231,21 @@ class _Downloads:
 def _connected(
     tasks: Sequence[InstallTask], settings: Settings, *, quiet: bool
 ) -> Iterator[_Downloads]:
-    """Connect to the node. Without `cache_extra_indexes`, everything is looked up on upstream."""
+    """Connect to the node. Raises UsageError if it would not keep one of the indexes."""
     node = HomeNode(settings, ensure_current(settings))
     upstream, known = index_root(node.upstream_url), node.served_index_urls()
 
     def is_relayed(url: str) -> bool:
         # For the others that it knows, such as the public index, the node's own index stands in.
-        return url == upstream or (settings.cache_extra_indexes and url not in known)
+        if url == upstream or url in known:
+            return url == upstream
+        if settings.cache_extra_indexes or is_public_index(url):
+            return settings.cache_extra_indexes
+        # Upstream must not stand in for this one: a stranger may have its names there.
+        raise UsageError(
+            f"the packages of {url} cannot be kept, because `cache_extra_indexes` is off",
+            hint="run `dpip config unset cache_extra_indexes`",
+        )
 
     relayed = extra_indexes_of(tasks, is_relayed)
     credentials: dict[str, tuple[str, str]] = {}

@@ -6,6 +6,7 @@ import hashlib
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from dpip.features.prefetch.planning.plan import Plan
 from dpip.features.prefetch.platforms import system_of
 from dpip.features.prefetch.reading.needs import Installer
 from dpip.store.archives.content_store import opened
@@ -16,7 +17,6 @@ from dpip.store.state.prefetched import METADATA_SUFFIX, keep_prefetched, stored
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from dpip.features.prefetch.planning.plan import Plan
     from dpip.features.prefetch.reading.needs import InstallTask
 
 
@@ -24,16 +24,18 @@ def keep(
     home: Path, tasks: Sequence[InstallTask], plans: Sequence[Plan], *, is_final: bool
 ) -> None:
     """Spare the files of plans. A final one without problems frees those of the last prefetch."""
+    # Tasks for two versions of one system, or two releases of one Python, share a row.
+    rows: dict[tuple[str, Path], Plan] = {}
+    for task, plan in zip(tasks, plans, strict=True):
+        # The files are kept while this path exists.
+        row = _key(task), Path.cwd() if task.project.requirement else task.project.path
+        rows[row] = rows.get(row, Plan()) + plan
     with Databases(home) as databases:
-        for task, plan in zip(tasks, plans, strict=True):
+        for (key, path), plan in rows.items():
             names = [file.filename for file in plan.files]
             names += [file.filename + METADATA_SUFFIX for file in plan.for_metadata]
-            # The files are kept while this path exists.
-            path = task.project.path
-            if task.project.requirement:
-                path = Path.cwd()
             replaces = is_final and not any(each.is_problem for each in plan.concerns)
-            keep_prefetched(databases.state, _key(task), path, names, replace=replaces)
+            keep_prefetched(databases.state, key, path, names, replace=replaces)
         # A round of the limit that has begun does not know these files, but spares what was used.
         needed = {file.filename for plan in plans for file in plan.files}
         with opened(home) as archives:

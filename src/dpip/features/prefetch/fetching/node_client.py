@@ -15,9 +15,11 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 from urllib.parse import quote
 
+from dpip.base.archive_suffixes import ARCHIVE_SUFFIXES
 from dpip.base.cache_directory import default_directory
 from dpip.base.errors import DpipError
 from dpip.base.http.transport import Request, get
+from dpip.base.http.urls import split_credentials, without_credentials
 from dpip.base.threads import in_parallel
 from dpip.cli.output import Progress
 from dpip.client.run.failure import withheld_reason
@@ -30,6 +32,7 @@ from dpip.resolver.search.facts import (
     ProjectPage,
     UnavailableFact,
 )
+from dpip.resolver.stored import archive_at
 from dpip.settings import MAX_PAGE_SIZE
 
 if TYPE_CHECKING:
@@ -68,6 +71,8 @@ class PrefetchClient:
         self._reading = Progress("resolving", quiet=quiet)
         self._loading = Progress("downloading", unit="B", quiet=quiet)
         self._resolvers: dict[tuple[object, ...], Resolver] = {}
+        self._as_written: dict[str, str] = {}
+        """The URLs of archives with their credentials, which no plan has."""
 
     def close(self) -> None:
         """Close all connections, and remove the progress line."""
@@ -120,9 +125,17 @@ class PrefetchClient:
             self._resolvers[key] = resolver
         return self._resolvers[key]
 
+    def add_archive(self, file: CandidateFile, written: str) -> None:
+        """Tell the node that a file is a requirement. Its `written` URL may have credentials."""
+        self.relay.named_files.add_direct(file.url, file.sha256 or "")
+        if split_credentials(written)[1]:
+            self._as_written[file.url] = written.partition("#")[0]
+
     def store_link_page(self, url: str) -> None:
         """Let the node store a page of --find-links, if it can."""
         self.relay.named_files.add_link_pages([url])
+        if archive_at(url).filename.endswith(ARCHIVE_SUFFIXES):
+            return  # It is no page, and is downloaded if it is needed.
         with suppress(DpipError):
             get(self.resolver((OWN,)).transport, url, {"Accept": "text/html"}, MAX_PAGE_SIZE)
         self.relay.wait_for_pages()
@@ -166,11 +179,11 @@ class PrefetchClient:
         transports = {file: self.resolver((file.index or OWN,)).transport for file in files}
 
         def fetch(file: CandidateFile) -> str:
-            error = ""
+            error, url = "", self._as_written.get(file.url, file.url)
             for _ in range(ATTEMPTS):
                 done[file] = 0
                 try:
-                    with transports[file].send(Request(file.url)) as response:
+                    with transports[file].send(Request(url)) as response:
                         # The node has answered, as for a blocked file, and would say the same
                         # again.
                         if response.status != 200:
@@ -194,7 +207,7 @@ def _reason(response: Response) -> str:
         reported: ReportedError = json.loads(response.read(MAX_ERROR))
         return str(reported["message"])
     except (ValueError, LookupError, TypeError, DpipError):
-        return f"{response.url} responded with status {response.status}"
+        return f"{without_credentials(response.url)} responded with status {response.status}"
 
 
 def in_one_line(error: DpipError) -> str:

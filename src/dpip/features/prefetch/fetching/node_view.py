@@ -84,7 +84,7 @@ class NodeView(IndexView):
     def archive_at(self, url: str, hashes: Sequence[str] = ()) -> CandidateFile:
         """Return the file at a URL, and tell the node that it is a requirement."""
         file = super().archive_at(url, hashes)
-        self._node.relay.named_files.add_direct(file.url, file.sha256 or "")
+        self._node.add_archive(file, url)
         return file
 
     def why_withheld(self, *projects: str) -> str:

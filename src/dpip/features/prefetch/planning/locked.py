@@ -6,10 +6,12 @@ the system (`platforms.py`). The page is the node's, so it lacks what rules with
 
 from __future__ import annotations
 
+import re
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from dpip.base.http.urls import index_root
+from dpip.base.http.urls import index_root, without_credentials
+from dpip.client.command.command_files import read_text
 from dpip.features.prefetch import platforms
 from dpip.features.prefetch.concerns import Concern, ConcernKind, missing
 from dpip.features.prefetch.planning.plan import PackageSet, Plan, PlannedPackage, by_filename
@@ -18,7 +20,7 @@ from dpip.features.prefetch.reading.pythons import without_stand_ins
 from dpip.features.prefetch.reading.tools import tool_of
 from dpip.features.prefetch.stored.index import project_for_hash
 from dpip.features.prefetch.stored.offered import IndexOrder
-from dpip.resolver.inputs import fragment
+from dpip.resolver.inputs import PROJECT_FILE, fragment
 from dpip.resolver.search.facts import ProjectPage, UnavailableFact
 from dpip.resolver.stored import linked_project, locked_files, locked_request
 from dpip.resolver.without_builds import not_fetched
@@ -34,6 +36,8 @@ if TYPE_CHECKING:
     from dpip.resolver.search.facts import CandidateFile
     from dpip.resolver.without_builds import LockedPackage
 
+_WITH_CREDENTIALS = r"""https?://[^\s"'/@]{1,2000}@[\w.:-]+/[^\s"'#]+"""
+
 
 def plan_lock(view: IndexView, git: GitDependencies, task: InstallTask) -> Plan:
     """Return the plan for the lock file of a task, without the builds."""
@@ -45,7 +49,7 @@ def plan_lock(view: IndexView, git: GitDependencies, task: InstallTask) -> Plan:
         if package.repository:
             plans[package] = git.plan_locked(package, package.repository)
         elif package.is_archive:
-            plans[package] = _plan_archive(view, package)
+            plans[package] = _plan_archive(view, package, task)
         elif package.url:
             plans[package] = _lacking(package, not_fetched(package.url))
         else:
@@ -114,8 +118,11 @@ def _lacking(package: LockedPackage, why: str) -> Plan:
     return Plan(concerns=(missing(f"{release}: {why}"),))
 
 
-def _plan_archive(view: IndexView, package: LockedPackage) -> Plan:
-    file = view.archive_at(package.url, package.hashes)
+def _plan_archive(view: IndexView, package: LockedPackage, task: InstallTask) -> Plan:
+    # uv leaves the credentials of a URL in pyproject.toml.
+    written = re.findall(_WITH_CREDENTIALS, read_text(task.project.folder / PROJECT_FILE))
+    url = next((x for x in written if without_credentials(x) == package.url), package.url)
+    file = view.archive_at(url, package.hashes)
     inside = package.subdirectory or fragment(package.url).get("subdirectory", "")
     return Plan((PlannedPackage(package.name, package.version, frozenset([file]), inside),))
 

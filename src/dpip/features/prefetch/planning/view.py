@@ -98,7 +98,7 @@ def _default_last(
     stored: StoredPackages, indexes: IndexSettings, extra: Sequence[str]
 ) -> IndexOrder:
     last = stored.index_at(indexes.default)
-    # The others have no pages of their own in the store, as without `cache_extra_indexes`.
+    # For the others, such as the public index behind a mirror, the node's own index answers.
     relayed = [url for url in extra if url in stored.relayed]
     if last == OWN:
         # It stands for upstream, which must not be asked before the other indexes as well.

@@ -16,7 +16,6 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.base.http.urls import index_root
-from dpip.client.command.project_indexes import MAX_INDEXES
 from dpip.resolver.inputs import INDEX_STRATEGIES, PROJECT_FILE, IndexRule
 from dpip.simple.names import normalize
 from dpip.tools.files import read_toml, rows, table
@@ -131,4 +130,4 @@ def of_pipenv(folder: Path) -> ToolIndexes:
 def index_roots(urls: Iterable[object]) -> tuple[str, ...]:
     """Return the valid ones of some indexes, each once and without its credentials."""
     roots = filter(None, (index_root(str(url)) for url in urls))
-    return tuple(dict.fromkeys(roots))[:MAX_INDEXES]
+    return tuple(dict.fromkeys(roots))

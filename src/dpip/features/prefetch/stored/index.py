@@ -13,6 +13,7 @@ from urllib.parse import urlsplit
 
 from msgspec.structs import replace
 
+from dpip.base.archive_suffixes import ARCHIVE_SUFFIXES
 from dpip.base.errors import DpipError
 from dpip.base.http.urls import index_root, location_of
 from dpip.base.pip.config import connection_settings
@@ -34,7 +35,7 @@ from dpip.resolver.stored import (
     metadata_without_build,
 )
 from dpip.simple.codecs import render
-from dpip.simple.model import Project
+from dpip.simple.model import File, Project
 from dpip.simple.names import possible_projects, project_from_filename
 from dpip.simple.routing import DEFAULT_SOURCE, uploads_of
 from dpip.store.archives.content_store import ipfs_errors
@@ -55,7 +56,6 @@ if TYPE_CHECKING:
     from dpip.features.guard.policy.policy import Guard
     from dpip.ipfs.disk import Archives
     from dpip.resolver.search.facts import Dependencies
-    from dpip.simple.model import File
     from dpip.simple.routing import Routes
     from dpip.store.catalog.catalog import Catalog
     from dpip.store.catalog.records import PageRecord
@@ -271,6 +271,11 @@ class StoredUrls(StoredIndex):
 
     def links_on(self, url: str) -> tuple[File, ...] | None:
         """Return the files on a page of --find-links; None if it is not stored."""
+        if (archive := archive_at(url)).filename.endswith(ARCHIVE_SUFFIXES):
+            # The tools take it like a page with this one link.
+            self._linked_urls.add(archive.url)
+            hashes = {"sha256": archive.sha256} if archive.sha256 else {}
+            return (File(archive.filename, archive.url, hashes),)
         if url not in self._links:
             indexes = (
                 stored_links(self._catalog, as_requested(url), verify_tls=verify_tls)

@@ -7,6 +7,7 @@ from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING
 from urllib.parse import urljoin
 
+from dpip.base.errors import UsageError
 from dpip.base.http.urls import index_root, origin_of
 from dpip.base.invitation import Invitation
 from dpip.base.pip.indexes import is_public_index, pip_index, public_index_url
@@ -239,7 +240,13 @@ def _urls_of_upstream(settings: Settings, catalog: Catalog) -> set[str | None]:
 
 
 def extra_indexes_of(tasks: Sequence[InstallTask], is_extra: Callable[[str], bool]) -> list[str]:
-    """Return the extra indexes among all that projects name."""
+    """Return the extra indexes among all that projects name. Raises UsageError."""
     urls = {url for task in tasks for url in task.index_urls()} - {OWN}
     roots = {root for url in urls if (root := index_root(url)) and is_extra(root)}
-    return sorted(roots)[:MAX_INDEXES]
+    if len(roots) > MAX_INDEXES:
+        # Upstream would be asked in the place of any that is left out.
+        raise UsageError(
+            f"the projects name more than {MAX_INDEXES} extra indexes",
+            hint="name fewer projects at a time",
+        )
+    return sorted(roots)
