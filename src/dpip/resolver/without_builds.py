@@ -266,6 +266,11 @@ class _LocalPackages:
         inputs.excluded = sorted({*inputs.excluded, *direct} - {""})
         inputs.sources = [each for each in inputs.sources if each not in left_out]
         inputs.requirements = kept
+        inputs.local_extras = {
+            name: {extra for place, extras in self.seen if place == url for extra in extras}
+            for name, url in self.urls.items()
+            if url.startswith("file:")
+        }
         # The resolver would open their URLs.
         for listed in (inputs.overrides, inputs.constraints):
             for given in [each for each in listed if each.requirement.url]:

@@ -371,3 +371,15 @@ def test_check_is_not_sure_without_the_choice_of_the_oldest_pip(
         requirements(project, "lamp<2.0rc1")
         [doubt] = prefetch(home, project, "--check", code=1)["projects"][0]["unknown"]
     assert "an old one takes a final release" in doubt
+
+
+def test_an_extra_of_a_local_package_that_only_a_dependency_needs_is_named(
+    index: FixtureIndex, tmp_path: Path
+) -> None:
+    index.add("plugin", wheel("plugin", "1.0", requires=["inhouse[fast]"]))
+    home, lines = tmp_path / "home", f"./wheels/{wheel('inhouse', '1.0').filename}\nplugin\n"
+    project = requirements(with_wheels(tmp_path / "app", ""), lines)
+    with node(home, "--index-url", index.url):
+        [doubt] = prefetch(home, project, code=1)["projects"][0]["unknown"]
+        assert doubt.endswith("also require inhouse[fast] yourself")
+        prefetch(home, requirements(project, f"{lines}inhouse[fast]"))

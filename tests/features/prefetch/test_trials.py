@@ -128,3 +128,11 @@ def test_a_trial_of_pip_settles_nothing_for_uv_pip(indexes: Indexes, files: dict
     indexes.write(files)
     [answer] = prefetch(indexes.home, "--build", code=1)["projects"]
     assert "--build has failed" not in str(answer)
+
+
+def test_a_path_in_a_variable_starts_at_the_working_folder(indexes: Indexes) -> None:
+    indexes.write({"limits.txt": "desk<2"})
+    found = prefetch(
+        indexes.home, "--build", requirements(Path("sub"), "desk"), PIP_CONSTRAINT="limits.txt"
+    )
+    assert found["projects"][0]["proved_by"]

@@ -11,6 +11,7 @@ release then calls for a new trial.
 
 from __future__ import annotations
 
+import enum
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -195,20 +196,50 @@ def _remedy(task: InstallTask) -> str:
 # What a trial proves
 
 
+class _Proof(enum.Enum):
+    """How much a trial says about a plan, from least to most."""
+
+    FAILED = enum.auto()
+    SOME_BUILDS = enum.auto()
+    """It has left out extras or groups."""
+    ALL_BUILDS = enum.auto()
+    """It has had another commit of a branch, or other indexes, and so other dependencies."""
+    CONFIRMS = enum.auto()
+    REPLACES = enum.auto()
+    """dpip's own solution cannot be relied on, so the environment of the trial takes its place."""
+
+
+def _proof_of(trial: Trial, plan: Plan, task: InstallTask) -> _Proof:
+    if trial.failure:
+        return _Proof.FAILED
+    if not trial.has_everything and not _is_only_way_to_read(task):
+        return _Proof.SOME_BUILDS
+    has_moved = any(each.commit not in trial.commits for each in plan.commits)
+    if has_moved or task.needs.indexes.installer is Installer.UV_PIP_TOO:
+        return _Proof.ALL_BUILDS
+    return _Proof.REPLACES if _knows_better(trial, plan) else _Proof.CONFIRMS
+
+
 def _after_trial(
     plan: Plan, trial: Trial, recorded: Plan, view: IndexView, task: InstallTask
 ) -> Plan:
-    if trial.failure:
-        return _after_failed_trial(plan, trial, task)
-    if not trial.has_everything and not _is_only_way_to_read(task):
-        return _after_partial_trial(plan, trial, task)
-    has_moved = any(each.commit not in trial.commits for each in plan.commits)
-    if has_moved or task.needs.indexes.installer is Installer.UV_PIP_TOO:
-        # The trial has had another commit of a branch, or pip's indexes: other dependencies.
-        return _without_builds(plan, trial.sources)
-    plan = replace(plan, proved_by=trial.command)
-    if not _knows_better(trial, plan):
-        return _without_builds(plan, trial.sources)
+    proved = replace(plan, proved_by=trial.command)
+    match _proof_of(trial, plan, task):
+        case _Proof.FAILED:
+            return _after_failed_trial(plan, trial, task)
+        case _Proof.SOME_BUILDS:
+            return _after_partial_trial(plan, trial, task)
+        case _Proof.ALL_BUILDS:
+            return _without_builds(plan, trial.sources)
+        case _Proof.CONFIRMS:
+            return _without_builds(proved, trial.sources)
+        case _Proof.REPLACES:
+            return _replaced_by_trial(proved, trial, recorded, view, task)
+
+
+def _replaced_by_trial(
+    plan: Plan, trial: Trial, recorded: Plan, view: IndexView, task: InstallTask
+) -> Plan:
     tried = _as_installed(trial, plan, recorded, task)
     settled = {*_LEFT_TO_THE_TOOL, ConcernKind.UNBUILT}
     concerns = [each for each in plan.concerns if each.kind not in settled]

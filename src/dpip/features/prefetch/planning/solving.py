@@ -107,7 +107,9 @@ class RequirementsPlanner:
         )
         plan = plan.with_concerns(_about_early_python(wanted.everything, pins))
         of_uv_pip = _about_uv_pip(wanted, pins, self.task.needs.indexes.installer)
-        return plan.with_concerns([*_about_hashes(wanted, pins), *of_uv_pip])
+        return plan.with_concerns(
+            [*_about_hashes(wanted, pins), *_about_local_extras(wanted, pins), *of_uv_pip]
+        )
 
     def plan_build(self, build: BuildNeeds) -> Plan:
         """Plan the environment of a build."""
@@ -285,6 +287,15 @@ def _allows(specifier: str, version: str) -> bool:
     with suppress(InvalidSpecifier):
         return SpecifierSet(specifier).contains(version, prereleases=True)
     return True
+
+
+def _about_local_extras(wanted: Requirements, pins: Sequence[Pin]) -> Iterator[Concern]:
+    """Yield a doubt for each extra of a local package that only a pin asks for."""
+    for each in all_requirements(wanted.everything, pins):
+        included = wanted.local_extras.get(each.name, each.extras)
+        if lacking := sorted(set(each.extras).difference(included, wanted.extras)):
+            line = f"{each.name}[{','.join(lacking)}]"
+            yield uncertain(f"a dependency needs the local {line}", f"also require {line} yourself")
 
 
 def _about_hashes(wanted: Requirements, pins: Sequence[Pin]) -> Iterator[Concern]:

@@ -106,6 +106,8 @@ class Requirements:
     """Without any extra or group; None if the project has none."""
     for_other_targets: tuple[Requirement, ...] = ()
     """The requirements on URLs whose marker does not apply."""
+    local_extras: Mapping[str, set[str]] = field(default_factory=dict)
+    """For each local package, the extras whose dependencies are among the requirements."""
     extras: tuple[str, ...] = ()
     universal: str | None = None
     """The `requires-python` of a project whose tool resolves for all platforms and versions."""

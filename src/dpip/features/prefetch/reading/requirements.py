@@ -92,7 +92,9 @@ def _requirements(
     if not (everything.requirements or everything.repositories):
         return None
     found = Requirements(
-        _selection(everything, target), for_other_targets=tuple(everything.for_other_targets)
+        _selection(everything, target),
+        for_other_targets=tuple(everything.for_other_targets),
+        local_extras=everything.local_extras,
     )
     if tool_of(path).project_file:
         found = replace(found, universal=",".join(everything.requires_python.values()))

@@ -9,6 +9,7 @@ from __future__ import annotations
 import os
 import shutil
 from contextlib import suppress
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import UsageError
@@ -21,11 +22,10 @@ from dpip.features.prefetch.reading.needs import Installer
 from dpip.resolver.inputs import PROJECT_FILE
 from dpip.resolver.without_builds import working_directory
 from dpip.tools.files import read_toml, table
+from dpip.tools.pip import PIP_FILE_VARIABLES
 from dpip.tools.uv_settings import settings_of_uv
 
 if TYPE_CHECKING:
-    from pathlib import Path
-
     from dpip.features.prefetch.reading.needs import InstallTask
     from dpip.tools import Tool
 
@@ -71,13 +71,18 @@ def require_own_destination(task: InstallTask, tool: Tool) -> None:
 
 
 def bring_settings_of_pip(environment: Path) -> dict[str, str]:
-    """Copy the pip.conf of the active environment; return the variables that go with it."""
+    """Copy the pip.conf of the active environment; return the variables that a trial needs."""
+    variables = {}
+    for name in filter(os.environ.get, PIP_FILE_VARIABLES):
+        # The trial has another working folder. Unlike a path, a URL has no spaces.
+        words = os.environ[name].split()
+        variables[name] = " ".join(x if "://" in x else Path(x).absolute().as_uri() for x in words)
     with suppress(PipMissing):
         for path in filter(os.path.isfile, pip_files(os.environ).get("site", ())):
             shutil.copyfile(path, environment / path.name)
             # The new environment has no pip that dpip could ask for the indexes in there.
-            return {CONFIGURED_PYTHON: str(environment_python(os.environ))}
-    return {}
+            variables[CONFIGURED_PYTHON] = str(environment_python(os.environ))
+    return variables
 
 
 def bring_settings_of_uv(folder: Path, copy: Path, above_copy: Path) -> None:
