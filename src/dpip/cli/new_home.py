@@ -21,7 +21,8 @@ def announced_if_new(*, is_wanted: bool) -> Iterator[None]:
     try:
         yield
     finally:
-        if was_missing and os.path.lexists(home):
+        # With the database of a team, the change applies on all its servers.
+        if was_missing and os.path.lexists(home) and not settings.has_database(home):
             sys.stderr.write(
                 f"note: this has created the data directory {home}, and applies only there. For"
                 " another one, such as a server's, add --home DIR.\n"

@@ -33,11 +33,12 @@ from dpip.features.prefetch.fetching.fetch import (
 )
 from dpip.features.prefetch.fetching.seeds import fetch_seeds
 from dpip.features.prefetch.reading import unread
+from dpip.features.prefetch.reading.needs import Installer
 from dpip.features.prefetch.reading.pythons import Pythons
 from dpip.features.prefetch.reading.tasks import (
     PrefetchRequest,
-    folders_in,
     read_projects,
+    recordings_of,
     with_tasks_of_uv_pip,
     with_trials,
 )
@@ -103,7 +104,9 @@ def run(args: argparse.Namespace) -> int:
     if "--" in args.argv:
         return _record(args, loaded)
     if args.forget:
-        return _forget(args.places, loaded, as_json=args.json)
+        return _forget(
+            PrefetchRequest(args.places, requirements=args.requirements), loaded, as_json=args.json
+        )
     request = PrefetchRequest(
         args.places,
         args.python,
@@ -180,10 +183,9 @@ def _prefetch(
     answers = []
     for answer, plan in zip(_check(tasks, loaded, args), fetched.plans, strict=True):
         task, verdict = answer.task, answer.verdict
-        # Why a file could not be fetched says more than its absence. And if the node has failed to
-        # store a page, the project may only seem to be ready with an older one.
-        reasons = verdict_on(plan, InstallFrom.THIS_HOME).problems
-        if reasons and (verdict.problems or fetched.not_stored):
+        # Why a file could not be fetched says more than its absence. And after such a failure, the
+        # project may only seem to be ready, with an older page or release that nothing protects.
+        if reasons := verdict_on(plan, InstallFrom.THIS_HOME).problems:
             verdict = replace(verdict, problems=reasons)
         if args.build:
             verdict = _after_trial(verdict, task)
@@ -197,7 +199,7 @@ def _build(
 ) -> FetchedPlans:
     """Record a trial install of each project; return what was fetched beforehand."""
     # A file that has tasks for both pip and uv needs only one trial.
-    tasks = [task for task in tasks if not task.needs.indexes.is_for_uv_pip]
+    tasks = [task for task in tasks if task.needs.indexes.installer is not Installer.UV_PIP_TOO]
     # An earlier trial would hide which builds are in question.
     tasks = [replace(task, recordings=()) for task in tasks if not task.project.is_additions]
     fetched = fetch(tasks, loaded, quiet=quiet, for_this_home=True)
@@ -254,12 +256,11 @@ def _record(args: argparse.Namespace, loaded: Settings) -> int:
     )
 
 
-def _forget(places: Sequence[Path], loaded: Settings, *, as_json: bool) -> int:
-    recordings = load_recordings(loaded.home)
+def _forget(request: PrefetchRequest, loaded: Settings, *, as_json: bool) -> int:
     lines, filenames = [], set[str]()
-    for folder in folders_in(places, recordings):
-        forget_recordings(loaded.home, folder)
-        files = [file for each in recordings[folder] for file in each.files]
+    for folder, recordings in recordings_of(request, load_recordings(loaded.home)):
+        forget_recordings(loaded.home, folder, recordings)
+        files = [file for each in recordings for file in each.files]
         filenames.update(file.filename for file in files)
         names = ", ".join(sorted({file.name for file in files})) or "no packages"
         lines.append(printable(f"Dropped what was recorded in {folder}: {names}"))

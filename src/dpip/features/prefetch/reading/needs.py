@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import enum
 import shlex
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
-from dpip.base.url_secrets import bare_url
+from dpip.base.url_secrets import bare_url, hide_secrets
 from dpip.features.prefetch.platforms import platform_of
 from dpip.features.prefetch.reading.index_rules import ToolIndexes
 from dpip.features.prefetch.reading.pythons import minor
@@ -67,6 +68,8 @@ class LocalProject:
 
     def forget_command(self) -> str:
         """Return the command line that drops its recordings, and not those of its neighbours."""
+        if self.requirement and hide_secrets(self.requirement) == self.requirement:
+            return f"dpip prefetch --forget --with {shlex.quote(self.requirement)}"
         if self.requirement or self.path == Path():
             return "dpip prefetch --forget"
         return f"dpip prefetch --forget {shlex.quote(str(self.path))}"
@@ -81,18 +84,30 @@ class LocalProject:
         return f"additions in {self.path}"
 
 
+class InstallRequest(NamedTuple):
+    """What is installed together, such as a project with one extra."""
+
+    request: ResolveRequest
+    repositories: tuple[Requirement, ...] = ()
+    """The requirements on git repositories, which are not in the request."""
+    limits_by_url: tuple[Requirement, ...] = ()
+    """Nor are the overrides and constraints that name a repository or a path."""
+
+
 @dataclass(frozen=True, slots=True)
 class Requirements:
     """What has to be resolved, because no lock file has done that."""
 
-    everything: ResolveRequest
+    whole: InstallRequest
     """With all extras and groups."""
-    repositories: tuple[Requirement, ...] = ()
-    """Those on git repositories, which are in none of the requests."""
-    parts: tuple[tuple[str, ResolveRequest], ...] = ()
+    parts: tuple[tuple[str, InstallRequest], ...] = ()
     """Each extra or group by its name, without the others: they may exclude each other."""
-    production: ResolveRequest | None = None
+    production: InstallRequest | None = None
     """Without any extra or group; None if the project has none."""
+    for_other_targets: tuple[Requirement, ...] = ()
+    """The requirements on URLs whose marker does not apply."""
+    local_extras: Mapping[str, set[str]] = field(default_factory=dict)
+    """For each local package, the extras whose dependencies are among the requirements."""
     extras: tuple[str, ...] = ()
     universal: str | None = None
     """The `requires-python` of a project whose tool resolves for all platforms and versions."""
@@ -101,12 +116,28 @@ class Requirements:
     older_choices_of_uv_pip: tuple[str, ...] = ()
     """The settings with which it would take older releases, such as "exclude-newer"."""
 
+    @property
+    def everything(self) -> ResolveRequest:
+        """The request with all extras and groups."""
+        return self.whole.request
+
 
 class LocalBuild(NamedTuple):
     """A project on this machine that the install builds."""
 
     folder: Path
     needs: BuildNeeds
+
+
+class Installer(enum.Enum):
+    """The command for which a file is planned. `indexes.py` decides that, and nothing else does."""
+
+    PROJECT_TOOL = enum.auto()
+    """`uv sync`, or the like of poetry, pdm or pipenv."""
+    PIP_INSTALL = enum.auto()
+    UV_PIP = enum.auto()
+    UV_PIP_TOO = enum.auto()
+    """`uv pip`, for a file that also has a task for pip."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -121,18 +152,17 @@ class IndexSettings:
     """More of those, which it asks only for the requirements of builds."""
     of_tool: ToolIndexes = field(default_factory=ToolIndexes)
     """How it chooses among them."""
-    is_for_pip: bool = False
-    """Whichever index pip asks, the node answers for the names that have another source."""
+    installer: Installer = Installer.PROJECT_TOOL
     sources: frozenset[str] = frozenset()
     """Those that are only for the packages that have them as their source."""
+    named_in_file: frozenset[str] = frozenset()
+    """Those in the lines of a requirements file, which pip and `uv pip` both read."""
     named_as_extra: frozenset[str] = frozenset()
     """The values of --extra-index-url."""
     only_for_uv: tuple[str, ...] = ()
     """Extra indexes in the file that a later --index-url turns off for pip, but not for uv."""
     turned_off_in_settings: frozenset[str] = frozenset()
     """The extra indexes in pip's settings that the file turns off."""
-    is_for_uv_pip: bool = False
-    """Whether these are the indexes of `uv pip`, for a file that also has a task for pip."""
     link_pages: tuple[str, ...] = ()
     """The URLs in --find-links."""
     no_index: bool = False
@@ -187,6 +217,8 @@ class Needs:
     indexes: IndexSettings = field(default_factory=IndexSettings)
     limits: ToolLimits = field(default_factory=ToolLimits)
     concerns: tuple[Concern, ...] = ()
+    included_files: tuple[Path, ...] = field(default=(), repr=False)
+    """The requirements files that were read."""
     shown_repositories: tuple[GitSource, ...] = field(default=(), repr=False)
     """The git dependencies that a command finds in the files that it names."""
     remote_hosts: frozenset[str] = frozenset()

@@ -11,9 +11,8 @@ from dpip.base.http.urls import index_root
 from dpip.features.prefetch.concerns import Concern, ConcernKind, uncertain, unsolved
 from dpip.features.prefetch.reading.index_rules import index_roots
 from dpip.features.prefetch.reading.indexes import credentials_in, with_extra_indexes
-from dpip.features.prefetch.reading.needs import IndexSettings, Needs, Requirements
+from dpip.features.prefetch.reading.needs import IndexSettings, InstallRequest, Needs, Requirements
 from dpip.features.prefetch.reading.other_installer import (
-    about_settings_of_pip,
     limits_of_uv_pip,
     older_choices_of_uv_pip,
 )
@@ -92,7 +91,11 @@ def _requirements(
     everything, *others = parts
     if not (everything.requirements or everything.repositories):
         return None
-    found = Requirements(to_request(everything, target), tuple(everything.repositories))
+    found = Requirements(
+        _selection(everything, target),
+        for_other_targets=tuple(everything.for_other_targets),
+        local_extras=everything.local_extras,
+    )
     if tool_of(path).project_file:
         found = replace(found, universal=",".join(everything.requires_python.values()))
     elif not local.requirement:
@@ -105,9 +108,14 @@ def _requirements(
         return found
     project = ProjectFolder(path.parent, files)
     extras = tuple(filter(None, dependencies_of(project)[1]))
-    production, *requests = (to_request(inputs, target) for inputs in others)
+    production, *requests = (_selection(inputs, target) for inputs in others)
     named = zip([*extras, *group_names(project.document)], requests, strict=False)
     return replace(found, parts=tuple(named), production=production, extras=extras)
+
+
+def _selection(inputs: Inputs, target: Target) -> InstallRequest:
+    request = to_request(inputs, target)
+    return InstallRequest(request, tuple(inputs.repositories), tuple(inputs.limits_by_url))
 
 
 def _indexes(parts: Sequence[Inputs], of_pip: Sequence[str]) -> IndexSettings:
@@ -121,6 +129,7 @@ def _indexes(parts: Sequence[Inputs], of_pip: Sequence[str]) -> IndexSettings:
     indexes = IndexSettings(
         default=index_root(everything.index_url or "") or "",
         sources=frozenset(index_roots(sources)),
+        named_in_file=frozenset(index_roots(url for _, url in everything.index_lines)),
         named_as_extra=frozenset(index_roots([*only_for_uv, *extra])),
         only_for_uv=index_roots(only_for_uv),
         turned_off_in_settings=frozenset(index_roots(turned_off)),
@@ -143,7 +152,6 @@ def _concerns(
             yield from _hidden_dependencies(
                 project, target, f"dpip does not read the groups in tool.{tool.name}.{key}"
             )
-    yield from about_settings_of_pip(project.path, files)
     if tool.reads_uv_settings and is_project(project.path) and inputs.requirements:
         yield from _about_workspace(project.path, files)
     if not inputs.no_index:

@@ -36,10 +36,12 @@ from dpip.features.prefetch.fetching.fetch import plan_without_wheels
 from dpip.features.prefetch.platforms import platform_of
 from dpip.features.prefetch.reading.conda import is_environment_file
 from dpip.features.prefetch.reading.files import RemoteIncludes, files_of
+from dpip.features.prefetch.reading.needs import Installer
 from dpip.features.prefetch.reading.pythons import ENVIRONMENT
 from dpip.features.prefetch.reading.search import is_readable
-from dpip.features.prefetch.reading.tools import install_commands
+from dpip.features.prefetch.reading.tools import install_commands, tool_of
 from dpip.features.prefetch.recordings import RecordedFile, Recording, Trial, digest_of
+from dpip.features.prefetch.running import trial_settings
 from dpip.features.prefetch.running.observed import installed_in, observed_files, wheels_in
 from dpip.resolver.inputs import ProjectFolder
 from dpip.resolver.project_files import ProjectFiles, repository_of
@@ -58,12 +60,14 @@ if TYPE_CHECKING:
 
 MAX_COPY = 2 * 2**30
 """Bytes of a repository that are copied, without the objects of git."""
-MAX_REASON = 300
+MAX_REASON = 500
 _PIP_SECTION = "pip-section-of-environment.txt"
 """As conda does, a trial gives pip that section in a file beside the environment.yml."""
 _NOT_COPIED = frozenset({"node_modules", "__pycache__", ".tox", ".nox", ".pdm-python"})
 _PROXIES = ("HTTP_PROXY", "HTTPS_PROXY", "ALL_PROXY", "http_proxy", "https_proxy", "all_proxy")
 _ERROR = re.compile(r"(?i)^\W*(?:\w*error\b|failed\b|unable\b)|\[\w+Error\]")
+_CAUSE = re.compile(r"(?i)(?:cause:|caused by:|[├╰]─▶) *")
+"""How uv begins each line below an error. The last one has the real reason."""
 
 
 class _Run(NamedTuple):
@@ -161,31 +165,41 @@ class TrialInstall:
     def _install_most(self) -> tuple[Sequence[str], _Run, bool]:
         """Install with the network; return the command, its run, and whether that is everything."""
         requirements = self.task.needs.requirements
-        extras: tuple[str, ...] = ()
-        if requirements:
-            extras = requirements.extras
-        commands = self._commands(extras)
+        commands = self._commands(requirements.extras if requirements else ())
         for command in commands:
             run = self._install(command, {})
             if not run.error:
                 break
-        widest = commands[0]
-        if run.own and not requirements:
-            # Only now are the extras known, and pip has no option for all of them.
-            widest = self._commands(run.own.extras)[0]
-        if widest not in commands:
-            with_extras = self._install(widest, {})
-            if not with_extras.error:
-                command, run = widest, with_extras._replace(without_extras=run)
-        return command, run, command == widest
+        if requirements or not run.own:
+            return command, run, command == commands[0] and not self._lacks_locked(run)
+
+        # Only now are the extras known, and pip has no option for all of them.
+        widest = self._commands(run.own.extras)[0]
+        if widest in commands:
+            return command, run, command == widest and not self._lacks_locked(run)
+        with_extras = self._install(widest, {})
+        if with_extras.error:
+            return command, run, False
+        return widest, with_extras._replace(without_extras=run), True
+
+    def _lacks_locked(self, run: _Run) -> bool:
+        """Return whether a run has left out a part of a lock file for which it has no option."""
+        if not tool_of(self.task.project.path).may_omit_locked_groups:
+            return False
+        installed = {each.metadata.name for each in run.installed}
+        return any(each.name not in installed for each in self.task.needs.lock.packages)
 
     def _commands(self, extras: Sequence[str]) -> list[tuple[str, ...]]:
-        project = self.task.project
-        if project.requirement:
-            return [("pip", "install", project.requirement)]
-        if is_environment_file(project.path):
-            return [("pip", "install", "-r", _PIP_SECTION)]
-        return install_commands(project.path, extras)
+        task, commands = self.task, install_commands(self.task.project.path, extras)
+        if task.project.requirement:
+            commands = [("pip", "install", task.project.requirement)]
+        elif is_environment_file(task.project.path):
+            commands = [("pip", "install", "-r", _PIP_SECTION)]
+        is_file_of_pip = task.needs.indexes.installer is not Installer.PROJECT_TOOL
+        if is_file_of_pip and trial_settings.needs_uv_pip(task, self.node.url):
+            commands = [("uv", *command) for command in commands]
+        trial_settings.require_own_destination(task, package_tool(commands[0]))
+        return commands
 
     def _error_without_network(self, command: Sequence[str], online: _Run) -> str:
         """Return why a command fails without the network; "" if it succeeds."""
@@ -219,7 +233,11 @@ class TrialInstall:
             create = (str(self.python), "-I", "-m", "venv", "--without-pip", str(environment))
             if error := _run(create, work, os.environ):
                 raise UsageError(f"cannot create an environment with {self.python}: {error}")
-            variables = {**_isolating(environment, caches), **variables}
+            if package_tool(command).reads_uv_settings:
+                original = working_directory(self.task.project.path)
+                trial_settings.bring_settings_of_uv(original, folder, work)
+            of_pip = trial_settings.bring_settings_of_pip(environment)
+            variables = {**_isolating(environment, caches), **of_pip, **variables}
             report, fallback = ProxyReport(is_recording=True), "the project is not installed"
             opening = open_node_session(argv, fallback, variables, report, self.additions)
             with contextlib.chdir(folder), opening as session:
@@ -281,6 +299,7 @@ def _isolating(environment: Path, cache: Path) -> dict[str, str]:
         "PDM_CHECK_UPDATE": "0",
         "PDM_LOG_DIR": str(cache),
         "PIPENV_IGNORE_VIRTUALENVS": "0",
+        "PIP_USER": "0",
         "PIP_DISABLE_PIP_VERSION_CHECK": "1",
         # Nothing is imported from this environment.
         "PIP_COMPILE": "0",
@@ -292,7 +311,7 @@ def _isolating(environment: Path, cache: Path) -> dict[str, str]:
 
 
 def _run(command: Sequence[str | Path], folder: Path, environ: Mapping[str, str]) -> str:
-    """Run a command; return the line that says why it has failed, or ""."""
+    """Run a command; return in one line why it has failed, or ""."""
     with tempfile.TemporaryFile() as log:
         code = subprocess.call(
             command, cwd=folder, env=environ, stdin=subprocess.DEVNULL, stdout=log, stderr=log
@@ -302,7 +321,10 @@ def _run(command: Sequence[str | Path], folder: Path, environ: Mapping[str, str]
         log.seek(max(0, log.tell() - 2**16))
         lines = [line.strip() for line in log.read().decode("utf-8", "replace").splitlines()]
     lines = [line for line in lines if line] or [f"exit code {code}"]
-    reason = next(filter(_ERROR.search, reversed(lines)), lines[-1])
+    errors = [number for number, line in enumerate(lines) if _ERROR.search(line)]
+    reason, *below = lines[errors[-1] if errors else -1 :]
+    if causes := [line[match.end() :] for line in below if (match := _CAUSE.match(line))]:
+        reason += f": {causes[-1]}"
     # It is stored, and a URL may have a password or a token.
     return hide_secrets(reason)[:MAX_REASON]
 
@@ -317,6 +339,10 @@ def _copy(task: InstallTask, target: Path) -> Path:
     if task.project.requirement and not built:
         return folder  # Nothing there is built, and so nothing is changed.
     around = [ProjectFolder(folder, ProjectFiles()).root.folder, *built]
+    # An archive elsewhere is usually named by its absolute path, which works in a copy too.
+    place = (task.project.place or folder).resolve()
+    archives = [path for path in task.needs.local_archives if path.resolve().is_relative_to(place)]
+    around += [path.parent for path in (*task.needs.included_files, *archives)]
     top = Path(os.path.commonpath([repository_of(folder, folder), *map(Path.resolve, around)]))
     if Path.home().resolve().is_relative_to(top):
         raise UsageError(f"the project would have to be copied with all of {top}")
