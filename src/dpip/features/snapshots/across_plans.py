@@ -31,7 +31,7 @@ class AllReleases:
         self._releases = dict.fromkeys(each for plan in fetched.plans for each in plan.packages)
 
     def doubts(self, task: InstallTask, plan: Plan) -> Iterator[Concern]:
-        """Yield one for each release that a task may prefer, although its indexes hide or lack it."""
+        """Yield one for each release that a task may prefer, though its indexes lack it."""
         for release in self._releases:
             if release.name not in plan.looked_up:
                 continue
