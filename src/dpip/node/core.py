@@ -58,6 +58,8 @@ class NodeCore:
         """The steps of `require_current_rules`. The application adds them."""
         self.owner = owner_of(settings.home, stored.state)
         self.certificate = ServerCertificate(*settings.tls_files) if settings.tls_files else None
+        self.serves_https = False
+        """Whether the port for HTTPS listens."""
 
         # Where packages come from, and who may have them
         self.index = index

@@ -142,6 +142,7 @@ class Node:
     async def _serve_https(self) -> None:
         def ready(url: str) -> None:
             log.info("ready at %s", url)
+            self.core.serves_https = True
             self.https_tried.set()
 
         try:
@@ -157,6 +158,7 @@ class Node:
                     tls=self.core.certificate,
                 )
         finally:
+            self.core.serves_https = False
             self.https_tried.set()
 
     async def _renew_certificate(self) -> None:

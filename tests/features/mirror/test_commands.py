@@ -250,8 +250,17 @@ def test_typos_are_reported(tmp_path: Path) -> None:
     assert "a tag pattern such as" in triple.stderr
     assert "every project" in dpip("mirror", "init", *home).stderr
     with upstream() as index:
-        dpip("mirror", "init", *home, "--allow=flaks", "--allow=other", "--index-url", index.url)
-        assert mirror(tmp_path, "sync")[1]["unknown_projects"] == ["flaks"]
+        allow = ("--allow=flaks", "--allow=other", "--allow=zz*", "--allow=[o]the*")
+        dpip("mirror", "init", *home, *allow, "--index-url", index.url)
+        assert mirror(tmp_path, "sync")[1]["unknown_projects"] == ["flaks", "zz*"]
+        dpip("mirror", "init", *home, "--allow=othe*", "--with-dependencies")
+        assert "that 'othe*' selects are not mirrored" in dpip("mirror", "sync", *home).stderr
+
+
+@pytest.mark.parametrize("rule", ["--allow=desk[big]", "--allow=lamp>=2", "--deny=lamp==2.0"])
+def test_a_rule_that_no_name_can_match_is_refused(tmp_path: Path, rule: str) -> None:
+    done = dpip("mirror", "init", "--home", str(tmp_path), rule)
+    assert (done.returncode, "neither a name nor a pattern" in done.stderr) == (2, True)
 
 
 def test_a_narrowed_mirror_gets_its_space_back(tmp_path: Path) -> None:

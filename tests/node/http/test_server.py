@@ -624,6 +624,21 @@ def test_https_with_limits_on_the_handshake(tmp_path: Path, loop: str) -> None:
         runner.run(main())
 
 
+def test_a_renewal_that_keeps_failing_is_a_problem(tmp_path: Path) -> None:
+    chain, key = self_signed(tmp_path)
+    certificate, intact = ServerCertificate(chain, key), Path(key).read_bytes()
+    certificate.load()
+    Path(key).write_text("half of a key")
+    certificate.renew()
+    assert certificate.problem(now=0) is None
+    certificate.renew()
+    assert (problem := certificate.problem(now=0)) is not None
+    assert problem.is_degraded
+    Path(key).write_bytes(intact)
+    certificate.renew()
+    assert certificate.problem(now=0) is None
+
+
 def test_a_missing_certificate_is_an_error(tmp_path: Path) -> None:
     with pytest.raises(UsageError, match="cannot load the certificate"):
         ServerCertificate(str(tmp_path / "chain.pem")).load()

@@ -219,6 +219,11 @@ def _one_round(config: Settings, limits: SyncLimits, args: argparse.Namespace) -
         done, covered = mirror.sync(config, node, limits=limits, progress=show)
     for problem in done.problems:
         sys.stderr.write(f"warning: {problem}\n")
+    for pattern in mirror.read(config.home).selection.patterns_without_dependencies:
+        sys.stderr.write(
+            f"warning: the dependencies of the projects that {pattern!r} selects are not mirrored;"
+            " name those projects\n"
+        )
     unknown = mirror.unknown_projects(config.home)
     for name in unknown:
         advice = "check its spelling, or remove it if it was deleted"

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import contextlib
 from dataclasses import dataclass
+from fnmatch import fnmatchcase
 from typing import TYPE_CHECKING, Any
 
 from filelock import FileLock, Timeout
@@ -17,18 +18,19 @@ from dpip.base.output import OutputFile
 from dpip.features.mirror.answers import SYNC
 from dpip.features.mirror.dependency_closure import find_closure
 from dpip.features.mirror.required import MirrorInputs, read_inputs
-from dpip.features.mirror.rules.config import parse_config, requirements_files
+from dpip.features.mirror.rules.config import is_pattern, parse_config, requirements_files
 from dpip.features.mirror.rules.scope import (
     MirrorScope,
     decode_closure,
     encode_closure,
     fingerprint,
 )
-from dpip.features.mirror.sync.queue import coverage
+from dpip.features.mirror.sync.queue import SyncQueue, coverage
 from dpip.features.mirror.sync.sync import SyncLimits, SyncRound
 from dpip.features.published.kubo import KuboUnavailable
 from dpip.features.published.own_index import publish_mirror
 from dpip.home import Home, prepare
+from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store.databases import Databases
 
 if TYPE_CHECKING:
@@ -226,13 +228,23 @@ def sync(
 
 
 def unknown_projects(home: Path) -> list[str]:
-    """Return the names in `allow` that upstream did not have at the last sync: often typos."""
+    """Return the entries of `allow` that selected nothing at the last sync: often typos."""
     selection = read(home).selection
     # The page of a denied name is absent too, whatever upstream has.
     names = [name for name in sorted(selection.allow) if not MirrorScope(selection).excludes(name)]
     with Databases(home) as databases:
         catalog = databases.catalog
-        return [name for name in names if (page := catalog.page_record(name)) and page.absent]
+        queued, routes = {each.name for each in SyncQueue(catalog).all()}, databases.routes()
+
+        def is_unknown(name: str) -> bool:
+            if is_pattern(name):
+                return not any(fnmatchcase(each, name) for each in queued)
+            if (page := catalog.page_record(name)) is not None:
+                return page.absent
+            # Beside a pattern, names are looked up in the list of projects, and not requested.
+            return name not in queued and routes.source_of(name) == DEFAULT_SOURCE
+
+        return list(filter(is_unknown, names))
 
 
 def _store_closure(settings: Settings, configured: ConfiguredMirror, catalog: Catalog) -> list[str]:

@@ -20,7 +20,8 @@ class ServerCertificate:
         self._chain = chain
         self._key = key or chain
         self._contents: list[bytes] = []
-        self._problem = ""
+        self._errors: list[UsageError] = []
+        """Those of the last two attempts at renewal, unless one has succeeded since."""
         self.context: ssl.SSLContext | None = None
         """For new connections. Open ones keep theirs."""
         self.expires_at: float | None = None
@@ -41,9 +42,12 @@ class ServerCertificate:
             context.load_cert_chain(self._chain, self._key, password="")
             expiry = x509.load_pem_x509_certificates(contents[0])[0].not_valid_after_utc
         except (OSError, ValueError) as error:
+            hint = "set tls_files to CERTIFICATE,KEY in PEM format, with an unencrypted key"
+            if isinstance(error, PermissionError):
+                hint = "let the user who runs the node read both files, as with `chown`"
             raise UsageError(
                 f"cannot load the certificate {self._chain!r} with the key {self._key!r}: {error}",
-                hint="set tls_files to CERTIFICATE,KEY in PEM format, with an unencrypted key",
+                hint=hint,
             ) from None
         self.context = context
         self.expires_at = expiry.timestamp()
@@ -51,23 +55,34 @@ class ServerCertificate:
         log.info("loaded the certificate %s, which expires on %s", self._chain, expiry.date())
 
     def problem(self, now: float) -> Problem | None:
-        """Return a problem if the certificate has expired. `now` is in seconds since the epoch."""
-        if self.expires_at is None or now < self.expires_at:
+        """Return a problem if it has expired or cannot be renewed. `now` is a Unix time."""
+        if self.expires_at is None:
+            return None
+        if now >= self.expires_at:
+            return Problem(
+                "certificate",
+                "The certificate for HTTPS has expired, so clients refuse to connect.",
+                "Renew the files in the setting tls_files. The node needs no restart.",
+                f"{self._chain} expired on {moment(self.expires_at)}.",
+            )
+        # For a moment, the certificate may be the new one and the key still the old one.
+        if len(self._errors) < 2:
             return None
         return Problem(
             "certificate",
-            "The certificate for HTTPS has expired, so clients refuse to connect.",
-            "Renew the files in the setting tls_files. The node needs no restart.",
-            f"{self._chain} expired on {moment(self.expires_at)}.",
+            "The files for HTTPS cannot be loaded, so a restart would end HTTPS.",
+            self._errors[-1].hint,
+            f"({self._errors[-1].message})",
+            is_degraded=True,
         )
 
     def renew(self) -> None:
         """Like `load`, but keep the earlier certificate if the files are not usable. Blocks."""
         try:
             self.load()
-            self._problem = ""
+            self._errors = []
         except UsageError as error:
-            # For a moment, the certificate may be the new one and the key still the old one.
-            if self.context is not None and error.message != self._problem:
+            is_new = all(each.message != error.message for each in self._errors)
+            if self.context is not None and is_new:
                 log.warning("%s; the earlier one stays in use", error.message)
-            self._problem = error.message
+            self._errors = [*self._errors[-1:], error]

@@ -44,7 +44,8 @@ async def answer_health(core: NodeCore, services: Sequence[Service], request: Re
         body["readers_only"] = core.index.is_restricted()
     if for_owner:
         body["upstream"] = core.index.upstream.url
-        if core.certificate is not None and (expiry := core.certificate.expires_at) is not None:
+        expiry = core.certificate.expires_at if core.certificate else None
+        if core.serves_https and expiry is not None:
             day = time.strftime("%Y-%m-%d", time.gmtime(expiry))
             body["https"] = f"{core.settings.https_url}, with a certificate until {day}"
         if (database := core.stored.state.database) is not None:

@@ -18,7 +18,7 @@ from dpip.cache.upstream_index import is_of_one_command, is_upstream
 from dpip.cli.arguments import add_json
 from dpip.cli.commands.node.logs import print_log
 from dpip.cli.output import print_result
-from dpip.client.node import control, on_demand
+from dpip.client.node import control, on_demand, queries
 from dpip.client.setup import network, service, setup
 from dpip.home import Home
 from dpip.ipc.admin import NODE_UPSTREAM, Admin, NodeUnreachable
@@ -80,8 +80,10 @@ def run(args: argparse.Namespace) -> int:
         return (run_backup if args.action == "backup" else run_restore)(config.home, args)
     node = _start(config, flags) if args.action == "start" else _restart(config)
     print_result({"url": node.url, "pid": node.pid}, f"ready {node.url}", as_json=args.json)
-    if config.https_url:
+    if config.https_url and "https" in queries.health(node.url, config.home):
         sys.stderr.write(f"HTTPS is served at {config.https_url}\n")
+    elif config.https_url:
+        sys.stderr.write("warning: HTTPS is not served\nhint: `dpip status` says why\n")
     return 0
 
 

@@ -16,6 +16,7 @@ publish = "self"                  # the key under which each sync publishes its 
 
 from __future__ import annotations
 
+import re
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
@@ -32,6 +33,8 @@ if TYPE_CHECKING:
 
     from dpip.features.mirror.rules.filters import Required
 
+_NAME_OR_PATTERN = re.compile(r"[A-Za-z0-9._*?!\[\]-]+")
+_WITH_EXTRA = re.compile(r"[\w.-]+\[[A-Za-z]\w[\w-]+\]")
 KINDS: dict[str, type | tuple[type, ...]] = {
     "allow": list,
     "deny": list,
@@ -62,6 +65,11 @@ class MirrorConfig:
     roots: tuple[str, ...]
     with_dependencies: bool
     publish: str
+
+    @property
+    def patterns_without_dependencies(self) -> list[str]:
+        """The patterns in `allow`, if dependencies are wanted. Only names are resolved."""
+        return sorted(filter(is_pattern, self.allow)) if self.with_dependencies else []
 
 
 def parse_config(table: Mapping[str, Any], required: Sequence[Required] = ()) -> MirrorConfig:
@@ -152,6 +160,14 @@ def _check_item(key: str, item: object) -> None:
     # An unquoted 3.10 would be 3.1.
     if not isinstance(item, str) or not item.strip():
         raise UsageError(f"mirror: {key}: {item!r} must be a non-empty string", hint="quote it")
+    if key not in {"allow", "deny"}:
+        return
+    # As a pattern, `desk[big]` would match deskb, deski and deskg.
+    if not _NAME_OR_PATTERN.fullmatch(item) or _WITH_EXTRA.fullmatch(item):
+        hint = "for versions or extras, use a requirements file (-r), or the key `versions`"
+        if key == "deny":
+            hint = "to keep a release out, use the key `versions`, or `dpip block`"
+        raise UsageError(f"mirror: {key}: {item!r} is neither a name nor a pattern", hint=hint)
 
 
 def _python(version: str) -> str:
