@@ -43,7 +43,6 @@ async def run_import(node: CompleteNode, place: str, *patterns: str) -> dict[str
             return asyncio.run_coroutine_threadsafe(accepting, loop).result()
 
         names = await choose_projects(source, patterns)
-        extended = set(filter(node.index.routes().extends, names))
         importer = PackageImporter(source, node.stored, accept, lambda *_: None)
-        results = await importer.run(names, extended)
+        results = await importer.run(names)
     return {result.name: result for result in results}

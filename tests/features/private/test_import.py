@@ -96,7 +96,7 @@ async def test_a_second_import_adds_files_and_undoes_nothing(office: Office) -> 
     later = wheel("acme-tool", "3.0")
     old.projects["acme-tool"] = [OLD, NEW, SOURCE, later]
     result = (await run_import(office.server, old.url))["acme-tool"]
-    assert (result.imported, result.present) == ([later.filename], 3)
+    assert (result.imported, result.present, result.deleted) == ([later.filename], 2, 1)
     page = private.project("acme-tool")
     assert page is not None
     yanks = {file.filename: file.yanked for file in page.files}
@@ -105,6 +105,8 @@ async def test_a_second_import_adds_files_and_undoes_nothing(office: Office) -> 
     old.projects["acme-tool"] = [replace(later, content=b"overwritten")]
     result = (await run_import(office.server, old.url))["acme-tool"]
     assert result.problems == [f"{later.filename} already exists here, with different content"]
+    old.switches.hashes = False
+    assert (await run_import(office.server, old.url))["acme-tool"].not_compared == 1
 
 
 @in_office()
@@ -185,6 +187,19 @@ async def test_projects_are_chosen_by_name_or_prefix(office: Office) -> None:
 
 
 @in_office()
+async def test_a_named_project_need_not_be_in_the_list(office: Office) -> None:
+    async def proxy(scope: Any, receive: Any, send: Any) -> None:
+        page = f'<a href="/{NEW.filename}">{NEW.filename}</a>'
+        listed = '<a href="other/">other</a>' if "partial" in scope["path"] else ""
+        await HTMLResponse(page if "acme-tool" in scope["path"] else listed)(scope, receive, send)
+
+    site = await office.listen(proxy)
+    for url in (f"{site}/empty/", f"{site}/partial/"):
+        async with aclosing(ImportSource(url, office.server.settings)) as source:
+            assert await choose_projects(source, ["acme-tool"]) == ["acme-tool"]
+
+
+@in_office()
 async def test_a_wrong_source_is_explained(office: Office) -> None:
     async def web_site(scope: Any, receive: Any, send: Any) -> None:
         body = b"<a href='/about/'>about</a>" if "links" in scope["path"] else b"<p>Welcome"
@@ -241,10 +256,14 @@ async def test_nothing_that_devpi_mirrors_is_imported(office: Office) -> None:
         await response(scope, receive, send)
 
     url = f"{await office.listen(devpi)}/acme/prod/+simple/"
-    assert (await in_home(office, "server", "private", "extend", "demo"))[0] == 0
-    office.server.index.routes.reload()
-    results = await run_import(office.server, url)
-    assert {name: each.imported for name, each in results.items()} == {"demo": [patch.filename]}
+    for choice, imported in (
+        ("private extend demo", [patch.filename]),
+        ("rules route set demo private", []),
+    ):
+        assert (await in_home(office, "server", *choice.split()))[0] == 0
+        office.server.index.routes.reload()
+        results = await run_import(office.server, url)
+        assert {name: each.imported for name, each in results.items()} == {"demo": imported}
     assert not any(path.startswith("/base/pypi/+f/") for path in asked)
 
 

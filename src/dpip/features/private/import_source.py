@@ -92,6 +92,13 @@ class ImportSource:
         with self._explaining_errors():
             return (await self._client.project(project)).files
 
+    async def has_own_files(self, project: str) -> bool:
+        """Return whether a project has a page, with files that are not mirrored."""
+        try:
+            return not all(map(self.is_mirrored, await self.files(project)))
+        except ProjectNotFound:
+            return False
+
     async def download(self, file: File, path: Path) -> float:
         """Copy a file durably; return the time of its last change, or 0 if that is unknown.
 

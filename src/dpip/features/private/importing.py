@@ -32,7 +32,7 @@ from dpip.store.archives.partial_files import IMPORT_PREFIX
 from dpip.store.checks.soundness import is_sound
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+    from collections.abc import Callable, Iterable, Iterator, Sequence
 
     from dpip.features.private.import_source import ImportSource
     from dpip.simple.model import File
@@ -50,13 +50,19 @@ _ENDS_THE_IMPORT = (DiskFull, HomeNotWritable, NotRunning)
 class ProjectResult:
     """What happened to a project. `imported` has the names of files.
 
-    `present` counts the files that were here before. Of the imported ones, `undated` had no date
-    at the source, and `unverified` no hash.
+    `present` counts the files that were here before, and `not_compared` those of them for which
+    the source has no SHA-256. Of the imported ones, `undated` had no date at the source, and
+    `unverified` no hash.
     """
 
     name: str
     imported: list[str] = field(default_factory=list)
     present: int = 0
+    not_compared: int = 0
+    deleted: int = 0
+    """Files that were deleted here, and stay so."""
+    mirrored: int = 0
+    """Files that devpi only mirrors. They may be a stranger's, and must not become private."""
     bytes: int = 0
     undated: int = 0
     unverified: int = 0
@@ -80,11 +86,14 @@ async def choose_projects(source: ImportSource, patterns: Sequence[str]) -> list
         if len(routes.names) < len(table):
             raise
         return sorted(routes.names)  # some indexes have no list of projects
+    # Others have an empty or a partial one.
+    for name in sorted(routes.names.keys() - listed):
+        if not await source.has_own_files(name):
+            raise UsageError(f"{source.name} has no project {name!r}")
+        listed.add(name)
     if not listed:
         raise _has_no_packages(source)
     names = {name for name in listed if routes.source_of(name) == PRIVATE}
-    if unknown := sorted(routes.names.keys() - names):
-        raise UsageError(f"{source.name} has no project {unknown[0]!r}")
     if not names:
         raise UsageError(f"no project in {source.name} matches {' or '.join(patterns)}")
     if len(names) > MAX_PROJECTS and not patterns:
@@ -121,18 +130,16 @@ class PackageImporter:
         self._slots = asyncio.Semaphore(AT_ONCE)
         self._total = self._done = 0
 
-    async def run(
-        self, names: Iterable[str], extended: Collection[str], *, dry_run: bool = False
-    ) -> list[ProjectResult]:
+    async def run(self, names: Iterable[str], *, dry_run: bool = False) -> list[ProjectResult]:
         """Import projects. The problem of one does not stop the others.
 
-        The files of those that are `extended` will stand beside upstream's.
         Raises DiskFull, HomeNotWritable, NotRunning, and UsageError if none has a package.
         """
         results = [ProjectResult(name) for name in names]
-        plans = await asyncio.gather(*(self._plan(result, extended) for result in results))
+        plans = await asyncio.gather(*map(self._plan, results))
         self._total = sum(map(len, plans))
-        if results and not (self._total or any(one.present or one.problems for one in results)):
+        has_others = any(one.present or one.deleted or one.problems for one in results)
+        if results and not (self._total or has_others):
             raise _has_no_packages(self._source)
         for result, new in zip(results, plans, strict=True):
             if dry_run:
@@ -142,33 +149,35 @@ class PackageImporter:
                     await self._import(result, new, copies)
         return results
 
-    async def _plan(self, result: ProjectResult, extended: Collection[str]) -> list[File]:
+    async def _plan(self, result: ProjectResult) -> list[File]:
         """Return the files of a project that are new."""
         listed: dict[str, File] = {}
         async with self._slots:
             with _noting_problem(result):
                 listed = {file.filename: file for file in await self._source.files(result.name)}
-        if result.name in extended:
-            # Beside a patch, devpi lists all of upstream's releases, which may be gigabytes.
-            listed = {
-                name: one for name, one in listed.items() if not self._source.is_mirrored(one)
-            }
-        ours = PrivatePackages(self._databases.state).released(result.name)
-        spellings = {release_key(name): ours[name] for name in ours.keys() - listed.keys()}
+        private = PrivatePackages(self._databases.state)
+        hashes = private.released(result.name)
+        deleted = hashes.keys() - {file.filename for file in private.files(result.name)}
         lost = {loss.filename for loss in self._databases.state.lost_uploads()}
+        spellings = {release_key(name): name for name in hashes.keys() - listed.keys()}
         new = []
         for name, file in listed.items():
-            sha256 = ours.get(name) or spellings.get(release_key(name))
-            if not is_distribution_of(name, result.name):
+            ours = name if name in hashes else spellings.get(release_key(name))
+            if self._source.is_mirrored(file):
+                result.mirrored += 1
+            elif not is_distribution_of(name, result.name):
                 result.left_out.append(name)
-            elif sha256 is None:
+            elif ours is None:
                 new.append(file)
-            elif file.sha256 not in {None, sha256}:
+            elif file.sha256 not in {None, hashes[ours]}:
                 result.problems.append(f"{name} already exists here, with different content")
+            elif ours in deleted:
+                result.deleted += 1
             elif name in lost:
                 new.append(file)
             else:
                 result.present += 1
+                result.not_compared += file.sha256 is None
         return new
 
     async def _import(

@@ -55,12 +55,21 @@ def _report(results: list[ProjectResult], args: argparse.Namespace) -> int:
             sys.stderr.write(f"warning: {printable(text)}\n")
         for filename in result.at_upstream:
             sys.stderr.write(f"warning: {printable(filename)} is left out: upstream has it\n")
+        if result.mirrored:
+            text = f"left out {_files(result.mirrored)} that devpi only mirrors"
+            sys.stderr.write(f"note: {result.name}: {text}\n")
+        if result.deleted:
+            text = f"left out {_files(result.deleted)} that you have deleted here"
+            sys.stderr.write(f"warning: {result.name}: {text}; only an upload undoes that\n")
         for problem in result.problems:
             sys.stderr.write(f"error: {result.name}: {printable(problem)}\n")
     if undated := sum(result.undated for result in results):
         sys.stderr.write(f"warning: {_files(undated)} had no date, and got that of the import\n")
     if unverified := sum(result.unverified for result in results):
         sys.stderr.write(f"warning: {_files(unverified)} had no hash to be verified by\n")
+    if not_compared := sum(result.not_compared for result in results):
+        text = f"the index has no SHA-256 for {_files(not_compared)} that you have already"
+        sys.stderr.write(f"warning: {text}, so its content may differ from yours\n")
     is_complete = not any(result.problems for result in results)
     answer = {"complete": is_complete, "projects": list(map(asdict, results))}
     print_result(answer, *_lines(results, dry_run=args.dry_run), as_json=args.json)
@@ -77,9 +86,6 @@ async def _import(
             await asyncio.to_thread(on_demand.ensure_running, config)
         public = await _public_names(config, databases, names)
         skipped = public if args.if_public == "skip" else []
-        if public and not skipped:
-            what = "stand beside" if args.if_public == "extend" else "take the place of"
-            sys.stderr.write(f"note: these {what} upstream's projects: {', '.join(public)}\n")
 
         def accept(name: str, files: list[ImportedFile]) -> list[str]:
             if name in public and args.if_public == "extend":
@@ -98,13 +104,13 @@ async def _import(
             )
             return report["left_out"]
 
-        extended = set(filter(databases.routes().extends, names))
-        if args.if_public == "extend":
-            extended.update(public)
         with Progress("importing files") as progress:
             results = await PackageImporter(source, databases, accept, progress.show).run(
-                [name for name in names if name not in skipped], extended, dry_run=args.dry_run
+                [name for name in names if name not in skipped], dry_run=args.dry_run
             )
+    if moved := [each.name for each in results if each.imported and each.name in public]:
+        what = "stand beside" if args.if_public == "extend" else "take the place of"
+        sys.stderr.write(f"note: these {what} upstream's projects: {', '.join(moved)}\n")
     # A problem, and not a warning: the name now comes from upstream, where it may be a stranger's.
     problem = "skipped, because upstream has a project of this name; {}; then import again"
     return results + [ProjectResult(n, problems=[problem.format(ways_on(n))]) for n in skipped]
