@@ -67,7 +67,8 @@ def test_the_last_use_of_tokens_and_invitations_outlasts_the_node(home: Path) ->
         ("Acme --version <=1.0", "acme-1.0"),
         ("acme --version *.dev* --keep 1", "acme-1.1.dev1"),
         ("* --older-than 90d", "acme-1.0 bolt-1.0"),
-        ("* --older-than 90d --keep 1", "acme-1.0"),
+        ("* --older-than 90d --keep 1", ""),
+        ("* --keep 1", "acme-1.1.dev1"),
         ("acme --version *.dev* --version <1.1.dev2", "acme-1.1.dev1"),
         ("acme-* --older-than 90d", ""),
         ("bolt --keep 0", "bolt-1.0"),
@@ -101,6 +102,19 @@ def test_a_release_is_as_old_as_its_last_file() -> None:
     early, limit, late = (datetime(year, 1, 1, tzinfo=UTC) for year in (2020, 2021, 2022))
     files = [UploadedFile(f"{at.year}.whl", "acme", "1.0", at, 1) for at in (early, late)]
     assert narrowed(files, before=limit) == []
+
+
+def test_two_spellings_of_a_version_are_one_release() -> None:
+    early, limit, late = (datetime(year, 1, 1, tzinfo=UTC) for year in (2020, 2021, 2022))
+    built = UploadedFile("acme-2.0rc1-py3-none-any.whl", "acme", "2.0rc1", early, 1)
+    source = UploadedFile("acme-2.0.0-rc.1.tar.gz", "acme", "2.0.0-rc.1", late, 1)
+    assert narrowed([built, source], keep=1) == narrowed([built, source], before=limit) == []
+
+
+def test_a_pattern_does_not_mean_both_a_project_and_files_of_another(home: Path) -> None:
+    add_uploads(home, wheel("acme", "1.0rc1"), wheel("search", "1.0"))
+    assert "both the project search" in dpip("private", "delete", "*rc*", "--keep", "0").stderr
+    assert len(facts("private", "list")) == 2
 
 
 def test_months_are_not_taken_for_minutes() -> None:

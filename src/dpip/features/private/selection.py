@@ -28,9 +28,17 @@ class UploadedFile(NamedTuple):
     uploaded: datetime
     size: int
 
+    @property
+    def release(self) -> Version | str:
+        """The version, whatever its spelling: `1.1` is `1.1.0`, but not `1.1.0+acme1`."""
+        return parse_version(self.version) or self.version
+
 
 def named_by(pattern: str, files: Iterable[UploadedFile]) -> list[UploadedFile]:
-    """Return the files whose name or whose project matches a pattern, as in a shell."""
+    """Return the files whose name or whose project matches a pattern, as in a shell.
+
+    Raises UsageError if it matches some projects, and files of others.
+    """
     files = list(files)
     if any(mark in pattern for mark in "*?["):
         # The pattern is not normalized: `acme_core-*` means the files of acme-core, and must not
@@ -39,18 +47,24 @@ def named_by(pattern: str, files: Iterable[UploadedFile]) -> list[UploadedFile]:
         # As in a route, `acme-*` is a prefix of projects. It never means `acme-1.0.tar.gz`.
         if re.fullmatch(r"[A-Za-z0-9-]+-\*", pattern):
             return of_projects
-        return of_projects or [file for file in files if fnmatchcase(file.filename, pattern)]
+        by_name = [file for file in files if fnmatchcase(file.filename, pattern)]
+        if of_projects and (others := set(by_name) - set(of_projects)):
+            raise UsageError(
+                f"{pattern!r} matches both the project {of_projects[0].project} and the file"
+                f" {min(others).filename}",
+                hint="name the projects, and choose their releases with --version",
+            )
+        return of_projects or by_name
     return [
         file for file in files if file.filename == pattern or file.project == normalize(pattern)
     ]
 
 
 def of_release(release: str, files: Iterable[UploadedFile]) -> list[UploadedFile]:
-    """Return the files of `NAME==VERSION`, sorted. `1.1` is `1.1.0`, but not `1.1.0+acme1`."""
+    """Return the files of `NAME==VERSION`, sorted."""
     name, _, version = (part.strip() for part in release.partition("=="))
     wanted = parse_version(version) or version
-    of_project = (file for file in files if file.project == normalize(name))
-    return sorted(f for f in of_project if (parse_version(f.version) or f.version) == wanted)
+    return sorted(f for f in files if (f.project, f.release) == (normalize(name), wanted))
 
 
 def narrowed(
@@ -63,30 +77,34 @@ def narrowed(
     """Return the files that meet all conditions. Raises UsageError.
 
     Each of `versions` is a specifier such as `<2` (PEP 440), or a pattern such as `*.dev*`. Of the
-    releases that match, the `keep` most recently uploaded ones of each project are left out. So are
-    those with a file from `before` or later: half a release would install on some platforms only.
+    releases that match, those of `_kept` are left out. So are those with a file from `before` or
+    later: half a release would install on some platforms only.
     """
     for wanted in versions:
         files = [file for file in files if _has_version(file.version, wanted)]
-    last_upload: dict[str, dict[str, datetime]] = defaultdict(dict)
+    last_upload: dict[str, dict[Version | str, datetime]] = defaultdict(dict)
     for file in sorted(files, key=lambda file: file.uploaded):
-        last_upload[file.project][file.version] = file.uploaded
+        last_upload[file.project][file.release] = file.uploaded
     chosen = {
-        (project, version)
+        (project, release)
         for project, releases in last_upload.items()
-        for version in _latest_first(releases)[keep:]
-        if before is None or releases[version] < before
+        for release in releases.keys() - _kept(releases, keep)
+        if before is None or releases[release] < before
     }
-    return [file for file in files if (file.project, file.version) in chosen]
+    return [file for file in files if (file.project, file.release) in chosen]
 
 
-def _latest_first(uploaded: dict[str, datetime]) -> list[str]:
-    """Sort versions by their upload times. Imported releases may all have the same time."""
+def _kept(uploaded: dict[Version | str, datetime], keep: int) -> list[Version | str]:
+    """Return the `keep` most recently uploaded releases, and the one that installers choose."""
 
-    def order(version: str) -> tuple[datetime, Version]:
-        return uploaded[version], parse_version(version) or Version("0")
+    def order(release: Version | str) -> tuple[datetime, Version]:
+        # Imported releases may all have the same time.
+        return uploaded[release], release if isinstance(release, Version) else Version("0")
 
-    return sorted(uploaded, key=order, reverse=True)
+    kept = sorted(uploaded, key=order, reverse=True)[:keep]
+    final = [each for each in uploaded if isinstance(each, Version) and not each.is_prerelease]
+    # The last uploads may be nightly builds or backports.
+    return [*kept, max(final)] if kept and final else kept
 
 
 def _has_version(version: str, wanted: str) -> bool:

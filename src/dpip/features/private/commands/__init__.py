@@ -74,7 +74,7 @@ def _delete(parser: argparse.ArgumentParser) -> None:
     add("--version", action="append", metavar="RANGE", help=text)
     text = "Only releases that were uploaded longer ago than this, such as 90d"
     add("--older-than", type=_age, metavar="DURATION", help=text)
-    text = "Keep the N most recently uploaded matching releases of each project"
+    text = "Of the matching releases of each project, keep the last N and the highest final one"
     add("--keep", type=int, metavar="N", help=text)
     add("--dry-run", action="store_true", help="List what would be deleted, and change nothing")
     add_json(parser)
