@@ -132,6 +132,8 @@ def test_undoing_an_extension_brings_back_what_the_name_was(server: Server) -> N
         changes.undo_extension(server, name, "me")
         assert (server.source(name), server.routes().extends(name)) == (source, False)
     assert server.yanks() == [None]
+    set_route(server, "lamp-*", PRIVATE)
+    assert server.source("lamp") == PRIVATE
     for name in ("wick", "patched"):
         with pytest.raises(UsageError):
             changes.undo_extension(server, name, "me")
@@ -174,8 +176,9 @@ def test_the_log_says_when_a_name_became_public(
 def test_a_prefix_that_is_routed_elsewhere_takes_no_new_projects(server: Server) -> None:
     set_route(server, "acme-*", INDEX)
     check_route(server.state, "acme")
-    with pytest.raises(UploadForbidden):
+    with pytest.raises(UploadForbidden) as refusal:
         check_route(server.state, "acme-new")
+    assert "dpip private import" in str(refusal.value.hint)
 
 
 def test_tokens_are_revoked_one_by_one_and_on_the_record(server: Server) -> None:

@@ -16,13 +16,14 @@ from tests.lib.fixture_index import FixtureIndex
 from tests.lib.stand_ins import async_returning
 from tests.lib.wheels import wheel
 from tests.node.operations import operation
+from tests.store.homes import ACME, add_uploads
 
 from dpip.base.errors import UsageError
 from dpip.features.guard.copies.copies import Copy, Fault
 from dpip.features.guard.rules import Action, Subject
-from dpip.features.private import changes
-from dpip.features.private.packages import PrivatePackages
-from dpip.features.private.public_names import NOT_CHECKED
+from dpip.features.private import changes, yanks
+from dpip.features.private.packages import NoSuchFile, PrivatePackages
+from dpip.features.private.public_names import NOT_CHECKED, has_project
 from dpip.simple.routing import uploads_of
 from dpip.simple.upload import UploadForbidden
 
@@ -186,6 +187,22 @@ async def test_a_member_changes_none_of_the_teams_names(office: Office) -> None:
     with pytest.raises(UsageError, match="comes from the team"):
         changes.give_back_project(alice.node.stored, "demo", "alice", delete=True)
 
+    await asyncio.to_thread(add_uploads, alice.node.stored.home.root, ACME)
+    for subject in ("acme==1.0", ACME.filename):
+        # The command asks the server after this error.
+        with pytest.raises(NoSuchFile, match="comes from the team"):
+            yanks.yank_uploads(alice.node.stored, subject, "broken", "alice")
+
+
+@in_office()
+async def test_a_served_project_can_be_extended_although_the_list_lacks_it(office: Office) -> None:
+    server = office.server
+    with patch("dpip.features.private.public_names.listed_by", async_returning(set())):
+        assert await has_project(server.index.upstream, server.stored, "demo") is False
+        await (await office.member()).versions("demo")
+        await server.pages.writes.finish("demo")
+        assert await has_project(server.index.upstream, server.stored, "demo")
+
 
 @pytest.mark.process
 def test_a_migration_can_be_undone(tmp_path: Path) -> None:
@@ -222,6 +239,9 @@ def test_a_migration_can_be_undone(tmp_path: Path) -> None:
         assert "already comes from upstream" in run("private give-back acme-tool", 2)
         assert json.loads(run("rules route list --json"))["acme-tool"] == "upstream"
         assert "give-back  acme-tool" in run("private log acme-tool")
+        again = run(f"{importing} --project acme-tool --if-public take")
+        assert "left out 1 file that you have deleted here" in again
+        assert not ("already here" in again or "take the place" in again)
 
 
 @in_office()

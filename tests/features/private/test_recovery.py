@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import sqlite3
+from contextlib import closing
 from pathlib import Path
 from urllib.error import HTTPError
 from urllib.request import urlopen
@@ -81,6 +83,21 @@ def test_stored_pages_say_where_names_come_from(home: Path) -> None:
         with node(home, "--index-url", index.url) as running:
             assert fetch(running.url, "acme") == ACME.content
         assert not index.count("/simple/acme")
+
+
+def test_uploads_that_are_left_say_that_their_project_was_extended(home: Path) -> None:
+    with Databases(home) as databases:
+        PrivatePackages(databases.state).extend("acme", "me", is_public=True)
+    with closing(sqlite3.connect(home / "state.db")) as database:
+        query = (
+            "SELECT rootpage, page_size FROM sqlite_master, pragma_page_size WHERE name='routes'"
+        )
+        page, size = database.execute(query).fetchone()
+    with (home / "state.db").open("rb+") as file:
+        file.seek((page - 1) * size)
+        file.write(bytes(size))
+    assert recover(home, "me")
+    assert routes_at(home).extends("acme")
 
 
 def test_an_interrupted_recovery_leaves_the_home_refused(home: Path) -> None:

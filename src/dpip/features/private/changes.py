@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -13,11 +14,12 @@ from dpip.features.private.packages import (
     PrivatePackages,
     format_time,
 )
+from dpip.features.private.public_names import comes_from_team
 from dpip.features.private.uploads import storing
 from dpip.simple.archive_metadata import describe
 from dpip.simple.model import is_valid_name
 from dpip.simple.names import normalize
-from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, TEAM, Routes, normalize_route, uploads_of
+from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, Routes, normalize_route, uploads_of
 from dpip.simple.upload import Upload
 from dpip.store.archives.content_store import open_uploads
 from dpip.store.archives.owner_files import ReaderFiles
@@ -121,6 +123,9 @@ def undo_extension(databases: Databases, project: str, user: str) -> str:
             f" with `dpip rules route set {name} private`",
         )
     private.give_back(name, user, delete=False)
+    if page is None and replace(routes, names={}).source_of(name) == DEFAULT_SOURCE:
+        # It would be an exception from each private prefix that is routed later.
+        databases.state.remove_route(name, user)
     return uploads_of(name)
 
 
@@ -141,7 +146,7 @@ def own_name(routes: Routes, project: str) -> str:
         raise UsageError(f"{project!r} is not the name of a project")
     name = normalize(project)
     source = routes.source_of(name)
-    if TEAM in {source, routes.source_of(uploads_of(name))}:
+    if comes_from_team(routes, name):
         raise UsageError(f"{name} comes from the team", hint="run this on the team server")
     if source not in {DEFAULT_SOURCE, PRIVATE}:
         raise UsageError(

@@ -320,6 +320,14 @@ class PrivatePackages:
 
     # After the loss of `state.db`, see `recovery.py`
 
+    def recover_extensions(self) -> None:
+        """Extend each project again whose uploads are left, but whose routes may be lost."""
+        with self._state.transaction() as database:
+            query = "SELECT DISTINCT project FROM uploads WHERE deleted=0"
+            for (page,) in database.execute(query).fetchall():
+                if page != project_of(page):
+                    _route_as_extended(database, project_of(page))
+
     def relist(self, page: str, file: File, user: str) -> None:
         """List a file on a page again, unless its row is left. `set_metadata` completes it."""
         project, now = project_of(page), format_time(datetime.now(UTC))
@@ -333,12 +341,7 @@ class PrivatePackages:
             if database.execute(query, (file.filename,)).fetchone():
                 return
             if page != project:
-                # It was extended. Otherwise its uploads would take the name of a public project.
-                routes = [(page, PRIVATE), (project, DEFAULT_SOURCE)]
-                database.executemany(
-                    "INSERT INTO routes (pattern, source) VALUES (?,?) ON CONFLICT DO NOTHING",
-                    routes,
-                )
+                _route_as_extended(database, project)
             _insert(database, upload, file.filename, file.upload_time or now, file.yanked)
             _log(database, LogEntry(file.filename, now, "recover", user, ""))
 
@@ -523,6 +526,12 @@ def _concerns(entry: owner_log.LoggedStep, project: str) -> bool:
     if entry.step not in {Step.ROUTE, *owner_log.MAKING_PUBLIC}:
         return False
     return Routes.from_patterns({entry.subject: PRIVATE}).source_of(project) == PRIVATE
+
+
+def _route_as_extended(database: SqlConnection, project: str) -> None:
+    """Add the routes of an extended project, without which its uploads would take its name."""
+    statement = f"{insert_into('routes', ['pattern', 'source'])} ON CONFLICT DO NOTHING"
+    database.executemany(statement, [(uploads_of(project), PRIVATE), (project, DEFAULT_SOURCE)])
 
 
 def _hand_over(database: SqlConnection, project: str) -> None:

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 from dpip.base.errors import DpipError
 from dpip.features.private.packages import PrivatePackages
 from dpip.simple.repository import ProjectNotFound
-from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, Routes
+from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, TEAM, Routes, uploads_of
 from dpip.simple.upload import UploadForbidden
 
 if TYPE_CHECKING:
@@ -47,11 +47,16 @@ async def listed_by(upstream: ConfiguredIndex, names: Iterable[str]) -> set[str]
 
 async def has_project(upstream: ConfiguredIndex, databases: Databases, name: str) -> bool | None:
     """Return whether upstream has a project of a normalized name; None if that is not known."""
-    if (listed := await listed_by(upstream, [name])) is not None:
-        return name in listed
+    if listed := await listed_by(upstream, [name]):
+        return True
     if (await asyncio.to_thread(databases.routes)).source_of(name) != DEFAULT_SOURCE:
-        return None
-    # Many company indexes have no list. This name is public already, so its page may be asked for.
+        return None if listed is None else False
+    stored = await asyncio.to_thread(lambda: databases.catalog.page_record(name))
+    is_stored = stored is not None and stored.source == DEFAULT_SOURCE and not stored.absent
+    if listed is not None and not is_stored:
+        return False
+    # Many company indexes have no list, or a partial one. This name is public already, so its page
+    # may be asked for.
     try:
         if not upstream.is_offline:
             await upstream.fetch(name)
@@ -60,14 +65,18 @@ async def has_project(upstream: ConfiguredIndex, databases: Databases, name: str
         return False
     except DpipError as error:
         log.info("no page of %s: %s", name, error.message)
-    stored = await asyncio.to_thread(lambda: databases.catalog.page_record(name))
-    return True if stored and stored.source == DEFAULT_SOURCE and not stored.absent else None
+    return True if is_stored and listed is None else None
 
 
 def is_served(catalog: Catalog, name: str) -> bool:
     """Return whether the home has a page of a project from another source than its uploads."""
     page = catalog.page_record(name)
     return page is not None and not page.absent and page.source != PRIVATE
+
+
+def comes_from_team(routes: Routes, name: str) -> bool:
+    """Return whether a project is the team's, or is one that the team has extended."""
+    return TEAM in map(routes.source_of, (name, uploads_of(name)))
 
 
 def check_route(state: State, name: str) -> None:
@@ -82,7 +91,8 @@ def check_route(state: State, name: str) -> None:
             f"{name!r} is routed to {source}",
             hint=ways_on(name)
             if source == DEFAULT_SOURCE
-            else f"run `dpip rules route set {name} private` first",
+            else "first copy its releases with `dpip private import`; to do without them, run"
+            f" `dpip rules route set {name} private`",
         )
 
 

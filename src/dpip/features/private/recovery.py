@@ -141,6 +141,7 @@ def _fill(
         copy_quarantines(database, home)
     store = open_uploads(home.root)
     private = PrivatePackages(state)
+    private.recover_extensions()
     with closing(Catalog(home.catalog)) as catalog:
         sources = _sources_of_pages(catalog)
         # Pages come first, because they also say when a file was uploaded, and if it is yanked.

@@ -22,6 +22,7 @@ from dpip.features.private.packages import format_time
 from dpip.features.private.public_names import (
     NOT_CHECKED,
     check_route,
+    comes_from_team,
     is_served,
     listed_by,
     ways_on,
@@ -31,7 +32,7 @@ from dpip.ipfs.unixfs import FileHasher
 from dpip.simple.archive_metadata import describe
 from dpip.simple.filenames import is_distribution_of, release_key
 from dpip.simple.page import Freshness, PageRequest
-from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, TEAM, uploads_of
+from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, uploads_of
 from dpip.simple.upload import Upload, UploadForbidden
 from dpip.store.archives.uploads import NewFile
 from dpip.store.catalog.records import ArchiveRecord
@@ -175,7 +176,7 @@ class PrivateUploads:
             self._private.add_project(zip(files, uploads, strict=True), source, format_time(now))
 
     def _check_team(self, name: str) -> None:
-        if TEAM in map(self._routes().source_of, (name, uploads_of(name))):
+        if comes_from_team(self._routes(), name):
             raise UploadForbidden(
                 f"{name!r} comes only from the team server", hint="publish it there"
             )

@@ -11,9 +11,10 @@ from typing import TYPE_CHECKING, Annotated
 import msgspec
 
 from dpip.features.private.packages import NoSuchFile, PrivatePackages, YankRefused
+from dpip.features.private.public_names import comes_from_team
 from dpip.features.private.selection import of_release
 from dpip.simple.names import normalize
-from dpip.simple.routing import TEAM
+from dpip.simple.routing import PRIVATE
 
 if TYPE_CHECKING:
     from dpip.simple.upload import TokenPermissions
@@ -73,9 +74,9 @@ def yank_uploads(
     databases: Databases, subject: str, reason: str | None, user: str
 ) -> dict[str, object]:
     """Do `yank` for a command; return the fields of its result. See `client/node/changes.py`."""
-    private = PrivatePackages(databases.state)
-    # An own upload of a name that the team has taken over is served to nobody.
-    if databases.routes().source_of(_project_of(private, subject)) == TEAM:
+    private, routes = PrivatePackages(databases.state), databases.routes()
+    project = _project_of(private, subject)
+    if routes.source_of(project) != PRIVATE and comes_from_team(routes, project):
+        # Nobody sees the uploads of this name that the home has from before it joined.
         raise NoSuchFile(f"{subject!r} comes from the team server")
-    result = yank(private, YankRequest(subject, reason), user)
-    return msgspec.structs.asdict(result)
+    return msgspec.structs.asdict(yank(private, YankRequest(subject, reason), user))
