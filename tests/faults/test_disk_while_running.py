@@ -14,6 +14,7 @@ from tests.faults.disks import MAKE_EXT4
 from tests.faults.upstream import FaultyIndex
 from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import dpip, node, node_process
+from tests.lib.uploading import token, upload
 from tests.lib.waiting import until
 from tests.lib.wheels import wheel
 
@@ -91,6 +92,20 @@ def test_stored_packages_are_served_and_new_ones_are_passed_on(
                 assert re.match(r"\S+ \S+ (INFO|WARNING|ERROR) ", line), (
                     "only the log, no traceback"
                 )
+
+
+def test_an_upload_is_told_that_the_disk_is_full(disk: Path) -> None:
+    with FixtureIndex() as index, node_process(disk / "home", "--index-url", index.url) as running:
+        secret = token(running)
+        fill(disk)
+        assert "disk is full" in str(upload(running, secret, wheel("acme", "1.0", size=50_000)))
+
+
+def test_a_command_says_that_the_disk_is_full(disk: Path) -> None:
+    assert dpip("ipfs", "key", "gen", "first", DPIP_HOME=str(disk / "home")).returncode == 0
+    fill(disk)
+    done = dpip("index", "publish", DPIP_HOME=str(disk / "home"))
+    assert (done.returncode, "space" in done.stderr) == (3, True), done.stderr
 
 
 @pytest.mark.parametrize("fault", ["half", "flipped"])

@@ -118,10 +118,13 @@ def _as_known_error(error: Exception, argv: Sequence[str]) -> DpipError | None:
     """Return an error that is the user's to fix, or None for a fault of dpip."""
     import errno
 
-    from dpip.base.errors import DpipError, UsageError
+    from dpip.base.errors import DiskFull, DpipError, UsageError
+    from dpip.base.system.files import NO_SPACE
 
     if isinstance(error, DpipError):
         return error
+    if isinstance(error, OSError) and error.errno in NO_SPACE:
+        return DiskFull(f"cannot write {error.filename or 'a file'}: {error.strerror}")
     # A path may have any bytes, so arguments are not checked beforehand.
     if (
         isinstance(error, UnicodeEncodeError)

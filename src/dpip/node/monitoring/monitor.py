@@ -8,9 +8,10 @@ from typing import TYPE_CHECKING
 
 from starlette.requests import Request
 
-from dpip.base.errors import DpipError
+from dpip.base.errors import DiskFull, DpipError
 from dpip.base.handlers.requests import open_resources
 from dpip.base.handlers.responses import ErrorResponse
+from dpip.base.system.files import NO_SPACE
 from dpip.ipc.relay_protocol import PASS_THROUGH
 from dpip.node.access.access_control import HostNotAllowed
 from dpip.node.access.error_answers import error_response, stopping_poetry
@@ -146,5 +147,7 @@ def _as_dpip_error(error: Exception, path: str) -> DpipError:
     """Return the error for the client. The details of an unexpected one are only for the log."""
     if isinstance(error, DpipError):
         return error
+    if isinstance(error, OSError) and error.errno in NO_SPACE:
+        return DiskFull("the server's disk is full", hint="free some space there, and try again")
     log.error("answering %s: %s", path, error, exc_info=error)
     return InternalError("the node failed to answer")
