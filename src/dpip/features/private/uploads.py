@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
 from dpip.base.storage_threads import to_storage_thread
+from dpip.base.url_secrets import bare_url
 from dpip.features.private.packages import format_time
 from dpip.features.private.public_names import (
     NOT_CHECKED,
@@ -151,6 +152,7 @@ class PrivateUploads:
             with contextlib.suppress(DpipError):
                 await self._pages.of_source(source).get(PageRequest(name, Freshness.CONFIRMED))
         record, page = self._catalog.page_record(name), self._catalog.project(name)
+        source = bare_url(source)
         if record is None or record.absent or record.source != source or page is None:
             return
         hashes = {file.filename: file.sha256 for file in files}

@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
+from dpip.base.url_secrets import bare_url
 from dpip.features.guard.rules import WITHHELD
 from dpip.node.access.sessions import is_owner
 from dpip.simple.routing import DEFAULT_SOURCE
@@ -47,7 +48,7 @@ class Visitor:
         """Return whether a project is visible, given the source of its stored page."""
         # After a change of routes, the stored page is still that of the old, maybe private, source.
         is_public = self.is_admitted and source == DEFAULT_SOURCE
-        return source == routes.source_of(name) and (self.is_reader or is_public)
+        return source == bare_url(routes.source_of(name)) and (self.is_reader or is_public)
 
     def may_see_notice(self, kind: NoticeKind) -> bool:
         """Return whether a notice is visible. Why a file is withheld is no secret."""

@@ -25,6 +25,7 @@ from typing import TYPE_CHECKING
 from msgspec import structs
 
 from dpip.base.errors import DpipError
+from dpip.base.url_secrets import bare_url
 from dpip.cache.pages.clients import IndexRefusal
 from dpip.ipfs.disk import PIN, Pins
 from dpip.node.index.unlisted_files import NOT_FOUND, UnlistedFiles, unlisted_hashes
@@ -221,7 +222,7 @@ def restorable_files(catalog: Catalog, name: str, source: str) -> list[DeletedFi
     if source in {PRIVATE, TEAM}:
         return []  # What `dpip private delete` removes stays away.
     record = catalog.page_record(name)
-    if record is None or record.source != source:
+    if record is None or record.source != bare_url(source):
         return []  # So does all from a former source.
     return deleted
 

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Protocol
 
 from cachetools import LRUCache
 
+from dpip.base.url_secrets import bare_url
 from dpip.cache.outages import HostHealth
 from dpip.cache.pages.available import AvailableFiles
 from dpip.cache.pages.cache import PageCache
@@ -177,7 +178,8 @@ class Pages:
                 self._client_for(source),
                 self.writes,
                 self._settings.timeouts,
-                source=source,
+                # It is stored with each page, and so gets into backups of the packages.
+                source=bare_url(source),
                 private_files=self._index.private_files,
             )
         return self._of_sources[source]

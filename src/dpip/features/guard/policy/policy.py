@@ -18,6 +18,7 @@ import msgspec
 from dpip.base.errors import DpipError
 from dpip.base.quantities import parse_duration
 from dpip.base.times import moment
+from dpip.base.url_secrets import bare_url
 from dpip.features.guard import alarms
 from dpip.features.guard.feeds.advisories import Advisories, copy_of, last_fetch
 from dpip.features.guard.feeds.overdue import OverdueFeeds
@@ -457,7 +458,7 @@ class Guard:
 
         A route replaces the page, but its files have not vanished because of that.
         """
-        record, source = self.catalog.page_record(name), self.source_of(name)
+        record, source = self.catalog.page_record(name), bare_url(self.source_of(name))
         stored_from = source if record is None else record.source
         return source not in _NO_INDEX and stored_from in {source, DEFAULT_SOURCE}
 
