@@ -31,8 +31,11 @@ def store(catalog: Catalog, origin: str) -> None:
     catalog.put_archive(record, record_on_disk(SHA256, FILENAME), is_from_url=False).result()
 
 
-def test_a_file_that_only_has_the_name_of_a_record_does_not_count(catalog: Catalog) -> None:
-    store(catalog, "disk")
+@pytest.mark.parametrize("origin", ["disk", "bucket"])
+def test_a_file_that_only_has_the_name_of_a_record_does_not_count(
+    catalog: Catalog, origin: str
+) -> None:
+    store(catalog, origin)
     assert not repository_files(catalog, PROJECT)
     note_arrival(catalog, PROJECT, SHA256)
     assert repository_files(catalog, PROJECT) == [(FILENAME, SHA256)]

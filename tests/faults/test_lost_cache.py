@@ -28,7 +28,7 @@ from tests.node.index.deleted_release import (
 )
 
 from dpip.base.system.databases import mark_damaged
-from dpip.store.archives.content_store import Limit
+from dpip.store.archives.content_store import Limit, opened
 from dpip.store.databases import Databases
 
 __all__ = ["home", "index"]  # fixtures
@@ -84,8 +84,8 @@ def test_a_prefetched_project_installs_offline(
         prefetch(home, project)
     lose_cache(home)
     prefetch(home, "--check", project)
-    with Databases(home) as databases:
-        assert {MODEL.sha256, LINKED.sha256} < Limit(databases, 1).spared()
+    with Databases(home) as databases, opened(home) as archives:
+        assert {MODEL.sha256, LINKED.sha256} < Limit(databases, 1).spared(archives)
     with node(home, "--offline"):
         done = dpip(*uv_install("-r", str(project / "requirements.txt")))
         assert done.returncode == 0, done.stderr

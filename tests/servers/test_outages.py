@@ -90,6 +90,24 @@ def test_a_backup_without_the_database_warns_once(team: PostgresTeam, postgres: 
     assert (done.returncode, done.stderr.count("database is unavailable")) == (0, 1)
 
 
+def test_without_the_bucket_a_team_with_a_pin_is_backed_up_to_a_new_file(
+    team: PostgresTeam, s3: S3Server
+) -> None:
+    server = team.start("one")
+    team.publish(server)
+    assert download(server, LAMP)[0] == 200
+    variables = team.variables("one")
+    assert dpip_process("store", "pin", "lamp==1.0", **variables).returncode == 0
+    bucket = psutil.Process(s3.process.pid)
+    bucket.suspend()
+    try:
+        variables |= expiring(object_store=0.3)
+        done = dpip_process("node", "backup", str(team.folder / "b.tar"), **variables)
+    finally:
+        bucket.resume()
+    assert (done.returncode, "lacks a pin" in done.stderr) == (0, True), done.stderr
+
+
 def test_a_database_that_hangs_is_waited_for_only_once(
     team: PostgresTeam, postgres: Postgres
 ) -> None:

@@ -6,9 +6,12 @@ import sqlite3
 import tempfile
 from contextlib import closing
 from pathlib import Path
+from typing import BinaryIO
 
+import pytest
 from tests.lib.wheels import Archive, wheel
 
+from dpip.base.system.files import open_shared
 from dpip.features.private.changes import add_upload
 from dpip.store.archives.content_store import open_archives
 from dpip.store.databases import Databases
@@ -42,6 +45,18 @@ def flip_a_bit(path: Path, offset: int = 100) -> None:
     content = bytearray(path.read_bytes())
     content[offset] ^= 1
     path.write_bytes(content)
+
+
+def make_unreadable(monkeypatch: pytest.MonkeyPatch, sha256: str, error: OSError) -> None:
+    """Let a stored archive fail to open, which no mode of its file does for root."""
+
+    def refusing(path: Path) -> BinaryIO:
+        if sha256 in path.parts:
+            raise error
+        return open_shared(path)
+
+    for module in ("dpip.ipfs.archive.store", "dpip.ipfs.disk.archives"):
+        monkeypatch.setattr(f"{module}.open_shared", refusing)
 
 
 def erase_page_with(database: Path, text: bytes) -> None:

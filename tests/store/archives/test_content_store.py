@@ -10,6 +10,7 @@ import pytest
 from tests.ipfs.archive import made
 from tests.ipfs.disk.checks import check
 from tests.ipfs.disk.conftest import path_of
+from tests.store.homes import make_unreadable
 
 from dpip.base.errors import DiskFull, HomeNotWritable
 from dpip.ipfs import errors
@@ -143,6 +144,16 @@ def test_unreadable_archive_does_not_block_the_others(
         assert {one.sha256 for one in archives.listing()} >= set(kept[:2])
         assert maintain(archives, hot_size=10**9).taken >= 1
         assert sorted(one.sha256 for one in archives.listing()) == kept
+
+
+def test_a_file_that_stays_unreadable_ends_no_round(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    bad, *good = sorted(several(tmp_path, 4))
+    make_unreadable(monkeypatch, bad, OSError(errno.EACCES, "Permission denied"))
+    with opened(tmp_path) as archives:
+        assert maintain(archives, hot_size=10**9).taken == 3
+        assert sorted(one.sha256 for one in archives.listing()) == good
 
 
 def test_stops_on_request(tmp_path: Path) -> None:

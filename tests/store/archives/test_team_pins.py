@@ -11,11 +11,15 @@ import pytest
 from obstore.store import MemoryStore
 from tests.ipfs.conformance.archive_store import DATA, NAME, SHA256, put
 
+from dpip.base.git_sources import GitSource
 from dpip.ipfs.disk import Archives, ContentPin, DiskBlockstore
 from dpip.store.archives.owner_files import OwnerFiles
+from dpip.store.archives.repositories import note_arrival, repository_files
 from dpip.store.archives.team_bucket import PinnedObjects, TeamBucket, TeamUploadStore
 from dpip.store.archives.team_pins import TeamPins
 from dpip.store.bucket import BucketArchives
+from dpip.store.catalog.file_records import record_on_disk
+from dpip.store.catalog.records import ArchiveRecord
 from dpip.store.databases import Databases
 
 PINS, OBJECT = "s3://bucket/pins", f"{SHA256}/archive"
@@ -76,6 +80,24 @@ def test_a_file_is_kept_apart_from_the_cache_until_its_pin_is_withdrawn(
     assert not second.pinned()
     assert not second.pins.files()
     assert second.cache.find(SHA256)
+
+
+def test_the_records_of_branches_end_with_a_pin_that_another_server_withdraws(
+    first: Server, second: Server
+) -> None:
+    project, catalog = (
+        GitSource("https://git.example/lamp", "main").project,
+        first.databases.catalog,
+    )
+    file = record_on_disk("a" * 64, f"{project.replace('-', '_')}-1.1.zip")
+    record = ArchiveRecord(file.key, file.filename, 1, None, "snapshot", 1)
+    catalog.put_archive(record, file, is_from_url=False).result()
+    note_arrival(catalog, project, file.key, str(first.pinned()[0].cid))
+    assert repository_files(catalog, project)
+    second.pins.withdraw(first.pinned())
+    first.archives.pins.remove(first.pinned()[0].cid, "archive")  # The root of a snapshot has none.
+    assert first.pins.fetch() == []
+    assert not repository_files(catalog, project)
 
 
 def test_a_forged_object_is_refused_and_pinning_again_replaces_it(

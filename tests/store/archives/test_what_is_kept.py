@@ -75,6 +75,16 @@ def test_gc_removes_only_what_its_options_name(
         assert home.home.repositories.exists() == bool(cached)
 
 
+def test_the_limit_spares_a_mirror_whose_catalog_is_new(tmp_path: Path) -> None:
+    large = wheel("lamp", "1.0", size=10_000)
+    add_to_cache(tmp_path, large)
+    Home(tmp_path).mirror_config.write_text("[mirror]\n")
+    with opened(tmp_path) as archives:
+        archives.add(large.sha256, split=False)
+        done = dpip("store", "gc", "--grace", "0", DPIP_HOME=str(tmp_path), DPIP_STORE_SIZE="1kB")
+        assert (done.returncode, archives.has(large.sha256)) == (0, True)
+
+
 @needs_symlinks
 def test_the_files_of_a_linked_lock_file_stay_as_long_as_the_link(tmp_path: Path) -> None:
     lock, target = tmp_path / "uv.lock", tmp_path / "generation-1"
@@ -94,7 +104,11 @@ def test_the_record_of_an_upload_is_never_forgotten(tmp_path: Path) -> None:
         limit = Limit(home, 0)
         limit.forget(ACME.sha256)
         limit.forget_lost(archives)
-        assert {each.sha256 for each in home.catalog.archives()} == limit.spared() == {ACME.sha256}
+        assert (
+            {each.sha256 for each in home.catalog.archives()}
+            == limit.spared(archives)
+            == {ACME.sha256}
+        )
 
 
 @pytest.mark.parametrize("is_restored", [False, True])

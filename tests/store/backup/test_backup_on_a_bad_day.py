@@ -14,8 +14,10 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
+from tests.contract.make_home import fetch
 from tests.faults.disks import in_own_mounts, small_disk
-from tests.lib.nodes import dpip
+from tests.lib.fixture_index import FixtureIndex
+from tests.lib.nodes import dpip, node
 from tests.lib.wheels import wheel
 from tests.store.homes import (
     ACME,
@@ -29,6 +31,7 @@ from tests.store.homes import (
 
 from dpip.base.errors import DiskFull
 from dpip.base.system import files
+from dpip.store.archives.content_store import opened
 from dpip.store.backup import BackupDamaged, BackupFailed, BackupWouldLoseData, backup, restore
 from dpip.store.databases import Databases
 from dpip.store.state.state import StateLost
@@ -99,6 +102,23 @@ def test_a_home_with_a_loss_is_backed_up_only_to_a_new_file(
 
     assert dpip("private", "delete", ACME.filename).returncode == 0
     assert not backup(home, nightly).lost_uploads
+
+
+@pytest.mark.parametrize("accident", [Path.unlink, flip_a_bit])
+def test_the_last_copy_of_a_pinned_file_is_not_replaced(
+    home: Path, nightly: Path, accident: Callable[[Path], None]
+) -> None:
+    with opened(home) as archives:
+        root = archives.add(LAMP.sha256, split=False).root
+        archives.pins.add(root, "mine")
+        good = nightly.read_bytes()
+        accident(file_of(home, LAMP))
+        with pytest.raises(BackupWouldLoseData, match=LAMP.filename):
+            backup(home, nightly)
+        assert nightly.read_bytes() == good
+        backup(home, nightly.with_name("new.tar"))
+        archives.pins.remove(root, "mine")
+    backup(home, nightly)
 
 
 def test_a_damaged_state_replaces_no_backup(home: Path, nightly: Path) -> None:
@@ -199,6 +219,32 @@ def test_a_recovered_home_does_not_replace_a_backup_that_has_more(
 
     assert dpip(*undo.split()).returncode == 0
     backup(home, nightly)
+
+    restore(nightly, home.with_name("restored"))
+    assert dpip(*change.split()).returncode == 0
+    backup(home, nightly)
+    with pytest.raises(BackupWouldLoseData, match=r"it has [a-z ]+ corp"):
+        backup(home.with_name("restored"), nightly)
+
+
+@pytest.mark.process
+def test_a_backup_of_packages_has_the_pages_of_a_route_but_not_its_password(
+    tmp_path: Path, home: Path
+) -> None:
+    chair, again = wheel("chair", "1.0"), tmp_path / "again"
+    with FixtureIndex() as upstream, FixtureIndex() as company:
+        company.switches.credentials = "me", "hunter2"
+        company.add("chair", chair)
+        dpip("rules", "route", "set", "chair", company.url)
+        with node(home, "--index-url", upstream.url) as running:
+            assert fetch(running.url, "chair") == chair.content
+            assert dpip("store", "pin", "chair").returncode == 0
+    backup(home, tmp_path / "packages.tar", packages_only=True)
+    assert b"hunter2" not in (tmp_path / "packages.tar").read_bytes()
+    restore(tmp_path / "packages.tar", again)
+    dpip("rules", "route", "set", "chair", company.url, "--home", str(again))
+    with node(again, "--index-url", upstream.url, "--offline") as running:
+        assert fetch(running.url, "chair") == chair.content
 
 
 def test_the_last_copy_of_a_publishing_key_is_not_replaced(home: Path, nightly: Path) -> None:

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import random
+import re
 from contextlib import closing, nullcontext
 from pathlib import Path
-from typing import Any
 
 import pytest
+from tests.lib.nodes import dpip
 from tests.lib.stand_ins import raising, returning
 from tests.lib.systems import needs_symlinks, not_on_windows
 from tests.store.backup.packing import pack_with_manifest
@@ -15,8 +17,9 @@ from tests.store.homes import ACME, LAMP, add_to_cache, add_uploads, file_of
 from dpip.base.errors import DpipError
 from dpip.base.system.locks import try_lock
 from dpip.home import Home
+from dpip.ipfs import CID
 from dpip.ipfs.archive import StoredArchive
-from dpip.store.archives.content_store import open_archives
+from dpip.store.archives.content_store import open_archives, opened
 from dpip.store.archives.team_pins import PinFailure, TeamPins
 from dpip.store.backup import (
     BackupDamaged,
@@ -86,18 +89,41 @@ def test_an_unreadable_file_is_left_out_only_if_it_can_be_fetched_again(
         assert backup(home, tmp_path / "backup.tar").left_out == [f"{folder.as_posix()}/file"]
 
 
+@pytest.mark.parametrize("is_stream", [False, True])
 def test_a_backup_starts_again_if_a_compaction_has_moved_blocks(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_stream: bool
 ) -> None:
-    home = home_with(tmp_path, Home.packs / "old")
+    def run(*arguments: str) -> str:
+        done = dpip(*arguments, DPIP_HOME=str(tmp_path / "home"))
+        assert done.returncode == 0, done.stderr
+        return done.stdout
 
-    def open_after_compaction(path: Path) -> Any:
-        if path.name == "old":
-            path.rename(path.with_name("new"))
-        return path.open("rb")
+    def add(size: int) -> str:
+        (tmp_path / "file").write_text(random.Random(size).randbytes(size).hex())
+        return str(re.findall(r"ba\w{50,}", run("ipfs", "add", str(tmp_path / "file")))[0])
 
-    monkeypatch.setattr(writing, "open_shared", open_after_compaction)
-    assert f"{Home.packs.as_posix()}/new" in backup(home, tmp_path / "backup.tar").files
+    def meanwhile(_total: int, _done: int, name: str) -> None:
+        if name == "index.sqlite" and first_pack.exists():
+            run("store", "gc", "--grace", "0")
+
+    garbage, kept = add(2**20), add(100)
+    run("store", "unpin", garbage, "--name", "")
+    [first_pack] = (tmp_path / "home").rglob("*.pack")
+    if is_stream:
+        monkeypatch.setattr(writing, "TRIES", 1)  # A stream cannot be written again.
+        with pytest.raises(BackupFailed, match="changed during the backup"):
+            backup(tmp_path / "home", tmp_path / "backup.tar", progress=meanwhile)
+        return
+    backup(tmp_path / "home", tmp_path / "backup.tar", progress=meanwhile)
+    assert not first_pack.exists()
+    restore(tmp_path / "backup.tar", tmp_path / "again")
+    with opened(tmp_path / "again") as archives:
+        assert archives.store.get(CID.parse(kept))
+
+    # A pack that is lost for good is damage, which stops no backup.
+    for pack in (tmp_path / "home").rglob("*.pack"):
+        pack.unlink()
+    assert backup(tmp_path / "home", tmp_path / "new.tar").left_out
 
 
 @needs_symlinks

@@ -1,6 +1,9 @@
 from __future__ import annotations
 
+import asyncio
+import errno
 import hashlib
+import random
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -8,16 +11,22 @@ from typing import Any
 
 import pytest
 from tests.lib.wheels import wheel
+from tests.store.homes import flip_a_bit, make_unreadable
+from tests.store.state.secondaries import secondary_of
 
 from dpip.__main__ import main
 from dpip.features.mirror.sync.queue import SyncQueue
+from dpip.home import Home as HomePaths
+from dpip.ipfs.archive import RemoteStoreError
 from dpip.ipfs.disk.archives import Archives as Contents
 from dpip.settings import load
 from dpip.simple.model import File, Project
 from dpip.store.archives.content_store import opened
+from dpip.store.archives.shared_packages import copy_pages
 from dpip.store.catalog.catalog import Catalog
 from dpip.store.catalog.records import ArchiveRecord, PageRecord
 from dpip.store.checks import scan
+from dpip.store.checks.rebuild import compute_missing_cids
 from dpip.store.checks.verification import verify
 
 
@@ -113,6 +122,63 @@ def test_repair_queues_the_project_of_a_mirror(home: Home) -> None:
     assert home.catalog.archive(sha256) is None
     assert [one.name for one in SyncQueue(home.catalog).due(time.time(), 9)] == ["thing"]
     assert not home.verify().findings
+
+
+def test_a_lost_pinned_file_is_reported_until_it_is_back(home: Home) -> None:
+    sha256 = home.store("thing")
+    home.contents.pins.add(home.contents.add(sha256, split=False).root, "mine")
+    flip_a_bit(home.path(sha256))
+    [found] = home.verify(repair=True).findings
+    assert (found.repaired, "from a backup" in found.detail) == (False, True)
+    assert len(home.verify().findings) == 1
+    home.store("thing")
+    assert not home.verify().findings
+
+
+def test_a_pin_that_loses_blocks_in_a_repair_is_reported(home: Home, tmp_path: Path) -> None:
+    (tmp_path / "page").write_bytes(random.Random(0).randbytes(1000))
+    assert main(["ipfs", "add", str(tmp_path / "page"), "--home", str(tmp_path)]) == 0
+    flip_a_bit(next(tmp_path.rglob("*.pack")), 500)
+    found = {one.kind: one.repaired for one in home.verify(repair=True).findings}
+    assert found == {"damaged-blocks": True, "damaged-pin": False}
+
+
+@pytest.mark.parametrize(
+    ("error", "is_damage"),
+    [
+        (OSError(errno.EIO, "bad sector"), True),
+        (OSError(errno.EACCES, "denied"), False),
+        (RemoteStoreError(errno.EIO, "the bucket is down"), False),
+    ],
+)
+def test_an_unreadable_file_ends_no_check_and_only_a_damaged_one_is_deleted(
+    home: Home, monkeypatch: pytest.MonkeyPatch, error: OSError, is_damage: bool
+) -> None:
+    unreadable, flipped = home.store("a"), home.store("b")
+    flip_a_bit(home.path(flipped))
+    make_unreadable(monkeypatch, unreadable, error)
+    report = home.verify(repair=True)
+    assert (len(report.findings), len(report.problems)) == ((2, 0) if is_damage else (1, 1))
+    assert home.contents.has(unreadable) != is_damage
+
+
+def test_an_unreadable_file_keeps_no_other_from_its_cid(
+    home: Home, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    first, second = sorted(map(home.store, "ab"))
+    make_unreadable(monkeypatch, first, OSError(errno.EIO, "bad sector"))
+    asyncio.run(compute_missing_cids(home.catalog, home.archives))
+    assert [each.sha256 for each in home.catalog.archives() if each.cid] == [second]
+
+
+def test_a_secondary_repairs_no_file_of_the_primary(home: Home) -> None:
+    flip_a_bit(home.path(home.store("flipped")))
+    cold = home.contents.add(home.store("cold", size=100_000))
+    home.path(cold.sha256).unlink()
+    secondary = secondary_of(home.settings.home, f"{home.settings.home.name}-secondary")
+    copy_pages(HomePaths(secondary))
+    [found] = verify(load({"home": secondary}), repair=True).findings
+    assert (found.repaired, "on the primary" in found.detail) == (False, True)
 
 
 def test_damaged_catalog_is_reported(tmp_path: Path) -> None:

@@ -12,9 +12,10 @@ from .archives import PIN, Archive, Archives
 from .compaction import compact
 from .findings import FileFinding
 from .fsck import LOST, check_archive, check_blocks
-from .garbage import GRACE, CollectionResult, collect
+from .garbage import GRACE, CollectionResult, ReachableBlocks, collect
 from .leaves import ArchiveBlockstore, RestrictedBlockstore
 from .lost_index import reindex
+from .packs import packs_in_use
 from .pins import PARTIAL, ContentPin, Pins
 from .size_limit import KEEP, SETTLED, enforce_limit, plan_removal, remove_lost, store_size, trim
 from .store import INDEX, Batch, DiskBlockstore
@@ -36,12 +37,14 @@ __all__ = [
     "DiskBlockstore",
     "FileFinding",
     "Pins",
+    "ReachableBlocks",
     "RestrictedBlockstore",
     "check_archive",
     "check_blocks",
     "collect",
     "compact",
     "enforce_limit",
+    "packs_in_use",
     "plan_removal",
     "reindex",
     "remove_lost",

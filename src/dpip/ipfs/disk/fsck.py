@@ -7,8 +7,10 @@ to nothing are deleted.
 
 from __future__ import annotations
 
+import errno
 from typing import TYPE_CHECKING
 
+from ..archive import RemoteStoreError
 from ..errors import IpfsError, Unavailable
 from ..recipes.exporter import rebuild
 from ..unixfs.dag import children
@@ -68,9 +70,16 @@ def check_archive(
 
     Raises:
         Unavailable: This machine cannot rebuild the only copy.
+        OSError: The file cannot be read now, and may be intact.
     """
     whole, archive = archives.files.find(sha256, name), archives.find(sha256)
-    actual = None if whole is None else whole.hash_if_present() if deep else sha256
+    try:
+        actual = None if whole is None else whole.hash_if_present() if deep else sha256
+    except OSError as error:
+        # Only a bad sector is damage. After any other error, a repair might delete an intact file.
+        if error.errno != errno.EIO or isinstance(error, RemoteStoreError):
+            raise
+        actual = ""
     is_intact = whole is not None and (actual, whole.size) == (sha256, size)
     is_damaged = actual is not None and not is_intact
     if is_damaged and repair:

@@ -177,7 +177,10 @@ NODES = frozenset({DAG_PB, DAG_CBOR})
 class ReachableBlocks:
     """The multihashes of all blocks that pins reach. `update` and `keep` only add to them.
 
-    Pins with a name in `ignored`, or with their (root, name) in `released`, are ignored.
+    Args:
+        store: Has the pins and the blocks.
+        ignored: The names of pins that do not count.
+        released: The root and the name of single pins that do not count.
     """
 
     def __init__(
@@ -200,7 +203,11 @@ class ReachableBlocks:
         self._opened_partial: set[bytes] = set()
 
     def update(self, progress: Callable[[int, int, str], object] = lambda *_: None) -> None:
-        """Mark the blocks that new pins reach."""
+        """Mark the blocks that new pins reach.
+
+        Args:
+            progress: Called with the number of pins, the number done, and a label.
+        """
         index = self._store.index
         # Each step of a sweep calls this, and there can be millions of pins. The counter is read
         # before them, so a pin that is added in between makes the next call look again.
@@ -246,7 +253,11 @@ class ReachableBlocks:
         return new
 
     def unmark(self, multihashes: Collection[bytes]) -> None:
-        """Take back the marks that `keep` has returned."""
+        """Take back marks.
+
+        Args:
+            multihashes: What `keep` has returned.
+        """
         self.seen.difference_update(multihashes)
         self._opened.difference_update(multihashes)
 

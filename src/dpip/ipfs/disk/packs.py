@@ -29,6 +29,16 @@ def _path(folder: Path, pack: int) -> Path:
     return folder / f"{pack:08d}.pack"
 
 
+def packs_in_use(index: sqlite3.Connection, folder: Path) -> list[Path]:
+    """Return the packs in a folder to which an index, or a copy of one, refers.
+
+    Args:
+        index: The open database.
+        folder: Where the packs are. It is not read.
+    """
+    return [_path(folder, pack) for (pack,) in index.execute("SELECT id FROM packs WHERE size>0")]
+
+
 class Packs:
     """The pack files in a directory. Reading is thread-safe."""
 

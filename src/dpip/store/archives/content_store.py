@@ -19,6 +19,7 @@ it. Uploads are not part of this cache, and stay complete files: see `uploads.py
 from __future__ import annotations
 
 import errno
+import logging
 import os
 import time
 from collections import deque
@@ -41,7 +42,7 @@ from dpip.base.errors import (
 from dpip.home import Home, disk_errors, prepare
 from dpip.ipfs import disk
 from dpip.ipfs.archive import LocalArchives, RemoteStoreError, SharedArchiveStore
-from dpip.ipfs.disk import Archives, DiskBlockstore, compact, reindex, remove_lost
+from dpip.ipfs.disk import Archives, DiskBlockstore, ReachableBlocks, compact, reindex, remove_lost
 from dpip.ipfs.errors import (
     ContentMismatch,
     Damaged,
@@ -56,6 +57,7 @@ from dpip.ipfs.errors import (
 )
 from dpip.ipfs.recipes import Search
 from dpip.store.archives.owner_files import OwnerFiles, is_private_archive
+from dpip.store.archives.pin_names import is_of_one_home
 from dpip.store.archives.shared_packages import SecondaryArchives
 from dpip.store.archives.uploads import ObjectStoreUnavailable, UploadStore
 from dpip.store.sqlite import DatabaseTooNew
@@ -67,10 +69,11 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from dpip.ipfs.archive import ArchiveStore, StoredArchive
-    from dpip.ipfs.disk import Archive
+    from dpip.ipfs.disk import Archive, ContentPin
     from dpip.store.archives.team_bucket import TeamBucket
     from dpip.store.databases import Databases
 
+log = logging.getLogger(__name__)
 COMPACTION_DELAY = 0.02
 """Seconds of rest between steps of compaction in a running node."""
 AT_ONCE = 2
@@ -264,6 +267,23 @@ def rebuild_archive(archives: Archives, sha256: str) -> StoredArchive | None:
     return None
 
 
+def pinned_archives(archives: Archives) -> list[Archive]:
+    """Return the archives that the owner has pinned or imported. Raises IpfsError.
+
+    No index may have them any more, so they are not disposable like the rest of the cache.
+    """
+    marks = ReachableBlocks(archives.store)
+    for pin in owners_pins(archives):
+        marks.keep(pin.cid)
+    stored = archives.listing() if marks.seen else ()
+    return [archive for archive in stored if archive.root.multihash in marks.seen]
+
+
+def owners_pins(archives: Archives) -> list[ContentPin]:
+    """Return all pins but those that a home makes by itself. Raises IpfsError."""
+    return [pin for pin in archives.pins.except_automatic() if not is_of_one_home(pin.name)]
+
+
 def splits_archives(config: settings.Settings) -> bool:
     """Return whether new archives are split into chunks: only mirrors do that by default."""
     is_mirror = Home(config.home).mirror_config.is_file()
@@ -298,7 +318,7 @@ class Limit:
     databases: Databases
     size: int
 
-    def spared(self) -> set[str]:
+    def spared(self, archives: Archives) -> set[str]:
         """Return the archives that stay besides pinned ones: uploads, prefetched, a mirror's."""
         home, catalog = self.databases.home, self.databases.catalog
         prefetched = stored_hashes(catalog, prefetched_names(self.databases.state))
@@ -309,7 +329,9 @@ class Limit:
             # A mirror must stay complete. What the owner's tools have got from other indexes is
             # only cached, and may go.
             of_extra_indexes = OwnerFiles(home.root)
-            stored = (archive.sha256 for archive in catalog.archives())
+            # A new catalog learns of the archives only when a node starts.
+            stored = {archive.sha256 for archive in catalog.archives()}
+            stored.update(archive.sha256 for archive in archives.listing())
             hashes.update(sha256 for sha256 in stored if sha256 not in of_extra_indexes)
         return hashes
 
@@ -328,7 +350,7 @@ class Limit:
         if not lost:
             # The usual case, in which it is not worth listing all that is spared.
             return
-        lost -= self.spared()
+        lost -= self.spared(archives)
         for sha256 in lost:
             # The node may have downloaded it again meanwhile.
             if not archives.has(sha256):
@@ -348,18 +370,32 @@ def _add_new(archives: Archives, stop: Callable[[], bool], *, split: bool) -> in
     Most of the work on an sdist is recompressing its single stream, which uses only one core.
     """
     at_once, search, taken = min(AT_ONCE, os.cpu_count() or 1), Search(), 0
+
+    def add(file: StoredArchive) -> bool:
+        try:
+            archives.add(file.sha256, search=search, split=split)
+        except OSError as error:
+            if not is_about_one_file(error):
+                raise
+            # It would end each round, and so keep the size limit from ever being enforced.
+            log.warning("cannot read %s: %s; run `dpip store verify`", file.filename, error)
+            return False
+        return True
+
     with ThreadPoolExecutor(at_once, "taking-in") as threads:
-        waiting: deque[Future[Archive]] = deque()
+        waiting: deque[Future[bool]] = deque()
         for file in archives.new():
             if stop():
                 break
-            waiting.append(threads.submit(archives.add, file.sha256, search=search, split=split))
-            taken += 1
+            waiting.append(threads.submit(add, file))
             if len(waiting) == at_once:
-                waiting.popleft().result()
-        for adding in waiting:
-            adding.result()
-    return taken
+                taken += waiting.popleft().result()
+        return taken + sum(adding.result() for adding in waiting)
+
+
+def is_about_one_file(error: OSError) -> bool:
+    """Return whether other archives may be readable, although one has raised this error."""
+    return not isinstance(error, RemoteStoreError) and error.errno in {errno.EIO, errno.EACCES}
 
 
 def maintain(
@@ -390,7 +426,7 @@ def maintain(
             limited = disk.enforce_limit(
                 archives,
                 limit.size,
-                spared=limit.spared(),
+                spared=limit.spared(archives),
                 forget=limit.forget,
                 delay=COMPACTION_DELAY,
                 stop=stop,

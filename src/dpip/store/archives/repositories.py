@@ -43,7 +43,8 @@ def _has_source(catalog: Catalog, sha256: str, origin: str) -> bool:
     if sources := _sources_of(catalog, sha256):
         return any(catalog.get_mark(f"removed {source}") is None for source in sources)
     # After the loss of the catalog, only the name of a file is known. Any URL can have that name.
-    return origin != "disk"
+    # A file from the team's bucket is of a snapshot, which offers it for as long as it is used.
+    return origin not in {"disk", "bucket"}
 
 
 def _sources_of(catalog: Catalog, sha256: str) -> set[str]:

@@ -31,17 +31,16 @@ from dpip.base.errors import DpipError
 from dpip.base.threads import in_parallel
 from dpip.home import disk_errors
 from dpip.ipfs import CID, car
-from dpip.ipfs.archive import RemoteStoreError
 from dpip.ipfs.disk import ArchiveBlockstore, Batch, ContentPin
 from dpip.ipfs.errors import NotFound
 from dpip.ipfs.unixfs import children, walk
 from dpip.store.archives import content_store
-from dpip.store.archives.content_store import NotInStore, ipfs_errors
+from dpip.store.archives.content_store import NotInStore, ipfs_errors, owners_pins
 from dpip.store.archives.owner_files import OwnerFiles, ReaderFiles
-from dpip.store.archives.pin_names import is_of_one_home
 from dpip.store.archives.pinned_content import PinnedContent, PinnedFile, add_origin, origins_of
+from dpip.store.archives.repositories import note_removal
 from dpip.store.archives.team_bucket import TeamUploadStore
-from dpip.store.archives.uploads import NewFile, ObjectStoreUnavailable, put_copy
+from dpip.store.archives.uploads import NewFile, put_copy
 from dpip.store.catalog.records import ArchiveRecord
 from dpip.store.databases import Databases
 from dpip.store.state import restores
@@ -131,10 +130,9 @@ class TeamPins:
     def holding(self) -> set[ContentPin]:
         """Return the pins of the team, and those that this server has yet to share."""
         with ipfs_errors():
-            own = self._archives.pins.except_automatic()
+            own = set(owners_pins(self._archives))
         known = read_pins(self.state)
-        new = {pin for pin in own if pin not in known and not is_of_one_home(pin.name)}
-        return new | {pin for pin in known if known[pin].holds}
+        return (own - known.keys()) | {pin for pin in known if known[pin].holds}
 
     def files(self) -> list[StoredArchive]:
         """Return the archives of the pins that this server has fetched."""
@@ -173,8 +171,7 @@ class TeamPins:
         """Share the pins of this server that the table has never had."""
         known = read_pins(self.state)
         with ipfs_errors():
-            own = self._archives.pins.except_automatic()
-        new = [pin for pin in own if pin not in known and not is_of_one_home(pin.name)]
+            new = [pin for pin in owners_pins(self._archives) if pin not in known]
         failures = []
         for pin in new:
             if stop():
@@ -282,7 +279,7 @@ class TeamPins:
             try:
                 with self._errors():
                     if not holds and pin in own:
-                        self._archives.pins.remove(pin.cid, pin.name)
+                        self._remove(pin)
                     elif holds and (pin not in own or is_to_check(pin)):
                         self._fetch(pin, progress, stop, is_new=pin not in own)
             except DpipError as error:
@@ -291,6 +288,12 @@ class TeamPins:
         with suppress(DpipError), self._errors():
             self._release_unpinned()
         return failures
+
+    def _remove(self, pin: ContentPin) -> None:
+        if self._archives.pins.names_of(pin.cid) == {pin.name}:
+            # It may be a snapshot that was imported here, and removed on another server.
+            note_removal(self._databases.catalog, str(pin.cid))
+        self._archives.pins.remove(pin.cid, pin.name)
 
     def _fetch(
         self, pin: ContentPin, progress: ShowProgress, stop: Callable[[], bool], *, is_new: bool
@@ -398,8 +401,6 @@ class TeamPins:
         with disk_errors(self._databases.home.root), ipfs_errors():
             try:
                 yield
-            except RemoteStoreError as error:
-                raise ObjectStoreUnavailable(str(error.strerror)) from None
             except msgspec.DecodeError as error:
                 raise NotFound(f"the description of a pin is damaged: {error}") from None
             except FileNotFoundError as error:

@@ -33,8 +33,16 @@ from dpip.base.units import counted
 from dpip.base.unpack import unpack_tar
 from dpip.base.url_secrets import bare_url
 from dpip.home import Home, belongs_to_process, from_os
+from dpip.ipfs.disk import INDEX, Archives, DiskBlockstore, packs_in_use
+from dpip.ipfs.errors import IpfsError
 from dpip.store import team_config
-from dpip.store.archives.content_store import ipfs_errors, open_uploads
+from dpip.store.archives.content_store import (
+    ipfs_errors,
+    open_archives,
+    open_uploads,
+    pinned_archives,
+)
+from dpip.store.archives.uploads import ObjectStoreUnavailable
 from dpip.store.backup import of_team
 from dpip.store.backup.manifest import (
     DATABASES,
@@ -84,6 +92,7 @@ the copy.
 DISPOSABLE = (Home.whole_archives, Home.blocks, Home.resolver_cache, Home.guard, Home.tools)
 """The folders in which an unreadable file does not stop a backup."""
 TRIES = 5
+_BLOCK_INDEX = (Home.blocks / INDEX).as_posix()
 log = logging.getLogger(__name__)
 
 
@@ -137,7 +146,7 @@ def backup(
             message = f"{target} was not written, because {error.message}"
             raise BackupFailed(message, hint="check the disk, and try again") from None
 
-    for tries_left in reversed(range(1 if output.is_stream(target) else TRIES)):
+    for _ in range(1 if output.is_stream(target) else TRIES):
         lost = _check(Home(home), target, progress, packages_only=packages_only)
         try:
             with (
@@ -146,7 +155,9 @@ def backup(
                 tarfile.open(fileobj=file, mode="w|") as archive,
             ):
                 writer = _Writer(Home(home), archive, progress, packages_only=packages_only)
-                return writer.write(lost, pinned, may_start_again=tries_left > 0)
+                manifest = writer.write(lost, pinned)
+                _check_pinned_files(Home(home), manifest, target)
+                return manifest
         except _HomeChanged:
             continue
         except BrokenPipeError:
@@ -163,7 +174,8 @@ def _fetch_team_pins(home: Path, target: Path) -> list[StoredArchive]:
     from dpip.store.archives.team_pins import open_team_pins  # noqa: PLC0415 - obstore is optional
 
     with open_team_pins(home) as pins:
-        for failure in pins.fetch(is_to_check=lambda _: True):
+        failures = pins.fetch(is_to_check=lambda _: True)
+        for failure in failures:
             if _is_earlier_backup(target):
                 raise BackupWouldLoseData(
                     f"{target} is not replaced, because the new backup would lack a pin or a"
@@ -172,7 +184,34 @@ def _fetch_team_pins(home: Path, target: Path) -> list[StoredArchive]:
                     " new files",
                 )
             log.warning("the backup lacks a pin or a snapshot: %s", failure)
-        return pins.files()
+        is_bucket_down = any(isinstance(each.error, ObjectStoreUnavailable) for each in failures)
+        return [] if is_bucket_down else pins.files()
+
+
+def _check_pinned_files(home: Home, manifest: Manifest, target: Path) -> None:
+    """Raise BackupWouldLoseData if `target` has a pinned file that the new backup lacks."""
+    if _BLOCK_INDEX not in manifest.files:
+        return
+    try:
+        with closing(DiskBlockstore(home.blocks)) as blocks:
+            pinned = pinned_archives(Archives(blocks, open_archives(home.root)))
+    except IpfsError as error:
+        log.warning("cannot check that the backup has all pinned files: %s", error)
+        return
+    # A file with a recipe can be rebuilt from the packs.
+    lacking = {each.sha256 for each in pinned if each.recipe is None}
+    lacking.difference_update(map(hash_in_path, manifest.files))
+    if not (lacking and _is_earlier_backup(target)):
+        return
+    with suppress(tarfile.TarError, EOFError, OSError), open_backup(target) as tar:
+        for name, _ in files_in(tar):
+            if hash_in_path(name) in lacking:
+                raise BackupWouldLoseData(
+                    f"{target} is not replaced, because it has the pinned {Path(name).name}, which"
+                    " the new backup would lack",
+                    hint="take the file from there, or unpin it; until then, write backups to new"
+                    " files",
+                )
 
 
 def _is_earlier_backup(target: Path) -> bool:
@@ -239,13 +278,13 @@ def _only_in(earlier: Home, home: Home, *, packages_only: bool) -> Iterator[str]
     """
     tables = [UPLOADS] if packages_only else TABLES
     for needed in filter(None, (table.needed_in_backup for table in tables)):
-        known = set()
+        known = {}
         if home.has_state():
             with closing(State(home.root)) as state:
-                known = {key for (key,) in state.read(needed.in_home)}
+                known = {key: at for key, *at in state.read(needed.in_home)}
         with suppress(sqlite3.Error), closing(sqlite3.connect(earlier.state)) as database:
-            for key, name in database.execute(needed.in_backup):
-                if key not in known:
+            for key, name, *at in database.execute(needed.in_backup):
+                if key not in known or known[key] < at:
                     yield f"{needed.description} {name}"
     for path in (earlier.node_key, *earlier.keys.glob("*.pem")):
         name = path.relative_to(earlier.root)
@@ -292,6 +331,11 @@ def _uploads_in(copy_of_state: Path) -> list[UploadRecord]:
         return [UploadRecord(*row) for row in database.execute(LISTED_UPLOADS)]
 
 
+def _packs_of(index: Path) -> list[str]:
+    with closing(sqlite3.connect(index)) as database:
+        return [path.as_posix() for path in packs_in_use(database, Home.packs)]
+
+
 class _Writer:
     """One attempt to copy a home into an open tar file."""
 
@@ -307,9 +351,7 @@ class _Writer:
         self._replaced: list[Path] = []
         """The files and folders of this server in whose place the backup has the team's."""
 
-    def write(
-        self, lost: list[LostUpload], pinned: list[StoredArchive], *, may_start_again: bool
-    ) -> Manifest:
+    def write(self, lost: list[LostUpload], pinned: list[StoredArchive]) -> Manifest:
         """Add all files but the `lost` uploads, and the manifest. Raises _HomeChanged.
 
         `pinned` are the files of a team's pins, which are in its bucket and not in the home.
@@ -333,9 +375,10 @@ class _Writer:
                 self._add_archive(Home.whole_archives, file.filename, file)
                 uploaded.add(file.sha256)
         # Listed again, so that every file that the copied databases refer to is included.
+        handled = {*self._manifest.files, *self._manifest.left_out}
         for name in self._names():
-            if not name.endswith(DATABASES) and hash_in_path(name) not in uploaded:
-                self._add_file(name, may_start_again=may_start_again)
+            if not (name in handled or name.endswith(DATABASES) or hash_in_path(name) in uploaded):
+                self._add_file(name)
         content = self._manifest.encode()
         self._archive.addfile(self._header(MANIFEST, len(content)), io.BytesIO(content))
         return self._manifest
@@ -368,6 +411,7 @@ class _Writer:
                 if self._packages_only and name == Home.catalog.as_posix():
                     _delete_credentials_of_routes(copy, "projects")
                 databases.check_integrity(copy)
+                packs = _packs_of(copy) if name == _BLOCK_INDEX else []
             except sqlite3.Error as error:
                 if databases.is_full(error, copy):
                     raise from_sqlite(error, copy) from None
@@ -375,6 +419,17 @@ class _Writer:
                 return
             with copy.open("rb") as content:
                 self._add(name, content, digest_of(content))
+        self._add_packs(packs)
+
+    def _add_packs(self, names: list[str]) -> None:
+        """Add the packs that the copy of the blocks' index needs, before a compaction ends them."""
+        for name in names:
+            self._add_file(name)
+            if name in self._manifest.files or name in self._manifest.left_out:
+                continue
+            if name not in _packs_of(self._home.root / _BLOCK_INDEX):
+                raise _HomeChanged  # Its blocks are now in a pack that the copy does not know.
+            self._manifest.left_out.append(name)
 
     def _add_uploads(self, uploads: list[UploadRecord]) -> None:
         """Add uploads from wherever they are, which may be a bucket."""
@@ -400,16 +455,13 @@ class _Writer:
         except FileNotFoundError:
             raise _HomeChanged from None
 
-    def _add_file(self, name: str, *, may_start_again: bool) -> None:
+    def _add_file(self, name: str) -> None:
         with ExitStack() as opened:
             # It is read once before it is added, because a member cannot be taken back.
             try:
                 content = opened.enter_context(open_shared(self._home.root / name))
                 digest = digest_of(content)
             except FileNotFoundError:
-                # Compaction has moved its blocks to a pack that the copied index does not know.
-                if _is_below(name, [Home.packs]) and may_start_again:
-                    raise _HomeChanged from None
                 return
             except OSError as error:
                 self._leave_out(name, error)

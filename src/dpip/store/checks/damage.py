@@ -72,7 +72,7 @@ def _is_still_damaged(databases: Databases, archives: Archives, finding: Finding
         return False  # The size limit or `dpip store gc` has removed it.
     try:
         return check_archive(archives, sha256, known.filename, known.size) is not None
-    except Unavailable:
+    except (Unavailable, OSError):
         return True
 
 

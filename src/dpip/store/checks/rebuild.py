@@ -7,6 +7,7 @@ import logging
 from itertools import chain
 from typing import TYPE_CHECKING
 
+from dpip.store.archives.content_store import is_about_one_file
 from dpip.store.catalog.digest_paths import DigestPath, blake2b_of
 from dpip.store.catalog.file_records import record_on_disk
 from dpip.store.catalog.records import ArchiveRecord
@@ -59,7 +60,12 @@ async def compute_missing_cids(catalog: Catalog, archives: ArchiveStore) -> None
     sha256 = ""
     while rows := catalog.read(query, sha256):
         for (sha256,) in rows:
-            await complete_hashes(catalog, archives, sha256)
+            try:
+                await complete_hashes(catalog, archives, sha256)
+            except OSError as error:
+                if not is_about_one_file(error):
+                    raise
+                log.warning("cannot read the archive %s: %s", sha256, error)
 
 
 async def complete_hashes(catalog: Catalog, archives: ArchiveStore, sha256: str) -> None:

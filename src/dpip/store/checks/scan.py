@@ -1,16 +1,20 @@
 """Scan the cache of a home for damage: the catalog, the blocks, and the archives of all indexes.
 
-Repair restores what the home has another copy of, and removes a lost archive if an index can send
-it again. Whether an upload is lost is decided by `home_check.py`, which runs first.
+Repair restores what the home has another copy of, and removes a lost archive unless it is pinned:
+an index can send the others again. Whether an upload is lost is decided by `home_check.py`, which runs first.
 """
 
 from __future__ import annotations
 
 from dataclasses import dataclass, field, replace
+from functools import cached_property
 from typing import TYPE_CHECKING
 
+from dpip.ipfs.archive import LocalArchives, RemoteStoreError
 from dpip.ipfs.disk import LOST, FileFinding, check_archive, check_blocks
-from dpip.ipfs.errors import Unavailable
+from dpip.ipfs.errors import IpfsError, Unavailable
+from dpip.ipfs.unixfs import walk
+from dpip.store.archives.content_store import owners_pins, pinned_archives
 from dpip.store.checks.damage import DAMAGED_CATALOG
 
 if TYPE_CHECKING:
@@ -21,6 +25,8 @@ if TYPE_CHECKING:
     from dpip.store.catalog.catalog import Catalog
     from dpip.store.catalog.records import ArchiveRecord
     from dpip.store.databases import Databases
+
+_IF_PINNED = "download or import it again, take it from a backup, or unpin it"
 
 
 @dataclass(slots=True)
@@ -68,6 +74,7 @@ class Scan:
         on_discard: Callable[[str], object],
     ) -> None:
         self._catalog = databases.catalog
+        self._home = databases.home
         self._skipped = skipped
         self._contents = contents
         self._report = report
@@ -77,6 +84,8 @@ class Scan:
         self._on_discard = on_discard
         self.checked: set[str] = set()
         """The SHA-256 of the archives that `projects` has checked."""
+        self.has_unread_files = False
+        self._is_bucket_down = False
 
     def everything(self, block_progress: Callable[[int, int], object]) -> None:
         """Check all archives and, unless it is quick, the catalog and the blocks."""
@@ -88,13 +97,17 @@ class Scan:
                 contents, repair=self._repair, progress=block_progress
             )
             self._report.blocks = contents.store.count()
+        recorded = set()
         for record in self._catalog.archives():
             self._check(record)
+            recorded.add(record.sha256)
             self._on_checked(record.filename)
         for stored in (contents.listing(), contents.new()):
             for archive in stored:
-                if self._catalog.archive(archive.sha256) is None:
+                if archive.sha256 not in recorded:
                     self._check(archive)
+        if any(each.kind == "damaged-blocks" and each.repaired for each in self._report.findings):
+            self._report.findings += self._check_pins()
 
     def projects(self, names: Iterable[str]) -> None:
         """Check the archives of some projects, whichever index they are from."""
@@ -114,32 +127,67 @@ class Scan:
         elif self._catalog.read("PRAGMA quick_check(1)") != [("ok",)]:
             yield FileFinding(DAMAGED_CATALOG, name, "stop the node and delete it; it is rebuilt")
 
+    def _check_pins(self) -> Iterable[FileFinding]:
+        """Find the pins that have lost blocks of their own, such as the pages of a snapshot."""
+        roots = {archive.root.multihash for archive in self._contents.listing()}
+        for pin in owners_pins(self._contents):
+            try:
+                for _ in walk(self._contents.store, pin.cid, set(roots)):
+                    pass
+            except IpfsError as error:
+                yield FileFinding("damaged-pin", str(pin.cid), f"{error}; {_IF_PINNED}")
+
     def _check(self, archive: ArchiveRecord | Archive | StoredArchive) -> None:
         deep, sha256 = self._deep, archive.sha256
         if sha256 in self._skipped:
             return
+        is_own = self._is_own(sha256)
+        if not is_own and not self._contents.has(sha256):
+            return  # The primary may have it as chunks.
+        file = self._contents.files.find(sha256, archive.filename) if self._is_bucket_down else None
+        if file is not None and file.path is None:
+            return  # Otherwise each of thousands of files would wait for its own time-out.
+        repair = self._repair and is_own
         try:
             finding = check_archive(
-                self._contents,
-                sha256,
-                archive.filename,
-                archive.size,
-                deep=deep,
-                repair=self._repair,
+                self._contents, sha256, archive.filename, archive.size, deep=deep, repair=repair
             )
         except Unavailable as error:
             self._report.problems.append(f"{archive.filename}: cannot be rebuilt here: {error}")
             return
+        except OSError as error:
+            self._report.problems.append(f"{archive.filename}: cannot be read: {error.strerror}")
+            self.has_unread_files = True
+            self._is_bucket_down |= isinstance(error, RemoteStoreError)
+            return
         if finding is not None and finding.kind == LOST:
             if not (self._catalog.archive(sha256) or self._contents.find(sha256)):
                 return  # The node has removed it meanwhile.
-            if self._repair:
-                self._contents.remove(sha256)
-                self._catalog.drop_archive(sha256).result()
-                self._on_discard(sha256)
-                detail = f"{finding.detail}; it will be downloaded again"
-                finding = replace(finding, detail=detail, repaired=True)
+            if repair:
+                finding = self._discard(sha256, finding)
+            elif not is_own:
+                finding = replace(finding, detail=f"{finding.detail}; repair it on the primary")
         self._report.findings += [finding] if finding else []
         self._report.archives += 1
         self._report.hashed += deep
         self._report.size += archive.size * deep
+
+    def _is_own(self, sha256: str) -> bool:
+        """Return False on a secondary for the archives of the primary, which its catalog lists."""
+        if not self._home.is_secondary or self._contents.find(sha256):
+            return True
+        return LocalArchives(self._home.archives).find(sha256) is not None
+
+    def _discard(self, sha256: str, finding: FileFinding) -> FileFinding:
+        """Let a lost archive be downloaded again. The loss of a pinned one stays on record."""
+        is_pinned = sha256 in self._pinned
+        if not is_pinned:
+            self._contents.remove(sha256)
+        self._catalog.drop_archive(sha256).result()
+        self._on_discard(sha256)
+        advice = _IF_PINNED if is_pinned else "it will be downloaded again"
+        return replace(finding, detail=f"{finding.detail}; {advice}", repaired=not is_pinned)
+
+    @cached_property
+    def _pinned(self) -> set[str]:
+        return {archive.sha256 for archive in pinned_archives(self._contents)}

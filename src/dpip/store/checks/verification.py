@@ -80,8 +80,8 @@ def verify(
                 quick=quick,
                 repair=repair,
             )
-            # A quick check cannot see all damage, so it only adds to the record.
-            checked = () if quick else scan.checked if names else None
+            # A check that cannot see all damage only adds to the record.
+            checked = () if quick or scan.has_unread_files else scan.checked if names else None
             of_cache = (each for each in report.findings if each.kind != LOST_UPLOAD)
             # The report is right even if it cannot be recorded.
             with suppress(DiskFull, HomeNotWritable):

@@ -40,7 +40,8 @@ class NeededRows:
     """How to tell that an earlier backup has rows which the home has lost. It is not replaced then.
 
     `in_backup` selects a key and a name for people from a backup, which may have an earlier format.
-    `in_home` selects the keys that the home has, or has removed on purpose.
+    `in_home` selects the keys that the home has, or has removed on purpose. If a key can come
+    back after that, both also select the time of its last change, as their last column.
     """
 
     description: str
@@ -125,8 +126,8 @@ TABLES = (
         on_secondaries=OnSecondaries.PASSED_ON,
         needed_in_backup=NeededRows(
             "a rule about",
-            in_backup="SELECT topic, substr(topic, instr(topic, ' False ') + 7) FROM rulings",
-            in_home="SELECT topic FROM rulings",
+            in_backup="SELECT topic, substr(topic, instr(topic, ' False ') + 7), at FROM rulings",
+            in_home="SELECT topic, max(at) FROM rulings GROUP BY topic",
         ),
         has_decisions=True,
         is_append_only=True,
@@ -137,11 +138,14 @@ TABLES = (
         on_secondaries=OnSecondaries.PASSED_ON,
         needed_in_backup=NeededRows(
             "the route for",
-            in_backup="SELECT pattern, pattern FROM routes"
+            in_backup="SELECT pattern, pattern,"
+            " (SELECT coalesce(max(at), 0) FROM owner_log WHERE subject=pattern) FROM routes"
             # The marks of extended projects are no names, and the log does not have them.
             " WHERE pattern NOT GLOB '*[^a-z0-9*-]*'",
-            in_home="SELECT pattern FROM routes UNION SELECT subject FROM owner_log"
-            " UNION SELECT project FROM uploads",
+            in_home="SELECT subject, max(at) FROM (SELECT subject, at FROM owner_log"
+            # A route that is in force is not lost, however old it is.
+            " UNION SELECT pattern, 1e99 FROM routes UNION SELECT project, 1e99 FROM uploads)"
+            " GROUP BY subject",
         ),
         has_decisions=True,
     ),
@@ -198,6 +202,9 @@ TABLES = (
         key=("project",),
         on_servers=OnServers.LOCAL,
         on_secondaries=OnSecondaries.OWN,
+        # Earlier releases have stored a page with the password of its route. The catalog has these
+        # pages too, and the node saves them again.
+        has_secrets=True,
     ),
     # Damage that has been found, and is not mended yet.
     StateTable(

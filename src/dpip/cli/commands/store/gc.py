@@ -157,7 +157,7 @@ def _keep_limit(
 ) -> tuple[list[Archive], int]:
     """Delete the files that exceed the limit; return them, and the bytes that were freed."""
     keep = min(args.grace, disk.KEEP)
-    spared = limit.spared() if limit.size else set()
+    spared = limit.spared(archives) if limit.size else set()
     over = disk.plan_removal(archives, limit.size, spared=spared, keep=keep).archives
     if args.dry_run:
         return over, 0

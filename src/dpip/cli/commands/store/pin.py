@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import shlex
 import sys
 from contextlib import suppress
 from typing import TYPE_CHECKING
@@ -171,7 +172,7 @@ def _vouch_for_single_files(loaded: Settings, arguments: list[str]) -> None:
 def _name_other_pins(pins: Pins, roots: list[CID]) -> None:
     wanted = set(roots)
     if names := sorted({pin.name for pin in pins if pin.cid in wanted} - {PIN}):
-        sys.stderr.write(f"hint: pinned as {', '.join(names)}; add --name NAME\n")
+        sys.stderr.write(f"hint: pinned as {', '.join(map(shlex.quote, names))}; add --name NAME\n")
 
 
 def _list(archives: Archives, *, as_json: bool) -> None:
