@@ -102,11 +102,11 @@ class NodeApplication:
         # These checks refuse all pages and files while the node's rules may be incomplete: another
         # machine has changed the shared data directory, or this server of a team has been started
         # without the team's database.
-        core.before_packages += [
+        core.rule_checks.add(
             self.shared_home.require_current,
             core.problems.forgotten_database.refuse_packages,
             *extensions.before_packages,
-        ]
+        )
         self._policy = policy = Policy(
             core.access,
             core.owner,
@@ -114,7 +114,7 @@ class NodeApplication:
             rules=core.rules,
             require_open=self._require_open,
             blockstore_wrappers=extensions.blockstore_wrappers,
-            before_packages=core.before_packages,
+            before_packages=[core.rule_checks.require],
         )
         self._packages = PackageHandlers(core)
         # The relay also sends files from the store, with the same checks as the route `/files/`.

@@ -12,6 +12,7 @@ from dpip.cache.files.provenance import ProvenanceStore
 from dpip.cache.files.sources import BucketSource, OriginSource
 from dpip.ipfs.archive import SharedArchiveStore
 from dpip.node.access.private_packages import PackageAccess
+from dpip.node.access.rule_checks import RuleChecks
 from dpip.node.access.team_sessions import owner_of
 from dpip.node.admin.operations import StateChanges
 from dpip.node.health.losses import LossWatch
@@ -23,8 +24,6 @@ from dpip.node.index.pages import Pages
 from dpip.node.maintenance.schedule import StoreMaintenance
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
-
     from dpip.cache.files.sources import BlobSource
     from dpip.node.extensions import CacheExtensions
     from dpip.node.foundation import Foundation
@@ -54,8 +53,7 @@ class NodeCore:
         """Once it is set, the servers end, and so must responses that would go on for ever."""
         self.restarts = False
         """Whether the node is to be built again once it has stopped."""
-        self.before_packages: list[Callable[[], Awaitable[None]]] = []
-        """The steps of `require_current_rules`. The application adds them."""
+        self.rule_checks = RuleChecks()
         self.owner = owner_of(settings.home, stored.state)
         self.certificate = ServerCertificate(*settings.tls_files) if settings.tls_files else None
         self.serves_https = False
@@ -131,8 +129,3 @@ class NodeCore:
         # All pages would take longer than the install.
         await self.pages.writes.finish_one()
         return sorted(map(str, self.stored.catalog.failures.since(since)))
-
-    async def require_current_rules(self) -> None:
-        """Raise DpipError while the rules may be incomplete, so that no index may be asked."""
-        for step in self.before_packages:
-            await step()

@@ -42,7 +42,7 @@ def test_the_query_of_a_url_is_not_logged(tmp_path: Path) -> None:
     path = tmp_path / "log"
     with logging_to(path, "info"):
         log.info("%s returned 500", "https://files.example/lamp-1.0.zip?token=secret")
-    assert lines(path) == ["https://files.example/lamp-1.0.zip returned 500"]
+    assert lines(path) == ["https://files.example/lamp-1.0.zip?*** returned 500"]
 
 
 def test_a_file_that_is_always_wrong_does_not_fill_the_log(tmp_path: Path) -> None:

@@ -124,7 +124,7 @@ class TeamServer:
         if not secret or (grant := await self._tokens.check_again(secret)) is None:
             return TokenRefused()
         # The server of another office must not answer without the rules of its own team.
-        await self._core.require_current_rules()
+        await self._core.rule_checks.require()
         if isinstance(query, AskPage):
             return await self._page(request, query)
         if isinstance(query, protocol.AskTicket):

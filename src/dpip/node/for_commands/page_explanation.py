@@ -63,9 +63,9 @@ async def explain_page(
     The node's own index is asked for its current page. Of another index, which only tools can ask,
     the stored page counts. Without `asks_upstream`, upstream does not learn the name.
 
-    Raises the errors of `require_current_rules`: the name may be a private one of the team.
+    Raises the errors of `RuleChecks.require`: the name may be a private one of the team.
     """
-    await core.require_current_rules()
+    await core.rule_checks.require()
     source = await _source_of(core, name, index_url)
     route = core.index.routes().source_of(name) if index_url == OWN_INDEX else None
     if route == DEFAULT_SOURCE and not asks_upstream:

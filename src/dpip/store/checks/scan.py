@@ -1,7 +1,8 @@
 """Scan the cache of a home for damage: the catalog, the blocks, and the archives of all indexes.
 
 Repair restores what the home has another copy of, and removes a lost archive unless it is pinned:
-an index can send the others again. Whether an upload is lost is decided by `home_check.py`, which runs first.
+an index can send the others again. Whether an upload is lost is decided by `home_check.py`, which
+runs first.
 """
 
 from __future__ import annotations

@@ -383,7 +383,7 @@ class RulesJudge:
 
         async def get(name: str) -> None:
             with contextlib.suppress(DpipError):
-                await self._core.require_current_rules()
+                await self._core.rule_checks.require()
                 cache = self._core.pages.of_source(self._guard.source_of(name))
                 pages[name] = await cache.get(PageRequest(name, freshness))
 
