@@ -17,7 +17,7 @@ from dpip.base.http.connection_settings import from_environment
 from dpip.base.http.credentials import Credentials, basic
 from dpip.base.http.errors import BadAnswer, HttpFailure, Unreachable
 from dpip.base.http.transport import Request, Transport, get
-from dpip.base.http.urls import without_credentials
+from dpip.base.http.urls import redirected, without_credentials
 
 
 @dataclass
@@ -317,3 +317,7 @@ def test_secrets_are_redacted() -> None:
     with pytest.raises(Unreachable) as caught:
         transport.send(Request("ftp://me:pw@h.example/"))
     assert "pw" not in caught.value.message
+
+
+def test_the_target_of_a_redirect_has_its_scheme_in_lower_case() -> None:
+    assert redirected("http://a.example/x", "HTTPS://b.example/X") == "https://b.example/X"

@@ -120,6 +120,14 @@ def test_only_the_pythons_that_the_program_supports_are_named(
     assert installs(pack(tmp_path, index, "app", "--python-version=3.13"), "3.13.0") == []
 
 
+def test_a_named_patch_version_does_not_narrow_an_open_range(
+    index: FixtureIndex, tmp_path: Path
+) -> None:
+    index.add("app", app())
+    archive = pack(tmp_path, index, "app", "--python-version=3.10+", "--python-version=3.12.4")
+    assert installs(archive, "3.12.3") == []
+
+
 def test_named_patch_versions_must_work(index: FixtureIndex, tmp_path: Path) -> None:
     index.add("app", app(python=">=3.10.2"))
     pack(tmp_path, index, "app", "--python-version=3.10.1", "--python-version=3.10.5", code=1)

@@ -66,6 +66,26 @@ def test_no_tool_is_tried_without_an_index_of_the_plan(indexes: Indexes) -> None
     assert indexes.main.count("/simple/lamp") == 0
 
 
+def test_an_explicit_index_of_uv_does_not_stand_for_that_of_pip(indexes: Indexes) -> None:
+    explicit = "[[tool.uv.index]]\nname = 'ours'\nurl = 'EXTRA'\nexplicit = true\n"
+    sources = "[tool.uv.sources]\nother.index = 'ours'"
+    indexes.write({"requirements.txt": "desk", "pyproject.toml": explicit + sources})
+    arguments = ("--build", "requirements.txt")
+    found = prefetch(indexes.home, *arguments, code=1, PIP_INDEX_URL=indexes.extra.url)
+    assert f"only pip's name {indexes.extra.url}" in found["projects"][0]["unknown"][0]
+    assert indexes.main.count("/simple/desk") == 0
+
+
+def test_uv_is_not_tried_without_the_links_of_pip(indexes: Indexes) -> None:
+    desk = wheel("desk", "1.0")
+    indexes.write({"requirements.txt": "desk"})
+    Path(desk.filename).write_bytes(desk.content)
+    of_pip = {"PIP_NO_INDEX": "1", "PIP_FIND_LINKS": str(Path.cwd())}
+    found = prefetch(indexes.home, "--build", code=1, UV_INDEX_STRATEGY="first-index", **of_pip)
+    assert "only pip's name find-links" in found["projects"][0]["unknown"][0]
+    assert indexes.main.count("/simple/desk") == 0
+
+
 def test_a_trial_has_the_settings_of_the_active_environment(
     indexes: Indexes, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -241,7 +241,8 @@ def test_a_migration_can_be_undone(tmp_path: Path) -> None:
         assert "give-back  acme-tool" in run("private log acme-tool")
         again = run(f"{importing} --project acme-tool --if-public take")
         assert "left out 1 file that you have deleted here" in again
-        assert not ("already here" in again or "take the place" in again)
+        assert "already here" not in again
+        assert "take the place" not in again
 
 
 @in_office()

@@ -75,7 +75,6 @@ _asked_servers: ContextVar[AskedServers | None] = ContextVar("asked", default=No
 """See `noting_asked_servers`."""
 MAX_HEADER = 2**16
 """Bytes in a header of a response, as in pip."""
-"""Characters that stay as they are in a URL. With "%" among them, nothing is quoted twice."""
 
 
 class AsyncPool:

@@ -87,7 +87,8 @@ def redirected(url: str, location: str) -> str:
         raise BadAnswer(f"{url} redirects to an invalid URL") from None
     if scheme not in {"http", "https"} or not host:
         raise BadAnswer(f"{url} redirects to {target!r}, no HTTP address")
-    return target
+    # Callers choose TLS settings and the proxy's headers by "https:".
+    return scheme + target[target.index(":") :]
 
 
 @lru_cache(256)

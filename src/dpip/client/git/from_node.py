@@ -6,7 +6,7 @@ example, which commit a branch had (`records.py`). `redirects.py` uses this modu
 repository that can replace an unreachable host.
 
 Verifying a large repository takes too long to do it before each `uv run`. So unpacked repositories
-are kept in dpip's data directory (the *home*), under the hashes of their archives. The node is
+are kept in the home, under the hashes of their archives. The node is
 still asked for the archive each time, so that the user's blocks apply.
 """
 

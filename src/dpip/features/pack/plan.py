@@ -230,11 +230,14 @@ class PackPlanner:
         named = self._named.get(minor, NamedPython(3, minor))
         environments: list[PackedEnvironment] = []
         patch, lowest = LAST_PATCH, named.patch or 0
+        if self._all_from is not None and self._all_from < minor:
+            # As in `3.10+` beside `3.12.4`.
+            lowest = 0
         while patch >= lowest:
             try:
                 environments.append(self._environment((3, minor, patch), lowest, platform))
             except CannotPack:
-                if not environments or named.patch is not None:
+                if not environments or (named.patch is not None and patch >= named.patch):
                     raise
                 break
             patch = environments[-1].first_python[2] - 1

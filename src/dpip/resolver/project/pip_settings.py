@@ -89,7 +89,7 @@ def _is_on(setting: PipSetting) -> bool:
 
 def _add_links(value: str, inputs: Inputs) -> None:
     place = os.path.expanduser(value)  # noqa: PTH111 - it may be a URL
-    if "://" in place or os.path.lexists(place):
+    if "://" in place or place.startswith("file:") or os.path.lexists(place):
         inputs.find_links.append(place)
     else:
         # A setting holds for all projects, and not each has such a folder. pip goes on too.

@@ -124,8 +124,16 @@ def test_a_project_stands_for_its_lock_file(place: str, production: str) -> None
         ("poetry.lock", "metadata.python-versions = '^3.11'"),
         ("pdm.lock", "metadata.targets = [{ requires_python = '>=3.11' }]"),
         ("pdm.lock", "metadata.targets = [{ platform = 'manylinux_2_17_x86_64' }]"),
+        (
+            "pdm.lock",
+            (
+                "metadata.targets = [{ platform = 'manylinux_2_17_x86_64' },"
+                " { requires_python = '>=3.12', platform = 'windows_amd64' },"
+                " { requires_python = '>=3.9', platform = 'windows_arm64' }]"
+            ),
+        ),
     ],
-    ids=["uv", "environments", "poetry", "pdm", "pdm platform"],
+    ids=["uv", "environments", "poetry", "pdm", "pdm platform", "pdm targets"],
 )
 def test_a_lock_file_must_cover_the_target(name: str, text: str) -> None:
     Path(name).write_text(text)

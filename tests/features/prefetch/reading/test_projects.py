@@ -385,6 +385,8 @@ def moved(locked_index: str, settings: str) -> dict[str, str]:
     return {"uv.lock": lock, "pyproject.toml": APP + index + settings}
 
 
+INDIRECT_SOURCE = moved("old", "[tool.uv.sources]\nweb.index = 'ours'")
+INDIRECT_SOURCE["pyproject.toml"] = INDIRECT_SOURCE["pyproject.toml"].replace('["web"]', "[]")
 OLD_VENV = {".venv/pyvenv.cfg": "version = 3.7.2"}
 
 
@@ -415,6 +417,7 @@ def limited(kind: str, requirement: str) -> dict[str, str]:
         (WITH_EXTRA | {"pdm.lock": f'{PDM_LOCK}extras = ["Fast_IO"]'}, "", ""),
         (moved("old", "[tool.uv.sources]\nweb.index = 'ours'"), "", "than the project names"),
         (moved("old", "[tool.uv.sources]\nweb.git = 'https://git.example/w'"), "", "project names"),
+        (INDIRECT_SOURCE, "", ""),
         (moved("old", "default = true"), "", "than the project names"),
         (moved("ours", "[tool.uv.sources]\nweb.index = 'ours'"), "", ""),
         (moved("ours", "default = true"), "", ""),

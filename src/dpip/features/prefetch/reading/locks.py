@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 from contextlib import suppress
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from packaging.specifiers import SpecifierSet
 
@@ -50,7 +50,7 @@ from dpip.tools.uv import UV
 from dpip.tools.uv_settings import settings_file_in, settings_of_uv
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
+    from collections.abc import Iterable, Iterator, Mapping
     from pathlib import Path
 
     from dpip.features.prefetch.reading.needs import LocalProject
@@ -61,6 +61,7 @@ if TYPE_CHECKING:
     from dpip.tools import Tool
 
 _SYSTEMS_OF_PDM = {"linux": "linux", "darwin": "macos", "win32": "windows"}
+_SAME_MACHINES = (("x86_64", "amd64"), ("aarch64", "arm64"), ("x86", "i386", "i686"))
 
 
 def needs_of_lock(project: LocalProject, files: ProjectFiles, target: Target, pip: Inputs) -> Needs:
@@ -136,10 +137,12 @@ def _about_target(path: Path, target: Target) -> Concern | None:
             f"it is locked for Python {' or '.join(pythons)}, and not for {python}",
             f"choose another --python, or allow {python} in the project and lock it again",
         )
-    # pdm names them such as "manylinux_2_17_x86_64" and "windows_amd64".
-    systems = [str(each.get("platform", "")) for each in rows(metadata, "targets")]
-    own = _SYSTEMS_OF_PDM.get(target.variables["sys_platform"], "")
-    if systems and all(each and own not in each for each in systems):
+    of_pdm = rows(metadata, "targets")
+    if of_pdm and not any(_fits_target_of_pdm(each, target) for each in of_pdm):
+        systems = [
+            f"{each.get('platform', 'Python')} {each.get('requires_python', '')}".strip()
+            for each in of_pdm
+        ]
         return missing(
             f"it is locked only for {' or '.join(systems)}",
             "choose another --platform, or add this one with `pdm lock --platform NAME --append`",
@@ -152,6 +155,18 @@ def _about_target(path: Path, target: Target) -> Concern | None:
             " `environments` and lock it again",
         )
     return None
+
+
+def _fits_target_of_pdm(row: Mapping[str, Any], target: Target) -> bool:
+    """Return whether a row of `metadata.targets` in pdm.lock is for an environment."""
+    if not RequiresPython.of_poetry(str(row.get("requires_python", ""))).includes(target.python):
+        return False
+    # Such as "manylinux_2_17_x86_64" and "windows_amd64".
+    platform = str(row.get("platform", ""))
+    system = _SYSTEMS_OF_PDM.get(target.variables["sys_platform"], "")
+    machine = target.variables["platform_machine"].lower()
+    machines = next((each for each in _SAME_MACHINES if machine in each), (machine,))
+    return not platform or (system in platform and platform.endswith(machines))
 
 
 def _why_outdated(
@@ -171,7 +186,7 @@ def _why_outdated(
             local = [ProjectFolder(each, files).name for each in folders]
             yield from _not_locked(wanted, local, lock, settings, target)
             if tool.reads_uv_settings:
-                yield from _from_other_sources(project, lock, settings)
+                yield from _from_other_sources(project, wanted, lock, settings)
 
 
 def _limits_not_met(lock: Lock, settings: Inputs, target: Target) -> Iterator[str]:
@@ -222,9 +237,15 @@ def _is_locked(wanted: Requirement, lock: Lock) -> bool:
     return any(SpecifierSet(wanted.specifier).contains(v, prereleases=True) for v in versions)
 
 
-def _from_other_sources(project: ProjectFolder, lock: Lock, settings: Inputs) -> Iterator[str]:
+def _from_other_sources(
+    project: ProjectFolder, wanted: Iterable[Requirement], lock: Lock, settings: Inputs
+) -> Iterator[str]:
     """Name each package that uv.lock has from elsewhere than the project now says."""
     sources = sources_of_project(project, os.environ, group_names(project.document))
+    # A source does not hold for a package that only a dependency requires.
+    limits = (each.requirement for each in (*settings.overrides, *settings.constraints))
+    named = {each.name for each in (*wanted, *limits)}
+    sources = [each for each in sources if each.name in named]
     of_uv = settings_of_uv((), project.root.folder, os.environ)
     default = of_uv.default_index
     has_own_default = default and default.setting.file == settings_file_in(project.root.folder)

@@ -19,6 +19,7 @@ from dpip.base.pip.program import CONFIGURED_PYTHON, PipMissing, environment_pyt
 from dpip.client.command.project_indexes import SETUP_INDEX_PREFIX
 from dpip.features.prefetch.reading.index_rules import index_roots
 from dpip.features.prefetch.reading.needs import Installer
+from dpip.features.prefetch.reading.tools import is_deciding
 from dpip.resolver.inputs import PROJECT_FILE
 from dpip.resolver.without_builds import working_directory
 from dpip.tools.files import read_toml, table
@@ -35,8 +36,9 @@ _DESTINATIONS = ("target", "prefix", "root")
 def needs_uv_pip(task: InstallTask, node_url: str) -> bool:
     """Return whether `uv pip` has to take the place of pip in the trial of a file of pip."""
     indexes, folder = task.needs.indexes, working_directory(task.project.path)
-    of_uv = settings_of_uv((), folder, os.environ).for_pip().declared_indexes
-    of_setup = index_roots(each.url for each in of_uv if each.name.startswith(SETUP_INDEX_PREFIX))
+    of_uv = settings_of_uv((), folder, os.environ).for_pip()
+    declared = of_uv.declared_indexes
+    of_setup = index_roots(x.url for x in declared if x.name.startswith(SETUP_INDEX_PREFIX))
     planned = {
         url
         for url in {indexes.default, *indexes.extra, *indexes.for_builds}
@@ -50,12 +52,21 @@ def needs_uv_pip(task: InstallTask, node_url: str) -> bool:
     is_known_to_pip = planned.issubset(index_roots(of_pip)) and not has_sources
     if indexes.installer is Installer.PIP_INSTALL and is_known_to_pip:
         return False
-    if unknown := planned.difference(index_roots(each.url for each in of_uv)):
+    # uv asks an explicit index only for the packages that have it as their source.
+    asked = {*index_roots(each.url for each in of_uv.indexes), *indexes.sources}
+    if only_of_pip := [*sorted(planned - asked), *_deciding_settings_of_pip()]:
         raise UsageError(
-            f"uv's settings are needed to try it, but only pip's name {min(unknown)};"
-            " give both tools the same indexes"
+            f"uv's settings are needed to try it, but only pip's name {only_of_pip[0]};"
+            " give both tools the same indexes, and put other options into the requirements file"
         )
     return True
+
+
+def _deciding_settings_of_pip() -> list[str]:
+    """Return the names of the settings, besides indexes, that a plan obeys and uv would not."""
+    obeyed = (x for x in install_settings("", os.environ) if x.effect == "obeyed")
+    names = {each.name for each in obeyed if each.switch is not False}
+    return sorted(name for name in names if is_deciding(name) or name in {"no-index", "find-links"})
 
 
 def require_own_destination(task: InstallTask, tool: Tool) -> None:
@@ -76,13 +87,17 @@ def bring_settings_of_pip(environment: Path) -> dict[str, str]:
     for name in filter(os.environ.get, PIP_FILE_VARIABLES):
         # The trial has another working folder. Unlike a path, a URL has no spaces.
         words = os.environ[name].split()
-        variables[name] = " ".join(x if "://" in x else Path(x).absolute().as_uri() for x in words)
+        variables[name] = " ".join(map(_as_url, words))
     with suppress(PipMissing):
         for path in filter(os.path.isfile, pip_files(os.environ).get("site", ())):
             shutil.copyfile(path, environment / path.name)
             # The new environment has no pip that dpip could ask for the indexes in there.
             variables[CONFIGURED_PYTHON] = str(environment_python(os.environ))
     return variables
+
+
+def _as_url(place: str) -> str:
+    return place if "://" in place or place.startswith("file:") else Path(place).absolute().as_uri()
 
 
 def bring_settings_of_uv(folder: Path, copy: Path, above_copy: Path) -> None:
