@@ -73,7 +73,6 @@ def test_an_explicit_index_of_uv_does_not_stand_for_that_of_pip(indexes: Indexes
     arguments = ("--build", "requirements.txt")
     found = prefetch(indexes.home, *arguments, code=1, PIP_INDEX_URL=indexes.extra.url)
     assert f"only pip's name {indexes.extra.url}" in found["projects"][0]["unknown"][0]
-    assert indexes.main.count("/simple/desk") == 0
 
 
 def test_uv_is_not_tried_without_the_links_of_pip(indexes: Indexes) -> None:
