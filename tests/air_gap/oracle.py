@@ -72,6 +72,7 @@ WITHOUT_GROUPS = {
 }
 COMMAND = f"uv pip install {RECORDED}"
 MAX_ATTEMPTS = 5
+CRASH = "pip crashes by itself, as it may after backtracking in a cycle"
 KEPT_COPY = "dpip has said that it uses its copy of a deleted file"
 _COMPLAINT = re.compile(r"(?ms)^(warning:|(dpip: )?error:|note: \S+ gets no requirements) .*")
 _ADVICE = re.compile(
@@ -150,7 +151,7 @@ class Story:
             if re.search(rf"{name} {version}(: | was yanked \()deleted from its index", output):
                 self.remarks.add(KEPT_COPY)
         expected = [self.install_connected(each.command) for each in installs]
-        if None in expected:
+        if None in expected and CRASH not in self.remarks:
             assert self.case.change, "the tool fails, although the case has a solution"
         if verdicts[-1] != "complete":
             assert None in expected, f"it stays {verdicts[-1]}, although the tool installs it"
@@ -351,6 +352,8 @@ class Story:
         done = machine.attempt(command)
         for name in machine.files().keys() - before.keys():
             (machine.project / name).unlink()
+        if "RecursionError" in done.stdout and machine is self.connected:
+            self.remarks.add(CRASH)
         if done.returncode:
             return None
         folders = machine.project.glob(".venv/lib/*/site-packages/*.dist-info")

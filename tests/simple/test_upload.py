@@ -137,6 +137,7 @@ def test_upload_is_validated_and_stored_once(tmp_path: Path, wheel: bytes) -> No
         ([(":action", "submit")], WHEEL, 400),
         ([("attestations", "{}")], WHEEL, 400),
         ([("attestations", "[")], WHEEL, 400),
+        ([("attestations", "[NaN]")], WHEEL, 400),
         ([], "../" + WHEEL, 400),
         ([], "small_thing-2.0-py3-none-any.whl", 400),
     ],

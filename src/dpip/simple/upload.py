@@ -11,11 +11,11 @@ from __future__ import annotations
 
 import base64
 import hashlib
-import json
 from dataclasses import dataclass, field
 from email.message import Message
 from typing import TYPE_CHECKING, Any, BinaryIO, Protocol
 
+import msgspec
 from python_multipart.exceptions import ParseError
 from python_multipart.multipart import MultipartParser
 
@@ -428,8 +428,9 @@ def _attestations(text: str) -> str | None:
     if not text:
         return None
     try:
-        value = json.loads(text)
-    except ValueError:
+        # Not `json`, which accepts more than what reads them again, such as NaN.
+        value = msgspec.json.decode(text)
+    except (msgspec.DecodeError, RecursionError):
         value = None
     if not isinstance(value, list):
         raise UploadInvalid("attestations must be a JSON list (PEP 740)")

@@ -173,6 +173,11 @@ def test_urls_in_html(html: str, url: str) -> None:
     assert (one(html).url, one(html).filename) == (url, "x-1.whl")
 
 
+def test_a_script_that_closes_itself_hides_no_link() -> None:
+    page = b'<script src="a.js"/><a href="lamp-1.0.tar.gz">x</a>'
+    assert len(decode_html_page(page, name="lamp").files) == 1
+
+
 def test_links_in_scripts_comments_and_attributes_are_ignored() -> None:
     link = "<a href=y-1.whl>"
     hidden = f'<script>{link}</script><!--{link}--><p title="{link}" x=it\'s><a href="//h.zip">'

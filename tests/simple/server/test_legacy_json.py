@@ -34,3 +34,16 @@ def test_legacy_json_has_releases_by_version() -> None:
 
 def test_files_without_hash_are_omitted() -> None:
     assert legacy(Project("p", (File("p-1.tar.gz", ""),)), "")["releases"] == {}
+
+
+def test_a_release_has_its_files_however_they_spell_its_version() -> None:
+    files = (file("lamp-2019.3.1-py3-none-any.whl"), file("lamp-2019.03.01.tar.gz"))
+    releases = legacy(Project("lamp", files, versions=("2019.3.1.0",)), "")["releases"]
+    assert {version: len(rows) for version, rows in releases.items()} == {"2019.3.1.0": 2}
+
+
+def test_a_yanked_release_is_current_only_if_there_is_no_other() -> None:
+    old, yanked = file("lamp-1.0.tar.gz"), file("lamp-2.0.tar.gz", yanked="")
+    for files, expected in (((old, yanked), ("1.0", False)), ((yanked,), ("2.0", True))):
+        info = legacy(Project("lamp", files), "")["info"]
+        assert (info["version"], info["yanked"]) == expected

@@ -468,3 +468,4 @@ def test_the_metadata_of_another_wheel_is_marked_as_an_answer_in_an_outage(
     path = f"/files/{'0' * 64}/demo-1.0-cp313-cp313-win_amd64.whl.metadata"
     answer = asyncio.run(ask(served, path, {"User-Agent": "poetry/2"}))
     assert (answer.body, STALE_MARK in answer.headers) == (b"Name: demo", True)
+    assert answer.headers["cache-control"] == "no-cache"

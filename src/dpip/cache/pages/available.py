@@ -147,10 +147,16 @@ class AvailableFiles:
 def _older_release(files: Mapping[str, File], available: Set[str]) -> str:
     """Name the newest available release if the page has a newer one that tools would choose."""
     releases = {key: release_of(file.filename) for key, file in files.items()}
-    offered = max(filter(None, map(releases.get, available)), default=None)
-    usual = (x for key, x in releases.items() if x and files[key].yanked is None)
-    newest = max((each for each in usual if not each[1].is_prerelease), default=None)
-    if offered is None or newest is None or newest[1] <= offered[1]:
+    usual = {
+        key: release
+        for key, release in releases.items()
+        if release and files[key].yanked is None and not release[1].is_prerelease
+    }
+    newest = max(usual.values(), default=None)
+    # Tools take a yanked release or a pre-release only if there is no other.
+    offered = max(filter(None, map(usual.get, available)), default=None)
+    offered = offered or max(filter(None, map(releases.get, available)), default=None)
+    if offered is None or newest is None or newest == offered:
         return ""
     return f"{offered[0]} {offered[1]} (the index has {newest[1]})"
 

@@ -102,6 +102,9 @@ def _tags(text: str) -> Iterator[tuple[str, str, int]]:
     while start := _START.search(text, place):
         tag = (start[1] or "").lower()
         text_end = _TEXT_ENDS.get(tag)
+        if tag and text_end and (tail := _TAG_TAIL.match(text, start.end())):
+            # As for pip, `<script/>` has no content.
+            text_end = None if tail[1].endswith("/") else text_end
         end = (text_end.search if text_end else _TAG_TAIL.match)(text, start.end())
         if end is None:
             return

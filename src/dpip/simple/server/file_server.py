@@ -137,9 +137,10 @@ class FileServer:
             if (wheel := await self._other_wheel(file.archive_name)) is None:
                 raise
             other = replace(file, key=file_key(wheel), filename=wheel.filename + METADATA_SUFFIX)
-            return naming_outage(
-                await file_response(self.files, request, other, self.large_metadata)
-            )
+            stand_in = await file_response(self.files, request, other, self.large_metadata)
+            # The tool must ask again after the outage: the wheels may have other dependencies.
+            stand_in.headers["cache-control"] = "no-cache"
+            return naming_outage(stand_in)
 
     async def _other_wheel(self, wheel: str) -> File | None:
         """Return a wheel whose stored metadata can replace the missing one of another."""

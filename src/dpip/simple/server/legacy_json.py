@@ -188,6 +188,13 @@ class JsonResponses:
         releases = content.pop("releases")
         wanted = parse_version(version) or version
         found_as = next((each for each in releases if wanted in {parse_version(each), each}), None)
+        unhashed = (version_in(file.filename) for file in project.files if file.sha256 is None)
+        if any(wanted in {parse_version(each), each} for each in unhashed):
+            # A tool would lock only those files that the node happens to have downloaded.
+            raise UpstreamInvalid(
+                f"the index of {project.name!r} gives no SHA-256, which the JSON API needs",
+                hint="name that index as a source of the project",
+            )
         if found_as is None or not (files := releases[found_as]):
             raise ProjectNotFound(f"{project.name!r} has no files of version {version!r}")
         named = {row["filename"] for row in files}
@@ -231,14 +238,21 @@ def legacy(project: Project, origin: str) -> dict[str, Any]:
 
     `origin` is the base of file URLs, such as "https://host".
     """
-    releases: dict[str, list[dict[str, Any]]] = {version: [] for version in project.versions}
+    spellings: dict[object, str] = {}
+
+    def release(version: str) -> str:
+        # Files of one release may spell its version differently, such as 1.0 and 1.0.0.
+        return spellings.setdefault(parse_version(version) or version, version)
+
+    releases: dict[str, list[dict[str, Any]]] = {release(each): [] for each in project.versions}
     for file in project.files:
         version = version_in(file.filename)
         if version and file.sha256 is not None:
-            releases.setdefault(version, []).append(_file(file, origin))
-    newest = _newest(version for version, files in releases.items() if files)
+            releases.setdefault(release(version), []).append(_file(file, origin))
+    unyanked = [each for each, rows in releases.items() if not all(row["yanked"] for row in rows)]
+    newest = _newest(unyanked or (each for each, rows in releases.items() if rows))
     return {
-        "info": {"name": project.name, "version": newest, "yanked": False},
+        "info": {"name": project.name, "version": newest, "yanked": bool(newest) and not unyanked},
         "last_serial": project.last_serial or 0,
         "releases": releases,
         "urls": releases.get(newest, []),
