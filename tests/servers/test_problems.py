@@ -36,6 +36,7 @@ def test_a_database_that_refuses_writes_is_a_problem(team: PostgresTeam) -> None
     assert b"cannot write to the database" in get(server, "/")[1]
     assert b'dpip_problem{part="database"} 1' in get(server, "/metrics")[1]
     assert get(server, "/readyz/database")[0] == 200, "it still serves packages"
+    assert (get(server, "/readyz/database/")[0], get(server, "/readyz/db")[0]) == (200, 404)
     for_new_connections(team, "RESET default_transaction_read_only")
     until(lambda: not parts(team, server))
 

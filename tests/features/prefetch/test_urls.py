@@ -79,6 +79,20 @@ def test_a_prefetched_url_installs_after_its_host_has_deleted_it(
             assert "model-1.0" in installed(tmp_path / tool)
 
 
+def test_a_prefetch_keeps_no_other_deleted_file_of_the_same_name(
+    index: FixtureIndex, tmp_path: Path
+) -> None:
+    home, namesake = tmp_path / "home", wheel("model", "1.0", size=1000)
+    with Forge() as forge, Forge() as other, node(home, "--index-url", index.url):
+        other.projects["files"] = [namesake]
+        project = requirements(tmp_path / "project", f"-i {index.url}\nmodel @ {forge.model}\n")
+        prefetch(home, project)
+        install("uv", home, tmp_path / "before", other.model)
+        other.projects["files"].clear()
+        with pytest.raises(AssertionError, match="but the node has a copy"):
+            install("uv", home, tmp_path / "after", other.model)
+
+
 @pytest.mark.full_except("uv")
 @pytest.mark.parametrize("tool", installers.LOCKERS)
 def test_the_url_in_a_lock_file_is_prefetched(

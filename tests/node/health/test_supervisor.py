@@ -2,9 +2,12 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import time
 from collections.abc import Awaitable, Callable
+from unittest.mock import patch
 
 import pytest
+from tests.lib.stand_ins import returning
 from tests.lib.waiting import until_async
 
 from dpip.node.health.supervisor import (
@@ -78,6 +81,25 @@ def test_a_failing_task_is_reported_until_it_works() -> None:
         assert tasks.failing["peers"].message == "CancelledError"
         mended.set()
         await until_async(lambda: not tasks.failing)
+
+    run(test)
+
+
+def test_a_round_that_has_only_lasted_does_not_end_a_failure() -> None:
+    async def test(tasks: Supervisor) -> None:
+        is_second_round, has_failed = asyncio.Event(), asyncio.Event()
+
+        async def fails_and_then_hangs() -> None:
+            if not has_failed.is_set():
+                has_failed.set()
+                raise OSError("out of memory")
+            is_second_round.set()
+            await asyncio.Event().wait()
+
+        tasks.start("store", fails_and_then_hangs, every=0.001, longest_backoff=0.001)
+        await is_second_round.wait()
+        with patch("time.monotonic", returning(time.monotonic() + 3600)):
+            assert list(tasks.failing) == ["store"]
 
     run(test)
 

@@ -29,8 +29,6 @@ START_DELAY = 1.0
 """Seconds before periodic tasks start, so that a new node can answer requests first."""
 SETTLED = 2.0
 """Seconds for which a restarted task must run until it is healthy again."""
-SETTLED_ROUND = 15.0
-"""The same for a periodic task during its round."""
 
 
 def restart_backoff(failures: int, longest: float = LONGEST_BACKOFF) -> float:
@@ -68,9 +66,10 @@ class Task:
 
     @property
     def failure(self) -> Failure | None:
-        """The last failure, until the task works again or has run for a while."""
-        since, settled = self._running_since, SETTLED if self._every is None else SETTLED_ROUND
-        return self._failure if since is None or time.monotonic() - since < settled else None
+        """The last failure, until a round has worked; or without rounds, it has run for a while."""
+        since = self._running_since
+        has_settled = since is not None and time.monotonic() - since >= SETTLED
+        return None if self._every is None and has_settled else self._failure
 
     async def run(self) -> None:
         """Run the task until it returns, forever if it is periodic; restart it after errors."""

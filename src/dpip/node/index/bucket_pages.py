@@ -118,7 +118,8 @@ class BucketPages:
             if each.reason is not Reason.YANKED
         }
         confirmed_at = record.confirmed_at if record and not record.sender else 0.0
-        for entry in sorted(entries, key=lambda entry: entry.at):
+        # A file that was replaced under its name has two entries with the same time.
+        for entry in sorted(entries, key=lambda entry: (entry.at, not entry.is_deleted)):
             file, listed = entry.file, files.get(entry.file.filename)
             if listed is None:
                 is_current = entry.at >= gone.get(entry.name.sha256, 0.0)

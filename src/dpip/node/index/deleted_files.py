@@ -106,7 +106,7 @@ class DeletedFiles:
         """Raise FileNotFound unless a deleted archive by URL is pinned or prefetched. Blocks."""
         if _is_pinned(self._stored.contents, file):
             return
-        if file.filename in prefetched_names(self._stored.state):
+        if _is_prefetched(self._stored.catalog, file, prefetched_names(self._stored.state)):
             return
         # By its hash, because many archives have a name such as v1.0.tar.gz.
         raise FileNotFound(
@@ -162,12 +162,13 @@ class DeletedFiles:
         if not allowed:
             # A pin would not help.
             return self._rules.refusal(files[-1].record)
-        names = [each.record.filename for each in allowed if each.was_listed]
+        listed = [each.record for each in allowed if each.was_listed]
+        names = [each.filename for each in listed]
         if not names:
             return self._only_claimed(allowed[-1].record)
         version = version_in(names[-1])
         subject = f"{name}=={version}" if version else names[-1]
-        if names[-1] in prefetched_names(self._stored.state):
+        if _is_prefetched(self._stored.catalog, listed[-1], prefetched_names(self._stored.state)):
             # It is on the page already, so a pin would change nothing. pip falls back on a
             # pre-release only if no final release matches, not even a yanked one.
             return FileNotFound(
@@ -240,10 +241,15 @@ def kept_files(
         if file.record.key not in stored:
             continue
         # Prefetching a stranger's project must not add a release to anybody else's page.
-        is_prefetched = file.was_listed and file.record.filename in prefetched
+        is_prefetched = file.was_listed and _is_prefetched(catalog, file.record, prefetched)
         if is_prefetched or _is_allowed_by_pin(catalog, archives, file):
             kept.append(file.record)
     return kept
+
+
+def _is_prefetched(catalog: Catalog, file: FileRecord, names: Collection[str]) -> bool:
+    """Return whether a file is the one that a prefetch needs, which records only its name."""
+    return file.filename in names and stored_hashes(catalog, [file.filename]) <= {file.key}
 
 
 def _is_allowed_by_pin(catalog: Catalog, archives: Archives, file: DeletedFile) -> bool:

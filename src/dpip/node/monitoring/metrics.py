@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 
 BUCKETS = (0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 60.0)
 """Upper bounds of the histogram of durations, in seconds."""
-_PACKAGE_ROUTES = frozenset({"simple", "files", "packages", "pypi", "upstream"})
+_PACKAGE_ROUTES = frozenset({"simple", "private", "files", "packages", "pypi", "upstream"})
 
 # Otherwise each counter would come with a second series, for the time at which it was created.
 prometheus_client.disable_created_metrics()  # type: ignore[no-untyped-call]

@@ -9,6 +9,7 @@ from dpip import __version__
 from dpip.base.handlers.responses import uncached_json
 from dpip.node.access.sessions import is_owner
 from dpip.node.health.problems import PARTS
+from dpip.simple.repository import FileNotFound
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -55,8 +56,9 @@ async def answer_health(core: NodeCore, services: Sequence[Service], request: Re
 
 async def answer_ready(core: NodeCore, request: Request) -> Response:
     """Answer 200 if the node is ready, else 503. `/readyz/database` judges by that part alone."""
-    part = request["path"].removeprefix("/readyz/")
-    readiness = await core.problems.describe(
-        detailed=is_owner(core.owner, request), part=part if part in PARTS else ""
-    )
+    part = request["path"].removeprefix("/readyz").strip("/")
+    if part and part not in PARTS:
+        # A load balancer would take all servers out for the outage of any part.
+        raise FileNotFound(f"a node has no part {part[:50]!r}", hint=f"use {', '.join(PARTS)}")
+    readiness = await core.problems.describe(detailed=is_owner(core.owner, request), part=part)
     return uncached_json(readiness, 503 if readiness["status"] == "not-ready" else 200)
