@@ -185,6 +185,9 @@ def set_up(
             uv_caches.remember_caches(for_all_machines, uv_caches.caches_of_user(os.environ))
             if not (record.files and service.is_installed(config.home)):
                 record.has_installed_service = as_service and not service.is_installed(config.home)
+            if not record.files:
+                running = read_record(config.home)
+                record.has_started_node = running is None or running.is_automatic
             answer["service"] = _start(config, as_service=as_service)
             record.port = config.port
             _write_files(plan, record)
@@ -639,7 +642,13 @@ def undo(home: Path, record: SetupRecord, names: list[str]) -> None:
             if configured.get(name) == value:
                 change(home, name, None if before is None else str(before))
         record.created, record.settings, record.node, record.port = [], {}, "", 0
+    if (admin := Admin.find(home)) is None:
+        return
+    is_still_needed = service.is_installed(home) or on_demand.serves_others(home)
+    if record.has_started_node and not is_still_needed:
+        # As before the setup, the next install starts one.
+        control.stop(home)
+        return
     # The node would go on with the index that was just taken back.
-    if (admin := Admin.find(home)) is not None:
-        with contextlib.suppress(control.NotRestartable):
-            service.restart(home, admin)
+    with contextlib.suppress(control.NotRestartable):
+        service.restart(home, admin)

@@ -32,6 +32,8 @@ class SetupRecord:
     is_for_team: bool = False
     has_installed_service: bool = True
     """False if the home has no service, or one that the user has installed."""
+    has_started_node: bool = False
+    """False if the user had started the node before."""
     variables: dict[str, str] = field(default_factory=dict)
     """Network variables, such as PIP_CLIENT_CERT, that a node does not get from an install."""
     files: dict[str, str] = field(default_factory=dict)
