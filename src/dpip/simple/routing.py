@@ -253,7 +253,7 @@ def add_team_routes(own: Mapping[str, str], team: Mapping[str, str]) -> dict[str
     """
     routes = Routes.from_patterns(team)
     kept = {pattern: own[pattern] for pattern in own if not is_of_team(pattern, routes)}
-    own_routes = Routes.from_patterns(own)
+    own_routes = Routes.from_patterns(kept)
 
     def source(pattern: str) -> str:
         # The team's exceptions are from its own names only: they make none of the owner's public.

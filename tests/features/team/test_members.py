@@ -479,7 +479,6 @@ async def test_without_any_rules_a_member_serves_nothing(office: Office) -> None
         ({"lib-*": "https://other/"}, "lib-x", "https://other/"),
         ({}, "acme-public", "upstream"),
         ({"acme-public": "https://other/"}, "acme-public", "https://other/"),
-        ({"acme-*": "https://other/"}, "acme-public", "https://other/"),
     ],
 )
 def test_own_routes_do_not_take_names_from_the_team(

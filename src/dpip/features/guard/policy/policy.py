@@ -274,8 +274,6 @@ class _FileIdentity(NamedTuple):
     """Its key, if the hash is unknown."""
     names: Mapping[tuple[str, str], Tombstone | None]
     """Its projects and file names, each with a tombstone if it is not listed there any more."""
-    is_known: bool
-    """Whether a page lists it, or has listed it."""
     is_stored: bool
 
 
@@ -392,14 +390,20 @@ class Guard:
         if asked in self._checked:
             notice = self._checked[asked]
         else:
-            file = self._identify(key, filename)
-            notice = self._judge(file, self.quarantines.of_file_at_url if by_url else None)
             # The next request may find the page of an unknown file stored, or its hash recorded.
-            if file.is_known and not self.depends_on_download(key):
+            is_final = self._is_listed(key) and not self.depends_on_download(key)
+            quarantine_of = self.quarantines.of_file_at_url if by_url else None
+            notice = self.about_file(key, filename, quarantine_of)
+            if is_final:
                 self._checked[asked] = notice
         if notice is not None and notice.kind is NoticeKind.BLOCKED:
             raise PackageBlocked(notice.message, hint=notice.hint)
         return notice
+
+    def _is_listed(self, key: str) -> bool:
+        with contextlib.suppress(DpipError):
+            return bool(self.catalog.files_with_hash(key))
+        return False
 
     def depends_on_download(self, key: str) -> bool:
         """Return whether a file may turn out to be blocked, because its SHA-256 is unknown."""
@@ -427,8 +431,7 @@ class Guard:
                 # It is requested by its hash alone, so what any index has done to it counts.
                 for each in deletions.tombstones_with_hash(self.catalog, sha256):
                     names[each.project, each.filename] = each
-        is_known = bool(names)
-        if not is_known:
+        if not names:
             project = project_from_filename(filename) or ""
             # Clients choose the file name, and must not learn from it which names are private.
             project = project if self.is_public(project) else ""
@@ -439,7 +442,7 @@ class Guard:
             if stored := self.catalog.archive(sha256):
                 project = project_from_filename(stored.filename) or ""
                 names.setdefault((project, stored.filename), None)
-        return _FileIdentity(sha256, names, is_known=is_known, is_stored=stored is not None)
+        return _FileIdentity(sha256, names, is_stored=stored is not None)
 
     def _judge(self, file: _FileIdentity, quarantine_of: QuarantineOf | None) -> Notice | None:
         sha256 = file.sha256
