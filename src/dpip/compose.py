@@ -170,7 +170,7 @@ def _server_extensions(core: NodeCore, features: Features) -> ServerExtensions:
     team = features.team
     identity = features.identity
     web = features.web
-    sync = NodeSync(core, published.followed)
+    sync = NodeSync(core, published.followed, guard.guard)
 
     def owner_choices() -> OwnerChoices:
         return OwnerChoices(

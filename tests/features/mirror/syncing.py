@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from pathlib import Path
 
 from tests.lib.fixture_index import FixtureIndex
@@ -10,8 +11,11 @@ from tests.lib.nodes import node
 from dpip import settings
 from dpip.client.node import queries
 from dpip.features.mirror import mirror
+from dpip.features.mirror.dependency_closure import find_closure
 from dpip.features.mirror.sync.queue import Coverage
 from dpip.features.mirror.sync.sync import SyncLimits, SyncRound
+
+closure_without_rules = partial(find_closure, withheld=lambda _name, _files: ())
 
 
 def sync(home: Path, index: FixtureIndex) -> tuple[SyncRound, Coverage]:

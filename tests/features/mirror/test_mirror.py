@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import json
+import zipfile
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 from tests.features.mirror.syncing import sync, sync_in_running_node
 from tests.features.peers.processes import fetch
+from tests.features.resolve.resolving import built_sdist
 from tests.lib.fixture_index import FixtureIndex
-from tests.lib.nodes import AnyNode, node
+from tests.lib.nodes import AnyNode, dpip, node
 from tests.lib.waiting import until
 from tests.lib.wheels import Archive, wheel
 
@@ -101,3 +103,50 @@ def test_new_configuration_replaces_an_invalid_file(tmp_path: Path, text: str) -
     (tmp_path / "mirror.toml").write_text(text)
     mirror.write(tmp_path, {"latest": 1})
     assert mirror.read(tmp_path).table == {"latest": 1}
+
+
+def mirrored(home: Path, *names: str) -> list[str]:
+    """Return the releases that a mirror lists of some projects."""
+    with Databases(home) as databases:
+        files = [file.filename for name in names for file in databases.catalog.files(name)]
+    return sorted({"-".join(name.removesuffix(".tar.gz").split("-")[:2]) for name in files})
+
+
+@pytest.mark.parametrize("rule", ["", "release", "hash", "feed", "deny"])
+@pytest.mark.parametrize("for_build", [False, True])
+def test_a_sync_neither_builds_nor_chooses_a_forbidden_release(
+    tmp_path: Path, index: FixtureIndex, rule: str, for_build: bool
+) -> None:
+    home, log = tmp_path / "home", tmp_path / "builds"
+    bad = built_sdist(wheel("lamp", "2.0"), log)
+    index.add("lamp", wheel("lamp", "1.0"), bad)
+    if for_build:
+        index.add("desk", built_sdist(wheel("desk", "1.0"), log, ["lamp"]))
+    else:
+        index.add("desk", wheel("desk", "1.0", requires=["lamp"]))
+    table = {"allow": ["desk"], "with-dependencies": True, "latest": 1}
+    mirror.write(home, table | {"deny": ["la*"] if rule == "deny" else []})
+    if subject := {"release": "lamp==2.0", "hash": bad.sha256}.get(rule):
+        assert dpip("block", subject, "--why", "steals", "--home", str(home)).returncode == 0
+    if rule == "feed":
+        affected = [{"package": {"ecosystem": "PyPI", "name": "lamp"}, "versions": ["2.0"]}]
+        record = {"id": "MAL-2026-1", "modified": "2026-01-01T00:00:00Z", "affected": affected}
+        with zipfile.ZipFile(feed := tmp_path / "feed.zip", "w") as archive:
+            archive.writestr("MAL-2026-1.json", json.dumps(record))
+        assert dpip("config", "set", "osv_feeds", str(feed), "--home", str(home)).returncode == 0
+    done, _ = sync(home, index)
+    assert (log.exists() and bad.filename in log.read_text()) == (not rule)
+    assert bool(done.problems) == (rule == "deny"), done.problems
+    assert ("lamp-1.0" in mirrored(home, "lamp")) == (rule not in {"", "deny"})
+
+
+@pytest.mark.parametrize("with_dependencies", [False, True])
+def test_a_block_of_the_latest_release_does_not_empty_a_project_in_silence(
+    tmp_path: Path, index: FixtureIndex, with_dependencies: bool
+) -> None:
+    index.add("lamp", wheel("lamp", "1.0"), wheel("lamp", "2.0"))
+    mirror.write(tmp_path, {"allow": ["lamp"], "latest": 1, "with-dependencies": with_dependencies})
+    assert dpip("block", "lamp==2.0", "--why", "steals", "--home", str(tmp_path)).returncode == 0
+    done, _ = sync(tmp_path, index)
+    assert ("lamp-1.0" in mirrored(tmp_path, "lamp")) == with_dependencies
+    assert any("blocked or in cooldown" in each for each in done.problems) != with_dependencies

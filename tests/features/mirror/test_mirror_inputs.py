@@ -6,13 +6,13 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
+from tests.features.mirror.syncing import closure_without_rules
 from tests.lib.fixture_index import FixtureIndex
 from tests.lib.wheels import sdist, tar_bytes, wheel
 
 from dpip.__main__ import main
 from dpip.base.errors import UsageError
 from dpip.features.mirror import mirror
-from dpip.features.mirror.dependency_closure import find_closure
 from dpip.settings import Settings
 from dpip.simple.model import File, Project
 
@@ -90,7 +90,7 @@ def test_dependencies_are_also_resolved_under_the_constraints(tmp_path: Path) ->
         index.add("shade", wheel("shade", "1", requires=["lamp", "inhouse"]))
         index.add("lamp", wheel("lamp", "1"), wheel("lamp", "2"))
         settings = Settings(home=tmp_path, index_url=index.url)
-        closure, _ = find_closure(settings, found.selection, found.inputs.installs)
+        closure, _ = closure_without_rules(settings, found.selection, found.inputs.installs)
     assert "lamp-1-py3-none-any.whl" in closure["lamp"]
     assert index.count("/simple/inhouse") == 0
 
@@ -110,7 +110,7 @@ def test_a_mirror_of_a_file_has_what_pip_needs_to_install_it(
         index.add("setuptools", wheel("setuptools", "80"))
         index.add("wheel", wheel("wheel", "1"))
         settings = Settings(home=home, index_url=index.url)
-        closure, problems = find_closure(settings, found.selection, found.inputs.installs)
+        closure, problems = closure_without_rules(settings, found.selection, found.inputs.installs)
     assert (set(closure), problems) == ({"shade", "lamp", "setuptools", "wheel"}, [])
 
 
@@ -124,7 +124,7 @@ def test_a_build_does_not_bring_the_namesake_of_a_local_project(tmp_path: Path) 
         index.add("lamp", replace(sdist("lamp", "1"), content=content))
         index.add("own", wheel("own", "9"))
         settings = Settings(home=tmp_path, index_url=index.url)
-        closure, _ = find_closure(settings, found.selection, found.inputs.installs)
+        closure, _ = closure_without_rules(settings, found.selection, found.inputs.installs)
     assert "lamp" in closure
     assert "own" not in closure
 

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
-from typing import TypedDict
+from typing import TYPE_CHECKING, TypedDict
 
 import msgspec
 
 from dpip.features.mirror.sync.sync import SyncRound  # noqa: TC001 - msgspec reads the type
-from dpip.ipc.admin import AdminStream
+from dpip.ipc.admin import AdminCommand, AdminStream
+
+if TYPE_CHECKING:
+    from collections.abc import Collection
 
 
 class SyncReport(TypedDict):
@@ -20,3 +23,5 @@ class SyncReport(TypedDict):
 SYNC: AdminStream[SyncReport] = AdminStream(
     "sync", lambda value: msgspec.convert(value, SyncReport)
 )
+WITHHELD_FILES: AdminCommand[Collection[str]] = AdminCommand("withheld_files", frozenset)
+"""The names of those of a project's files that are blocked or in cooldown."""

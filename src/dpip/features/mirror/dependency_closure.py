@@ -3,6 +3,9 @@
 The projects of a mirror need not be compatible with each other, so each one is resolved on its own,
 for every Python and platform. If the mirror keeps the newest N releases, each of them is resolved.
 Where there is no wheel, the requirements of the build are dependencies too.
+
+The resolver may build source archives, so it never sees a file that is denied, blocked or in
+cooldown.
 """
 
 from __future__ import annotations
@@ -35,29 +38,41 @@ from dpip.resolver.without_builds import archive_build_requires
 from dpip.store.state.routing_table import routes_at
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Sequence, Set
+    from collections.abc import Callable, Collection, Iterable, Iterator, Sequence, Set
 
     from dpip.features.mirror.rules.config import MirrorConfig
     from dpip.features.mirror.rules.scope import Closure
     from dpip.resolver import Pin
+    from dpip.resolver.fetch.page_parser import FileRow
     from dpip.resolver.markers.environment import Target
     from dpip.settings import Settings
 
 
 def find_closure(
-    settings: Settings, config: MirrorConfig, installs: Sequence[Inputs] = ()
+    settings: Settings,
+    config: MirrorConfig,
+    installs: Sequence[Inputs] = (),
+    *,
+    withheld: Callable[[str, Sequence[FileRow]], Collection[str]],
 ) -> tuple[Closure, list[str]]:
     """Return the dependencies of a mirror, and a message for each that cannot be resolved.
 
     It resolves on the upstream of a home, with a cache in the home, which may take minutes.
     Projects with other sources are never requested from upstream, not even by a build.
-    `installs` are the requirements that are installed together. Raises DpipError if upstream fails.
+    `installs` are the requirements that are installed together. `withheld` returns the names of
+    the files that the node would not list. Raises DpipError if upstream fails.
     """
+
+    def left_out(name: str, files: Sequence[FileRow]) -> Collection[str]:
+        return {file.filename for file in files} if config.denies(name) else withheld(name, files)
+
     upstream = upstream_of(settings)
     directory = Home(settings.home).resolver_cache
     directory.mkdir(parents=True, exist_ok=True)
     routes = routes_at(settings.home)
-    places = IndexConfig((upstream.index_url,), connection=upstream.connection, routes=routes)
+    places = IndexConfig(
+        (upstream.index_url,), connection=upstream.connection, routes=routes, withheld=left_out
+    )
     engine = Resolver(places, ResolveCache(directory / FILE_NAME), directory, time.time())
     with contextlib.closing(engine):
         closure, problems = _find(engine, config, installs)
@@ -95,6 +110,8 @@ def _find(
         given = requirements_txt.parse_requirement(
             root, working_directory=str(Path.cwd()), origin="mirror"
         )
+        if config.denies(given.requirement.name):
+            continue
         for name, environment in targets:
             if not environment.matches(given.requirement.marker):
                 continue

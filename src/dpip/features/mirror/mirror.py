@@ -8,6 +8,7 @@ from __future__ import annotations
 import contextlib
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from filelock import FileLock, Timeout
@@ -15,7 +16,7 @@ from filelock import FileLock, Timeout
 from dpip.base import toml, toml_files
 from dpip.base.errors import AlreadyRunning, DpipError, HomeNotWritable, NotRunning, UsageError
 from dpip.base.output import OutputFile
-from dpip.features.mirror.answers import SYNC
+from dpip.features.mirror.answers import SYNC, WITHHELD_FILES
 from dpip.features.mirror.dependency_closure import find_closure
 from dpip.features.mirror.required import MirrorInputs, read_inputs
 from dpip.features.mirror.rules.config import is_pattern, parse_config, requirements_files
@@ -34,13 +35,15 @@ from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store.databases import Databases
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Callable, Collection, Iterator, Sequence
     from pathlib import Path
 
     from dpip.features.mirror.rules.config import MirrorConfig
     from dpip.features.mirror.sync.queue import Coverage
     from dpip.ipc.admin import Admin
+    from dpip.resolver.fetch.page_parser import FileRow
     from dpip.settings import Settings
+    from dpip.simple.model import File
     from dpip.store.catalog.catalog import Catalog
 
 BEFORE = ".toml.before"
@@ -213,8 +216,9 @@ def sync(
     """
     configured = read(settings.home)
     with Databases(settings.home) as databases:
-        problems = _store_closure(settings, configured, databases.catalog)
+        problems = _store_closure(settings, node, configured, databases.catalog)
         done = _sync_in_node(node, limits, progress)
+        problems += _without_usable_release(node, configured.selection, databases.catalog)
         covered = coverage(databases.catalog)
     done.problems += problems
     if key := configured.selection.publish:
@@ -247,7 +251,35 @@ def unknown_projects(home: Path) -> list[str]:
         return list(filter(is_unknown, names))
 
 
-def _store_closure(settings: Settings, configured: ConfiguredMirror, catalog: Catalog) -> list[str]:
+def _withheld(node: Admin, name: str, files: Sequence[File | FileRow]) -> Collection[str]:
+    """Ask a node which of a project's files are blocked or in cooldown. Raises DpipError."""
+    listed = [
+        {"filename": file.filename, "key": file.sha256 or "", "upload_time": file.upload_time}
+        for file in files
+    ]
+    return node.post(WITHHELD_FILES, name=name, files=listed)
+
+
+def _without_usable_release(node: Admin, selection: MirrorConfig, catalog: Catalog) -> list[str]:
+    """Return a message for each named project of which `latest` keeps only withheld releases."""
+    # With dependencies, the resolver has chosen other releases, or has reported that it cannot.
+    if selection.filters.latest is None or selection.with_dependencies:
+        return []
+    problems = []
+    with contextlib.suppress(NotRunning):  # The sync has reported that.
+        for name in sorted(selection.allow):
+            files = page.files if (page := catalog.project(name)) else ()
+            if files and len(_withheld(node, name, files)) == len(files):
+                problems.append(
+                    f"all mirrored releases of {name} are blocked or in cooldown;"
+                    " raise `latest`, or set `with-dependencies`"
+                )
+    return problems
+
+
+def _store_closure(
+    settings: Settings, node: Admin, configured: ConfiguredMirror, catalog: Catalog
+) -> list[str]:
     """Resolve and store the dependencies of a mirror's projects; return error messages.
 
     If resolving fails, the last resolved dependencies stay.
@@ -255,7 +287,12 @@ def _store_closure(settings: Settings, configured: ConfiguredMirror, catalog: Ca
     if not configured.selection.with_dependencies:
         return []
     try:
-        closure, problems = find_closure(settings, configured.selection, configured.inputs.installs)
+        closure, problems = find_closure(
+            settings,
+            configured.selection,
+            configured.inputs.installs,
+            withheld=partial(_withheld, node),
+        )
     except DpipError as error:
         return [f"dependencies: {error.message}"]
     catalog.set_mark(CLOSURE, encode_closure(closure)).result()

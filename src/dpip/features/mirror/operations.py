@@ -8,8 +8,9 @@ import time
 from typing import TYPE_CHECKING
 
 from dpip.base.pip.config import connection_settings
+from dpip.features.guard.rules import WITHHELD, ListedFile
 from dpip.features.mirror import mirror
-from dpip.features.mirror.answers import SYNC, SyncReport
+from dpip.features.mirror.answers import SYNC, WITHHELD_FILES, SyncReport
 from dpip.features.mirror.sync.sync import Sync, SyncLimits
 from dpip.ipc.admin import NODE_UPSTREAM
 
@@ -17,6 +18,7 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator
 
     from dpip.cache.upstream_index import NodeUpstream
+    from dpip.features.guard.policy.policy import Guard
     from dpip.features.published.following.layer import FollowedLayer
     from dpip.node.core import NodeCore
 
@@ -26,10 +28,15 @@ REPORT_INTERVAL = 0.2
 class NodeSync:
     """The operations of the admin API for `dpip mirror sync`."""
 
-    def __init__(self, core: NodeCore, followed: FollowedLayer) -> None:
+    def __init__(self, core: NodeCore, followed: FollowedLayer, guard: Guard) -> None:
         self._core = core
         self._followed = followed
-        self.admin_handlers = [NODE_UPSTREAM.handled_by(self.upstream), SYNC.handled_by(self.sync)]
+        self._guard = guard
+        self.admin_handlers = [
+            NODE_UPSTREAM.handled_by(self.upstream),
+            WITHHELD_FILES.handled_by(self.withheld_files),
+            SYNC.handled_by(self.sync),
+        ]
 
     async def upstream(self) -> NodeUpstream:
         """Return the node's settings `offline` and `index_url`, and what it takes from pip."""
@@ -41,6 +48,17 @@ class NodeSync:
             "connection": await asyncio.to_thread(connection_settings),
             "sources_digest": self._core.index.sources_digest(),
         }
+
+    async def withheld_files(self, name: str, files: list[dict[str, str]]) -> list[str]:
+        """Return the names of those files of upstream that are blocked or in cooldown.
+
+        Each of the `files` has the fields of a `ListedFile`.
+        """
+        guard, listed = self._guard, [ListedFile(**file) for file in files]
+        await self._core.require_current_rules()
+        await guard.policy.wait_for_feeds()
+        notices = await asyncio.to_thread(lambda: guard.decide(guard.rules(name), listed))
+        return [notice.filename for notice in notices if notice.kind in WITHHELD]
 
     async def sync(
         self, workers: int, max_wait: float, recheck: float

@@ -216,6 +216,11 @@ class ProjectPages:
             self.has_seen_quarantine = True
         if page is not None and b"file:" in record.lower():
             page = _without_local(page)
+        if page is not None and self._config.withheld is not None:
+            rows = list(page_parser.rows(page))
+            withheld = self._config.withheld(name, rows)
+            kept = (row for row in rows if row.filename not in withheld)
+            page = page_parser.group(kept, page.name, page.base, page.index, page.dropped)
         if not source:
             page = self.find_links.add_to(page, name)
         if page is None:

@@ -16,6 +16,7 @@ publish = "self"                  # the key under which each sync publishes its 
 
 from __future__ import annotations
 
+import fnmatch
 import re
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
@@ -70,6 +71,18 @@ class MirrorConfig:
     def patterns_without_dependencies(self) -> list[str]:
         """The patterns in `allow`, if dependencies are wanted. Only names are resolved."""
         return sorted(filter(is_pattern, self.allow)) if self.with_dependencies else []
+
+    def allows(self, name: str) -> bool:
+        """Return whether a project is on the list, or there is no list."""
+        return not self.allow or _matches(name, self.allow)
+
+    def denies(self, name: str) -> bool:
+        """Return whether a project is excluded whatever the other rules say."""
+        return _matches(name, self.deny)
+
+
+def _matches(name: str, patterns: frozenset[str]) -> bool:
+    return name in patterns or any(fnmatch.fnmatchcase(name, pattern) for pattern in patterns)
 
 
 def parse_config(table: Mapping[str, Any], required: Sequence[Required] = ()) -> MirrorConfig:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import fnmatch
 import hashlib
 import json
 from collections.abc import Mapping, Sequence
@@ -35,10 +34,9 @@ class MirrorScope:
 
     def excludes(self, name: str) -> str | None:
         """Return why a project is excluded, or None."""
-        allow = self.config.allow
-        if _matches(name, self.config.deny):
+        if self.config.denies(name):
             return "denied by name"
-        if not allow or _matches(name, allow) or name in self.closure:
+        if self.config.allows(name) or name in self.closure:
             return None
         return "not on the list"
 
@@ -59,10 +57,6 @@ class MirrorScope:
             return project, left_out
         kept = tuple(file for file in project.files if file.filename not in left_out)
         return replace(project, files=kept), left_out
-
-
-def _matches(name: str, patterns: frozenset[str]) -> bool:
-    return name in patterns or any(fnmatch.fnmatchcase(name, pattern) for pattern in patterns)
 
 
 def fingerprint(table: Mapping[str, object], texts: Sequence[str], closure: Closure) -> str:
