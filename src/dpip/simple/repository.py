@@ -24,6 +24,10 @@ class ProjectNotFound(DpipError):
     side = "theirs"
 
 
+class ProjectExcluded(ProjectNotFound):
+    """The rules of a mirror exclude the project, whether or not its index has it."""
+
+
 class CredentialsRequired(DpipError):
     """The node's upstream needs credentials, so its packages are for readers only (HTTP 401)."""
 

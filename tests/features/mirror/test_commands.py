@@ -248,6 +248,8 @@ def test_typos_are_reported(tmp_path: Path) -> None:
     assert "'linx'" in dpip("mirror", "init", *home, "--platform", "linx").stderr
     triple = dpip("mirror", "init", *home, "--platform", "aarch64-unknown-linux-gnu")
     assert "a tag pattern such as" in triple.stderr
+    pattern = dpip("mirror", "init", *home, "--with-dependencies", "--platform", "*linux*_aarch64")
+    assert "cannot resolve for the pattern" in pattern.stderr
     assert "every project" in dpip("mirror", "init", *home).stderr
     with upstream() as index:
         allow = ("--allow=flaks", "--allow=other", "--allow=zz*", "--allow=[o]the*")
@@ -279,3 +281,22 @@ def test_a_narrowed_mirror_gets_its_space_back(tmp_path: Path) -> None:
     assert json.loads(dpip(*gc, "--grace=0").stdout)["archives"] == 0
     code, answer = mirror(tmp_path, "status")
     assert (code, answer["stored"], answer["missing"]) == (0, 2, 0)
+
+
+def test_a_following_sync_outlasts_an_outage(tmp_path: Path) -> None:
+    command = [sys.executable, "-m", "dpip", "mirror", "sync", "--home", str(tmp_path)]
+    with upstream() as index:
+        dpip("mirror", "init", "--home", str(tmp_path), "--allow=o*", "--index-url", index.url)
+        index.switches.status = 503
+        with (
+            node(tmp_path),
+            subprocess.Popen([*command, "--follow=1s"], stderr=subprocess.PIPE) as running,
+        ):
+            try:
+                assert running.stderr is not None
+                assert any(b"503" in line for line in running.stderr)
+                index.switches.status = None
+                until(lambda: running.poll() is not None or index.count("/packages/"))
+                assert running.poll() is None
+            finally:
+                running.kill()

@@ -150,3 +150,83 @@ def test_a_block_of_the_latest_release_does_not_empty_a_project_in_silence(
     done, _ = sync(tmp_path, index)
     assert ("lamp-1.0" in mirrored(tmp_path, "lamp")) == with_dependencies
     assert any("blocked or in cooldown" in each for each in done.problems) != with_dependencies
+
+
+@pytest.mark.parametrize(
+    ("rules", "local", "expected"),
+    [
+        ({"allow": ["desk"], "versions": {"desk": "<2"}}, "", ["desk-1.0", "lamp-1.0"]),
+        ({"requirements": ["a.txt"], "versions": {"desk": "<2"}}, "", ["desk-1.0", "lamp-1.0"]),
+        (
+            {"allow": ["desk"], "latest": 2},
+            "+cpu",
+            ["desk-1.0+cpu", "desk-2.0+cpu", "lamp-1.0", "rug-1.0"],
+        ),
+    ],
+)
+def test_a_mirror_has_the_dependencies_of_the_releases_that_it_keeps(
+    tmp_path: Path, index: FixtureIndex, rules: dict[str, object], local: str, expected: list[str]
+) -> None:
+    for version, name in (("1.0", "lamp"), ("2.0", "rug")):
+        index.add("desk", wheel("desk", version + local, requires=[name]))
+        index.add(name, wheel(name, "1.0"))
+    (tmp_path / "a.txt").write_text("desk")
+    mirror.write(tmp_path, rules | {"with-dependencies": True})
+    assert sync(tmp_path, index)[1].complete
+    assert mirrored(tmp_path, "desk", "lamp", "rug") == expected
+
+
+def test_dependencies_stay_while_a_project_has_no_solution(
+    tmp_path: Path, index: FixtureIndex
+) -> None:
+    index.switches.max_age = 0
+    index.add("desk", wheel("desk", "1.0", requires=["lamp", "rug"]))
+    index.add("lamp", wheel("lamp", "1.0"))
+    index.add("rug", wheel("rug", "1.0"))
+    mirror.write(tmp_path, {"allow": ["desk"], "with-dependencies": True})
+    assert sync(tmp_path, index)[1].complete
+    del index.projects["rug"]
+    sync(tmp_path, index)
+    assert mirrored(tmp_path, "lamp", "rug") == ["lamp-1.0", "rug-1.0"]
+    assert "no solution for desk" in dpip("mirror", "status", "--home", str(tmp_path)).stdout
+
+
+def test_a_mirror_is_complete_only_after_a_sync_with_its_rules(tmp_path: Path) -> None:
+    status = ("mirror", "status", "--home", str(tmp_path))
+    with upstream() as index:
+        for names in (["thing"], ["thing", "other"]):
+            mirror.write(tmp_path, {"allow": names})
+            assert dpip(*status).returncode == 1
+            sync(tmp_path, index)
+            assert dpip(*status).returncode == 0
+
+
+def test_a_new_upstream_is_synced_whatever_its_serials_are(tmp_path: Path) -> None:
+    mirror.write(tmp_path, {"allow": ["t*"]})
+    with upstream() as former, upstream() as new:
+        new.add("thing", wheel("thing", "2.0"))
+        sync(tmp_path, former)
+        assert sync(tmp_path, new)[1].complete
+    assert mirrored(tmp_path, "thing") == ["thing-1.0", "thing-2.0"]
+
+
+def test_a_routed_project_is_not_missing_from_a_mirror(tmp_path: Path) -> None:
+    mirror.write(tmp_path, {"allow": ["thing"]})
+    with upstream() as index, upstream() as own:
+        with Databases(tmp_path) as databases:
+            databases.state.set_route("other", own.url)
+        with node(tmp_path, "--index-url", index.url) as running:
+            assert b"other-1.0" in fetch(f"{running.url}/simple/other/")
+        assert sync(tmp_path, index)[1].complete
+    assert "missing" not in dpip("mirror", "status", "--home", str(tmp_path)).stdout
+
+
+def test_a_denied_project_is_not_taken_for_a_deleted_one(tmp_path: Path) -> None:
+    mirror.write(tmp_path, {})
+    with upstream() as index, node(tmp_path, "--index-url", index.url) as running:
+        sync_in_running_node(tmp_path, index)
+        mirror.write(tmp_path, {"deny": ["thing"]})
+        running.run_tasks("changes of other processes")
+        assert running.ask("/simple/thing/").status == 404
+        _, covered = sync_in_running_node(tmp_path, index)
+    assert (covered.gone, covered.projects) == ({"filtered": 1}, 1)

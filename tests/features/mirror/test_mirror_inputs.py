@@ -136,3 +136,12 @@ def test_a_package_that_is_local_in_some_environments_is_named(tmp_path: Path) -
     text = f'[project]\nname = "app"\nversion = "1"\ndependencies = ["own", "lamp"]\n{source}'
     warnings = configured(tmp_path, {"pyproject.toml": text}).inputs.warnings
     assert any("own is left out for all environments" in each for each in warnings)
+
+
+def test_another_index_of_a_lock_file_is_named(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    lock = 'version = 1\n[[package]]\nname = "inhouse"\nversion = "1"\n'
+    (path := tmp_path / "uv.lock").write_text(lock + 'source.registry = "https://own.example/s"')
+    assert main(["mirror", "init", "--home", str(tmp_path), "-r", str(path)]) == 0
+    assert "name the index https://own.example/s" in capsys.readouterr().err

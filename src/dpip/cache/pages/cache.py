@@ -60,6 +60,7 @@ from dpip.simple.page import Page, PageRequest, PageResponse
 from dpip.simple.repository import (
     AccessDenied,
     NoResponse,
+    ProjectExcluded,
     ProjectNotFound,
     UpstreamInvalid,
     UpstreamUnavailable,
@@ -67,7 +68,7 @@ from dpip.simple.repository import (
 from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store.catalog.file_records import OWN_INDEX, to_records
 from dpip.store.catalog.records import PageRecord, is_from_bucket
-from dpip.store.catalog.tombstones import QUARANTINED
+from dpip.store.catalog.tombstones import QUARANTINED, Reason
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Hashable, Iterator, Sequence
@@ -628,8 +629,10 @@ class PageCache:
                 cache = lookup.fallback_caches[0]
                 if not _replaces_stored_answer(error, cache.last_answer(name, client)):
                     return
+        # A deleted file is listed again for those who have pinned it. An excluded one must not be.
+        reason = Reason.FILTERED if isinstance(error, ProjectExcluded) else Reason.DELETED
         with _ignoring_disk_errors(name):
-            await asyncio.wrap_future(cache.catalog.put_absence(absent))
+            await asyncio.wrap_future(cache.catalog.put_absence(absent, reason=reason))
 
     # Changes that no request has caused
 

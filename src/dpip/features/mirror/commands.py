@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from dpip import settings
-from dpip.base.errors import UsageError
+from dpip.base.errors import DpipError, UsageError
 from dpip.base.http.urls import index_root, is_on_web
 from dpip.base.units import counted, format_size
 from dpip.cache.upstream_index import upstream_of
@@ -184,10 +184,15 @@ def _sync(config: Settings, args: argparse.Namespace) -> int:
     mirror.read(config.home)
     warn_that_members_ignore_mirror_rules(config.home)  # The rules may have been written by hand.
     with mirror.sync_lock(config.home), _index_for_node(args.index_url):
+        if args.follow is None:
+            return _one_round(config, limits, args)
         while True:
-            code = _one_round(config, limits, args)
-            if args.follow is None:
-                return code
+            try:
+                _one_round(config, limits, args)
+            except DpipError as error:
+                if error.side != "theirs":
+                    raise
+                sys.stderr.write(f"warning: {error.message}; the next sync tries again\n")
             sys.stdout.flush()
             time.sleep(args.follow)
 
@@ -209,7 +214,6 @@ def _index_for_node(url: str | None) -> Iterator[None]:
 
 
 def _one_round(config: Settings, limits: SyncLimits, args: argparse.Namespace) -> int:
-
     progress = Progress("syncing")
 
     def show(state: SyncRound) -> None:
@@ -241,10 +245,10 @@ def _one_round(config: Settings, limits: SyncLimits, args: argparse.Namespace) -
 
 
 def _status(config: Settings, *, as_json: bool) -> int:
-    mirror.read(config.home)
+    configured = mirror.read(config.home)
     with Databases(config.home) as databases:
         catalog = databases.catalog
-        covered = queue.coverage(catalog)
+        covered = mirror.status(configured, catalog)
         failing = queue.SyncQueue(catalog).failing(SHOWN)
         missing = catalog.missing_files(SHOWN)
     answer = _answer(covered) | {
@@ -263,6 +267,7 @@ def _status(config: Settings, *, as_json: bool) -> int:
     }
     lines = [*_lines(covered)]
     _add_head(config, answer, lines)
+    lines += [f"problem: {problem}" for problem in covered.problems]
     lines += [f"failing: {one.name}: {one.problem} ({one.failures} times)" for one in failing]
     lines += [f"missing: {one.filename}" for one in missing]
     print_result(answer, *lines, as_json=as_json, is_prose=True)

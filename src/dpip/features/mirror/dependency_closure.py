@@ -16,10 +16,11 @@ from itertools import product
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from msgspec import structs
+
 from dpip.base.cache_directory import FILE_NAME
-from dpip.base.errors import DpipError, UsageError
+from dpip.base.errors import DpipError
 from dpip.cache.upstream_index import upstream_of
-from dpip.features.mirror.rules.config import is_pattern
 from dpip.features.mirror.rules.filters import PLATFORM_FAMILIES
 from dpip.home import Home
 from dpip.resolver import (
@@ -33,7 +34,6 @@ from dpip.resolver.formats import requirements_txt
 from dpip.resolver.formats.requirements_txt import Inputs
 from dpip.resolver.inputs import to_request
 from dpip.resolver.markers.environment import target
-from dpip.resolver.search.facts import Requirement
 from dpip.resolver.without_builds import archive_build_requires
 from dpip.store.state.routing_table import routes_at
 
@@ -45,6 +45,7 @@ if TYPE_CHECKING:
     from dpip.resolver import Pin
     from dpip.resolver.fetch.page_parser import FileRow
     from dpip.resolver.markers.environment import Target
+    from dpip.resolver.search.facts import Requirement
     from dpip.settings import Settings
 
 
@@ -102,9 +103,16 @@ def _find(
                     problems.append(f"no solution for the build of {filename} on {name}")
                 add(needed or (), name, environment)
 
+    def within_versions(given: UserRequirement) -> UserRequirement:
+        versions = str(config.filters.versions.get(given.requirement.name, ""))
+        return structs.replace(given, requirement=_narrowed(given.requirement, versions))
+
     # Together and under their constraints, they may need older releases than each one alone.
     for inputs, (name, environment) in product(installs, targets):
-        outcome = engine.solve(to_request(inputs, environment), with_hints=False)
+        together = structs.replace(
+            inputs, requirements=[*map(within_versions, inputs.requirements)]
+        )
+        outcome = engine.solve(to_request(together, environment), with_hints=False)
         add(() if isinstance(outcome, Impossible) else outcome.pins, name, environment)
     for root in config.roots:
         given = requirements_txt.parse_requirement(
@@ -115,7 +123,9 @@ def _find(
         for name, environment in targets:
             if not environment.matches(given.requirement.marker):
                 continue
-            answers = list(_answers(engine, given, environment, releases, excluded))
+            answers = list(
+                _answers(engine, within_versions(given), environment, releases, excluded)
+            )
             if not answers:
                 problems.append(f"no solution for {root} on {name}")
             for pins in answers:
@@ -149,12 +159,15 @@ def _answers(
             return
         yield outcome.pins
         [version] = [pin.version for pin in outcome.pins if pin.name == root.requirement.name]
-        wanted = UserRequirement(_below(wanted.requirement, version), "mirror")
+        # A version with a local part, such as 2.0+cpu, is invalid after "<".
+        public, has_local, _ = version.partition("+")
+        older = f"<={public},!={version}" if has_local else f"<{version}"
+        wanted = UserRequirement(_narrowed(wanted.requirement, older), "mirror")
 
 
-def _below(requirement: Requirement, version: str) -> Requirement:
-    bounds = [each for each in requirement.specifier.split(",") if each]
-    return Requirement(requirement.name, ",".join([*bounds, f"<{version}"]), requirement.extras)
+def _narrowed(requirement: Requirement, specifier: str) -> Requirement:
+    both = ",".join(filter(None, [requirement.specifier, specifier]))
+    return structs.replace(requirement, specifier=both)
 
 
 def _targets(
@@ -170,9 +183,4 @@ def _targets(
 def _target(python: str | None, platform: str | None) -> Target:
     if platform is None or platform in PLATFORM_FAMILIES:
         return target(python, platform)
-    if is_pattern(platform):
-        raise UsageError(
-            f"mirror: with-dependencies cannot resolve for the pattern {platform!r}",
-            hint="use linux, macos, windows, or a wheel tag",
-        )
     return target(python, None, [platform])

@@ -6,7 +6,8 @@ See `dpip.features.mirror.rules.config` for the configuration. Without it, a hom
 from __future__ import annotations
 
 import contextlib
-from dataclasses import dataclass
+import json
+from dataclasses import dataclass, replace
 from fnmatch import fnmatchcase
 from functools import partial
 from typing import TYPE_CHECKING, Any
@@ -50,6 +51,8 @@ BEFORE = ".toml.before"
 """Suffix of the previous configuration after `dpip mirror init`."""
 CLOSURE = "closure"
 """Key of the last resolved dependencies in the catalog."""
+LAST_SYNC = "last sync"
+"""Key in the catalog of the fingerprint of the rules at the last sync, with its problems."""
 
 
 class NoMirror(DpipError):
@@ -164,10 +167,10 @@ class LiveScope:
 def _changed(path: Path) -> tuple[int, int]:
     """Return a value that changes with a file; zeros if it does not exist."""
     try:
-        status = path.stat()
+        stat = path.stat()
     except OSError:
         return 0, 0
-    return status.st_mtime_ns, status.st_size
+    return stat.st_mtime_ns, stat.st_size
 
 
 @contextlib.contextmanager
@@ -219,8 +222,10 @@ def sync(
         problems = _store_closure(settings, node, configured, databases.catalog)
         done = _sync_in_node(node, limits, progress)
         problems += _without_usable_release(node, configured.selection, databases.catalog)
-        covered = coverage(databases.catalog)
-    done.problems += problems
+        done.problems += problems
+        last_sync = [scope_of(configured, databases.catalog).fingerprint, done.problems]
+        databases.catalog.set_mark(LAST_SYNC, json.dumps(last_sync)).result()
+        covered = status(configured, databases.catalog)
     if key := configured.selection.publish:
         try:
             publish_mirror(settings, key)
@@ -229,6 +234,14 @@ def sync(
         except DpipError as error:
             done.problems.append(f"cannot publish the mirror: {error.message}")
     return done, covered
+
+
+def status(configured: ConfiguredMirror, catalog: Catalog) -> Coverage:
+    """Return how complete a mirror is under its present rules."""
+    rules, problems = json.loads(catalog.get_mark(LAST_SYNC) or '["", []]')
+    if rules != scope_of(configured, catalog).fingerprint:
+        problems = ["no sync has finished with the present rules; run `dpip mirror sync`"]
+    return replace(coverage(catalog), problems=problems)
 
 
 def unknown_projects(home: Path) -> list[str]:
@@ -282,7 +295,7 @@ def _store_closure(
 ) -> list[str]:
     """Resolve and store the dependencies of a mirror's projects; return error messages.
 
-    If resolving fails, the last resolved dependencies stay.
+    If resolving fails, even for one project, the last resolved dependencies stay.
     """
     if not configured.selection.with_dependencies:
         return []
@@ -295,5 +308,11 @@ def _store_closure(
         )
     except DpipError as error:
         return [f"dependencies: {error.message}"]
+    if problems:
+        before = scope_of(configured, catalog).closure
+        closure = {
+            **before,
+            **{name: files.union(before.get(name, ())) for name, files in closure.items()},
+        }
     catalog.set_mark(CLOSURE, encode_closure(closure)).result()
     return problems

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 from dpip.base.errors import DpipError
 from dpip.simple.model import ProjectEntry
 from dpip.simple.page import PageStep, StepReason
-from dpip.simple.repository import ProjectNotFound
+from dpip.simple.repository import ProjectExcluded
 from dpip.simple.routing import DEFAULT_SOURCE
 
 if TYPE_CHECKING:
@@ -86,10 +86,10 @@ class MirroredPages:
             yield entry
 
     def _scope_with(self, name: str) -> MirrorScope | None:
-        """Return the current rules. Raises ProjectNotFound if they exclude a project."""
+        """Return the current rules. Raises ProjectExcluded if they exclude a project."""
         scope = self._scope()
         if scope is not None and (reason := scope.excludes(name)):
-            raise ProjectNotFound(
+            raise ProjectExcluded(
                 f"{name!r} is not mirrored: {reason}", hint=RULES_HINT, project=name
             )
         return scope

@@ -55,7 +55,7 @@ class NodeSync:
         Each of the `files` has the fields of a `ListedFile`.
         """
         guard, listed = self._guard, [ListedFile(**file) for file in files]
-        await self._core.require_current_rules()
+        await self._core.rule_checks.require()
         await guard.policy.wait_for_feeds()
         notices = await asyncio.to_thread(lambda: guard.decide(guard.rules(name), listed))
         return [notice.filename for notice in notices if notice.kind in WITHHELD]

@@ -60,6 +60,8 @@ def _add_lock(path: Path, files: ProjectFiles, mirror_inputs: MirrorInputs) -> N
         if package.url:
             mirror_inputs.warnings.append(f"{path}: {package.name} is not from an index")
         else:
+            if package.index:
+                mirror_inputs.other_indexes.append(without_credentials(package.index))
             try:
                 specifier = SpecifierSet(f"=={package.version}" if package.version else "")
             except InvalidSpecifier as error:

@@ -7,6 +7,7 @@ import logging
 import sqlite3
 import time
 from contextlib import suppress
+from dataclasses import replace
 from functools import lru_cache, partial
 from typing import TYPE_CHECKING, Any, TypeVar
 from urllib.parse import urlsplit
@@ -19,6 +20,7 @@ from dpip.client.setup.setup import uv_values, uv_variables
 from dpip.client.setup.shell_files import script_lines
 from dpip.features.guard.rules import WITHHELD
 from dpip.features.identity.server.trust import trust_rules
+from dpip.features.mirror import mirror
 from dpip.features.mirror.sync import queue
 from dpip.features.private.packages import PrivatePackages
 from dpip.features.team.overview import about_members
@@ -238,7 +240,11 @@ class Views:
             return {"coverage": None}
         began = time.monotonic()
         if self._coverage is None or self._coverage[0] < began:
-            counted = queue.coverage(self._catalog)
+            try:
+                counted = mirror.status(mirror.read(self._core.settings.home), self._catalog)
+            except DpipError:
+                # With invalid rules, the node still serves what is stored.
+                counted = replace(queue.coverage(self._catalog), problems=["invalid rules"])
             self._coverage = began + (time.monotonic() - began) * COUNT_INTERVAL_FACTOR, counted
         failing = queue.SyncQueue(self._catalog).failing(PAGE_SIZE)
         return {"coverage": self._coverage[1], "failing": failing}

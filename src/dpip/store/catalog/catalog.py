@@ -761,8 +761,11 @@ _LISTING = "SELECT name FROM listings JOIN pages ON id=page WHERE prefix=? AND +
 _WITH_ARCHIVES = f"""
 listings CROSS JOIN pages ON id=page LEFT JOIN archives
   ON sha256 BETWEEN printf('%0{PREFIX_LENGTH}x', prefix) AND printf('%0{PREFIX_LENGTH}xg', prefix)
-WHERE index_url=?
+WHERE index_url=? AND EXISTS (
+  SELECT 1 FROM projects
+  WHERE index_url=pages.index_url AND name=pages.name AND source='{DEFAULT_SOURCE}')
 """
+"""The listed files, without those of projects that have a source of their own."""
 _PUT_METADATA = "REPLACE INTO metadata VALUES (?,?,?)"
 
 

@@ -102,10 +102,10 @@ def test_which_pages_are_accepted(
 
 
 def test_contradictory_404_must_be_confirmed() -> None:
-    assert is_absence_confirmed(listed=False, stored=True, failures=0)
-    assert is_absence_confirmed(listed=True, stored=False, failures=0)
-    assert not is_absence_confirmed(listed=True, stored=True, failures=0)
-    assert is_absence_confirmed(listed=True, stored=True, failures=MIN_CONFIRMATIONS - 1)
+    assert is_absence_confirmed(listed=False, existed=True, failures=0)
+    assert is_absence_confirmed(listed=True, existed=False, failures=0)
+    assert not is_absence_confirmed(listed=True, existed=True, failures=0)
+    assert is_absence_confirmed(listed=True, existed=True, failures=MIN_CONFIRMATIONS - 1)
 
 
 def test_retry_delays_double_up_to_the_maximum() -> None:

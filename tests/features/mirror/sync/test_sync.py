@@ -11,7 +11,7 @@ from tests.features.mirror.follower import Follower
 from dpip.base.errors import DiskFull
 from dpip.features.mirror.sync.queue import coverage
 from dpip.simple.model import Project
-from dpip.simple.repository import UpstreamInvalid, UpstreamUnavailable
+from dpip.simple.repository import ProjectNotFound, UpstreamInvalid, UpstreamUnavailable
 from dpip.store.catalog.records import PageRecord
 
 
@@ -291,3 +291,18 @@ def test_page_of_another_source_does_not_count_as_stored(follower: Follower) -> 
     follower.release("a", "1.0", 1)
     follower.sync()
     assert follower.listed("a")
+
+
+def test_a_new_project_whose_page_is_late_is_requested_again(
+    follower: Follower, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def missing(name: str, *_: object) -> None:
+        raise ProjectNotFound(name)
+
+    follower.release("a", "1.0", 1)
+    with monkeypatch.context() as patch:
+        patch.setattr(follower.mirror.index, "fetch", missing)
+        follower.sync()
+    follower.mirror.clock.time += 60
+    follower.sync()
+    assert follower.listed("a") == ["a-1.0-py3-none-any.whl"]

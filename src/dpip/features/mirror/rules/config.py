@@ -109,6 +109,12 @@ def parse_config(table: Mapping[str, Any], required: Sequence[Required] = ()) ->
         pythons=list(map(_python, table["pythons"])) if "pythons" in table else None,
         latest=_number(table, "latest"),
     )
+    if table.get("with-dependencies"):
+        for platform in filter(is_pattern, filters.platforms or ()):
+            raise UsageError(
+                f"mirror: with-dependencies cannot resolve for the pattern {platform!r}",
+                hint="use linux, macos, windows, or a wheel tag such as manylinux_2_28_aarch64",
+            )
     roots = [name for name in listed if not is_pattern(name)]
     return MirrorConfig(
         allow=frozenset([*map(normalize, listed), *by_name]),

@@ -126,9 +126,9 @@ def retry_delay(failures: int) -> float:
     return backoff(failures, first=1.0, longest=MAX_RETRY_DELAY)
 
 
-def is_absence_confirmed(*, listed: bool, stored: bool, failures: int) -> bool:
+def is_absence_confirmed(*, listed: bool, existed: bool, failures: int) -> bool:
     """Return whether a 404 means that a project was deleted, or contradicts the list for now."""
-    return not listed or not stored or failures + 1 >= MIN_CONFIRMATIONS
+    return not listed or not existed or failures + 1 >= MIN_CONFIRMATIONS
 
 
 def _is_older(wanted: int | None, serial: int | None) -> bool:

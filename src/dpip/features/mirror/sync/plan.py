@@ -33,6 +33,15 @@ if TYPE_CHECKING:
 
 RULES = "rules"
 """Key of the fingerprint of the applied rules in the catalog."""
+UPSTREAM = "upstream"
+"""Key of the URL of the index whose serials the queue has."""
+
+
+async def apply_changed_upstream(catalog: Catalog, url: str, now: float) -> None:
+    """Make every project due if the mirror has got another upstream, whose serials are its own."""
+    if catalog.get_mark(UPSTREAM) != url:
+        await asyncio.wrap_future(SyncQueue(catalog).forget_serials(now))
+        await asyncio.wrap_future(catalog.set_mark(UPSTREAM, url))
 
 
 async def apply_changed_rules(catalog: Catalog, scope: MirrorScope, now: float) -> None:

@@ -82,6 +82,10 @@ class SyncQueue:
         """Make every project due, because the rules have changed."""
         return self._execute("UPDATE followed SET due_at=?, failures=0", now)
 
+    def forget_serials(self, now: float) -> Future[None]:
+        """Make every project due, because the serials are those of a former upstream."""
+        return self._execute("UPDATE followed SET due_at=?, failures=0, serial=NULL", now)
+
     def mark_done(self, name: str, now: float) -> Future[None]:
         """Record that a project is complete."""
         return self._execute(
@@ -124,6 +128,7 @@ class Coverage:
     """Completeness of a mirror; sizes are in bytes, as far as they are known.
 
     `late` projects are due, `failing` ones failed. `gone` counts tombstones by reason.
+    `problems` are the reasons why the mirror may lack more than these numbers show.
     """
 
     projects: int
@@ -135,11 +140,12 @@ class Coverage:
     stored_size: int
     gone: dict[str, int]
     serial: int | None
+    problems: Sequence[str] = ()
 
     @property
     def complete(self) -> bool:
         """Whether nothing is late, failing or missing."""
-        return not self.late and not self.failing and self.stored == self.files
+        return not (self.late or self.failing or self.problems) and self.stored == self.files
 
 
 def coverage(catalog: Catalog) -> Coverage:

@@ -26,7 +26,12 @@ from dpip.base.errors import DpipError
 from dpip.cache.pages.storing import store_page
 from dpip.features.mirror.mirrored_pages import MirroredPages
 from dpip.features.mirror.sync.due import PageSummary, is_absence_confirmed, judge_page, retry_delay
-from dpip.features.mirror.sync.plan import apply_changed_rules, mirrored_projects, queue_changes
+from dpip.features.mirror.sync.plan import (
+    apply_changed_rules,
+    apply_changed_upstream,
+    mirrored_projects,
+    queue_changes,
+)
 from dpip.features.mirror.sync.queue import SyncQueue
 from dpip.simple.repository import ProjectNotFound, UpstreamInvalid
 from dpip.simple.routing import DEFAULT_SOURCE
@@ -130,6 +135,8 @@ class Sync:
     async def plan(self) -> None:
         """Queue projects that changed upstream, or because of new rules."""
         await apply_changed_rules(self._catalog, self._scope, self._now())
+        if self._origin is not None:
+            await apply_changed_upstream(self._catalog, self._origin.root, self._now())
         projects = mirrored_projects(self._unfiltered, self._scope, self._is_own)
         await queue_changes(
             self._catalog,
@@ -175,8 +182,8 @@ class Sync:
 
     async def _project(self, one: FollowedProject) -> None:
         """Update one project, and record in the queue whether that has worked."""
-        if not self._is_own(one.name):
-            # It has got another source since it was queued, so upstream must not be asked for it.
+        if not self._is_own(one.name) or self._scope.excludes(one.name):
+            # It has got another source or has been excluded since it was queued.
             await asyncio.wrap_future(self._queue.remove(one.name))
             return
         try:
@@ -207,8 +214,11 @@ class Sync:
         except ProjectNotFound:
             # Upstream caches its list and its pages apart, so they can contradict each other for a
             # while. One 404 must not delete a project from the mirror.
-            stored = record is not None
-            if not is_absence_confirmed(listed=one.listed, stored=stored, failures=one.failures):
+            # Without a serial, the name may come from the rules alone, and be a typo.
+            known_to_exist = record is not None or one.serial is not None
+            if not is_absence_confirmed(
+                listed=one.listed, existed=known_to_exist, failures=one.failures
+            ):
                 return "upstream lists the project, but its page is missing"
             absent = PageRecord(one.name, self._now(), absent=True)
             await asyncio.wrap_future(self._catalog.put_absence(absent))
