@@ -25,7 +25,7 @@ from dpip.client.command.command_files import ToolCommand
 from dpip.client.command.uv_caches import caches_of_command, project_cache, remember_caches
 from dpip.features.guard.copies.checked_run import _is_offline
 from dpip.features.guard.copies.copies import Copy, Fault, Judgement, installed_copy
-from dpip.features.guard.copies.environments import used_environments
+from dpip.features.guard.copies.environments import installed, used_environments
 from dpip.features.guard.copies.installs import (
     PackageInventory,
     named_environments,
@@ -164,6 +164,8 @@ def test_a_download_from_a_folder_is_judged_and_its_name_stays_here(
     with node(home, DPIP_COOLDOWN="7 days"):
         command(home, "block", NEW.sha256, "--why", "steals tokens")
         done = dpip("download", "--no-index", "-f", "wheels", "-d", "got", "demo", "secret")
+        again = dpip("download", "--no-index", "-f", "wheels", "-d", "got", "demo")
+    assert "got: demo==2.0 is blocked" in again.stderr
     assert (done.returncode, "steals tokens" in done.stderr) == (1, True)
     assert "cooldown, as the node does not know the files: secret==1.0" in done.stderr
     assert index.count("/simple/secret") == 0
@@ -204,6 +206,9 @@ def test_pip_takes_no_page_from_its_cache(
         ("uv sync --project app/members/a", "app/.venv/lib/python3.14/site-packages"),
         ("env UV_PROJECT=app/members/a uv sync", "app/.venv/lib/python3.14/site-packages"),
         ("uv pip install", "configured"),
+        ("poetry install", "cache/virtualenvs/app/Lib/site-packages"),
+        ("poetry sync", "cache/own/app/Lib/site-packages"),
+        ("linked-pip install", "opt/env/lib/python3.14/site-packages"),
         ("cd app && env UV_PROJECT_ENVIRONMENT=a/b uv sync", "app/a/b/Lib/site-packages"),
     ],
 )
@@ -212,9 +217,14 @@ def test_installs_are_found_wherever_the_command_puts_them(
 ) -> None:
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("HOME", str(tmp_path))
-    for folder in ("python/bin", "app/.venv"):
-        Path(folder).mkdir(parents=True)
-    Path("app/.venv/pyvenv.cfg").touch()
+    monkeypatch.setenv("POETRY_CACHE_DIR", "cache")
+    Path("poetry.toml").write_text('virtualenvs.path = "{cache-dir}/own"')
+    Path("python/bin").mkdir(parents=True)
+    for folder in ("app/.venv", "cache/virtualenvs/app", "cache/own/app", "opt/env"):
+        Path(folder, "bin").mkdir(parents=True)
+        Path(folder, "pyvenv.cfg").write_text("home = /")
+    Path("opt/env/bin/pip").touch(0o755)
+    Path("python/bin/linked-pip").symlink_to(tmp_path / "opt/env/bin/pip")
     Path("uv.toml").write_text('pip.target = "configured"')
     arguments, environ = ["sh", "-c", args], {**os.environ, "PATH": f"{tmp_path}/python/bin"}
     before = PackageInventory(arguments, environ, [])
@@ -320,8 +330,15 @@ def test_a_wheel_is_not_believed_about_itself(tmp_path: Path) -> None:
     (info / "METADATA").write_text("Name: demo\nVersion: 3.0\n")
     for name, is_own in (("Demo", True), ("application", False)):
         (tmp_path / "pyproject.toml").write_text(f"project.name = '{name}'")
-        copy = installed_copy("demo", "2.0", info, tmp_path)
-        assert (copy.version, copy.may_be_own_build) == ("3.0", is_own)
+        copy = installed_copy("demox", "2.0", info, tmp_path)
+        assert (copy.project, copy.version, copy.may_be_own_build) == ("demo", "3.0", is_own)
+
+
+def test_each_python_of_a_prefix_has_its_own_copy(tmp_path: Path) -> None:
+    for python in ("python3.11", "python3.12"):
+        (tmp_path / "lib" / python / "site-packages/demo-2.0.dist-info").mkdir(parents=True)
+    (tmp_path / "lib64").symlink_to("lib")
+    assert len(list(installed(tmp_path))) == 2
 
 
 def test_an_archive_whose_name_says_no_project_is_found_by_its_hash(tmp_path: Path) -> None:

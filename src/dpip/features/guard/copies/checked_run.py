@@ -19,7 +19,7 @@ from dpip.base.errors import DpipError
 from dpip.base.units import short_list
 from dpip.client.command.uv_caches import CACHE_DIR_VARIABLE, caches_behind_links, project_cache
 from dpip.features.guard.copies import built_copies
-from dpip.features.guard.copies.copies import COOLDOWN, Fault, NodeJudge
+from dpip.features.guard.copies.copies import COOLDOWN, Fault, NodeJudge, archive_copy
 from dpip.features.guard.copies.environments import remember_environments, used_environments
 from dpip.features.guard.copies.installs import (
     PackageInventory,
@@ -152,7 +152,21 @@ class CheckedRun:
         return [
             *judge.examine(for_full_check, seen_at={}, are_new=False),
             *judge.forbidden(for_short_check),
+            *self._judge_old_archives(judge),
         ]
+
+    def _judge_old_archives(self, judge: NodeJudge) -> list[Judgement]:
+        """Find the blocked files that `pip download` has not saved because they were there."""
+        if not (archives := self._before.archives()):
+            return []
+        # Hashing all of them would take too long.
+        suspects = judge.suspects(set(archives.values()))
+        copies = [
+            archive_copy(path)
+            for path, project in archives.items()
+            if project in suspects.names or suspects.hashes
+        ]
+        return [each for each in judge.forbidden(copies) if each.fault is Fault.BLOCKED]
 
     def _drop_false_wheel_blocks(
         self, judgements: Sequence[Judgement], judge: Judge, served_filenames: Collection[str]

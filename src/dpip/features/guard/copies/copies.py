@@ -156,11 +156,13 @@ def installed_copy(project: str, version: str, info: Path, place: Path) -> Copy:
     Files that are missing or invalid are ignored, and leave their fields of the copy empty.
     """
     tags = re.findall(r"(?m)^Tag: *(\S+)", first_bytes(info / "WHEEL").decode("latin-1"))
-    # The version in METADATA is preferred to that in the folder's name, because installers check
-    # only the former against the name of the wheel.
-    metadata_version = re.search(rb"(?mi)^Version: *([!-~]+)", first_bytes(info / "METADATA"))
+    # METADATA is preferred to the folder's name, because installers check only the former against
+    # the name of the wheel.
+    metadata = first_bytes(info / "METADATA")
+    metadata_name = re.search(rb"(?mi)^Name: *([!-~]+)", metadata)
+    metadata_version = re.search(rb"(?mi)^Version: *([!-~]+)", metadata)
     copy = Copy(
-        project=project,
+        project=normalize(metadata_name[1].decode()) if metadata_name else project,
         version=metadata_version[1].decode() if metadata_version else version,
         place=str(place),
         tags=tags,

@@ -88,9 +88,10 @@ def installations(home: Path, name: str) -> Iterator[tuple[str, str, float]]:
 def installed(folder: Path) -> Iterator[tuple[str, str, Path]]:
     """Yield name, version and metadata folder of the packages in an environment."""
     # The pattern finds both `.dist-info` and `.egg-info`.
-    infos = {info.stem: info for site in _SITES for info in folder.glob(f"{site}*.*-info")}
-    for stem, info in infos.items():
+    found = (info for site in _SITES for info in folder.glob(f"{site}*.*-info"))
+    # `lib64` is often a link to `lib`.
+    for info in {os.path.realpath(info): info for info in found}.values():
         # The stem is NAME-VERSION or NAME-VERSION-pyX.Y. In a source tree, it is only NAME.
-        project, _, rest = stem.partition("-")
+        project, _, rest = info.stem.partition("-")
         version = rest.partition("-")[0]
         yield normalize(project), version, info

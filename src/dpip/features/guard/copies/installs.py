@@ -17,6 +17,7 @@ from __future__ import annotations
 import contextlib
 import os
 import re
+from itertools import product
 from pathlib import Path
 from string import Template
 from typing import TYPE_CHECKING, NamedTuple
@@ -33,6 +34,7 @@ from dpip.features.guard.copies.environments import installed, used_environments
 from dpip.simple.names import normalize, project_from_filename
 from dpip.tools.calls import PIP_PROGRAMS, UV_PROGRAMS, possible_values, possible_words
 from dpip.tools.files import table
+from dpip.tools.poetry import POETRY
 from dpip.tools.uv import mentions_uv, mentions_uv_run, named_tools, uv_tools
 from dpip.tools.uv_settings import possible_settings
 
@@ -123,6 +125,11 @@ class PackageInventory:
             else:
                 copies.append(installed_copy(project, version, path, environment))
         return copies
+
+    def archives(self) -> dict[Path, str]:
+        """Return the archives, each with its project."""
+        packages = self._packages.values()
+        return {each.path: each.project for each in packages if each.environment is None}
 
 
 def copies_in(environments: Iterable[Path]) -> list[Copy]:
@@ -264,6 +271,7 @@ def _target_folders(command: Sequence[str], environ: Mapping[str, str]) -> list[
     folders += program_folders
     folders += [folder.parent for folder in program_folders]
     folders += used_environments(command, environ)
+    folders += named_environments(command, environ)
     # With `--root`, pip installs into the same paths below another folder.
     roots = (*possible_values(command, PIP_PROGRAMS, "root"), pip_settings.get("root"))
     for root in filter(None, roots):
@@ -283,8 +291,17 @@ def _default_folders(environ: Mapping[str, str]) -> Iterator[Path]:
     yield from _glob(home, "Library/Python/*")
     yield from _glob(home, "AppData/Roaming/Python/*")
     yield uv_tools(environ)
-    yield platformdirs.user_cache_path("pypoetry", appauthor=False) / "virtualenvs"
-    yield platformdirs.user_data_path("virtualenvs", appauthor=False)
+    # pipenv has the same folder on macOS as on Linux.
+    yield Path(environ.get("XDG_DATA_HOME") or home / ".local/share", "virtualenvs")
+    if os.name == "nt":
+        yield home / ".virtualenvs"
+    caches = [platformdirs.user_cache_dir("pypoetry", appauthor=False)]
+    caches.append(environ.get("POETRY_CACHE_DIR", caches[0]))
+    configs = POETRY.settings_beside(Path("pyproject.toml"), environ).values()
+    caches += [str(config["cache-dir"]) for config in configs if "cache-dir" in config]
+    paths = [table(config, "virtualenvs").get("path") for config in configs]
+    for path, cache in product(filter(None, ["{cache-dir}/virtualenvs", *paths]), caches):
+        yield Path(os.path.expanduser(str(path).replace("{cache-dir}", cache)))  # noqa: PTH111
 
 
 def _existing_folders(paths: Iterable[Path]) -> list[Path]:
