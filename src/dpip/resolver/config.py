@@ -14,7 +14,6 @@ if TYPE_CHECKING:
 
     from dpip.base.http.connection_settings import ConnectionSettings
     from dpip.base.http.transport import HttpRelay
-    from dpip.resolver.fetch.page_parser import FileRow
     from dpip.resolver.search.request import UserRequirement
     from dpip.simple.routing import Routes
 
@@ -61,10 +60,11 @@ class IndexConfig(msgspec.Struct, frozen=True):
     What cannot be verified is cached under this text, and so is not used once that has changed."""
     routes: Routes | None = None
     """Projects that are routed elsewhere are never requested from the indexes."""
-    withheld: Callable[[str, Sequence[FileRow]], Collection[str]] | None = None
+    withheld: Callable[[str, Sequence[tuple[str, str, str | None]]], Collection[str]] | None = None
     """Given a project and its files, returns the names of those that not even a build may use.
 
-    It is called in any thread, and may raise DpipError."""
+    Each file is its name, its SHA-256 or "", and its upload time as on the page. The function is
+    called in any thread, and may raise DpipError."""
     may_build: bool = True
     """Whether code of source archives and projects may run to find out their dependencies."""
     why_no_builds: str = ""

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import zipfile
 from collections.abc import Iterator
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -138,6 +139,17 @@ def test_a_sync_neither_builds_nor_chooses_a_forbidden_release(
     assert (log.exists() and bad.filename in log.read_text()) == (not rule)
     assert bool(done.problems) == (rule == "deny"), done.problems
     assert ("lamp-1.0" in mirrored(home, "lamp")) == (rule not in {"", "deny"})
+
+
+def test_a_dependency_in_cooldown_is_not_built(tmp_path: Path, index: FixtureIndex) -> None:
+    home, log = tmp_path / "home", tmp_path / "builds"
+    young = replace(built_sdist(wheel("lamp", "2.0"), log), upload_time="2999-01-01T00:00:00Z")
+    index.add("lamp", wheel("lamp", "1.0"), young)
+    mirror.write(home, {"allow": ["lamp"], "latest": 1, "with-dependencies": True})
+    assert dpip("config", "set", "cooldown", "7d", "--home", str(home)).returncode == 0
+    assert sync(home, index)[1].complete
+    assert not log.exists()
+    assert "lamp-1.0" in mirrored(home, "lamp")
 
 
 @pytest.mark.parametrize("with_dependencies", [False, True])

@@ -43,10 +43,12 @@ if TYPE_CHECKING:
     from dpip.features.mirror.rules.config import MirrorConfig
     from dpip.features.mirror.rules.scope import Closure
     from dpip.resolver import Pin
-    from dpip.resolver.fetch.page_parser import FileRow
     from dpip.resolver.markers.environment import Target
     from dpip.resolver.search.facts import Requirement
     from dpip.settings import Settings
+
+    Files = Sequence[tuple[str, str, str | None]]
+    """The name, the SHA-256 and the upload time of each file of a project."""
 
 
 def find_closure(
@@ -54,7 +56,7 @@ def find_closure(
     config: MirrorConfig,
     installs: Sequence[Inputs] = (),
     *,
-    withheld: Callable[[str, Sequence[FileRow]], Collection[str]],
+    withheld: Callable[[str, Files], Collection[str]],
 ) -> tuple[Closure, list[str]]:
     """Return the dependencies of a mirror, and a message for each that cannot be resolved.
 
@@ -64,8 +66,8 @@ def find_closure(
     the files that the node would not list. Raises DpipError if upstream fails.
     """
 
-    def left_out(name: str, files: Sequence[FileRow]) -> Collection[str]:
-        return {file.filename for file in files} if config.denies(name) else withheld(name, files)
+    def left_out(name: str, files: Files) -> Collection[str]:
+        return {file[0] for file in files} if config.denies(name) else withheld(name, files)
 
     upstream = upstream_of(settings)
     directory = Home(settings.home).resolver_cache

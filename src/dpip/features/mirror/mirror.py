@@ -36,15 +36,14 @@ from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store.databases import Databases
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Iterator, Sequence
+    from collections.abc import Callable, Collection, Iterator
     from pathlib import Path
 
+    from dpip.features.mirror.dependency_closure import Files
     from dpip.features.mirror.rules.config import MirrorConfig
     from dpip.features.mirror.sync.queue import Coverage
     from dpip.ipc.admin import Admin
-    from dpip.resolver.fetch.page_parser import FileRow
     from dpip.settings import Settings
-    from dpip.simple.model import File
     from dpip.store.catalog.catalog import Catalog
 
 BEFORE = ".toml.before"
@@ -264,13 +263,9 @@ def unknown_projects(home: Path) -> list[str]:
         return list(filter(is_unknown, names))
 
 
-def _withheld(node: Admin, name: str, files: Sequence[File | FileRow]) -> Collection[str]:
+def _withheld(node: Admin, name: str, files: Files) -> Collection[str]:
     """Ask a node which of a project's files are blocked or in cooldown. Raises DpipError."""
-    listed = [
-        {"filename": file.filename, "key": file.sha256 or "", "upload_time": file.upload_time}
-        for file in files
-    ]
-    return node.post(WITHHELD_FILES, name=name, files=listed)
+    return node.post(WITHHELD_FILES, name=name, files=files)
 
 
 def _without_usable_release(node: Admin, selection: MirrorConfig, catalog: Catalog) -> list[str]:
@@ -281,7 +276,8 @@ def _without_usable_release(node: Admin, selection: MirrorConfig, catalog: Catal
     problems = []
     with contextlib.suppress(NotRunning):  # The sync has reported that.
         for name in sorted(selection.allow):
-            files = page.files if (page := catalog.project(name)) else ()
+            listed = page.files if (page := catalog.project(name)) else ()
+            files = [(file.filename, file.sha256 or "", file.upload_time) for file in listed]
             if files and len(_withheld(node, name, files)) == len(files):
                 problems.append(
                     f"all mirrored releases of {name} are blocked or in cooldown;"

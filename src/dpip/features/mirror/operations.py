@@ -49,12 +49,14 @@ class NodeSync:
             "sources_digest": self._core.index.sources_digest(),
         }
 
-    async def withheld_files(self, name: str, files: list[dict[str, str]]) -> list[str]:
+    async def withheld_files(
+        self, name: str, files: list[tuple[str, str, str | None]]
+    ) -> list[str]:
         """Return the names of those files of upstream that are blocked or in cooldown.
 
         Each of the `files` has the fields of a `ListedFile`.
         """
-        guard, listed = self._guard, [ListedFile(**file) for file in files]
+        guard, listed = self._guard, [ListedFile(*file) for file in files]
         await self._core.rule_checks.require()
         await guard.policy.wait_for_feeds()
         notices = await asyncio.to_thread(lambda: guard.decide(guard.rules(name), listed))

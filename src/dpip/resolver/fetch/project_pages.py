@@ -218,7 +218,8 @@ class ProjectPages:
             page = _without_local(page)
         if page is not None and self._config.withheld is not None:
             rows = list(page_parser.rows(page))
-            withheld = self._config.withheld(name, rows)
+            files = [(row.filename, row.sha256 or "", row.upload_time) for row in rows]
+            withheld = self._config.withheld(name, files)
             kept = (row for row in rows if row.filename not in withheld)
             page = page_parser.group(kept, page.name, page.base, page.index, page.dropped)
         if not source:
