@@ -93,7 +93,7 @@ def test_a_sync_does_not_ask_for_a_private_name(tmp_path: Path) -> None:
 def test_new_configuration_keeps_the_comments_of_the_file(tmp_path: Path) -> None:
     path = tmp_path / "mirror.toml"
     path.write_text("# Office\n[mirror]\nallow = ['a']  # for CI\nlatest = 1\n")
-    table = {"allow": ["a"], "deny": ["*🐍*"], "versions": {"a": ">1"}, "sdists": False}
+    table = {"allow": ["a"], "publish": "🐍", "versions": {"a": ">1"}, "sdists": False}
     mirror.write(tmp_path, table)
     assert path.read_text("utf-8").startswith("# Office\n[mirror]\nallow = ['a']  # for CI\n")
     assert mirror.read(tmp_path).table == table
