@@ -10,6 +10,8 @@ import msgspec
 from dpip.resolver.search.index_rule import IndexRule
 
 if TYPE_CHECKING:
+    from collections.abc import Callable, Collection, Sequence
+
     from dpip.base.http.connection_settings import ConnectionSettings
     from dpip.base.http.transport import HttpRelay
     from dpip.resolver.search.request import UserRequirement
@@ -58,6 +60,11 @@ class IndexConfig(msgspec.Struct, frozen=True):
     What cannot be verified is cached under this text, and so is not used once that has changed."""
     routes: Routes | None = None
     """Projects that are routed elsewhere are never requested from the indexes."""
+    withheld: Callable[[str, Sequence[tuple[str, str, str | None]]], Collection[str]] | None = None
+    """Given a project and its files, returns the names of those that not even a build may use.
+
+    Each file is its name, its SHA-256 or "", and its upload time as on the page. The function is
+    called in any thread, and may raise DpipError."""
     may_build: bool = True
     """Whether code of source archives and projects may run to find out their dependencies."""
     why_no_builds: str = ""

@@ -3,6 +3,9 @@
 The projects of a mirror need not be compatible with each other, so each one is resolved on its own,
 for every Python and platform. If the mirror keeps the newest N releases, each of them is resolved.
 Where there is no wheel, the requirements of the build are dependencies too.
+
+The resolver may build source archives, so it never sees a file that is denied, blocked or in
+cooldown.
 """
 
 from __future__ import annotations
@@ -13,10 +16,11 @@ from itertools import product
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from msgspec import structs
+
 from dpip.base.cache_directory import FILE_NAME
-from dpip.base.errors import DpipError, UsageError
+from dpip.base.errors import DpipError
 from dpip.cache.upstream_index import upstream_of
-from dpip.features.mirror.rules.config import is_pattern
 from dpip.features.mirror.rules.filters import PLATFORM_FAMILIES
 from dpip.home import Home
 from dpip.resolver import (
@@ -30,34 +34,48 @@ from dpip.resolver.formats import requirements_txt
 from dpip.resolver.formats.requirements_txt import Inputs
 from dpip.resolver.inputs import to_request
 from dpip.resolver.markers.environment import target
-from dpip.resolver.search.facts import Requirement
 from dpip.resolver.without_builds import archive_build_requires
 from dpip.store.state.routing_table import routes_at
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Sequence, Set
+    from collections.abc import Callable, Collection, Iterable, Iterator, Sequence, Set
 
     from dpip.features.mirror.rules.config import MirrorConfig
     from dpip.features.mirror.rules.scope import Closure
     from dpip.resolver import Pin
     from dpip.resolver.markers.environment import Target
+    from dpip.resolver.search.facts import Requirement
     from dpip.settings import Settings
+
+    Files = Sequence[tuple[str, str, str | None]]
+    """The name, the SHA-256 and the upload time of each file of a project."""
 
 
 def find_closure(
-    settings: Settings, config: MirrorConfig, installs: Sequence[Inputs] = ()
+    settings: Settings,
+    config: MirrorConfig,
+    installs: Sequence[Inputs] = (),
+    *,
+    withheld: Callable[[str, Files], Collection[str]],
 ) -> tuple[Closure, list[str]]:
     """Return the dependencies of a mirror, and a message for each that cannot be resolved.
 
     It resolves on the upstream of a home, with a cache in the home, which may take minutes.
     Projects with other sources are never requested from upstream, not even by a build.
-    `installs` are the requirements that are installed together. Raises DpipError if upstream fails.
+    `installs` are the requirements that are installed together. `withheld` returns the names of
+    the files that the node would not list. Raises DpipError if upstream fails.
     """
+
+    def left_out(name: str, files: Files) -> Collection[str]:
+        return {file[0] for file in files} if config.denies(name) else withheld(name, files)
+
     upstream = upstream_of(settings)
     directory = Home(settings.home).resolver_cache
     directory.mkdir(parents=True, exist_ok=True)
     routes = routes_at(settings.home)
-    places = IndexConfig((upstream.index_url,), connection=upstream.connection, routes=routes)
+    places = IndexConfig(
+        (upstream.index_url,), connection=upstream.connection, routes=routes, withheld=left_out
+    )
     engine = Resolver(places, ResolveCache(directory / FILE_NAME), directory, time.time())
     with contextlib.closing(engine):
         closure, problems = _find(engine, config, installs)
@@ -87,18 +105,29 @@ def _find(
                     problems.append(f"no solution for the build of {filename} on {name}")
                 add(needed or (), name, environment)
 
+    def within_versions(given: UserRequirement) -> UserRequirement:
+        versions = str(config.filters.versions.get(given.requirement.name, ""))
+        return structs.replace(given, requirement=_narrowed(given.requirement, versions))
+
     # Together and under their constraints, they may need older releases than each one alone.
     for inputs, (name, environment) in product(installs, targets):
-        outcome = engine.solve(to_request(inputs, environment), with_hints=False)
+        together = structs.replace(
+            inputs, requirements=[*map(within_versions, inputs.requirements)]
+        )
+        outcome = engine.solve(to_request(together, environment), with_hints=False)
         add(() if isinstance(outcome, Impossible) else outcome.pins, name, environment)
     for root in config.roots:
         given = requirements_txt.parse_requirement(
             root, working_directory=str(Path.cwd()), origin="mirror"
         )
+        if config.denies(given.requirement.name):
+            continue
         for name, environment in targets:
             if not environment.matches(given.requirement.marker):
                 continue
-            answers = list(_answers(engine, given, environment, releases, excluded))
+            answers = list(
+                _answers(engine, within_versions(given), environment, releases, excluded)
+            )
             if not answers:
                 problems.append(f"no solution for {root} on {name}")
             for pins in answers:
@@ -132,12 +161,15 @@ def _answers(
             return
         yield outcome.pins
         [version] = [pin.version for pin in outcome.pins if pin.name == root.requirement.name]
-        wanted = UserRequirement(_below(wanted.requirement, version), "mirror")
+        # A version with a local part, such as 2.0+cpu, is invalid after "<".
+        public, has_local, _ = version.partition("+")
+        older = f"<={public},!={version}" if has_local else f"<{version}"
+        wanted = UserRequirement(_narrowed(wanted.requirement, older), "mirror")
 
 
-def _below(requirement: Requirement, version: str) -> Requirement:
-    bounds = [each for each in requirement.specifier.split(",") if each]
-    return Requirement(requirement.name, ",".join([*bounds, f"<{version}"]), requirement.extras)
+def _narrowed(requirement: Requirement, specifier: str) -> Requirement:
+    both = ",".join(filter(None, [requirement.specifier, specifier]))
+    return structs.replace(requirement, specifier=both)
 
 
 def _targets(
@@ -153,9 +185,4 @@ def _targets(
 def _target(python: str | None, platform: str | None) -> Target:
     if platform is None or platform in PLATFORM_FAMILIES:
         return target(python, platform)
-    if is_pattern(platform):
-        raise UsageError(
-            f"mirror: with-dependencies cannot resolve for the pattern {platform!r}",
-            hint="use linux, macos, windows, or a wheel tag",
-        )
     return target(python, None, [platform])

@@ -6,8 +6,10 @@ See `dpip.features.mirror.rules.config` for the configuration. Without it, a hom
 from __future__ import annotations
 
 import contextlib
-from dataclasses import dataclass
+import json
+from dataclasses import dataclass, replace
 from fnmatch import fnmatchcase
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from filelock import FileLock, Timeout
@@ -15,7 +17,7 @@ from filelock import FileLock, Timeout
 from dpip.base import toml, toml_files
 from dpip.base.errors import AlreadyRunning, DpipError, HomeNotWritable, NotRunning, UsageError
 from dpip.base.output import OutputFile
-from dpip.features.mirror.answers import SYNC
+from dpip.features.mirror.answers import SYNC, WITHHELD_FILES
 from dpip.features.mirror.dependency_closure import find_closure
 from dpip.features.mirror.required import MirrorInputs, read_inputs
 from dpip.features.mirror.rules.config import is_pattern, parse_config, requirements_files
@@ -34,9 +36,10 @@ from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store.databases import Databases
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Callable, Collection, Iterator
     from pathlib import Path
 
+    from dpip.features.mirror.dependency_closure import Files
     from dpip.features.mirror.rules.config import MirrorConfig
     from dpip.features.mirror.sync.queue import Coverage
     from dpip.ipc.admin import Admin
@@ -47,6 +50,8 @@ BEFORE = ".toml.before"
 """Suffix of the previous configuration after `dpip mirror init`."""
 CLOSURE = "closure"
 """Key of the last resolved dependencies in the catalog."""
+LAST_SYNC = "last sync"
+"""Key in the catalog of the fingerprint of the rules at the last sync, with its problems."""
 
 
 class NoMirror(DpipError):
@@ -161,10 +166,10 @@ class LiveScope:
 def _changed(path: Path) -> tuple[int, int]:
     """Return a value that changes with a file; zeros if it does not exist."""
     try:
-        status = path.stat()
+        stat = path.stat()
     except OSError:
         return 0, 0
-    return status.st_mtime_ns, status.st_size
+    return stat.st_mtime_ns, stat.st_size
 
 
 @contextlib.contextmanager
@@ -213,10 +218,13 @@ def sync(
     """
     configured = read(settings.home)
     with Databases(settings.home) as databases:
-        problems = _store_closure(settings, configured, databases.catalog)
+        problems = _store_closure(settings, node, configured, databases.catalog)
         done = _sync_in_node(node, limits, progress)
-        covered = coverage(databases.catalog)
-    done.problems += problems
+        problems += _without_usable_release(node, configured.selection, databases.catalog)
+        done.problems += problems
+        last_sync = [scope_of(configured, databases.catalog).fingerprint, done.problems]
+        databases.catalog.set_mark(LAST_SYNC, json.dumps(last_sync)).result()
+        covered = status(configured, databases.catalog)
     if key := configured.selection.publish:
         try:
             publish_mirror(settings, key)
@@ -225,6 +233,14 @@ def sync(
         except DpipError as error:
             done.problems.append(f"cannot publish the mirror: {error.message}")
     return done, covered
+
+
+def status(configured: ConfiguredMirror, catalog: Catalog) -> Coverage:
+    """Return how complete a mirror is under its present rules."""
+    rules, problems = json.loads(catalog.get_mark(LAST_SYNC) or '["", []]')
+    if rules != scope_of(configured, catalog).fingerprint:
+        problems = ["no sync has finished with the present rules; run `dpip mirror sync`"]
+    return replace(coverage(catalog), problems=problems)
 
 
 def unknown_projects(home: Path) -> list[str]:
@@ -247,16 +263,52 @@ def unknown_projects(home: Path) -> list[str]:
         return list(filter(is_unknown, names))
 
 
-def _store_closure(settings: Settings, configured: ConfiguredMirror, catalog: Catalog) -> list[str]:
+def _withheld(node: Admin, name: str, files: Files) -> Collection[str]:
+    """Ask a node which of a project's files are blocked or in cooldown. Raises DpipError."""
+    return node.post(WITHHELD_FILES, name=name, files=files)
+
+
+def _without_usable_release(node: Admin, selection: MirrorConfig, catalog: Catalog) -> list[str]:
+    """Return a message for each named project of which `latest` keeps only withheld releases."""
+    # With dependencies, the resolver has chosen other releases, or has reported that it cannot.
+    if selection.filters.latest is None or selection.with_dependencies:
+        return []
+    problems = []
+    with contextlib.suppress(NotRunning):  # The sync has reported that.
+        for name in sorted(selection.allow):
+            listed = page.files if (page := catalog.project(name)) else ()
+            files = [(file.filename, file.sha256 or "", file.upload_time) for file in listed]
+            if files and len(_withheld(node, name, files)) == len(files):
+                problems.append(
+                    f"all mirrored releases of {name} are blocked or in cooldown;"
+                    " raise `latest`, or set `with-dependencies`"
+                )
+    return problems
+
+
+def _store_closure(
+    settings: Settings, node: Admin, configured: ConfiguredMirror, catalog: Catalog
+) -> list[str]:
     """Resolve and store the dependencies of a mirror's projects; return error messages.
 
-    If resolving fails, the last resolved dependencies stay.
+    If resolving fails, even for one project, the last resolved dependencies stay.
     """
     if not configured.selection.with_dependencies:
         return []
     try:
-        closure, problems = find_closure(settings, configured.selection, configured.inputs.installs)
+        closure, problems = find_closure(
+            settings,
+            configured.selection,
+            configured.inputs.installs,
+            withheld=partial(_withheld, node),
+        )
     except DpipError as error:
         return [f"dependencies: {error.message}"]
+    if problems:
+        before = scope_of(configured, catalog).closure
+        closure = {
+            **before,
+            **{name: files.union(before.get(name, ())) for name, files in closure.items()},
+        }
     catalog.set_mark(CLOSURE, encode_closure(closure)).result()
     return problems

@@ -16,6 +16,7 @@ publish = "self"                  # the key under which each sync publishes its 
 
 from __future__ import annotations
 
+import fnmatch
 import re
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
@@ -71,6 +72,18 @@ class MirrorConfig:
         """The patterns in `allow`, if dependencies are wanted. Only names are resolved."""
         return sorted(filter(is_pattern, self.allow)) if self.with_dependencies else []
 
+    def allows(self, name: str) -> bool:
+        """Return whether a project is on the list, or there is no list."""
+        return not self.allow or _matches(name, self.allow)
+
+    def denies(self, name: str) -> bool:
+        """Return whether a project is excluded whatever the other rules say."""
+        return _matches(name, self.deny)
+
+
+def _matches(name: str, patterns: frozenset[str]) -> bool:
+    return name in patterns or any(fnmatch.fnmatchcase(name, pattern) for pattern in patterns)
+
 
 def parse_config(table: Mapping[str, Any], required: Sequence[Required] = ()) -> MirrorConfig:
     """Return the configuration of a TOML table. Raises UsageError naming the key.
@@ -96,6 +109,12 @@ def parse_config(table: Mapping[str, Any], required: Sequence[Required] = ()) ->
         pythons=list(map(_python, table["pythons"])) if "pythons" in table else None,
         latest=_number(table, "latest"),
     )
+    if table.get("with-dependencies"):
+        for platform in filter(is_pattern, filters.platforms or ()):
+            raise UsageError(
+                f"mirror: with-dependencies cannot resolve for the pattern {platform!r}",
+                hint="use linux, macos, windows, or a wheel tag such as manylinux_2_28_aarch64",
+            )
     roots = [name for name in listed if not is_pattern(name)]
     return MirrorConfig(
         allow=frozenset([*map(normalize, listed), *by_name]),
