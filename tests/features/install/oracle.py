@@ -102,6 +102,8 @@ def commands(
     chance = random.Random(seed)
     releases = random_releases(chance)
     main.projects, extra.projects, installed = {}, {}, []
+    # As on PyPI. Under the same serial, a node would keep the yanks of the seed before.
+    main.switches.serial = extra.switches.serial = 1000 + seed
     has_extra_index, is_filled = chance.random() < 0.25, chance.random() < 0.35
     for name, versions in releases.items():
         wheels = [random_wheel(chance, name, version, releases) for version in versions]
