@@ -102,7 +102,10 @@ def build(
     # in the background, after the parts that use it are built. Until then, `koi.node` is None.
     koi = KoiConnection()
     peer_graph = PeerGraph(
-        lambda: koi.node, with_team_settings(settings, stores.state), lambda rid: rid in koi.added
+        lambda: koi.node,
+        with_team_settings(settings, stores.state),
+        is_added=lambda rid: rid in koi.added,
+        is_blocked=lambda rid: rid in koi.blocked,
     )
 
     # 2. Where packages come from

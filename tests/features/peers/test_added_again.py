@@ -113,3 +113,27 @@ def test_its_pages_go_if_another_server_removes_the_peer(
     BlockedNodes(reader.node.stored.state).add(koi(provider).identity.rid)
     queries.admin(reader.home).post(RELOAD)
     assert not filenames(reader.url, "early")
+    assert [one for one in reader.node.features.peers.report() if one.url] == []
+
+
+def test_a_failed_attempt_does_not_add_it_again(reader: LocalNode, provider: LocalNode) -> None:
+    contact, key = f"{rid(provider.url)}@{provider.url}", koi(provider).identity.rid
+    peers(reader, "remove", provider)
+    provider.stop()
+    assert dpip("peers", "add", contact, DPIP_HOME=str(reader.home)).returncode == 1
+    assert key in reader.node.features.peers.koi_node.blocked
+    assert not filenames(reader.url, "early")
+
+
+def test_its_pages_are_not_passed_on(
+    reader: LocalNode, provider: LocalNode, tmp_path: Path
+) -> None:
+    peers(reader, "remove", provider)
+    with node(tmp_path / "third", "--offline", DPIP_TRUSTED_NODES=rid(reader.url)) as third:
+        peers(third, "add", reader)
+        until(lambda: any(one.startswith("orn:pypi.file:") for one in stored_rids(third.home)))
+        koi(third).processor.flush_kobj_queue()
+        assert "orn:pypi.project:early" not in stored_rids(third.home)
+        peers(reader, "add", provider)
+        koi(third).network.catch_up(koi(reader).identity.rid, [KoiNetNode, KoiNetEdge, *KINDS])
+        until(lambda: filenames(third.url, "early"))

@@ -6,6 +6,8 @@ import contextlib
 import threading
 from typing import TYPE_CHECKING
 
+from dpip.features.peers.events.trust import key_hash
+
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
@@ -30,6 +32,9 @@ class AddedPeers:
     def __contains__(self, rid: object) -> bool:
         return rid in self._rids
 
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._rids)
+
     @contextlib.contextmanager
     def adding(self) -> Iterator[None]:
         """Count as having a peer for a while, because the new one answers by calling this node."""
@@ -45,9 +50,9 @@ class AddedPeers:
             self._save(self._rids | {rid})
 
     def remove(self, rid: str) -> None:
-        """Forget a peer, if it was added. Blocks."""
+        """Forget a peer under all names that have its key. Blocks."""
         with self._lock:
-            self._save(self._rids - {rid})
+            self._save({other for other in self._rids if key_hash(other) != key_hash(rid)})
 
     def _save(self, rids: set[str]) -> None:
         self._database.set_value(_KEY, "\n".join(sorted(rids)))

@@ -54,6 +54,7 @@ from dpip.store.team_config import with_team_settings
 from koinode import Cache, KoiError, KoiNetEdge, KoiNetNode, NodeInterface
 from koinode.network.contact import Contact, introduce
 from koinode.network.response_handler import ResponseHandler
+from koinode.network.transport import HttpTransport
 from koinode.processor.default_handlers import coordinator_handlers
 from koinode.protocol.consts import PREFIX
 from koinode.protocol.node import NodeProfile, NodeProvides, NodeType
@@ -98,6 +99,7 @@ class KoiConnection:
         self.node: NodeInterface | None = None
         self.added: Container[str] = ()
         """The RIDs of the peers from `dpip peers add`."""
+        self.blocked: Container[KoiNetNode] = ()
 
 
 class _Started(NamedTuple):
@@ -143,9 +145,11 @@ class KoiNode:
         self._signed_rules = signed_rules
         self.blocked = BlockedNodes(core.stored.state)
         trusted_nodes = with_team_settings(settings, core.stored.state).trusted_nodes
-        self.trust = Trust(key_hashes(trusted_nodes), core.index, heads.is_followed, self.blocked)
-        self._terms = TrustTerms(self.trust.nodes, withheld_routes(core.index))
         home = core.stored.home
+        self._database = PeerDatabase(home.peer_database)
+        nodes, sender_of = key_hashes(trusted_nodes), self._database.sender
+        self.trust = Trust(nodes, core.index, heads.is_followed, self.blocked, sender_of)
+        self._terms = TrustTerms(nodes, withheld_routes(core.index))
         self._folder = home.koi
         """It has the state and the key of the KOI node."""
         self._expects_peers = bool(settings.first_contact) or home.mirror_config.exists()
@@ -153,7 +157,6 @@ class KoiNode:
         self._contacted = asyncio.Event()
         """Set by a request of another node. It wakes the publisher, which idles without peers."""
         self._joined = asyncio.Event()
-        self._database = PeerDatabase(home.peer_database)
         self.added = AddedPeers(self._database)
         self._catalog = core.stored.catalog
         self._app: App | None = None
@@ -173,7 +176,8 @@ class KoiNode:
         """Return the other nodes by RID, each with why it gets no events, or an empty string."""
         if self.node is None:
             return {}
-        problems = {}
+        # Added peers keep KOI-net open, so the owner must see them even without a profile.
+        problems = dict.fromkeys(self.added, "its profile is gone: add it again, or remove it")
         for rid, _profile in self.node.graph.profiles():
             if rid == self.node.identity.rid:
                 continue
@@ -209,7 +213,8 @@ class KoiNode:
         Yields the background tasks to run, by name. Raises PeersUnusable.
         """
         node, importer, publisher = await self._start_in_thread(url)
-        self._connection.node, self._connection.added = node, self.added
+        self._connection.added, self._connection.blocked = self.added, self.blocked
+        self._connection.node = node
         self._untrusted = importer.untrusted
         self._app = App(node, lifespan=False)
         everything = ResponseHandler(node.cache, node.network.response_handler.journal)
@@ -314,13 +319,17 @@ class KoiNode:
             cache,
             is_secret=partial(is_secret_url, self._settings, self._core.index),
             is_private=self._core.index.is_private,
+            is_disowned=self.trust.is_disowned,
         )
         return _Started(node, importer, publisher)
 
     def _introduce_to_further_contacts(self, node: NodeInterface) -> None:
         """Greet the other nodes in the setting `first_contact`. koinode takes only the first."""
+        transport = node.network.transport
         for written in self._settings.first_contact[1:]:
             contact = Contact.parse(contact_url(written))
+            if isinstance(transport, HttpTransport):
+                transport.policy = transport.policy.naming(contact.url)
             node.network.runner.spawn(introduce(contact, node.network.caller, node.network.runner))
 
     def _build(self, url: str, importer: EventImporter, cache: Cache) -> NodeInterface:
@@ -374,7 +383,7 @@ class KoiNode:
             # The events that it has sent are stored already, and will not arrive again.
             importer.import_again(peer)
         journal = node.network.response_handler.journal
-        if terms.shows_more(before) and journal is not None:
+        if journal is not None and (terms.shows_more(before) or terms.newly_trusted(before)):
             # Other nodes have read past the events that were hidden from them.
             journal.invalidate_cursors()
         save_terms(self._database, terms)

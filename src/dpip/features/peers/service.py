@@ -14,7 +14,7 @@ from dpip.features.peers.answers import ADD_PEER, REMOVE_PEER, PeerHealth, peer_
 from dpip.features.peers.configuration import check_settings
 from dpip.features.peers.koi_node import KoiNode
 from dpip.features.peers.network import PeerNetwork
-from dpip.features.peers.operations import connect, disconnect
+from dpip.features.peers.operations import PeerCommandFailed, connect, disconnect
 from dpip.features.peers.port import LIVE_SETTINGS, PeerPort
 from dpip.features.peers.transfer.deltas import Recipes
 from dpip.features.peers.transfer.exchange import PeerExchange
@@ -161,14 +161,20 @@ class PeersService(Service, Explainer):
         koi, seconds = self.koi_node, self._core.settings.timeouts.peer_introduction
         node = await koi.started()
         with koi.added.adding():
-            rid = await asyncio.to_thread(connect, node, koi.blocked, argument, seconds)
+            try:
+                rid = await asyncio.to_thread(connect, node, koi.blocked, argument, seconds)
+            except PeerCommandFailed:
+                # The pages of a removed peer have returned during the attempt.
+                await asyncio.wrap_future(self._forget_untrusted())
+                raise
             await asyncio.to_thread(koi.added.add, rid)
         return rid
 
     async def remove_peer(self, argument: str) -> str:
         """Disconnect from a peer, and forget the pages that it has sent."""
         koi = self.koi_node
-        rid = await asyncio.to_thread(disconnect, await koi.started(), koi.blocked, argument)
+        node = await koi.started()
+        rid = await asyncio.to_thread(disconnect, node, koi.blocked, koi.added, argument)
         await asyncio.to_thread(koi.added.remove, rid)
         await asyncio.wrap_future(self._forget_untrusted())
         return rid

@@ -19,6 +19,7 @@ from dpip.cache.pages.storing import store_page
 from dpip.simple.client import Fetched
 from dpip.simple.model import Project
 from dpip.simple.page import Validators
+from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store.catalog.senders import PEER_SENDER, TEAM_SENDER, forget_senders
 from koinode.network.upkeep import LONGEST
 
@@ -73,6 +74,28 @@ def test_all_kinds_of_events_reach_all_nodes(tmp_path: Path, count: int) -> None
         assert mirrors.shown(count - 1, NAMES[2]) is None
 
     story(told, tmp_path, count)
+
+
+@pytest.mark.parametrize(("serial", "files"), [(7, 2), (8, 1)])
+def test_a_filtered_page_does_not_replace_upstreams_of_the_same_serial(
+    tmp_path: Path, serial: int, files: int
+) -> None:
+    async def told(mirrors: Mirrors) -> None:
+        name = NAMES[0]
+        release(mirrors, name, 1)
+        filtered = dataclasses.replace(mirrors.index.pages[name], last_serial=serial)
+        release(mirrors, name, 2)
+        whole = Fetched(dataclasses.replace(mirrors.index.pages[name], last_serial=7), Validators())
+        catalog = mirrors.parts[RELAY].catalog
+        await store_page(catalog, name, whole, now=1.0, source=DEFAULT_SOURCE)
+        # It is not published, because SOURCE would ignore it, and so not take its files back.
+        mirrors.parts[RELAY].ledger.set_cursor(catalog.epoch, catalog.last_change())
+        mirrors.index.pages[name] = filtered
+        await mirrors.look(SOURCE, name)
+        await mirrors.converge()
+        assert len(mirrors.shown(RELAY, name) or ()) == files
+
+    story(told, tmp_path, 3)
 
 
 def test_a_deletion_does_not_outlast_the_trust_in_the_peer(tmp_path: Path) -> None:

@@ -5,6 +5,7 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 import pytest
+from tests.features.peers.own_index import PrivateNames
 from tests.lib.stand_ins import recorded_calls
 from tests.lib.waiting import until_async
 
@@ -12,9 +13,11 @@ from dpip.features.peers.events import publisher
 from dpip.features.peers.events.database import PeerDatabase
 from dpip.features.peers.events.publisher import EventPublisher
 from dpip.features.peers.events.rids import PypiProject
-from dpip.simple.model import Project
+from dpip.features.peers.events.trust import Trust
+from dpip.simple.model import File, Project
 from dpip.store.catalog.catalog import Catalog
 from dpip.store.catalog.records import PageRecord
+from dpip.store.catalog.tombstones import Reason
 from koinode import Bundle, Cache, KnowledgeObject
 
 pytestmark = pytest.mark.process
@@ -143,3 +146,49 @@ def test_404_of_upstream_removes_a_published_project(
     made = EventPublisher(catalog, database, Heard(), cache, is_secret=never, is_private=never)  # type: ignore[arg-type]
     events = made.events("acme")
     assert bool(events) is was_published
+
+
+@pytest.mark.parametrize(
+    ("reason", "is_removed"), [(Reason.DELETED, True), (Reason.FILTERED, False), (None, False)]
+)
+def test_what_a_mirror_leaves_out_is_not_removed_for_others(
+    catalog: Catalog,
+    database: PeerDatabase,
+    tmp_path: Path,
+    reason: Reason | None,
+    is_removed: bool,
+) -> None:
+    cache = Cache(tmp_path / "cache")
+    cache.write(Bundle.generate(PypiProject("acme"), {}))
+    database.set_sender("acme", "peer")
+    if reason is not None:
+        file = File("acme-1.0.tar.gz", "https://example.org/acme-1.0.tar.gz", {"sha256": "a" * 64})
+        catalog.put_page(PageRecord("acme", 1.0), Project("acme", (file,))).result()
+    absent = PageRecord("acme", 2.0, absent=True)
+    catalog.put_absence(absent, reason=reason or Reason.DELETED).result()
+    made = EventPublisher(catalog, database, Heard(), cache, is_secret=never, is_private=never)  # type: ignore[arg-type]
+    assert bool(made.events("acme")) is is_removed
+
+
+@pytest.mark.parametrize(("trusted", "serial"), [({"peer"}, 10**12), (set(), 7)])
+def test_a_forged_serial_counts_only_while_its_sender_does(
+    catalog: Catalog, database: PeerDatabase, tmp_path: Path, trusted: set[str], serial: int
+) -> None:
+    cache = Cache(tmp_path / "cache")
+    cache.write(Bundle.generate(PypiProject("acme"), {"name": "acme", "serial": 10**12}))
+    database.set_sender("acme", "peer")
+    catalog.put_page(PageRecord("acme", 1.0, serial=7), Project("acme", last_serial=7)).result()
+    trust = Trust(frozenset(trusted), PrivateNames(), sender_of=database.sender)
+    EventPublisher(
+        catalog,
+        database,
+        Heard(),  # type: ignore[arg-type]
+        cache,
+        is_secret=never,
+        is_private=never,
+        is_disowned=trust.is_disowned,
+    ).events("acme")
+    stored = cache.read(PypiProject("acme"))
+    assert stored is not None
+    assert stored.contents["serial"] == serial
+    assert not trust.is_disowned("acme")

@@ -32,7 +32,8 @@ class PeerGraph:
     """A `Discovery` of the full nodes in the graph of a KOI node, which `node` returns.
 
     `dial` connects only to allowed addresses, which include the setting `peer_networks`.
-    `is_added` returns whether a RID is that of a peer from `dpip peers add`.
+    `is_added` returns whether a RID is that of a peer from `dpip peers add`, and `is_blocked`
+    whether a node has been removed, which may have happened on another server.
     """
 
     def __init__(
@@ -40,7 +41,9 @@ class PeerGraph:
         node: Callable[[], NodeInterface | None],
         settings: Settings,
         is_added: Callable[[str], bool] = lambda _: False,
+        is_blocked: Callable[[KoiNetNode], bool] = lambda _: False,
     ) -> None:
+        self._is_blocked = is_blocked
         self._node = node
         self._networks = tuple(settings.peer_networks)
         self._trusted = key_hashes(settings.trusted_nodes)
@@ -63,7 +66,8 @@ class PeerGraph:
         locations = []
         for rid, profile in node.graph.profiles():
             url = profile.base_url
-            if profile.node_type == NodeType.FULL and url and rid != node.identity.rid:
+            is_peer = rid != node.identity.rid and not self._is_blocked(rid)
+            if profile.node_type == NodeType.FULL and url and is_peer:
                 with contextlib.suppress(KoiError):
                     addresses.check_url(url)
                     # Anybody can send a profile with a trusted key, and choose its name and URL.
@@ -128,7 +132,7 @@ class PeerGraph:
         policy = AddressPolicy.for_node(
             node.identity.profile.base_url,
             allowed=self._networks,
-            named=() if node.network.contact is None else (node.network.contact.url,),
+            named=tuple(Contact.parse(contact_url(written)).url for written in self._contacts),
         )
         return replace(policy, local=node.network.is_local)
 

@@ -133,8 +133,20 @@ class EventImporter:
                 await self._import_yanks(claim, record)
             return
         project = page_of(claim, records.files(self._cache, name))
-        if project is not None:
+        if project is None:
+            return
+        if record is not None and self._is_excerpt(project, record):
+            await self._import_yanks(claim, record)
+        else:
             await self._store(project, at.timestamp())
+
+    def _is_excerpt(self, project: Project, record: PageRecord) -> bool:
+        """Return whether a page lacks files that upstream has listed under the same serial."""
+        if record.sender or not record.has_serial(project.last_serial):
+            return False
+        stored = self._catalog.project(record.name)
+        listed = {file.filename for file in project.files}
+        return stored is not None and listed < {file.filename for file in stored.files}
 
     async def _import_deletion(self, name: str, until: float) -> None:
         peer = self._database.sender(name)

@@ -28,6 +28,7 @@ from dpip.simple.codecs import decode_json_page
 from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, project_of, uploads_of
 from dpip.store.catalog.records import is_from_bucket
 from dpip.store.catalog.senders import PEER_SENDER
+from dpip.store.catalog.tombstones import Reason
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -56,7 +57,7 @@ class EventPublisher:
     """Publishes the changes of a catalog, except those of projects from other indexes.
 
     `is_secret` takes the URL of a file and the `origin` of its page, and withholds the project.
-    `is_private` takes the name of a project.
+    `is_private` and `is_disowned` (see `Trust`) take the name of a project.
     """
 
     def __init__(
@@ -68,7 +69,9 @@ class EventPublisher:
         *,
         is_secret: Callable[[str, str], bool],
         is_private: Callable[[str], bool],
+        is_disowned: Callable[[str], bool] = lambda _: False,
     ) -> None:
+        self._is_disowned = is_disowned
         self._is_private = is_private
         self._is_secret = is_secret
         self._catalog = catalog
@@ -150,13 +153,33 @@ class EventPublisher:
             return []
         page = None if record.absent else self._catalog.page(name)
         if page is None:
-            known = records.file_rids(self._cache, name)
-            was_published = any(map(self._cache.read, (PypiProject(name), *known)))
-            return removal_events(name, known) if was_published else []
-        if PEER_SENDER in record.sender or self._is_known(record, page):
+            return self._removal_events(name)
+        if PEER_SENDER in record.sender:
             return []
+        is_disowned = self._is_disowned(name)
+        if not is_disowned and self._is_known(record, page):
+            return []
+        events = self._page_events(record, page)
+        if not events:
+            return []
+        if is_disowned and (own := events[-1].bundle) is not None:
+            # The peer's record is shown again once the sender has changed. So it cannot wait to be
+            # replaced by an event, which would also lose against a forged time.
+            self._cache.write(own)
         self._database.set_sender(name, "")
-        return self._page_events(record, page)
+        return events
+
+    def _removal_events(self, name: str) -> list[KnowledgeObject]:
+        """Return the events about an absent project, unless a mirror has only left it out."""
+        known = records.file_rids(self._cache, name)
+        has_record = self._cache.read(PypiProject(name)) is not None
+        latest = max(self._catalog.tombstones(name), key=lambda one: one.since, default=None)
+        if latest is None:
+            # No file has gone here, so this node may only take back what it has said itself.
+            is_removed = has_record and not self._database.sender(name)
+        else:
+            is_removed = latest.reason is not Reason.FILTERED and (has_record or bool(known))
+        return removal_events(name, known) if is_removed else []
 
     def _upload_events(self, name: str) -> list[KnowledgeObject]:
         # When a project is extended, its uploads move to another page. They are not new by that.

@@ -62,13 +62,15 @@ class Trust:
     """Whose events count, and which events are passed on.
 
     `nodes` are the key hashes of the trusted nodes, and `blocked` nodes are ignored. `is_followed`
-    returns whether an IPNS name is published or subscribed here.
+    returns whether an IPNS name is published or subscribed here. `sender_of` returns the key hash
+    of the peer that has last described a project, or "".
     """
 
     nodes: frozenset[str]
     index: OwnIndex
     is_followed: Callable[[str], bool] = field(default=lambda _: False)
     blocked: Container[KoiNetNode] = frozenset()
+    sender_of: Callable[[str], str] = field(default=lambda _: "")
 
     def judge(self, rid: RID, sender: KoiNetNode | None) -> TrustDecision:
         """Return how to treat an event about `rid` from the node that signed it."""
@@ -102,6 +104,11 @@ class Trust:
         """Return whether what the node with a key hash has said before still counts."""
         return key_hash in self.nodes and KoiNetNode("peer", key_hash) not in self.blocked
 
+    def is_disowned(self, name: str) -> bool:
+        """Return whether the stored record of a project is from a peer that no longer counts."""
+        sender = self.sender_of(name)
+        return bool(sender) and not self.still_trusts(sender)
+
     def is_hidden(self, rid: str) -> bool:
         """Return whether the event with a RID, as text, is only for readers with a token."""
         if rid.startswith(f"{PrivateRelease.text}:"):
@@ -112,9 +119,15 @@ class Trust:
         return self.index.is_restricted() or self.index.is_private(name)
 
     def hidden_from(self, asker: KoiNetNode | None) -> Callable[[str], bool]:
-        """Return `is_hidden`, which is the same for all nodes. For koinode's responses."""
+        """Return what koinode's responses leave out, which is the same for all nodes."""
         del asker
-        return self.is_hidden
+        return self._is_withheld
+
+    def _is_withheld(self, rid: str) -> bool:
+        # Without the record of a project, no node makes a page of its files. It is not deleted,
+        # because other nodes would take that for the deletion of the project.
+        kind, _, name = rid.rpartition(":")
+        return self.is_hidden(rid) or (kind == PypiProject.text and self.is_disowned(name))
 
 
 def key_hash(text: str) -> str:
