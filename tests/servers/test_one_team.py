@@ -133,6 +133,12 @@ def test_the_settings_that_become_rules_are_the_teams(team: PostgresTeam) -> Non
     assert "own setting cooldown is ignored" in (server.home / "node.log").read_text()
 
 
+def test_the_trusted_nodes_that_a_server_shows_are_the_teams(team: PostgresTeam) -> None:
+    team.run("laptop", "config", "set", "trusted_nodes", "a" * 64)
+    team.start("one")
+    assert team.json("one", "peers", "status")["trusted_nodes"] == ["a" * 64]
+
+
 def test_a_feed_on_one_server_blocks_on_all_and_an_old_copy_lifts_nothing(
     team: PostgresTeam,
 ) -> None:

@@ -19,6 +19,9 @@ from tests.lib.waiting import until
 from tests.lib.wheels import wheel
 
 from dpip.__main__ import main
+from dpip.features.peers.events.rids import PypiProject
+from dpip.home import Home
+from koinode import Bundle, Cache
 
 pytestmark = pytest.mark.process
 
@@ -156,3 +159,51 @@ def test_unreachable_peers_are_reported(tmp_path: Path) -> None:
         rid(a.url)
         assert refused(a, "add", "http://127.0.0.1:9")["error"] == "peer-command-failed"
         assert refused(a, "add", "orn:nonsense")["error"] == "peer-command-failed"
+
+
+def test_a_peer_is_removed_only_by_what_names_it_alone(tmp_path: Path) -> None:
+    with node(tmp_path / "b", "--offline") as b:
+        with node(tmp_path / "old", "--offline") as a:
+            old = peers(b, "add", f"{rid(a.url)}@{a.url}")["added"]
+        with node(tmp_path / "new", "--offline", port=int(a.url.rpartition(":")[2])) as a:
+            new = peers(b, "add", f"{rid(a.url)}@{a.url}")["added"]
+            message = refused(b, "remove", a.url)["message"]
+            assert (old in message, new in message) == (True, True)
+            assert "unknown node" in refused(b, "remove", "")["message"]
+            peers(b, "remove", old)
+            until(lambda: len(peers(b, "list")) == 1)
+            assert peers(b, "remove", peers(b, "list")[0]["url"]) == {"removed": new}
+
+
+def test_a_peer_without_a_profile_is_listed_and_removed(tmp_path: Path) -> None:
+    with node(tmp_path / "a", "--offline") as a, node(tmp_path / "b", "--offline") as b:
+        added = peers(b, "add", f"{rid(a.url)}@{a.url}")["added"]
+    for file in Home(b.home).koi.glob("koi.sqlite3*"):
+        file.unlink()
+    with node(b.home, "--offline") as b:
+        rid(b.url)
+        assert [row["rid"] for row in peers(b, "list")] == [added]
+        assert peers(b, "remove", added) == {"removed": added}
+        assert not b.node.features.peers.koi_node.added
+        assert peers(b, "remove", "a" * 64)["removed"].endswith("a" * 64)
+
+
+def test_any_first_contact_may_be_in_a_private_network(tmp_path: Path) -> None:
+    with node(tmp_path / "a", "--offline") as a:
+        contacts = f"http://127.0.0.1:9,{a.url}"
+        reachable = {"DPIP_ALLOWED_HOSTS": "b.example", "DPIP_FIRST_CONTACT": contacts}
+        with node(tmp_path / "b", "--offline", port=0, **reachable) as b:
+            until(lambda: [row for row in peers(a, "list") if row["rid"] == rid(b.url)])
+
+
+@pytest.mark.parametrize("count", [0, 3, 1100])
+def test_the_latest_events_are_shown(tmp_path: Path, count: int) -> None:
+    with node(tmp_path, "--offline") as a:
+        rid(a.url)
+    cache = Cache(Home(tmp_path).koi)
+    with cache.store.change():
+        for number in [*range(1200), 1199, 1199]:
+            cache.write(Bundle.generate(PypiProject(f"p{number}"), {}))
+    cache.store.close()
+    shown = [row["rid"] for row in json_lines(a, "events", "-n", str(count))]
+    assert shown == [f"orn:pypi.project:p{number}" for number in range(1200 - count, 1200)]

@@ -19,10 +19,11 @@ from dpip.client.node import queries
 from dpip.features.peers.answers import ADD_PEER, REMOVE_PEER, PeerJson, peer_health, peer_json
 from dpip.features.peers.events.trust import key_hash, key_hashes
 from dpip.features.peers.peer import PeerStatus
-from dpip.features.peers.status import KoiState, NoNetworkState, PeerEvents
+from dpip.features.peers.status import PAGE, KoiState, NoNetworkState, PeerEvents
 from dpip.home import Home, check_format
 from dpip.ipc.process import read_record
 from dpip.ipc.starting import started_node
+from dpip.store.team_config import settings_in_force
 
 if TYPE_CHECKING:
     import argparse
@@ -62,11 +63,11 @@ def run(args: argparse.Namespace) -> int:
             rid = queries.admin(config.home).post(REMOVE_PEER, argument=args.argument)
             print_result({"removed": rid}, f"Removed {rid}", as_json=args.json)
         case "status":
-            _status(config, _state(config), args)
+            _status(settings_in_force(config), _state(config), args)
         case "events":
             _events(_state(config), args)
         case _:
-            _list(config, _state(config), args)
+            _list(settings_in_force(config), _state(config), args)
     return 0
 
 
@@ -127,8 +128,10 @@ def _peers(config: Settings, inspection: KoiState) -> list[_PeerRow]:
         is_trusted = key_hash(koi_peer["rid"] or "") in key_hashes(config.trusted_nodes)
         rows.append({**transfers, **koi_peer, "trusted": is_trusted})
     no_events: PeerEvents = {"type": None, "tells_us": None, "we_tell": None, "waiting": 0}
-    others = sorted((one for one in listed if not one["rid"]), key=lambda one: one["url"] or "")
-    rows += [{**one, "rid": None, **no_events, "trusted": False} for one in others]
+    shown = {row["rid"] for row in rows}
+    others = [one for one in listed if not one["rid"] or one["rid"] not in shown]
+    others.sort(key=lambda one: one["url"] or "")
+    rows += [{**one, "rid": one["rid"] or None, **no_events, "trusted": False} for one in others]
     return rows
 
 
@@ -161,13 +164,16 @@ def _subscription(incoming: str | None, outgoing: str | None) -> str:
 
 
 def _events(inspection: KoiState, args: argparse.Namespace) -> None:
-    last = max(0, inspection.status()["last"] - args.n)
+    last = inspection.before_latest(args.n)
     while True:
-        for row in inspection.events(last):
+        rows = inspection.events(last)
+        for row in rows:
             text = f"{row['number']:>8}  {row['at'] or '':25}  {row['what']:9}  {row['rid']}"
             print_result(row, text, as_json=args.json)
             sys.stdout.flush()
             last = row["number"]
+        if len(rows) == PAGE:
+            continue
         if not args.follow:
             return
         time.sleep(POLL_INTERVAL)

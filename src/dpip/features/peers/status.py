@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import json
 import sqlite3
+import sys
 from contextlib import closing, contextmanager
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any, NotRequired, TypedDict
@@ -94,6 +95,13 @@ class KoiState:
             for rid, profile in nodes.items()
             if rid != me
         ]
+
+    def before_latest(self, count: int) -> int:
+        """Return the number after which the latest `count` changes begin. Numbers have gaps."""
+        query = "SELECT seq FROM journal ORDER BY seq DESC LIMIT 1 OFFSET ?"
+        with self._database() as database:
+            row = database.execute(query, (min(count, sys.maxsize),)).fetchone()
+        return 0 if row is None else int(row[0])
 
     def events(self, since: int) -> list[dict[str, Any]]:
         """Return the changes after number `since`, oldest first.
