@@ -20,7 +20,7 @@ from dpip.ipfs.disk.leaves import ArchiveBlockstore
 from dpip.ipfs.disk.pins import PARTIAL, Pins
 from dpip.ipfs.disk.proofs import can_rebuild
 from dpip.ipfs.disk.store import DiskBlockstore
-from dpip.ipfs.errors import ContentMismatch
+from dpip.ipfs.errors import ContentMismatch, Damaged
 from dpip.ipfs.unixfs import walk
 from dpip.ipfs.unixfs.nodes import DIRECTORY
 
@@ -97,6 +97,14 @@ def test_a_missing_node_is_counted(disk: DiskBlockstore, clock: Clock) -> None:
     Pins(disk).add(directory(disk, absent))
     clock.now += 7200
     assert collect(Archives(disk)).missing == 1
+
+
+def test_a_missing_pack_stops_a_collection(disk: DiskBlockstore, clock: Clock) -> None:
+    Pins(disk).add(directory(disk, CID.of(b"in another pack")))
+    disk.packs.drop(1)
+    clock.now += 7200
+    with pytest.raises(Damaged):
+        collect(Archives(disk))
 
 
 def test_archives_are_kept_by_either_of_their_roots(

@@ -13,12 +13,14 @@ from tests.ipfs.disk.conftest import Adder, Clock, path_of
 from tests.ipfs.stores import delete, multihashes
 
 from dpip.ipfs.cid import CID
-from dpip.ipfs.disk import frames, size_limit
+from dpip.ipfs.disk import check_archive, frames, size_limit
 from dpip.ipfs.disk.archives import Archives
 from dpip.ipfs.disk.lost_index import reindex
 from dpip.ipfs.disk.pins import Pins
 from dpip.ipfs.disk.store import DiskBlockstore
-from dpip.ipfs.errors import Damaged
+from dpip.ipfs.errors import Damaged, Unavailable
+from dpip.ipfs.recipes import encoders
+from dpip.ipfs.unixfs import walk
 
 
 def kinds(archives: Archives, *, repair: bool = False) -> list[tuple[str, bool]]:
@@ -102,6 +104,54 @@ def test_stray_files_are_deleted(disk: DiskBlockstore, archives: Archives, clock
         ("stray-file", True), ("stray-file", True), ("stray-pack", True),
     ]  # fmt: skip
     assert kinds(archives) == []
+
+
+@pytest.mark.parametrize("name", [".DS_Store", "README"])
+def test_another_file_in_the_folder_of_an_archive_is_the_stray(
+    add: Adder, archives: Archives, clock: Clock, name: str
+) -> None:
+    path = path_of(archives, add(b"neither zip nor tar", "odd.bin"))
+    path.with_name(name).write_bytes(b"junk")
+    path.with_name("a folder").mkdir()
+    for each in path.parent.iterdir():
+        os.utime(each, (clock.now - 7200, clock.now - 7200))
+    assert kinds(archives, repair=True) == [("stray-file", True)]
+    assert (path.exists(), path.with_name(name).exists()) == (True, False)
+
+
+def test_repair_keeps_the_intact_blocks_of_a_damaged_frame(
+    disk: DiskBlockstore, archives: Archives
+) -> None:
+    first, second = os.urandom(5000), os.urandom(5000)
+    intact, damaged = fill(disk, [first, second])
+    spoil(disk)
+    assert kinds(archives, repair=True) == [("damaged-blocks", True)]
+    assert (disk.get(intact), disk.has(damaged)) == (first, False)
+
+
+def test_an_archive_is_not_lost_because_the_compressor_has_changed(
+    add: Adder, archives: Archives, clock: Clock, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    archive = add(made.wheel())
+    clock.now += 1000
+    assert size_limit.trim(archives, 0).dropped == 1
+    monkeypatch.setitem(encoders.ALL, "zlib:6", encoders.ALL["zlib:1"])
+    with pytest.raises(Unavailable):
+        check_archive(archives, archive.sha256, archive.filename, archive.size)
+
+
+def test_the_only_good_copy_is_not_trimmed_on_an_old_proof(
+    add: Adder, archives: Archives, disk: DiskBlockstore, clock: Clock
+) -> None:
+    archive = add(made.wheel())
+    assert archive.recipe is not None
+    clock.now += 1000
+    size_limit.trim(archives, 0)
+    archives.open(archive.sha256)
+    *_, last = walk(disk, archive.recipe)
+    delete(disk, [last.cid])
+    clock.now += 1000
+    assert size_limit.trim(archives, 0).refused == 1
 
 
 def test_lost_index_is_rebuilt(

@@ -1,5 +1,6 @@
 from __future__ import annotations
 
+import hashlib
 import random
 
 import pytest
@@ -50,3 +51,16 @@ def test_leaves_count_as_blocks_but_are_not_stored(add: Adder, archives: Archive
     for cid in leaf_cids(archives, archive):
         assert store.has(cid)
         assert not archives.store.has(cid)
+
+
+def test_a_lost_archive_does_not_hide_the_leaves_that_it_shares(archives: Archives) -> None:
+    shared = {"demo/large.txt": random.Random(11).randbytes(100_000)}
+    wheels = [made.wheel({**shared, "demo/version.txt": bytes([each])}) for each in (1, 2)]
+    added = []
+    for wheel in wheels:
+        sha256, path = hashlib.sha256(wheel).hexdigest(), archives.files.scratch / "arriving"
+        path.write_bytes(wheel)
+        archives.files.put(path, sha256, "demo.whl")
+        added.append(archives.add(sha256, split=False))
+    archives.files.delete(added[0].sha256)
+    assert b"".join(content.read(ArchiveBlockstore(archives).get, added[1].root)) == wheels[1]

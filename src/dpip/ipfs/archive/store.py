@@ -233,10 +233,17 @@ class LocalArchives:
                 return local_archive(_path(named), sha256, about)
         if not os.access(folder, os.F_OK):
             return None
+        found = []
+        # Other programs leave files here too, such as .DS_Store or an unpacked copy.
         for path in _entries(Path(folder)):
             with suppress(OSError):
-                return local_archive(path, sha256)
-        return None
+                if _is_filename(path.name) and path.is_file():
+                    found.append(local_archive(path, sha256))
+        for archive in found if len(found) > 1 else ():
+            with suppress(OSError):
+                if archive.hash() == sha256:
+                    return archive
+        return found[0] if found else None
 
     def put(self, source: Path, sha256: str, filename: str) -> StoredArchive:
         """Move a finished file in: fsync, then one atomic rename.
@@ -290,7 +297,7 @@ class LocalArchives:
         """Yield files in folders that are not named by a hash, and second files of one hash."""
         for path in self._whole.glob("??/*/*"):
             archive = self.find(path.parent.name)
-            if archive is None or archive.path != path:
+            if not path.is_dir() and (archive is None or archive.path != path):
                 yield path
 
 

@@ -218,12 +218,11 @@ class Archives:
             split = split and not file.is_permanent
             split = split and not self._is_secret(sha256)
             try:
-                archive = self._import(file, search, split=split)
+                archive = self._import(file, search, split=split, pins=True)
             except FileNotFoundError as error:
                 # It was deleted after `find`, or a remote store finds out only now that it is gone.
                 raise NotFound(f"{file.filename} is gone: {error.strerror}") from None
-        # Also for a known archive: an earlier call may have been killed just before this line.
-        # Until here, only their age protects the new blocks from garbage collection.
+        # A known archive may have been unpinned.
         self.pins.add(archive.root, PIN)
         return archive
 
@@ -324,7 +323,7 @@ class Archives:
             part.unlink(missing_ok=True)
 
     def _import(
-        self, whole: StoredArchive, search: Search | None, *, split: bool = True
+        self, whole: StoredArchive, search: Search | None, *, split: bool, pins: bool = False
     ) -> Archive:
         """Store the blocks of a complete file, then record it as an archive."""
         proved = Proved(self.store.index)
@@ -353,6 +352,9 @@ class Archives:
             self.store.journal.write(line)
             number = record(db, line, int(self.store.clock()))
             record_leaves(db, number, file.leaves)
+            if pins:
+                # In the same transaction: maintenance does not add a recorded archive again.
+                self.pins.add(file.cid, PIN)
         archive = self.find(whole.sha256)
         if archive is None:
             raise NotFound(f"{whole.filename} was removed while it came in")

@@ -11,17 +11,18 @@ import errno
 from typing import TYPE_CHECKING
 
 from ..archive import RemoteStoreError
-from ..errors import IpfsError, Unavailable
+from ..cid import CID, RAW
+from ..errors import ContentMismatch, IpfsError, Unavailable
 from ..recipes.exporter import rebuild
 from ..unixfs.dag import children
 from . import frames
 from .findings import FileFinding
 from .index import remove_block
+from .proofs import is_whole
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
-    from ..cid import CID
     from .archives import Archive, Archives
     from .store import DiskBlockstore
 
@@ -87,7 +88,7 @@ def check_archive(
     fault = ""
     if archive is not None and (deep or is_damaged):
         try:
-            fault = _fault_of_blocks(archives.store, archive)
+            fault = _fault_of_blocks(archives.store, archive, are_only_copy=not is_intact)
         except Unavailable:
             if not is_intact:
                 raise
@@ -136,6 +137,9 @@ def _frame(
         return  # compaction has moved it during the check
     rows = store.index.read("SELECT hash, size FROM blocks WHERE frame = ?", number)
     bad = [multihash for multihash, size in rows if sizes.get(multihash) != size]
+    if damaged:
+        # Reading a block needs neither the header of its frame nor its neighbours.
+        bad = [multihash for multihash in bad if not is_whole(store, CID.v1(RAW, multihash))]
     if not bad:
         return
     if repair:
@@ -156,7 +160,9 @@ def _stray_packs(store: DiskBlockstore, *, repair: bool) -> Iterator[FileFinding
         yield FileFinding("stray-pack", store.packs.path(pack).name, "not in use", repaired=repair)
 
 
-def _fault_of_blocks(store: DiskBlockstore, archive: Archive) -> str:
+def _fault_of_blocks(
+    store: DiskBlockstore, archive: Archive, *, are_only_copy: bool = False
+) -> str:
     """Return what is wrong with the blocks of an archive, if anything. Raises Unavailable."""
     for root in filter(None, (archive.root, archive.recipe)):
         if absent := _missing_block(store, root, leaves=root == archive.recipe):
@@ -168,6 +174,9 @@ def _fault_of_blocks(store: DiskBlockstore, archive: Archive) -> str:
     except Unavailable:
         raise
     except IpfsError as error:
+        if are_only_copy and isinstance(error, ContentMismatch) and is_whole(store, archive.recipe):
+            # As without GNU gzip, or with zlib-ng in place of zlib. Another machine can rebuild it.
+            raise Unavailable("this machine's compressor gives other bytes") from None
         return f"it cannot be rebuilt: {error}"
     return "" if rebuilt.sha256 == archive.sha256 else "its recipe is of another file"
 

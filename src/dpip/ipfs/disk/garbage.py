@@ -23,7 +23,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from ..cid import CID, DAG_CBOR, DAG_PB
-from ..errors import InvalidBlock, LimitExceeded, NotFound
+from ..errors import Damaged, InvalidBlock, LimitExceeded, NotFound
 from ..unixfs.dag import children
 from .index import remove_block
 from .pins import PARTIAL
@@ -246,7 +246,10 @@ class ReachableBlocks:
             self._opened.add(cid.multihash)
             try:
                 stack += children(cid, self._store.get(cid))
-            except NotFound:
+            except NotFound as error:
+                if self._store.has(cid):
+                    # Its pack is missing, perhaps only while the directory is being copied.
+                    raise Damaged(str(error)) from None
                 # A node that is not stored must not prevent all collections, so it is only counted.
                 # A damaged one does stop this one: the blocks below it would look like garbage.
                 self.missing.add(cid)

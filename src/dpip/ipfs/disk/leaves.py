@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 
 from ..blockstore import WritableBlockstore
 from ..cid import CID, RAW, SHA2_256, verify
-from ..errors import ArchiveUnreadable, ContentMismatch, NotFound
+from ..errors import ArchiveUnreadable, ContentMismatch, IpfsError, NotFound
 from .archives import leaf_key
 
 if TYPE_CHECKING:
@@ -52,18 +52,22 @@ class ArchiveBlockstore(WritableBlockstore):
         """
         try:
             return self._store.get(cid)
-        except NotFound:
-            for sha256, at, size in self._slices(cid):
-                try:
-                    return verify(cid, _read(self.archives.open(sha256), at, size))
-                except OSError as error:
-                    # The reason names the store, so it is not for clients.
-                    extra = {"cause": "unreadable archive"}
-                    log.warning("cannot read the archive %s: %s", sha256, error, extra=extra)
-                    raise ArchiveUnreadable(f"block {cid} cannot be read now") from None
-                except ContentMismatch:
-                    continue
-            raise
+        except NotFound as missing:
+            failure: IpfsError = missing
+        # Releases share leaves, so the loss of one archive must not hide those of the others.
+        for sha256, at, size in self._slices(cid):
+            try:
+                return verify(cid, _read(self.archives.open(sha256), at, size))
+            except OSError as error:
+                # The reason names the store, so it is not for clients.
+                extra = {"cause": "unreadable archive"}
+                log.warning("cannot read the archive %s: %s", sha256, error, extra=extra)
+                failure = ArchiveUnreadable(f"block {cid} cannot be read now")
+            except ContentMismatch:
+                continue
+            except IpfsError as error:
+                failure = error
+        raise failure
 
     def size(self, cid: CID) -> int:
         """Return the block's length in bytes, or raise NotFound.

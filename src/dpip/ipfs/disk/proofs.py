@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 from ..errors import IpfsError
 from ..recipes import encoders, exporter
+from ..unixfs import walk
 
 if TYPE_CHECKING:
     import sqlite3
@@ -52,7 +53,8 @@ def can_rebuild(store: DiskBlockstore, sha256: str, recipe: CID) -> bool:
             "SELECT proof FROM archives WHERE sha256 = ?", bytes.fromhex(sha256)
         )
         if known is not None and known[0] == wanted:
-            return True
+            # The proof is about the encoders. A block may have been damaged since.
+            return is_whole(store, recipe)
         made = exporter.rebuild(store.get, recipe, lambda _: None)
     except IpfsError:
         return False
@@ -62,6 +64,16 @@ def can_rebuild(store: DiskBlockstore, sha256: str, recipe: CID) -> bool:
         db.execute(
             "UPDATE archives SET proof = ? WHERE sha256 = ?", (wanted, bytes.fromhex(sha256))
         )
+    return True
+
+
+def is_whole(store: DiskBlockstore, root: CID) -> bool:
+    """Return whether a block and all below it can be read, and have their hashes."""
+    try:
+        for _ in walk(store, root):
+            pass
+    except IpfsError:
+        return False
     return True
 
 

@@ -83,11 +83,12 @@ def trim(
             continue  # `Archives.open` has just returned it to somebody
         # A recipe needs a compressor that gives the same bytes as the one that made the archive. An
         # update of the system can change that, for example from zlib to zlib-ng.
-        if can_rebuild(archives.store, archive.sha256, archive.recipe):
+        if not can_rebuild(archives.store, archive.sha256, archive.recipe):
+            refused += 1
+        # A round may take minutes, during which somebody may have opened the file.
+        elif (current := archives.find(archive.sha256)) and current.used <= now - keep:
             archives.files.delete(archive.sha256)
             dropped, freed = dropped + 1, freed + archive.size
-        else:
-            refused += 1
     return TrimResult(dropped, freed, refused, size - freed)
 
 
