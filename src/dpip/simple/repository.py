@@ -28,6 +28,10 @@ class ProjectExcluded(ProjectNotFound):
     """The rules of a mirror exclude the project, whether or not its index has it."""
 
 
+class ProjectDenied(ProjectExcluded):
+    """The mirror's key `deny` names the project, so no snapshot or followed index may offer it."""
+
+
 class CredentialsRequired(DpipError):
     """The node's upstream needs credentials, so its packages are for readers only (HTTP 401)."""
 

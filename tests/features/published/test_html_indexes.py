@@ -153,6 +153,13 @@ def test_they_are_compared_with_upstream() -> None:
 
 
 @in_office()
+async def test_a_folder_that_no_check_sees_is_no_project(office: Office) -> None:
+    root = add(office.folder / "laptop", {"des\N{KELVIN SIGN}": READABLE["hash"]["lamp"]})
+    office.index.add("desk", wheel("desk", "7.0"))
+    assert await (await follower(office, "laptop", only(root))).versions("desk") == ["7.0"]
+
+
+@in_office()
 async def test_projects_below_simple_do_not_let_upstream_in(office: Office) -> None:
     office.index.add("lamp", STRANGERS)
     office.index.add("desk", wheel("desk", "1.0"))

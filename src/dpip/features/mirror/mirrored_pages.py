@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 from dpip.base.errors import DpipError
 from dpip.simple.model import ProjectEntry
 from dpip.simple.page import PageStep, StepReason
-from dpip.simple.repository import ProjectExcluded
+from dpip.simple.repository import ProjectDenied, ProjectExcluded
 from dpip.simple.routing import DEFAULT_SOURCE
 
 if TYPE_CHECKING:
@@ -89,9 +89,8 @@ class MirroredPages:
         """Return the current rules. Raises ProjectExcluded if they exclude a project."""
         scope = self._scope()
         if scope is not None and (reason := scope.excludes(name)):
-            raise ProjectExcluded(
-                f"{name!r} is not mirrored: {reason}", hint=RULES_HINT, project=name
-            )
+            kind = ProjectDenied if scope.config.denies(name) else ProjectExcluded
+            raise kind(f"{name!r} is not mirrored: {reason}", hint=RULES_HINT, project=name)
         return scope
 
 

@@ -23,7 +23,7 @@ from dpip.ipfs import unixfs
 from dpip.ipfs.errors import NoLink
 from dpip.ipfs.unixfs import Kind
 from dpip.simple.codecs import decode_html_page, decode_json_page
-from dpip.simple.model import versions_of
+from dpip.simple.model import is_valid_name, versions_of
 from dpip.simple.names import normalize
 from dpip.simple.repository import UpstreamInvalid
 
@@ -48,7 +48,12 @@ def find_project(store: Blockstore, root: CID, name: str) -> CID:
         # with shards (HAMT) is too large to be searched for one.
         entry = unixfs.load(store, root)
         for link in entry.links if entry.kind is Kind.DIRECTORY else ():
-            if normalize(link.name) == name and is_directory(store, link.cid):
+            # As for `dpip store verify --index`. The Kelvin sign would be normalized to "k".
+            if (
+                is_valid_name(link.name)
+                and normalize(link.name) == name
+                and is_directory(store, link.cid)
+            ):
                 return link.cid
             if link.name == "simple" and _has_directory(store, link.cid, name):
                 # The root is that of a whole web site, as a mirror writes it.

@@ -97,11 +97,22 @@ def test_use_and_drop_apply_to_the_next_request(
             assert offered(page) == [LISTED, NEW]
             run(home, "index", "use", "--only", index)
             assert offered(page) == [OLD, LISTED]
+            run(home, "index", "use", f"{index}+http://127.0.0.1:9")
+            assert offered(page) == [OLD, LISTED], "another gateway does not open it"
             assert get(f"{follower.url}/files/{OLD.sha256}/{OLD.filename}") == OLD.content
             (home / "config.toml").write_text("index = [")
             with pytest.raises(DpipError, match="cannot read"):
                 queries.admin(home).post(RELOAD_SETTINGS, name="followed_indexes")
             assert offered(page) == [OLD, LISTED]
+
+
+def test_a_followed_index_brings_no_project_that_a_mirror_denies(head: Any, tmp_path: Path) -> None:
+    home = tmp_path / "home"
+    with node(tmp_path / "mirror") as publisher:
+        run(home, "index", "use", f"{head['name']}@{publisher.url}")
+        (home / "mirror.toml").write_text('[mirror]\ndeny = ["demo"]')
+        with node(home) as follower:
+            assert follower.ask("/simple/demo/").status == 404
 
 
 def test_head_comes_from_a_peer_that_announced_it_earlier(head: Any, tmp_path: Path) -> None:

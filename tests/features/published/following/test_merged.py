@@ -93,6 +93,13 @@ def test_yank_by_either_side_counts(
     assert merge(listed, upstream, {})[0].files[0].yanked == merged
 
 
+def test_an_index_without_requires_python_does_not_erase_upstreams() -> None:
+    listed, upstream = (
+        Project("demo", (File(SHARED, "", {}, requires_python=each),)) for each in (None, ">=3.99")
+    )
+    assert merge(listed, upstream, {})[0].files[0].requires_python == ">=3.99"
+
+
 def test_hashes_of_any_algorithm_can_conflict() -> None:
     listed, upstream = (
         Project("demo", (File(SHARED, "", hashes),))

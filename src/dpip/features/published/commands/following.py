@@ -67,15 +67,22 @@ def followed(config: settings.Settings) -> list[Subscription]:
 
 
 def follow(config: settings.Settings, wanted: Subscription, args: argparse.Namespace) -> list[str]:
-    """Follow an index with the options of `add_options`; return the new setting."""
-    wanted = replace(wanted, only=wanted.only or args.only, keep=wanted.keep or args.keep)
+    """Follow an index with the options of `add_options`; return the new setting.
+
+    One that is followed already keeps its place and its options: giving it another gateway must
+    not open a closed index.
+    """
+    same = [wanted, *(one for one in followed(settings_in_force(config)) if one.is_same(wanted))]
+    only, keep = any(one.only for one in same), any(one.keep for one in same)
+    wanted = replace(wanted, only=only or args.only, keep=keep or args.keep)
     if wanted.keep:
         _keep(config, wanted, quiet=args.quiet)
     with _changing(config) as present:
         if str(wanted) not in present.followed_indexes:
             wanted.marker(config.home).unlink(missing_ok=True)
-        others = [str(one) for one in followed(present) if not one.is_same(wanted)]
-        return _save(present, [str(wanted), *others] if args.first else [*others, str(wanted)])
+        order = [str(wanted if one.is_same(wanted) else one) for one in followed(present)]
+        order = [str(wanted), *order] if args.first else [*order, str(wanted)]
+        return _save(present, list(dict.fromkeys(order)))
 
 
 def unfollow(config: settings.Settings, gone: Subscription) -> list[str]:
@@ -117,7 +124,10 @@ def _save(config: settings.Settings, strings: list[str]) -> list[str]:
         strings = changes.change(home, change_followed_indexes, before=before, after=strings)
     else:
         if "DPIP_FOLLOWED_INDEXES" in os.environ:
-            sys.stderr.write("warning: this has no effect while DPIP_FOLLOWED_INDEXES is set\n")
+            # The list in the file would be replaced by that of the variable.
+            raise UsageError(
+                "DPIP_FOLLOWED_INDEXES decides which indexes are followed", hint="unset it first"
+            )
         # An empty list is written, too: without the setting, a default index would come back.
         update(home, "followed_indexes", ",".join(strings), [check_followed_indexes])
     now = {one.label: one for one in map(Subscription.parse, strings)}

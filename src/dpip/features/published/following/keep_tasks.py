@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import logging
 import time
 from concurrent.futures import Future, wait
@@ -15,7 +14,7 @@ from dpip.features.published.following.subscribed import NoHead
 from dpip.ipfs import stopping_when
 from dpip.ipfs.errors import IpfsError
 from dpip.ipfs.remote import in_thread
-from dpip.simple.repository import UpstreamInvalid
+from dpip.simple.repository import UpstreamInvalid, UpstreamUnavailable
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -83,12 +82,19 @@ class ReplicatorTasks:
             return self._is_closed or self._followed.indexes is not indexes
 
         def work() -> None:
+            failures = []
             for index in indexes:
                 if stop() or (whole and not index.subscription.keep):
                     continue
-                # An index without a valid head has no root yet. A later round will find one.
-                with contextlib.suppress(NoHead, UpstreamInvalid):
+                try:
                     keep(index.replicator, index.root(), stop)
+                except (NoHead, UpstreamInvalid):
+                    continue  # Without a valid head it has no root yet. A later round finds one.
+                except UpstreamUnavailable as error:
+                    # One index that is away must not keep the others from being updated.
+                    failures.append(error)
+            if failures:
+                raise failures[0]
 
         self._working[whole] = in_thread(work)
         await asyncio.wrap_future(self._working[whole])

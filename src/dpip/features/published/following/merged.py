@@ -46,7 +46,12 @@ from dpip.simple.client import Fetched
 from dpip.simple.model import Project, versions_of
 from dpip.simple.names import project_from_filename
 from dpip.simple.page import FileAction, PageStep, StepReason, Validators
-from dpip.simple.repository import ProjectNotFound, UpstreamInvalid, UpstreamUnavailable
+from dpip.simple.repository import (
+    ProjectDenied,
+    ProjectNotFound,
+    UpstreamInvalid,
+    UpstreamUnavailable,
+)
 from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store.catalog.tombstones import QUARANTINED
 
@@ -97,7 +102,7 @@ def merge(
                 theirs,
                 hashes=ours.hashes | theirs.hashes,
                 size=theirs.size or ours.size,
-                requires_python=ours.requires_python,
+                requires_python=ours.requires_python or theirs.requires_python,
                 # An empty string is a yank without a reason, so only None means "not yanked".
                 yanked=theirs.yanked if ours.yanked is None else ours.yanked,
             )
@@ -284,6 +289,8 @@ class MergedPages:
         listing = await self._listing_in_time(name)
         try:
             fetched = await self._upstream.fetch(name, _upstream_validators(known, listing))
+        except ProjectDenied:
+            raise
         except (ProjectNotFound, UpstreamUnavailable) as error:
             # Only the index can help now, however long it takes.
             try:

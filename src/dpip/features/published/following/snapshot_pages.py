@@ -33,7 +33,12 @@ from dpip.features.published.following.merged import OUTAGE, upstream_etag
 from dpip.simple.client import Fetched
 from dpip.simple.model import Project, files_of_index, with_files
 from dpip.simple.page import PageStep, Validators
-from dpip.simple.repository import ProjectNotFound, UpstreamInvalid, UpstreamUnavailable
+from dpip.simple.repository import (
+    ProjectDenied,
+    ProjectNotFound,
+    UpstreamInvalid,
+    UpstreamUnavailable,
+)
 from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store.catalog.file_records import to_record
 from dpip.store.catalog.tombstones import QUARANTINED
@@ -108,6 +113,8 @@ class SnapshotPages:
             validators = replace(known, etag=upstream_etag(etag))
         try:
             fetched = await self._upstream.fetch(name, validators)
+        except ProjectDenied:
+            raise
         except (ProjectNotFound, UpstreamUnavailable) as error:
             if offer.error is not None:
                 # Only a snapshot can help now, however long its gateway takes.
