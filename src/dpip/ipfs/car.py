@@ -18,7 +18,7 @@ from .budget import BudgetedBlockstore, check_pending
 from .cid import CID, DAG_PB, RAW, inline, verify
 from .codecs import dagcbor
 from .errors import InvalidArgument, InvalidBlock, InvalidCar, InvalidCid, LimitExceeded
-from .unixfs import dag, nodes
+from .unixfs import dag, hamt, nodes
 from .unixfs.nodes import Kind
 
 if TYPE_CHECKING:
@@ -345,7 +345,7 @@ def _entity(store: Blockstore, cid: CID, wanted: ByteRange, must_open: MustOpen)
     def shards(entry: nodes.UnixfsEntry, parents: Parents) -> Iterator[CID]:
         path = descend(parents, entry)
         for link in entry.links:
-            if len(link.name) == 2 and must_open(link.cid):
+            if len(link.name) == hamt.prefix_length(entry) and must_open(link.cid):
                 yield link.cid
                 yield from shards(dag.load(store, link.cid), path)
 

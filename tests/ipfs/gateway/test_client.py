@@ -36,6 +36,7 @@ class Scripted:
         self.may_answer.set()
         self.status = 0
         self.lies = False
+        self.states_length = True
         self.cut: int | None = None
         self.asked: list[str] = []
         scripted = self
@@ -66,7 +67,8 @@ class Scripted:
         status = self.status or (404 if body is None else 200)
         body = body or b""
         request.send_response(status)
-        request.send_header("Content-Length", str(len(body)))
+        if self.states_length or request.command == "GET":
+            request.send_header("Content-Length", str(len(body)))
         request.end_headers()
         if request.command == "GET":
             request.wfile.write(body if self.cut is None else body[: self.cut])
@@ -128,6 +130,8 @@ def test_a_block_is_read_and_verified(
     gateways = client(stack, server)
     assert gateways.get(root) == store.get(root)
     assert gateways.has(root)
+    assert gateways.size(root) == store.size(root)
+    server.states_length = False
     assert gateways.size(root) == store.size(root)
     assert not gateways.has(CID.of(b"absent"))
     assert gateways.get(CID.parse("bafkqaaa")) == b""

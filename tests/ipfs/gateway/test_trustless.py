@@ -183,7 +183,12 @@ def test_response_for_missing_block_is_not_cached(world: ServedContent) -> None:
     data = world.store.get(inner)
     delete(world.store, [inner])
     path = f"/ipfs/{outer}/inner/hello.txt?format=car"
-    assert world.ask(path).car() == [str(outer)]
+    incomplete = world.ask(path)
+    assert incomplete.car() == [str(outer)]
+    assert (incomplete.headers["cache-control"], "etag" in incomplete.headers) == (
+        "no-store",
+        False,
+    )
     world.store.put([Block(inner, data)])
     assert world.ask(path).car() == [str(outer), str(inner), world.cids["hello"]]
 

@@ -13,6 +13,13 @@ from dpip.ipfs.ipns.keys import PrivateKey
 from dpip.ipfs.ipns.keystore import SELF, Keystore
 
 
+def test_a_copy_with_another_kind_of_name_is_no_key(tmp_path: Path) -> None:
+    keys = Keystore(tmp_path)
+    keys.get(SELF)
+    (tmp_path / "self copy.pem").write_bytes((tmp_path / "self.pem").read_bytes())
+    assert [name for name, _ in keys] == [SELF]
+
+
 def test_concurrent_first_use_creates_one_key(tmp_path: Path) -> None:
     with ThreadPoolExecutor(8) as threads:
         found = [threads.submit(Keystore(tmp_path).get, SELF) for _ in range(8)]

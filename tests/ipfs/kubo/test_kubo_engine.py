@@ -91,6 +91,16 @@ def test_part_of_an_index_survives_garbage_collection(rpc: KuboClient, kubo: scr
     assert root.multihash not in held(rpc)
 
 
+def test_part_of_an_index_survives_the_end_of_its_pin(rpc: KuboClient) -> None:
+    store, page = MemoryBlockstore(), os.urandom(100)
+    root = directory(store, page, b"never used")
+    engine, parts = KuboEngine(rpc, store, "unpinning"), [root, CID.of(page)]
+    for pins in ([root], []):
+        engine.sync(Holdings(pins, {"unpinned": [root]}, parts, set(parts)))
+    assert {part.multihash for part in parts} <= held(rpc)
+    engine.sync(Holdings())
+
+
 def test_incomplete_dag_does_not_block_others(rpc: KuboClient) -> None:
     store = MemoryBlockstore()
     holed, whole = add(store, os.urandom(3_000_000)), add(store, b"whole")

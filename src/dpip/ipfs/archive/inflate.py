@@ -139,7 +139,10 @@ def _pieces(read: Callable[[], bytes], budget: Budget) -> Iterator[bytes]:
         unpacker = make()
         yield from filter(None, _stream(unpacker, packed, read, budget))
         packed = unpacker.unused_data or read()
-        if not packed.strip(b"\0"):
+        # Like Python's gzip, go on after any number of zeros: a second stream may hide there.
+        while packed and not (packed := packed.lstrip(b"\0")):
+            packed = read()
+        if not packed:
             return
     raise InvalidArchive("file has too many compressed streams")
 

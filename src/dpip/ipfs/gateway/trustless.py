@@ -59,7 +59,10 @@ def archive(source: ContentSource, target: ContentRequest) -> GatewayResponse:
     except NotFound:
         if not read:
             raise
-        resolved = None
+        # The block may come later, so no cache may take this for the CAR file of the path.
+        headers = _download_headers(target.request, options.content_type, name)
+        partial_car = b"".join(car.write([EMPTY_ROOT], read))
+        return GatewayResponse(HTTPStatus.OK, headers | {"cache-control": "no-store"}, partial_car)
     roots = (target.root,) if resolved is None else resolved.roots
     headers = target.headers(_car_etag(target, options), roots) | {"accept-ranges": "none"}
     headers |= _download_headers(target.request, options.content_type, name)

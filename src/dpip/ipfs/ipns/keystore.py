@@ -104,8 +104,8 @@ class Keystore:
         for path in sorted(self._directory.glob("*.pem")):
             try:
                 yield path.stem, self.get(path.stem)
-            except InvalidKey:
-                continue
+            except (InvalidKey, InvalidArgument):
+                continue  # such as "self copy.pem"
 
     def _path(self, name: str) -> Path:
         if not (_NAME.fullmatch(name) and is_plain_name(name)):

@@ -75,7 +75,7 @@ def create(
         "Sequence": sequence, "TTL": ttl,
     }  # fmt: skip
     data = dagcbor.encode(values)
-    parts = _old_fields(values, key.sign(value.encode() + validity + b"0"))
+    parts = _old_fields(values, key.sign(value.encode() + validity + b"EOL"))
     parts += [blob(8, key.sign(_V2_PREFIX + data)), blob(9, data)]
     return Record(b"".join(parts), value, sequence, expires, ttl)
 

@@ -133,7 +133,9 @@ class KuboEngine:
             yield partial(self._kubo.files_rm, f"{self._held}/{entry}")
         for root, pin_name in pinned.items():
             if pin_name == self._pin_name and root not in pins:
-                yield partial(self._unpin, root, is_mounted=root in wanted.linked)
+                yield partial(
+                    self._unpin, root, is_mounted=root in wanted.linked, parts=wanted.parts
+                )
         for name, record in wanted.own_records.items():
             yield partial(self._put_record, name, record, is_own=True)
         for name, record in wanted.other_records.items():
@@ -150,9 +152,11 @@ class KuboEngine:
         self._send(root, lambda: walk(self._store, root))
         self._kubo.pin_add(root, self._pin_name)
 
-    def _unpin(self, root: CID, *, is_mounted: bool) -> None:
-        """Remove a pin. Blocks that MFS would keep are deleted, unless other pins need them."""
-        blocks = iter([root, *self._kubo.refs(root)] if is_mounted else [])
+    def _unpin(self, root: CID, *, is_mounted: bool, parts: Iterable[CID]) -> None:
+        """Remove a pin. Blocks that MFS would keep are deleted, unless pinned or among `parts`."""
+        needed = {part.multihash for part in parts}
+        below = [root, *self._kubo.refs(root)] if is_mounted else []
+        blocks = (cid for cid in below if cid.multihash not in needed)
         self._kubo.pin_rm(root)
         while some := list(islice(blocks, REMOVED_AT_ONCE)):
             self._kubo.block_rm(some)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from dataclasses import dataclass
-from urllib.parse import urlsplit
+from urllib.parse import unquote, urlsplit
 
 from ..cid import CID, LIBP2P_KEY
 from ..errors import InvalidArgument, InvalidCid, InvalidPath
@@ -38,12 +38,14 @@ def parse_address(text: str) -> Address:
     """
     if match := _NATIVE.fullmatch(text):
         return Address(match[1] or match[2], match[3], match[4].strip("/"))
-    if match := _SUBDOMAIN_GATEWAY.fullmatch(text):
+    match = _SUBDOMAIN_GATEWAY.fullmatch(text)
+    # A path gateway may be called gateway.ipfs.example.
+    if match and not match[5].startswith(("/ipfs/", "/ipns/")):
         # A domain name is written as one label: "." as "-", and "-" as "--".
         target = "-".join(part.replace("-", ".") for part in match[2].split("--"))
-        return Address(match[3], target, match[5].strip("/"), match[1] + match[4])
+        return Address(match[3], target, unquote(match[5]).strip("/"), match[1] + match[4])
     if match := _PATH_GATEWAY.fullmatch(text):
-        return Address(match[2], match[3], match[4].strip("/"), match[1])
+        return Address(match[2], match[3], unquote(match[4]).strip("/"), match[1])
     if "://" in text:
         raise InvalidPath(f"{text[:200]!r} is not an IPFS address")
     target, _, path = text.partition("/")

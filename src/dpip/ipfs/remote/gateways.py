@@ -164,9 +164,10 @@ class GatewayClient(Blockstore):
         """
         answer = self._ask("HEAD", f"/ipfs/{cid}?format=raw", "ipld.raw")
         length = answer.headers.get("content-length", "")
-        # A gateway need not state the length, and it has the block all the same. `int` would raise
-        # an error for a header with thousands of digits.
-        return int(length) if length.isdecimal() and len(length) < 20 else 0
+        # `int` would raise an error for a header with thousands of digits.
+        stated = int(length) if length.isdecimal() and len(length) < 20 else 0
+        # A gateway need not state the length. And a file of no bytes would never be verified.
+        return stated or len(self.get(cid))
 
     def records(self, name: str) -> list[bytes]:
         """Return the IPNS record for a name, unverified. Nodes of dpip also send an expired one.

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import urllib.parse
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
@@ -18,6 +19,7 @@ if TYPE_CHECKING:
     from ..blockstore import Blockstore
 
 MAX_SEGMENTS = 512
+_INDEX = re.compile(r"[0-9]{1,9}")
 
 
 @dataclass(frozen=True, slots=True)
@@ -174,7 +176,7 @@ def _walk(cid: CID, value: Any, segments: Sequence[str]) -> tuple[CID | None, in
     for used, segment in enumerate(segments, 1):
         if isinstance(value, dict) and segment in value:
             value = value[segment]
-        elif isinstance(value, list) and segment.isdigit() and int(segment) < len(value):
+        elif isinstance(value, list) and _INDEX.fullmatch(segment) and int(segment) < len(value):
             value = value[int(segment)]
         else:
             raise NoLink(f'no link named "{segment}" under {cid}')

@@ -150,6 +150,6 @@ def read(cid: CID, block: bytes) -> UnixfsEntry:
     if node.data is None:
         raise InvalidBlock(f"{cid} is a DAG-PB block without UnixFS data")
     data = decode(node.data)
-    if data.kind is Kind.FILE and len(data.blocksizes) != len(node.links):
+    if data.kind in {Kind.FILE, Kind.RAW} and len(data.blocksizes) != len(node.links):
         raise InvalidBlock(f"{cid}: {len(node.links)} links but {len(data.blocksizes)} sizes")
     return UnixfsEntry(data, node.links)

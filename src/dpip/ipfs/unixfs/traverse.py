@@ -71,15 +71,18 @@ def difference(store: Blockstore, root: CID, base: CID) -> Iterator[Block]:
     while frontier:
         # CIDs are compared, not hashes: a file can have the bytes of a node, but has no children.
         shared, wanted = set(other), set(frontier)
-        blocks = []
+        below: list[CID] = []
         for cid in frontier:
             if cid not in shared and cid.raw not in seen:
                 seen.add(cid.raw)
-                blocks.append(Block(cid, dag.get(store, cid)))
-        yield from (block for block in blocks if block.cid.hash_code != IDENTITY)
+                # One at a time: a level may have the leaves of gigabytes of files.
+                block = Block(cid, dag.get(store, cid))
+                below += dag.children(cid, block.data)
+                if cid.hash_code != IDENTITY:
+                    yield block
         # From a set, or nodes that link twice to the next would double the list at each level.
         other = _children(store, shared - wanted)
-        frontier = [child for block in blocks for child in dag.children(block.cid, block.data)]
+        frontier = below
 
 
 def _children(store: Blockstore, cids: set[CID]) -> list[CID]:
