@@ -263,3 +263,15 @@ def test_a_node_can_be_made_to_survive_power_cuts(home: Path, own_cache: bool) -
     assert quick.store.row("PRAGMA synchronous")[0] == normal
     careful.close()
     quick.close()
+
+
+def test_an_empty_cache_with_a_length_is_used(tmp_path: Path) -> None:
+    class Sized(MemoryCache):
+        def __len__(self) -> int:
+            return len(self.list_rids())
+
+    cache = Sized()
+    identity, queues = tmp_path / "identity.json", tmp_path / "queues.json"
+    node = NodeInterface("own", PROFILE, identity, queues, tmp_path / "rid_cache", cache=cache)
+    node.close()
+    assert node.cache is cache

@@ -133,7 +133,8 @@ class NodeInterface:
         runner: Runner | None = None,
     ) -> None:
         network = network or (processor.network if processor else None)
-        self.cache = _cache(cache, network) or Cache(cache_directory_path, sync=sync)
+        cache = _cache(cache, network)
+        self.cache = Cache(cache_directory_path, sync=sync) if cache is None else cache
         self.identity = (
             network.identity
             if network
