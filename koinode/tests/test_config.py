@@ -162,3 +162,27 @@ def test_pydantic_models_hold_rids_and_types() -> None:
     assert Model.model_validate_json(found.model_dump_json()) == found
     with pytest.raises(ValueError, match="is not a SlackUser"):
         Model.model_validate({"user": "orn:slack.channel:T/C", "kinds": []})
+
+
+@pytest.mark.parametrize(
+    ("written", "variable", "password"),
+    [
+        ("PRIV_KEY_PASSWORD", "PRIV_KEY_PASSWORD", "secret"),
+        ("PRIV_KEY_PASSWORD", "UNRELATED", None),
+        ("RENAMED", "RENAMED", "secret"),
+        ("as it is", "UNRELATED", "as it is"),
+    ],
+)
+def test_the_section_env_of_koi_net_1_names_variables(
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    written: str,
+    variable: str,
+    password: str | None,
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.delenv("PRIV_KEY_PASSWORD", raising=False)
+    monkeypatch.setenv(variable, "secret")
+    text = f"{WRITTEN_BY_1_0}env:\n  priv_key_password: {written}\n"
+    (tmp_path / "config.yaml").write_text(text, "utf-8")
+    assert OldConfig.load_from_yaml().env.priv_key_password == password

@@ -23,7 +23,7 @@ import msgspec
 from ..errors import missing_extra
 
 try:
-    from dotenv import load_dotenv
+    from dotenv import dotenv_values, load_dotenv
     from pydantic import (
         BaseModel,
         ConfigDict,
@@ -242,6 +242,18 @@ def read_named(env: Any) -> None:
             del env.__dict__[name]
 
 
+def _resolve_names(section: dict[str, Any]) -> dict[str, Any]:
+    """Return the section `env:` without the names of variables that koi-net 1.x writes there."""
+    variables = {**dotenv_values(".env"), **os.environ}
+    values = {}
+    for field, value in section.items():
+        if isinstance(value, str) and value in variables:
+            values[field] = variables[value]
+        elif value != str(field).upper():
+            values[field] = value
+    return values
+
+
 class BaseNodeConfig(BaseModel):
     """The settings that all kinds of node share."""
 
@@ -263,6 +275,8 @@ class BaseNodeConfig(BaseModel):
             raise InvalidConfig(f"{path}: {describe_yaml(error)}") from None
         if not isinstance(data, dict):
             raise InvalidConfig(f"{path}: expected sections such as 'koi_net:' and 'server:'")
+        if isinstance(data.get("env"), dict):
+            data["env"] = _resolve_names(data["env"])
         try:
             config = cls.model_validate(data)
         except ValidationError as error:
