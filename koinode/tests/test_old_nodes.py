@@ -9,9 +9,10 @@ from typing import TYPE_CHECKING, Any
 import pytest
 import uvicorn
 from fastapi import APIRouter, FastAPI
+from tests import raw
 from tests.nodes import until
 
-from koinode import Bundle, NodeInterface
+from koinode import RID, Bundle, NodeInterface
 from koinode.components import HandlerContext
 from koinode.config import CoordinatorConfig, FullNodeConfig, KoiNetConfig, NodeConfig, ServerConfig
 from koinode.core import Coordinator
@@ -137,6 +138,38 @@ def test_routes_with_models_sign_their_responses(
         serving.join()
         node.close()
         hub.close()
+
+
+@pytest.mark.parametrize("allow_unsigned", [True, False])
+def test_routes_with_models_refuse_what_must_be_signed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, *, allow_unsigned: bool
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    config = Config.load_from_yaml("config.yaml")
+    config.koi_net.allow_unsigned = allow_unsigned
+    node: Any = NodeInterface(config=config, use_kobj_processor_thread=True)  # type: ignore[call-arg]
+    keyed = raw.Peer(name="keyed")
+    node.processor.handle(bundle=Bundle.generate(RID.from_string(keyed.rid), keyed.profile))
+    node.processor.flush_kobj_queue()
+    web = uvicorn.Server(uvicorn.Config(application(node), port=0, log_level="warning"))
+    listener = web.config.bind_socket()
+    url = f"http://127.0.0.1:{listener.getsockname()[1]}/koi-net"
+    serving = threading.Thread(target=web.run, kwargs={"sockets": [listener]})
+    serving.start()
+    try:
+        assert until(lambda: web.started)
+        requests: dict[str, Any] = {
+            BROADCAST_EVENTS_PATH: {"events": []},
+            POLL_EVENTS_PATH: {"rid": str(KoiNetNode.generate("keyless"))},
+            FETCH_RIDS_PATH: {},
+        }
+        statuses = {raw.post(url, path, body).status for path, body in requests.items()}
+        assert statuses == {200 if allow_unsigned else 422}
+        assert raw.post(url, POLL_EVENTS_PATH, {"rid": keyed.rid}).status == 422
+    finally:
+        web.should_exit = True
+        serving.join()
+        node.close()
 
 
 def test_a_node_of_1_1_registers_handlers_with_a_context(

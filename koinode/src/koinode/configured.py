@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
-from functools import cached_property, partial
+from functools import cached_property
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
 from . import routes
 from .components import Effector, EventQueue, KnowledgePipeline, KobjQueue, NetworkResolver
-from .messages import receive
+from .messages import Message, receive
 from .node import NodeInterface
+from .protocol.api_models import EventsPayload
+from .protocol.wire import plain_payload
+from .responder import REQUESTS
 from .server import serve
 
 
@@ -27,9 +30,24 @@ class ConfiguredNode(NodeInterface):
             given["allow_unsigned"] = True
         super().__init__(**given, **options)
         config.adopt(self.identity)
-        self._receive = partial(receive, self)
-        routes.attach(self.identity.rid, self._receive)
+        routes.attach(self.identity.rid, self)
         config.save_to_yaml()
+
+    def read_signed(self, body: bytes, kind: Any) -> Message[Any]:
+        """Verify a signed message to a route with models."""
+        return receive(self, body, kind)
+
+    def check_unsigned(self, model: object, *, is_answering: bool) -> None:
+        """Apply the rules of the node's own server to a plain request to a route with models."""
+        # Events are also the response to a poll, which FastAPI may validate again.
+        is_broadcast = isinstance(model, EventsPayload) and not is_answering
+        if is_broadcast or type(model) in REQUESTS.values():
+            receive(self, plain_payload(model), type(model))
+
+    def close(self) -> None:
+        """Stop, and close the database: for programs that continue without the node."""
+        routes.detach(self.identity.rid)
+        super().close()
 
     # koi-net 1.1
 

@@ -106,11 +106,14 @@ class WireModel:
                 return signed
             # FastAPI passes the raw body if the request has no JSON content type, as with clients
             # of protocol 1.0.
-            return (
+            model = (
                 cls.model_validate_json(value)
                 if isinstance(value, bytes)
                 else cls.model_validate(value)
             )
+            if not isinstance(value, cls):
+                routes.check_unsigned(model)
+            return model
 
         return core_schema.no_info_plain_validator_function(
             read,

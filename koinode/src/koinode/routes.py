@@ -3,7 +3,8 @@
 Such routes have models as parameters and results, for example `async def fetch_rids(req:
 FetchRids) -> RidsPayload`, and do not handle signatures. The functions here are called when
 FastAPI parses the parameter and serialises the result: they verify a signed message, and sign the
-response to it. Unsigned messages get plain responses.
+response to it. Unsigned messages get plain responses. They do not name the node that they are
+for, so they are refused if any attached node of the process would refuse them.
 """
 
 from __future__ import annotations
@@ -17,8 +18,6 @@ import msgspec
 from .errors import MalformedMessage, Refused
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
     from .rid import KoiNetNode
 
 
@@ -39,13 +38,39 @@ class Request(Protocol):
         ...
 
 
-_receivers: WeakValueDictionary[str, Callable[[bytes, Any], Request]] = WeakValueDictionary()
+class Receiver(Protocol):
+    """A node whose routes have models; `ConfiguredNode` implements this."""
+
+    def read_signed(self, body: bytes, kind: Any) -> Request:
+        """Verify a signed message."""
+        ...
+
+    def check_unsigned(self, model: object, *, is_answering: bool) -> None:
+        """Raise MalformedMessage or Refused for a request that must be signed."""
+        ...
+
+
+_receivers: WeakValueDictionary[str, Receiver] = WeakValueDictionary()
 _current: ContextVar[Request | None] = ContextVar("koinode request", default=None)
 
 
-def attach(node: KoiNetNode, receive: Callable[[bytes, Any], Request]) -> None:
-    """Verify signed messages to a node with `receive`, for as long as the caller keeps that."""
-    _receivers[str(node)] = receive
+def attach(node: KoiNetNode, receiver: Receiver) -> None:
+    """Let a node check the messages that routes read, until `detach`."""
+    _receivers[str(node)] = receiver
+
+
+def detach(node: KoiNetNode) -> None:
+    """Undo `attach`."""
+    _receivers.pop(str(node), None)
+
+
+def check_unsigned(model: object) -> None:
+    """Raise MalformedMessage if a model from a plain body is a request that must be signed."""
+    try:
+        for receiver in list(_receivers.values()):
+            receiver.check_unsigned(model, is_answering=_current.get() is not None)
+    except Refused as error:
+        raise MalformedMessage(str(error)) from None
 
 
 def read(body: Any, kind: type[Any]) -> Any:
@@ -54,11 +79,11 @@ def read(body: Any, kind: type[Any]) -> Any:
     Raises MalformedMessage if the signature is invalid.
     """
     signed = isinstance(body, dict) and "signature" in body
-    receive = _receivers.get(str(body.get("target_node"))) if signed else None
-    if receive is None:
+    receiver = _receivers.get(str(body.get("target_node"))) if signed else None
+    if receiver is None:
         return None
     try:
-        message = receive(msgspec.json.encode(body), kind)
+        message = receiver.read_signed(msgspec.json.encode(body), kind)
     except Refused as error:
         raise MalformedMessage(str(error)) from None
     _current.set(message)
