@@ -86,6 +86,12 @@ def test_external_knowledge_is_completed_from_the_network() -> None:
     assert trace.play(kobj)[1:4] == ["manifest from network", "manifest", "bundle from network"]
 
 
+def test_a_fetched_bundle_of_another_version_is_judged_again() -> None:
+    announced = Bundle.generate(THING, {"n": 2}).manifest
+    kobj = KnowledgeObject.from_manifest(announced, EventType.UPDATE, KnowledgeSource.External)
+    assert Trace(EVERYTHING).play(kobj)[1:4] == ["manifest", "bundle from network", "manifest"]
+
+
 def test_failed_fetch_ends_processing() -> None:
     kobj = KnowledgeObject.from_rid(THING)
     assert Trace().play(kobj) == ["rid", "manifest from cache"]

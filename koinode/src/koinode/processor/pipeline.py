@@ -117,7 +117,13 @@ def _complete(
         bundle = yield Fetch("bundle", seen.rid, origin, seen.sender)
         if bundle is None:
             return None
+        announced = seen.manifest
         seen.manifest, seen.contents = bundle.manifest, bundle.contents
         if not gate(seen):
             return None
+        if not internal and bundle.manifest != announced:
+            # The handlers have judged another version; this one may be older than the cached one.
+            seen = chain(HandlerType.Manifest, seen)
+            if isinstance(seen, StopChain):
+                return None
     return seen
