@@ -16,7 +16,8 @@ from koinode import RID, EventType, KnowledgeObject, KoiNetNode
 from koinode.errors import QueueFull, UnreadableState
 from koinode.knowledge import KnowledgeSource
 from koinode.processor import inbox as module
-from koinode.processor.inbox import Inbox, SequenceRange
+from koinode.processor.inbox import Inbox
+from koinode.protocol.wire import SequenceRange
 from koinode.store import Store
 
 if TYPE_CHECKING:
@@ -115,11 +116,19 @@ def test_copies_are_recognised_by_signature_and_by_number(queue: Queue) -> None:
 
 
 @pytest.mark.parametrize(
-    "text", ["", "x", ":1-2", "x:1", "x:1-", "x:-2", "x:a-b", "x" * 200 + ":1-2"]
+    "text", ["", "x", ":1-2", "x:1", "x:1-", "x:-2", "x:a-b", "x" * 200 + ":1-2", "x:1-" + "9" * 20]
 )
 def test_invalid_sequence_header_is_ignored(text: str) -> None:
     assert SequenceRange.parse(text) is None
     assert SequenceRange.parse("a:b:1-20") == ("a:b", 1, 20)
+
+
+def test_sequence_numbers_of_one_sender_do_not_hide_events_of_another(queue: Queue) -> None:
+    rid = RID.from_string("orn:a.b:c")
+    for name, number in (("liar", 999), ("honest", 1)):
+        kobj = KnowledgeObject(rid, sender=KoiNetNode(name, "1"))
+        assert queue.inbox.add([kobj], batch=SequenceRange("queue", number, number))
+        assert not queue.inbox.add([kobj], batch=SequenceRange("queue", number, number))
 
 
 def test_the_oldest_signatures_are_dropped(queue: Queue, monkeypatch: pytest.MonkeyPatch) -> None:

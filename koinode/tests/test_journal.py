@@ -2,6 +2,7 @@ from __future__ import annotations
 
 import sqlite3
 from contextlib import closing
+from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
 import pytest
@@ -245,7 +246,9 @@ def test_an_object_that_is_listed_but_unreadable_is_kept(
 
     async def while_rewriting(*arguments: Any, **options: Any) -> Any:
         answer = await ask(*arguments, **options)
-        return ManifestsPayload([], [kept]) if isinstance(answer, ManifestsPayload) else answer
+        if isinstance(answer.payload, ManifestsPayload):
+            return replace(answer, payload=ManifestsPayload([], [kept]))
+        return answer
 
     with Ring(2, tmp_path, rid_types=[NOTE]) as ring:
         for rid in (kept, gone):

@@ -223,3 +223,13 @@ def test_forget_that_overtakes_its_object_is_applied(tmp_path: Path) -> None:
         ring.advance(RETRY_INTERVAL.total_seconds())
         ring.settle()
         assert held(ring) == [None] * 3
+
+
+def test_events_are_delivered_after_stop_and_start(tmp_path: Path) -> None:
+    with Ring(2, tmp_path, rid_types=[NOTE]) as ring:
+        ring[0].stop()
+        ring[0].start()
+        write(ring, ring[0], 1)
+        ring.settle(rounds=10)
+        assert ring[0].network.outbox.size(ring[1].identity.rid) == 0
+        assert held(ring) == [{"version": 1}] * 2

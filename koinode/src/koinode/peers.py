@@ -51,7 +51,7 @@ class Peer:
     key: str = ""
     """The public key from the peer's introduction, whose profile may not be processed yet."""
     is_plain: bool = False
-    """Whether the peer only understands unsigned messages."""
+    """Whether the last message that the peer accepted was unsigned."""
     introduced: float | None = None
     """The time of the last introduction to the peer, by the runner's clock."""
     problem: str = ""

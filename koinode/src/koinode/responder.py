@@ -15,7 +15,6 @@ from .errors import KoiError, MalformedMessage, QueueFull, Refused
 from .knowledge import received
 from .model import decode
 from .network.caller import RECEIVED_HEADER, SEQUENCE_HEADER
-from .processor.inbox import SequenceRange
 from .protocol import wire
 from .protocol.api_models import EventsPayload, FetchBundles, FetchManifests, FetchRids, PollEvents
 from .protocol.consts import (
@@ -26,6 +25,7 @@ from .protocol.consts import (
 )
 from .protocol.errors import ErrorResponse, ErrorType
 from .protocol.event import Event
+from .protocol.wire import SequenceRange
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping

@@ -169,15 +169,20 @@ class Store:
             raise UnreadableState(f"{self.path}: {error}") from None
 
     def _roll_back(self) -> None:
+        self.rollbacks += 1
+        # If the disk is full, SQLite has already rolled back by itself.
         if self._connection.in_transaction:
-            self.rollbacks += 1
             self._connection.execute("ROLLBACK")
 
     def commit(self) -> None:
         """Commit all changes that were left for later."""
         with self.lock:
             if self._connection.in_transaction:
-                self._connection.execute("COMMIT")
+                try:
+                    self._connection.execute("COMMIT")
+                except sqlite3.Error as error:
+                    self._roll_back()
+                    raise UnreadableState(f"{self.path}: {error}") from None
 
     def rows(self, statement: str, values: Sequence[Any] = ()) -> list[Any]:
         """Return all rows of a query, including uncommitted changes."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeVar
 
 import msgspec
 
@@ -23,7 +23,7 @@ from ..signing import key_id
 from .transport import DEFAULT_TIMEOUT, Answer, HttpTransport
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Mapping
 
     from ..identity import NodeIdentity
     from ..peers import Peer
@@ -58,6 +58,15 @@ class Endpoint:
     url: str
     rid: KoiNetNode | None = None
     signed: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Response(Generic[T]):
+    """A peer's response. `sender` is the peer if it has signed the response, else None."""
+
+    payload: T
+    sender: KoiNetNode | None
+    headers: Mapping[str, str]
 
 
 class _FirstContact(NamedTuple):
@@ -132,9 +141,11 @@ class Caller:
         url = url or (peer.url if peer else None)
         if not url:
             raise UnreachablePeer(f"{node} has no known URL")
-        has_key = self.envelopes.key_of(node) is not None or node.names_key
-        signs = has_key and not (peer and peer.is_plain)
+        signs = self._has_key(node) and not (peer and peer.is_plain)
         return Endpoint(url.rstrip("/"), node, self._wire(signed=signs, what=str(node)))
+
+    def _has_key(self, node: KoiNetNode) -> bool:
+        return self.envelopes.key_of(node) is not None or node.names_key
 
     def _wire(self, *, signed: bool, what: str) -> bool:
         if signed and self.identity.signs:
@@ -191,15 +202,12 @@ class Caller:
             peer.state = PeerState.UNKNOWN
         return Endpoint(url, rid, self.identity.signs)
 
-    async def ask(self, endpoint: Endpoint, path: str, payload: Any, kind: type[T]) -> T:
-        """Send a request and return the response; raise UnreachablePeer or UnusableAnswer."""
-        answer, _ = await self.exchange(endpoint, path, payload, kind)
-        return answer
-
-    async def exchange(
+    async def ask(
         self, endpoint: Endpoint, path: str, payload: Any, kind: type[T], *, headers: Any = None
-    ) -> tuple[T, Answer]:
-        """Send a request and return the response with its HTTP headers.
+    ) -> Response[T]:
+        """Send a request and return the response; raise UnreachablePeer or UnusableAnswer.
+
+        The response may be unsigned although the endpoint is signed: see `other_format`.
 
         If this node and the peer do not know each other's keys, this node introduces itself, and
         the peer does the same in return. The request is then repeated for some seconds.
@@ -208,9 +216,8 @@ class Caller:
             try:
                 return await self._exchange(endpoint, path, payload, kind, headers)
             except UnusableAnswer as error:
-                if self.speaks_plain(endpoint, error):
-                    plain = replace(endpoint, signed=False)
-                    return await self._exchange(plain, path, payload, kind, headers)
+                if other := self.other_format(endpoint, error):
+                    return await self._exchange(other, path, payload, kind, headers)
                 if error.code != ErrorType.UnknownNode or attempt == RETRIES:
                     raise
                 await self.introduce_if_due(endpoint, error)
@@ -219,7 +226,7 @@ class Caller:
 
     async def _exchange(
         self, endpoint: Endpoint, path: str, payload: Any, kind: type[T], headers: Any
-    ) -> tuple[T, Answer]:
+    ) -> Response[T]:
         if endpoint.signed and endpoint.rid is not None:
             body, _ = self.envelopes.seal(wire.signed_payload(payload), endpoint.rid)
         else:
@@ -241,7 +248,7 @@ class Caller:
         peer = self._peer(endpoint)
         if peer.state is not PeerState.FORGOTTEN:
             peer.state = PeerState.KNOWN
-        return opened.payload, answer
+        return Response(opened.payload, opened.sender if endpoint.signed else None, answer.headers)
 
     def _is_plain(self, body: bytes, kind: type[Any]) -> bool:
         """Return True for a valid unsigned response, if unsigned messages are allowed."""
@@ -275,9 +282,11 @@ class Caller:
             if answer.status == 403 and (reason := _reason(answer)):
                 text += f": {reason}"
             raise UnusableAnswer(text, status=answer.status, code=code)
-        peer = self.peers.get(endpoint.rid) if endpoint.rid is not None else None
-        if peer is not None and peer.state is PeerState.REPLACED:
-            peer.state = PeerState.UNKNOWN
+        if endpoint.rid is not None:
+            peer = self._peer(endpoint)
+            peer.is_plain = not endpoint.signed
+            if peer.state is PeerState.REPLACED:
+                peer.state = PeerState.UNKNOWN
         return answer
 
     async def _send(
@@ -290,28 +299,32 @@ class Caller:
 
     async def broadcast(self, endpoint: Endpoint, events: list[Event]) -> None:
         """Deliver events immediately, without the queue."""
-        payload = EventsPayload(events)
+        try:
+            await self._broadcast(endpoint, EventsPayload(events))
+        except UnusableAnswer as error:
+            other = self.other_format(endpoint, error)
+            if other is None:
+                raise
+            await self._broadcast(other, EventsPayload(events))
+
+    async def _broadcast(self, endpoint: Endpoint, payload: EventsPayload) -> None:
         if endpoint.signed and endpoint.rid is not None:
             body, _ = self.envelopes.seal(wire.signed_payload(payload), endpoint.rid)
         else:
             body = wire.plain_payload(payload)
-        try:
-            await self.post(endpoint, BROADCAST_EVENTS_PATH, body)
-        except UnusableAnswer as error:
-            if not self.speaks_plain(endpoint, error):
-                raise
-            await self.post(endpoint, BROADCAST_EVENTS_PATH, wire.plain_payload(payload))
+        await self.post(endpoint, BROADCAST_EVENTS_PATH, body)
 
-    def speaks_plain(self, endpoint: Endpoint, error: UnusableAnswer) -> bool:
-        """Return True if a peer that has a key only understands plain messages.
+    def other_format(self, endpoint: Endpoint, error: UnusableAnswer) -> Endpoint | None:
+        """Return the endpoint with the other format, signed or plain, if that is worth a try.
 
-        This is the case for nodes of this library with custom routes. The result is remembered.
+        A node of this library with custom routes has a key, but may only understand plain
+        messages. `post` remembers the format that a peer has accepted last.
         """
-        is_plain = error.status == 422 or error.code == UNSIGNED
-        if not (endpoint.signed and is_plain and self.envelopes.allow_unsigned):
-            return False
-        self._peer(endpoint).is_plain = True
-        return True
+        can_sign = self.identity.signs and endpoint.rid is not None and self._has_key(endpoint.rid)
+        is_misunderstood = error.status == 422 or error.code == UNSIGNED
+        if can_sign and is_misunderstood and self.envelopes.allow_unsigned:
+            return replace(endpoint, signed=not endpoint.signed)
+        return None
 
     async def introduce(self, endpoint: Endpoint, *, again: bool = False) -> bool:
         """Introduce this node to a peer: FORGET, then NEW, so that the peer processes it again.

@@ -3,13 +3,14 @@
 A provider of this library has a journal (`journal.py`). If this node has read it before, it only
 requests the changes since then. Otherwise, the provider's manifests are compared with the cache.
 Unknown and newer objects are fetched in batches of 100; objects that the provider introduced and
-no longer holds are treated as a FORGET from it.
+no longer holds are treated as a FORGET from it. Objects of unsigned responses have no known
+source, so only a journal shows that they were deleted.
 """
 
 from __future__ import annotations
 
 import logging
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from ..bundle import Manifest
 from ..errors import KoiError, UnusableAnswer
@@ -35,6 +36,13 @@ BATCH_SIZE = 100
 FIRST_BACKOFF = 0.5
 MAX_BACKOFF = 300.0
 MAX_PAGES = 100_000
+
+
+class _Answered(NamedTuple):
+    """A page of a journal, and the node that has signed it, if any."""
+
+    page: Page
+    sender: KoiNetNode | None
 
 
 class CatchUp:
@@ -88,31 +96,31 @@ class CatchUp:
         """Synchronise once; return False if cursors were reset meanwhile, so it must start over."""
         peer = await self._caller.peer(node, None)
         resets = self._cursors.resets
-        page = await self._page(peer, self._cursors.get(node, rid_types))
-        if page is None or not page.known:
+        answer = await self._page(peer, self._cursors.get(node, rid_types))
+        if answer is None or not answer.page.known:
             await self._compare(peer, node, rid_types)
-            if page is not None and self._is_successor(node):
-                page = await self._page(peer, page.first_cursor)
+            if answer is not None and self._is_successor(node):
+                answer = await self._page(peer, answer.page.first_cursor)
         for _ in range(MAX_PAGES):
-            if page is None:
+            if answer is None:
                 break
-            await self._read(peer, node, rid_types, page)
+            await self._read(peer, node, rid_types, answer)
             # The objects must be queued durably before the cursor moves past them.
-            if not self._cursors.advance(node, rid_types, page.cursor, resets):
+            if not self._cursors.advance(node, rid_types, answer.page.cursor, resets):
                 return False
-            page = await self._page(peer, page.cursor) if page.more else None
+            answer = await self._page(peer, answer.page.cursor) if answer.page.more else None
         return True
 
-    async def _page(self, peer: Endpoint, cursor: str) -> Page | None:
+    async def _page(self, peer: Endpoint, cursor: str) -> _Answered | None:
         """Return a page of a provider's journal, or None if it has no journal."""
         rid = JournalRid(cursor or NO_CURSOR)
         try:
             answer = await self._caller.ask(
                 peer, FETCH_BUNDLES_PATH, FetchBundles([rid]), BundlesPayload
             )
-            for bundle in answer.bundles:
+            for bundle in answer.payload.bundles:
                 if bundle.rid == rid:
-                    return Page.read(bundle.contents)
+                    return _Answered(Page.read(bundle.contents), answer.sender)
         except (UnusableAnswer, ValueError) as error:
             if getattr(error, "code", "") == ErrorType.UnknownNode:
                 raise
@@ -120,14 +128,15 @@ class CatchUp:
         return None
 
     async def _read(
-        self, peer: Endpoint, node: KoiNetNode, rid_types: Sequence[RIDType], page: Page
+        self, peer: Endpoint, node: KoiNetNode, rid_types: Sequence[RIDType], answer: _Answered
     ) -> None:
+        page, sender = answer
         changed = [manifest for manifest in page.changed if type(manifest.rid) in rid_types]
-        await self._fetch(peer, node, self._wanted(node, changed))
+        await self._fetch(peer, self._wanted(node, changed))
         gone = [one for one in page.forgotten if type(one.rid) in rid_types]
-        self._accept([event for one in gone for event in self._forget_event(node, one)])
+        self._accept([event for one in gone for event in self._forget_event(sender, one)])
 
-    def _forget_event(self, node: KoiNetNode, gone: Forgotten) -> list[KnowledgeObject]:
+    def _forget_event(self, sender: KoiNetNode | None, gone: Forgotten) -> list[KnowledgeObject]:
         """Return a FORGET for an object, unless the cache holds a newer version of it.
 
         An object that is not in the cache may still be in the queue, before this FORGET.
@@ -136,11 +145,11 @@ class CatchUp:
         if cached is not None and cached.timestamp > gone.timestamp:
             return []
         if cached is None:
-            stamp = self._tombstones.stamp(gone.rid, node)
+            stamp = self._tombstones.stamp(gone.rid, sender)
             if stamp is not None and stamp >= gone.timestamp:
                 return []
         # With the time, a version that arrives in the meantime is compared correctly.
-        return [_forget(node, gone.rid, Manifest(gone.rid, gone.timestamp, ""))]
+        return [_forget(sender, gone.rid, Manifest(gone.rid, gone.timestamp, ""))]
 
     async def _compare(
         self, peer: Endpoint, node: KoiNetNode, rid_types: Sequence[RIDType]
@@ -148,11 +157,12 @@ class CatchUp:
         # Listed before the request: objects that arrive during it must not be forgotten.
         before = self._records.introduced_by(node, rid_types)
         request = FetchManifests(rid_types=list(rid_types))
-        state = await self._caller.ask(peer, FETCH_MANIFESTS_PATH, request, ManifestsPayload)
-        await self._fetch(peer, node, self._wanted(node, state.manifests))
+        answer = await self._caller.ask(peer, FETCH_MANIFESTS_PATH, request, ManifestsPayload)
+        state = answer.payload
+        await self._fetch(peer, self._wanted(node, state.manifests))
         # koi-net lists an object as not found while it is writing the object's file.
         listed = {*(manifest.rid for manifest in state.manifests), *state.not_found}
-        self._accept([_forget(node, rid) for rid in before if rid not in listed])
+        self._accept([_forget(answer.sender, rid) for rid in before if rid not in listed])
 
     def _wanted(self, node: KoiNetNode, manifests: Iterable[Manifest]) -> list[RID]:
         wanted = []
@@ -175,8 +185,7 @@ class CatchUp:
             return theirs.sha256_hash != mine.sha256_hash
         return mine.timestamp < theirs.timestamp
 
-    async def _fetch(self, peer: Endpoint, node: KoiNetNode, rids: list[RID]) -> None:
-        sender = node if peer.signed else None
+    async def _fetch(self, peer: Endpoint, rids: list[RID]) -> None:
         for start in range(0, len(rids), BATCH_SIZE):
             request = FetchBundles(rids[start : start + BATCH_SIZE])
             answer = await self._caller.ask(peer, FETCH_BUNDLES_PATH, request, BundlesPayload)
@@ -188,20 +197,22 @@ class CatchUp:
                         bundle.manifest,
                         bundle.contents,
                         source=KnowledgeSource.External,
-                        sender=sender,
+                        sender=answer.sender,
                     )
-                    for bundle in answer.bundles
+                    for bundle in answer.payload.bundles
                     if bundle.rid in asked
                 ]
             )
 
 
-def _forget(node: KoiNetNode, rid: RID, manifest: Manifest | None = None) -> KnowledgeObject:
+def _forget(
+    sender: KoiNetNode | None, rid: RID, manifest: Manifest | None = None
+) -> KnowledgeObject:
     """Return an object for a FORGET event that was missed."""
     return KnowledgeObject(
         rid,
         manifest,
         event_type=EventType.FORGET,
         source=KnowledgeSource.External,
-        sender=node,
+        sender=sender,
     )

@@ -119,7 +119,7 @@ async def contact_successor(url: str, caller: Caller) -> list[KnowledgeObject]:
     answer = await caller.ask(peer, FETCH_BUNDLES_PATH, request, BundlesPayload)
     objects = [
         KnowledgeObject.from_bundle(bundle, EventType.NEW, KnowledgeSource.External)
-        for bundle in answer.bundles
+        for bundle in answer.payload.bundles
         if bundle.rid == peer.rid
     ]
-    return [kobj.model_copy(update={"sender": peer.rid}) for kobj in objects]
+    return [kobj.model_copy(update={"sender": answer.sender}) for kobj in objects]

@@ -24,7 +24,7 @@ from ..protocol.event import Event
 from ..protocol.node import NodeType
 from ..rid import RID, KoiNetNode
 from .backoff import next_delay
-from .caller import SEQUENCE_HEADER, Caller
+from .caller import SEQUENCE_HEADER, Caller, Endpoint
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
@@ -88,8 +88,9 @@ class Delivery:
         if webhooks and not self._stopped:
             self._runner.soon(self._start, webhooks)
 
-    def wake_all(self) -> None:
-        """Start every lane with queued events, for example after a restart."""
+    def start(self) -> None:
+        """Start every lane with queued events, also after `stop`."""
+        self._stopped = False
         targets = [RID.from_string(text) for text in self._outbox.targets()]
         self.wake([target for target in targets if isinstance(target, KoiNetNode)])
 
@@ -168,16 +169,16 @@ class Delivery:
         batch = self._outbox.batch(target)
         if batch is None:
             return False
+        peer = await self._caller.peer(target, None)
         try:
-            await self._send(target, batch)
+            await self._send(target, peer, batch)
         except UnusableAnswer as error:
-            await self._handle_rejection(target, batch, error)
+            await self._handle_rejection(target, peer, batch, error)
             return True
         self._outbox.confirm(target, batch.last)
         return True
 
-    async def _send(self, target: KoiNetNode, batch: Batch) -> None:
-        peer = await self._caller.peer(target, None)
+    async def _send(self, target: KoiNetNode, peer: Endpoint, batch: Batch) -> None:
         visible = self._responses.visible_events(batch.events, target if peer.signed else None)
         if not visible:
             return
@@ -196,15 +197,18 @@ class Delivery:
         await self._caller.post(peer, BROADCAST_EVENTS_PATH, body, headers)
 
     async def _handle_rejection(
-        self, target: KoiNetNode, batch: Batch, error: UnusableAnswer
+        self, target: KoiNetNode, peer: Endpoint, batch: Batch, error: UnusableAnswer
     ) -> None:
         if error.code == ErrorType.UnknownNode:
-            if await self._caller.introduce_if_due(await self._caller.peer(target, None), error):
+            if await self._caller.introduce_if_due(peer, error):
                 return
             raise UnreachablePeer(f"{target} does not know this node yet") from None
-        if self._caller.speaks_plain(await self._caller.peer(target, None), error):
-            self._outbox.attempt(target, batch.last, "")
-            return
+        if self._caller.other_format(peer, error):
+            # A message without events shows whether the format was rejected, or an event.
+            await self._caller.broadcast(peer, [])
+            if (await self._caller.peer(target, None)).signed != peer.signed:
+                self._outbox.attempt(target, batch.last, "")
+                raise UnreachablePeer(str(error)) from None
         if error.status not in _INVALID_BATCH or error.code == ErrorType.InvalidTarget:
             raise UnreachablePeer(str(error)) from None
         if batch.first == batch.last:

@@ -26,7 +26,7 @@ from ..protocol.consts import FETCH_BUNDLES_PATH, FETCH_MANIFESTS_PATH, POLL_EVE
 from ..protocol.edge import EdgeType
 from ..protocol.event import Event, EventType, ReceivedEvent
 from ..protocol.node import NodeType
-from ..protocol.wire import Envelopes
+from ..protocol.wire import Envelopes, SequenceRange
 from ..rid import RID, KoiNetNode, RIDType
 from ..successors import Successors
 from .address import AddressPolicy
@@ -54,7 +54,6 @@ if TYPE_CHECKING:
     from .upkeep import Upkeep
 
 T = TypeVar("T")
-MAX_SEQUENCE_LENGTH = 200
 _REACHED_FROM_OUTSIDE = "reached from outside"
 START_DELAY = 0.3
 
@@ -162,7 +161,7 @@ class NetworkInterface:
 
     def start(self) -> None:
         """Deliver events of an earlier run, and call the first contact unless it is a neighbour."""
-        self.delivery.wake_all()
+        self.delivery.start()
         if self.contact is not None or self.graph.get_neighbors():
             self.runner.spawn(self._prepare())
         if self.contact is not None and not self._is_contact_connected():
@@ -284,7 +283,7 @@ class NetworkInterface:
         """Ask the sender, or the state providers, for a bundle."""
         for node in self._holders(rid, sender):
             request = FetchBundles([rid])
-            answer = await self._try(node, FETCH_BUNDLES_PATH, request, BundlesPayload)
+            answer = await self._try(node, FETCH_BUNDLES_PATH, request, BundlesPayload, sender)
             for bundle in answer.bundles if answer else ():
                 if bundle.rid == rid:
                     return bundle
@@ -294,7 +293,7 @@ class NetworkInterface:
         """Ask the sender, or the state providers, for a manifest."""
         request = FetchManifests(rids=[rid])
         for node in self._holders(rid, sender):
-            answer = await self._try(node, FETCH_MANIFESTS_PATH, request, ManifestsPayload)
+            answer = await self._try(node, FETCH_MANIFESTS_PATH, request, ManifestsPayload, sender)
             for manifest in answer.manifests if answer else ():
                 if manifest.rid == rid:
                     return manifest
@@ -310,13 +309,19 @@ class NetworkInterface:
         # The answer will count as the sender's own.
         return [node for node in providers if not self.caller.is_stranger(node)]
 
-    async def _try(self, node: KoiNetNode, path: str, request: Any, kind: type[T]) -> T | None:
+    async def _try(
+        self, node: KoiNetNode, path: str, request: Any, kind: type[T], sender: KoiNetNode | None
+    ) -> T | None:
+        """Ask a node for a part of an event; that of a signed event must be signed too."""
         try:
-            peer = await self.caller.peer(node, None)
-            return await self.caller.ask(peer, path, request, kind)
+            answer = await self.caller.ask(await self.caller.peer(node, None), path, request, kind)
         except KoiError as error:
             logger.info("%s: %s", node, error)
             return None
+        if sender is not None and answer.sender is None:
+            logger.info("%s: an unsigned response cannot complete an event of %s", node, sender)
+            return None
+        return answer.payload
 
     def catch_up(
         self, node: KoiNetNode, rid_types: Sequence[RIDType], *, after: float = 0.0
@@ -414,30 +419,17 @@ class NetworkInterface:
 
     async def _poll_peer(self, peer: Endpoint) -> list[Event]:
         headers = {RECEIVED_HEADER: self._received.get(peer.url, "0")}
-        answer, http = await self.caller.exchange(
+        answer = await self.caller.ask(
             peer, POLL_EVENTS_PATH, PollEvents(), EventsPayload, headers=headers
         )
-        sender = peer.rid if peer.signed else None
-        lane, first, last = _span(http.headers.get(SEQUENCE_HEADER, ""))
+        numbers = SequenceRange.parse(answer.headers.get(SEQUENCE_HEADER, ""))
+        lane, first, last = numbers or ("", 0, 0)
         if lane:
             self._received[peer.url] = f"{lane}:{last}"
+        sender = answer.sender
         return [
             ReceivedEvent(
                 event.rid, event.event_type, event.manifest, event.contents, sender, lane, seq
             )
-            for seq, event in enumerate(answer.events, first)
+            for seq, event in enumerate(answer.payload.events, first)
         ]
-
-
-def _span(sequence: str) -> tuple[str, int, int]:
-    """Parse `<lane>:<first>-<last>`; the lane is empty if the text is invalid."""
-    lane, _, span = sequence.rpartition(":")
-    first, _, last = span.partition("-")
-    if (
-        not lane
-        or not first.isdecimal()
-        or not last.isdecimal()
-        or len(sequence) > MAX_SEQUENCE_LENGTH
-    ):
-        return "", 0, 0
-    return lane, int(first), int(last)

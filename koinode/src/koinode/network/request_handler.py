@@ -129,7 +129,8 @@ class RequestHandler:
 
     def _ask(self, node: RID | None, url: str | None, path: str, payload: Any, kind: type[T]) -> T:
         async def ask() -> T:
-            return await self._caller.ask(await self._caller.peer(node, url), path, payload, kind)
+            peer = await self._caller.peer(node, url)
+            return (await self._caller.ask(peer, path, payload, kind)).payload
 
         return self._runner.call(ask())
 

@@ -208,7 +208,11 @@ class Upkeep:
             peer, request = await caller.peer(provider, None), FetchManifests(rids=[rid])
             answer = await caller.ask(peer, FETCH_MANIFESTS_PATH, request, ManifestsPayload)
             edge = self._graph.get_edge_profile(rid)
-            if rid in answer.not_found and edge is not None and edge.status == EdgeStatus.APPROVED:
+            if (
+                rid in answer.payload.not_found
+                and edge is not None
+                and edge.status == EdgeStatus.APPROVED
+            ):
                 logger.info("%s has lost the subscription of this node, renewing it", provider)
                 proposal = replace(edge, status=EdgeStatus.PROPOSED)
                 self._publish(Bundle.generate(rid, proposal, now=self._clock()))

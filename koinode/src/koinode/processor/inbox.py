@@ -17,7 +17,7 @@ import contextlib
 import math
 import time
 from collections import Counter, deque
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 
@@ -31,8 +31,9 @@ from ..rid import RID, KoiNetNode
 
 if TYPE_CHECKING:
     import sqlite3
-    from collections.abc import Callable, Sequence
+    from collections.abc import Callable, Iterable, Sequence
 
+    from ..protocol.wire import SequenceRange
     from ..store import Store
 
 MAX_QUEUED = 200_000
@@ -45,27 +46,8 @@ MAX_UNTRUSTED_BYTES = 16 << 20
 LOAD_BATCH_SIZE = 100
 LOAD_BATCH_BYTES = 256 << 10
 """Decoded objects can take thirty times the size of their rows."""
-MAX_SEQUENCE_LENGTH = 200
 MAX_SEEN = 500_000
 """The number of stored signatures, which serve to recognise copies of messages."""
-
-
-class SequenceRange(NamedTuple):
-    """The sequence numbers of a batch of events, from the sender's queue for this node."""
-
-    queue: str
-    first: int
-    last: int
-
-    @classmethod
-    def parse(cls, text: str) -> SequenceRange | None:
-        """Parse the header `<queue>:<first>-<last>`; return None if it is invalid."""
-        queue, _, span = text.rpartition(":")
-        first, _, last = span.partition("-")
-        is_numbered = queue and first.isdecimal() and last.isdecimal()
-        if not is_numbered or len(text) > MAX_SEQUENCE_LENGTH:
-            return None
-        return cls(queue, int(first), int(last))
 
 
 class Item(msgspec.Struct, eq=False, gc=False):
@@ -179,6 +161,9 @@ class Inbox:
             if token and self.has_seen(token):
                 return False
             if batch is not None:
+                if kobjs and kobjs[0].sender is not None:
+                    # Anybody can learn the name of a node's queue, and use it with high numbers.
+                    batch = batch._replace(queue=f"{kobjs[0].sender}\n{batch.queue}")
                 known = self._last_of(batch.queue)
                 kobjs = kobjs[max(0, known - batch.first + 1) :]
                 if known >= batch.last:
@@ -274,6 +259,13 @@ class Inbox:
                         self._turns.reverse()
                     return item
             return None
+
+    def put_back(self, items: Iterable[Item]) -> None:
+        """Let objects whose processing was rolled back be taken again."""
+        with self._store.lock:
+            for item in items:
+                self._lane_of(item).taken.discard(item.id)
+            self._rollbacks = -1  # the lanes are read again from their start
 
     def rid_after(self, item: Item) -> RID | None:
         """Return the RID of the next object in the lane of one that has been taken."""

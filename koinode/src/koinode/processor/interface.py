@@ -22,7 +22,7 @@ from msgspec.structs import replace
 
 from ..bundle import utc_now
 from ..cache import Record, Tombstones
-from ..errors import InvalidContents
+from ..errors import InvalidContents, UnreadableState
 from ..knowledge import (
     HandlerType,
     KnowledgeEventType,
@@ -32,9 +32,10 @@ from ..knowledge import (
     StopChain,
 )
 from ..protocol.event import EventType, ReceivedEvent
+from ..protocol.wire import SequenceRange
 from ..rid import RID, KoiNetEdge, KoiNetNode, RIDType
 from .default_handlers import STANDARD_HANDLERS
-from .inbox import Inbox, Item, SequenceRange
+from .inbox import Inbox, Item
 from .kobj_queue import KnowledgeQueue
 from .pipeline import Broadcast, Effect, Fetch, UpdateCache, run
 from .policy import ANONYMOUS, Facts, Refusal, SourcePolicy
@@ -611,21 +612,27 @@ class ProcessorInterface:
             self._effects.refusals.refuse(job.item.kobj, reason, logging.INFO)
 
     def _drive(self, job: _Job, value: Any) -> None:
+        """Process an object and those that wait for it, until one of them needs another node."""
+        rid = job.item.kobj.rid
+        waiting = self._suspended.get(rid, deque())
+        try:
+            while (effect := self._next_fetch(job, value)) is None and waiting:
+                job, value = self._job(waiting.popleft()), None
+        except UnreadableState:
+            self._inbox.put_back(self._suspended.pop(rid, ()))
+            raise
+        if effect is None:
+            self._suspended.pop(rid, None)
+        else:
+            self._suspended[rid] = waiting
+            self.network.runner.spawn(self._obtain(job, effect))
+
+    def _next_fetch(self, job: _Job, value: Any) -> Fetch | None:
         effect = self._advance(job, value)
         while isinstance(effect, Fetch) and len(self._suspended) >= MAX_FETCHES:
             self._effects.refusals.refuse(job.item.kobj, "too many objects are being fetched")
             effect = self._advance(job, None)  # as if the other node did not have the object
-        if isinstance(effect, Fetch):
-            self._suspended.setdefault(job.item.kobj.rid, deque())
-            self.network.runner.spawn(self._obtain(job, effect))
-            return
-        if not self._suspended:
-            return
-        waiting = self._suspended.pop(job.item.kobj.rid, deque())
-        while waiting and job.item.kobj.rid not in self._suspended:
-            self._drive(self._job(waiting.popleft()), None)
-        if waiting:
-            self._suspended[job.item.kobj.rid].extend(waiting)
+        return effect if isinstance(effect, Fetch) else None
 
     async def _obtain(self, job: _Job, effect: Fetch) -> None:
         value = None
@@ -644,11 +651,15 @@ class ProcessorInterface:
         All effects of an object are one transaction, unless there are custom handlers: these may
         take long, and have to see the stored object.
         """
-        if job.handlers.only_standard:
-            with self.network.store.change(later=True):
+        try:
+            if job.handlers.only_standard:
+                with self.network.store.change(later=True):
+                    effect = self._run(job, value)
+            else:
                 effect = self._run(job, value)
-        else:
-            effect = self._run(job, value)
+        except UnreadableState:
+            self._inbox.put_back([job.item])
+            raise
         if effect is None:
             self._uncommitted += 1
             if job.has_custom_handler or self._uncommitted >= COMMIT_EVERY:
@@ -658,6 +669,7 @@ class ProcessorInterface:
     def _run(self, job: _Job, value: Any) -> Effect | None:
         assert job.run is not None
         self._effects.known = None, None
+        rollbacks = self.network.store.rollbacks
         before = self._busy_thread, self._current
         self._busy_thread, self._current = threading.get_ident(), job.item
         try:
@@ -675,7 +687,9 @@ class ProcessorInterface:
                     value = self._effects.read(effect)
         except StopIteration:
             pass
-        except Exception:  # custom handlers may raise anything
+        except Exception as error:  # custom handlers may raise anything
+            if isinstance(error, UnreadableState) and rollbacks != self.network.store.rollbacks:
+                raise  # not the object's fault, but a full disk or the like: it stays queued
             self.failures += 1
             logger.exception("processing of %s failed", job.item.kobj.rid)
         finally:

@@ -19,7 +19,7 @@ import re
 from dataclasses import dataclass
 from functools import lru_cache
 from itertools import islice
-from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, NamedTuple, Protocol, TypeVar
 
 import msgspec
 
@@ -204,6 +204,21 @@ def _manifests(plain: dict[str, Any]) -> list[dict[str, Any]]:
     holders = [*(plain.get("events") or ()), *(plain.get("bundles") or ())]
     manifests = [holder.get("manifest") for holder in holders]
     return [manifest for manifest in [*manifests, *(plain.get("manifests") or ())] if manifest]
+
+
+class SequenceRange(NamedTuple):
+    """The sequence numbers of a batch of events, from the sender's queue for this node."""
+
+    queue: str
+    first: int
+    last: int
+
+    @classmethod
+    def parse(cls, text: str) -> SequenceRange | None:
+        """Parse the header `<queue>:<first>-<last>`; return None if it is invalid."""
+        # The integers of SQLite have room for 18 digits.
+        match = re.fullmatch(r"(.{1,160}):([0-9]{1,18})-([0-9]{1,18})", text)
+        return cls(match[1], int(match[2]), int(match[3])) if match else None
 
 
 # The four checks of the signed protocol
