@@ -100,7 +100,7 @@ def doubling(store: MemoryBlockstore, levels: int, kind: nodes.Kind = nodes.Kind
     for level in range(levels):
         data = nodes.Data(kind, blocksizes=(2**level, 2**level))
         if kind is nodes.Kind.HAMT:
-            data = nodes.Data(kind, hash_type=hamt.MURMUR3_X64_64, fanout=256)
+            data = nodes.Data(kind, hash_type=0x22, fanout=256)
         cid = node(store, data, dagpb.Link(cid, "00"), dagpb.Link(cid, "01"))
     return cid
 
