@@ -45,7 +45,8 @@ def invitation(server: LocalNode) -> str:
 @pytest.mark.full
 def test_join_is_brief_and_points_to_the_gaps(server: LocalNode) -> None:
     joined = dpip("join", invitation(server))
-    assert len((joined.stdout + joined.stderr).splitlines()) == 5, joined
+    # One is the warning that this server has no HTTPS.
+    assert len((joined.stdout + joined.stderr).splitlines()) == 6, joined
     for said in (joined.stdout, dpip("doctor").stdout):
         assert "`dpip doctor --gaps`" in said
         assert "an earlier install" not in said

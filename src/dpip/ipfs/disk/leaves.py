@@ -53,7 +53,8 @@ class ArchiveBlockstore(WritableBlockstore):
         try:
             return self._store.get(cid)
         except NotFound as missing:
-            failure: IpfsError = missing
+            # A new one: the traceback would keep the callers' blocks in memory.
+            failure: IpfsError = NotFound(str(missing))
         # Releases share leaves, so the loss of one archive must not hide those of the others.
         for sha256, at, size in self._slices(cid):
             try:
