@@ -69,8 +69,8 @@ def followed(config: settings.Settings) -> list[Subscription]:
 def follow(config: settings.Settings, wanted: Subscription, args: argparse.Namespace) -> list[str]:
     """Follow an index with the options of `add_options`; return the new setting.
 
-    One that is followed already keeps its place and its options: giving it another gateway must
-    not open a closed index.
+    One that is followed already keeps its options: giving it another gateway must not open a
+    closed index.
     """
     same = [wanted, *(one for one in followed(settings_in_force(config)) if one.is_same(wanted))]
     only, keep = any(one.only for one in same), any(one.keep for one in same)
@@ -80,9 +80,8 @@ def follow(config: settings.Settings, wanted: Subscription, args: argparse.Names
     with _changing(config) as present:
         if str(wanted) not in present.followed_indexes:
             wanted.marker(config.home).unlink(missing_ok=True)
-        order = [str(wanted if one.is_same(wanted) else one) for one in followed(present)]
-        order = [str(wanted), *order] if args.first else [*order, str(wanted)]
-        return _save(present, list(dict.fromkeys(order)))
+        others = [str(one) for one in followed(present) if not one.is_same(wanted)]
+        return _save(present, [str(wanted), *others] if args.first else [*others, str(wanted)])
 
 
 def unfollow(config: settings.Settings, gone: Subscription) -> list[str]:
