@@ -366,6 +366,7 @@ def test_keeping_later_changes_lists_what_was_decided_since_the_restore(
     running.stop()
     postgres.replace(team.database_url, postgres.database())
     team.run("one", "node", "migrate")
+    team.start("one")
     shown = team.run("one", "team")
     assert "revoking the token bob" in shown
     assert "the rule about oil" in shown
