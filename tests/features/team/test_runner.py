@@ -11,8 +11,10 @@ import pytest
 from tests.features.guard.records import command
 from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import dpip, node
+from tests.lib.ports import free_port
 from tests.lib.uploading import token, upload
 from tests.lib.wheels import wheel
+from tests.node.http.serving import with_tls
 
 from dpip.features.team.stored_rules import Teams
 from dpip.settings import find_home
@@ -105,6 +107,23 @@ def test_a_laptop_that_is_cut_off_says_so_within_the_hour(
             done = dpip("download", "demo", "--dest", str(tmp_path / "wheels"), **laptop)
     assert done.returncode == 0, done.stderr
     assert (f"its rules of {minutes} minutes ago still apply" in done.stderr) == is_said
+
+
+def test_a_refused_certificate_of_the_server_is_mentioned_at_once(tmp_path: Path) -> None:
+    home, port = tmp_path / "server", free_port()
+    with FixtureIndex() as index, node(home, "--index-url", index.url, **with_tls(tmp_path, port)):
+        index.add("demo", wheel("demo", "1.0"))
+        laptop = {"DPIP_INDEX_URL": index.url, "DPIP_PORT": "0"}
+        trusted = dict.fromkeys(
+            ["SSL_CERT_FILE", "REQUESTS_CA_BUNDLE"], str(tmp_path / "chain.pem")
+        )
+        url = f"https://127.0.0.1:{port}"
+        invitation = command(home, "invite", "--url", url, "--json")["invitation"]
+        assert dpip("join", "--no-setup", invitation, **laptop, **trusted).returncode == 0
+        with node(find_home(), "--index-url", index.url):
+            done = dpip("download", "demo", "--dest", str(tmp_path / "wheels"), **laptop)
+    assert done.returncode == 0, done.stderr
+    assert re.search(r"warning: the team server .*certificate", done.stderr)
 
 
 def test_a_lock_with_the_teams_index_and_a_patch_is_prefetched(tmp_path: Path) -> None:
