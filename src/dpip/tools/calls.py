@@ -235,39 +235,77 @@ class _Context(NamedTuple):
     is_in_script: bool = False
     depth: int = 0
 
+    @property
+    def may_go_deeper(self) -> bool:
+        return self.depth < MAX_DEPTH
+
+
+class _Command(NamedTuple):
+    """The words of one command, which have yet to be parsed."""
+
+    argv: tuple[str, ...]
+    context: _Context
+
+
+class _PossibleScript(NamedTuple):
+    """An argument of an unknown program that has several words, as that of `ssh HOST SCRIPT`."""
+
+    text: str
+    context: _Context
+
+
+_Step = Call | _Command | _PossibleScript
+"""A call that was found, or something in which to look for more."""
+
 
 @lru_cache(maxsize=32)
 def _cached_calls(argv: tuple[str, ...]) -> tuple[Call, ...]:
-    return tuple(_calls(argv, _Context(), set()))
+    calls: list[Call] = []
+    tried_scripts: set[str] = set()
+    # The last item is next, so what a command starts comes before the command after it.
+    pending: list[_Step] = [_Command(argv, _Context())]
+    while pending:
+        step = pending.pop()
+        if isinstance(step, Call):
+            calls.append(step)
+        elif isinstance(step, _Command):
+            pending += reversed(_steps_in(step))
+        elif step.text not in tried_scripts:
+            # Nested commands share their words, so the same script can turn up many times.
+            tried_scripts.add(step.text)
+            pending += reversed(_commands_in_script(step.text, step.context))
+    return tuple(calls)
 
 
-def _calls(argv: tuple[str, ...], context: _Context, guessed: set[str]) -> Iterator[Call]:
-    """Yield the calls of one command. `guessed` has the words that were tried as scripts."""
-    argv, context = _unwrapped(argv, context._replace(depth=context.depth + 1))
+def _steps_in(command: _Command) -> list[_Step]:
+    """Return the call of one command, if it is one, and then what that may start."""
+    argv, context = _unwrapped(command.argv, command.context)
     if not argv:
-        return
-    may_follow = context.depth < MAX_DEPTH
-    if may_follow and (at := _position_of_script(argv)):
-        yield from _calls_in_script(argv[at], context, guessed)
-        if argv[at + 1 :]:
-            # The script gets the other arguments, and may run them.
-            yield from _calls(argv[at + 1 :], context._replace(is_certain=False), guessed)
-        return
+        return []
+    context = context._replace(depth=context.depth + 1)
+    uncertain = context._replace(is_certain=False)
+    if context.may_go_deeper and (at := _position_of_script(argv)):
+        # The script gets the other arguments, and may run them.
+        return [*_commands_in_script(argv[at], context), _Command(argv[at + 1 :], uncertain)]
+
     call = _parse(argv)
     call = call._replace(
         is_certain=call.is_certain and context.is_certain,
         is_alone=context.is_alone,
         variables=context.variables,
     )
-    yield call
-    if call.started and may_follow:
+    is_known_command = call.subcommand and call.program in (*PIP_PROGRAMS, *UV_PROGRAMS)
+    steps: list[_Step] = [call]
+    if call.started and context.may_go_deeper:
         # After an option that the table lacks, the supposed program may be its value.
         is_certain = call.is_certain and not any(each.fault for each in call.arguments)
-        yield from _calls(call.started, context._replace(is_certain=is_certain), guessed)
-    elif call.started or not (call.subcommand and call.program in (*PIP_PROGRAMS, *UV_PROGRAMS)):
-        yield from _guesses(argv, context._replace(is_certain=False), guessed)
+        steps.append(_Command(call.started, context if is_certain else uncertain))
+    elif call.started or not is_known_command:
+        steps += _tool_among_arguments(argv, uncertain)
+        steps += _scripts_among_arguments(argv, uncertain)
     if not call.is_explained:
-        yield from _passed_to_pip(call)
+        steps += _passed_to_pip(call)
+    return steps
 
 
 def _unwrapped(argv: tuple[str, ...], context: _Context) -> tuple[tuple[str, ...], _Context]:
@@ -298,49 +336,55 @@ def _position_of_script(argv: Sequence[str]) -> int:
     return 0
 
 
-def _calls_in_script(script: str, context: _Context, guessed: set[str]) -> Iterator[Call]:
-    commands = split_script(script)
-    for words, is_literal in commands:
+def _commands_in_script(script: str, context: _Context) -> list[_Command]:
+    parts = split_script(script)
+    is_alone = context.is_alone and len(parts) == 1
+    is_certain = context.is_certain
+    commands = []
+    for words, is_literal in parts:
         inner = context._replace(
-            is_certain=context.is_certain and is_literal,
-            is_alone=context.is_alone and len(commands) == 1,
-            is_in_script=True,
+            is_certain=is_certain and is_literal, is_alone=is_alone, is_in_script=True
         )
-        yield from _calls(words, inner, guessed)
+        commands.append(_Command(words, inner))
         if words[:1] in (("cd",), ("pushd",)):
             # The later commands read other files than their words say here.
-            context = context._replace(is_certain=False)
+            is_certain = False
+    return commands
 
 
-def _guesses(argv: tuple[str, ...], context: _Context, guessed: set[str]) -> Iterator[Call]:
-    """Yield the calls that a program may make of its arguments, as `xargs` and `ssh` do."""
-    may_follow = context.depth < MAX_DEPTH
-    tried = set()
+def _tool_among_arguments(argv: tuple[str, ...], context: _Context) -> list[_Command]:
+    """Return the first package tool that a program may run, as in `xargs pip install`, if any.
+
+    That command has all the remaining words, so other tools are looked for there.
+    """
+    wanted = set(PIP_PROGRAMS)
+    if context.may_go_deeper:
+        wanted |= {*UV_PROGRAMS, *_OTHER_TOOLS}
     for at in range(program_at(argv)[1], len(argv)):
         program, _ = program_at(argv, at)
-        is_wanted = program in (*UV_PROGRAMS, *_OTHER_TOOLS) and may_follow
-        if program in tried or not (is_wanted or program in PIP_PROGRAMS):
+        if program not in wanted:
             continue
-        tried.add(program)
+        # Each tool is tried once, or a long command line would take quadratic time.
+        wanted.remove(program)
         subcommand = _parse(argv[at:]).subcommand
         # `npm install pip --save` runs no pip. In `conda run -n uv pip install`, uv is a name.
         is_name = (
             subcommand.startswith("pip ") and "run" in argv[:at] and argv[at - 1].startswith("-")
         )
         if (subcommand or program in _OTHER_TOOLS) and not is_name:
-            # That call has all the remaining words, and looks for other programs among them.
-            yield from _calls(argv[at:], context, guessed)
-            break
-    if context.is_in_script and argv[0] in {"echo", "printf"}:
-        return  # Its strings are messages.
-    for script in argv if may_follow else ():
-        if len(script.split()) > 1 and script not in guessed:
-            guessed.add(script)
-            if PureWindowsPath(argv[0]).stem.lower() in _WINDOWS_SHELLS:
-                # A POSIX shell would turn `--project libs\app` into `libsapp`.
-                yield from _calls_in_script(script.replace("\\", "\\\\"), context, guessed)
-            else:
-                yield from _calls_in_script(script, context, guessed)
+            return [_Command(argv[at:], context)]
+    return []
+
+
+def _scripts_among_arguments(argv: tuple[str, ...], context: _Context) -> list[_PossibleScript]:
+    is_message = context.is_in_script and argv[0] in {"echo", "printf"}
+    if is_message or not context.may_go_deeper:
+        return []
+    scripts = [word for word in argv if len(word.split()) > 1]
+    if PureWindowsPath(argv[0]).stem.lower() in _WINDOWS_SHELLS:
+        # A POSIX shell would turn `--project libs\app` into `libsapp`.
+        scripts = [script.replace("\\", "\\\\") for script in scripts]
+    return [_PossibleScript(script, context) for script in scripts]
 
 
 def _passed_to_pip(call: Call) -> Iterator[Call]:
