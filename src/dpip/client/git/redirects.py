@@ -1,7 +1,7 @@
 """Makes the git that pip or uv runs use stored repositories in place of unreachable hosts.
 
 `dpip prefetch` stores the commits of git dependencies on the node. Before a later command,
-`Redirects` unpacks them (`from_node.py`) and writes a configuration for git:
+`Redirects` unpacks them (`stored_sources.py`) and writes a configuration for git:
 
     [url "file:///…/unpacked-repository"]
     insteadOf = "https://git.example/lamp"
@@ -31,35 +31,25 @@ import re
 import string
 import tempfile
 from contextlib import contextmanager, suppress
-from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.base.errors import DpipError
 from dpip.base.git import RepositoryUnusable, as_user, git, with_settings
-from dpip.base.git_sources import GitSource, sources_in
-from dpip.base.threads import in_parallel
-from dpip.client.git.from_node import NodeRepositories, StoredCommit
+from dpip.base.git_sources import GitSource
+from dpip.client.git.from_node import NodeRepositories
+from dpip.client.git.stored_sources import MAX_REQUESTS, MAX_SOURCES, StoredSources, unreachable
 from dpip.client.git.wrapper import GitWrapper, fetched_sources, folders_that_fetch
 from dpip.client.node import queries
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence, Set
+    from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
 
     from dpip.client.git.wrapper import GitCall
     from dpip.client.node.link import NodeLink
     from dpip.client.proxy.report import ProxyReport
 
-ANSWER_SECONDS = 10.0
-"""A host that has not answered by then counts as unreachable."""
-MAX_REQUESTS = 16
-"""The most repositories whose hosts are asked at the same time."""
-MAX_SOURCES = 500
-_WANTS_CREDENTIALS = re.compile(
-    r"could not read (Username|Password)|Authentication failed|Permission denied \(|Host key verif"
-)
 _NAME_CHARACTERS = string.ascii_letters + string.digits + "._-~%+"
-_REQUIREMENT_FILES = ("*pyproject.toml", "*setup.py", "*setup.cfg", "*requirements*")
 _NO_PRUNING = "no-pruning"
 """The name of a configuration file that turns `fetch.prune` off for redirected remotes. A stored
 repository lacks most branches, so pruning would delete them from a user's clone."""
@@ -95,16 +85,10 @@ class Redirects:
         offline: bool = False,
     ) -> None:
         self._node = NodeRepositories(home, link)
-        self._is_offline = offline or queries.is_offline(link.node.url)
         self._environ = environ
         self._report = report
-        self._sources: dict[GitSource, StoredCommit | None] = {}
-        """Every source seen so far, with the stored commit that replaces it. The value is None if
-        the host is reachable, or if no valid commit is stored. git then contacts the host."""
-        self._repositories: dict[str, Path] = {}
-        """The unpacked repositories, by the location that each replaces."""
-        self._errors: dict[str, str] = {}
-        """Why a stored copy cannot be used, by its location."""
+        is_offline = offline or queries.is_offline(link.node.url)
+        self._stored = StoredSources(self._node, environ, is_offline=is_offline)
 
     @contextmanager
     def variables(
@@ -116,19 +100,21 @@ class Redirects:
         git dependency that dpip cannot see in advance, such as one in a tox.ini. This command may
         or may not need it.
         """
-        self._add_with_dependencies(sources)
+        self._stored.add_with_dependencies(sources)
         # The user is told only about the repositories that the command names or really uses.
-        named_locations = {source.location for source in self._sources}
+        named_locations = self._stored.locations
         indirect_sources = self._indirect_sources(indirect)
         # The repository that the user works in is not redirected as an indirect dependency:
         # `git fetch` would set its branches back to the stored commits.
         own_remotes = _remotes_of(Path.cwd()) if indirect_sources else set()
-        self._add_with_dependencies(
+        self._stored.add_with_dependencies(
             [source for source in indirect_sources if source.location not in own_remotes]
         )
         # The wrapper's log is also needed without redirects. A broken stored copy is reported only
         # if the command has used that repository, and `dpip prefetch` stores what git has fetched.
-        needs_wrapper = self._repositories or self._errors or self._report.is_recording
+        needs_wrapper = (
+            self._stored.repositories or self._stored.errors or self._report.is_recording
+        )
         if not needs_wrapper:
             self._add_to_report(named_locations)
             yield {}
@@ -140,7 +126,7 @@ class Redirects:
             # The new settings are numbered after those that the user passes in GIT_CONFIG_KEY_n.
             count = {"GIT_CONFIG_COUNT": self._environ.get("GIT_CONFIG_COUNT", "")}
             variables = with_settings(count, settings) | wrapper.install(self._environ, settings)
-            if self._repositories:
+            if self._stored.repositories:
                 variables |= _POETRY_SYSTEM_GIT
             yield variables
             calls = wrapper.calls()
@@ -154,7 +140,7 @@ class Redirects:
         if calls is None:
             # Without a log, any source may have been used.
             self._report.fetched_repositories = []
-            self._add_to_report({source.location for source in self._sources})
+            self._add_to_report(self._stored.locations)
             return
 
         fetched = fetched_sources(calls)
@@ -162,14 +148,14 @@ class Redirects:
         locations = set(named_locations)
         # A call such as `git fetch origin` shows no URL, so the clone is asked for its remotes.
         for clone in sorted(folders_that_fetch(calls))[:MAX_SOURCES]:
-            if locations.issuperset(self._repositories):
+            if locations.issuperset(self._stored.repositories):
                 break  # All redirected repositories are known to be used, so git need not be asked.
             locations |= _remotes_of(Path(clone))
         locations |= {source.location for source in fetched}
         self._add_to_report(locations)
 
         # git may have asked for a revision that was not stored, such as a branch in a tox.ini.
-        stored_projects = {source.project for source, commit in self._sources.items() if commit}
+        stored_projects = {source.project for source in self._stored.replaced}
         self._report.missing_commits += [
             source for source in fetched if source.project not in stored_projects
         ]
@@ -177,14 +163,14 @@ class Redirects:
     def _write_settings(self, path: Path) -> dict[str, str]:
         """Write git's configuration for the repositories; return the setting that includes it."""
         targets: dict[str, Path] = {}
-        for source in self._sources:
-            if source.location not in self._repositories:
+        for source in self._stored.seen:
+            if source.location not in self._stored.repositories:
                 continue
             # git may get the URL without its credentials, or with variables such as ${TOKEN}
             # replaced by their values.
             expanded_url = string.Template(source.url).safe_substitute(self._environ)
             for url in (source.plain_url, expanded_url):
-                targets[url] = self._repositories[source.location]
+                targets[url] = self._stored.repositories[source.location]
         path.with_name(_NO_PRUNING).write_text(
             '[fetch]\nprune = false\n[remote "origin"]\nprune = false\n', "utf-8"
         )
@@ -193,10 +179,9 @@ class Redirects:
 
     def repository_for(self, source: GitSource) -> Path | None:
         """Return the repository that replaces the host of one dependency; None to use the host."""
-        if source.location:
-            self._add([source])
-            self._add_to_report({source.location})
-        return self._repositories.get(source.location)
+        self._stored.add([source])
+        self._add_to_report({source.location})
+        return self._stored.repositories.get(source.location)
 
     def _indirect_sources(self, projects: Sequence[str]) -> list[GitSource]:
         sources = []
@@ -207,89 +192,18 @@ class Redirects:
                 sources.append(self._node.indirect_source(project))
         return sources
 
-    def _add_with_dependencies(self, sources: Iterable[GitSource]) -> None:
-        """Add sources, and the git dependencies of their stored commits, up to MAX_SOURCES."""
-        while True:
-            new = [source for source in sources if source.location and source not in self._sources]
-            room = MAX_SOURCES - len(self._sources)
-            if not new or room <= 0:
-                return
-            sources = self._add(new[:room])
-
-    def _add(self, sources: Collection[GitSource]) -> list[GitSource]:
-        """Unpack the stored commits of those sources whose host is unreachable.
-
-        Returns the git dependencies that these commits have in turn.
-        """
-        self._sources |= dict.fromkeys(sources)
-        stored = self._stored_among(sources)
-        to_replace = stored if self._is_offline else unreachable(stored, self._environ)
-        for source in to_replace:
-            # Each archive is verified alone first, so that an invalid one does not spoil the other
-            # commits of its repository.
-            with self._noting_errors(source):
-                self._sources[source] = self._commit_for(source)
-        dependencies = []
-        for source in to_replace:
-            if stored_commit := self._sources[source]:
-                with self._noting_errors(source):
-                    dependencies += self._unpack(source.location, stored_commit)
-        return dependencies
-
-    def _stored_among(self, sources: Iterable[GitSource]) -> list[GitSource]:
-        """Return the sources that the node has stored, and report the others as missing."""
-        stored = []
-        for source in sources:
-            with self._noting_errors(source):
-                if self._node.find(source.project):
-                    stored.append(source)
-                else:
-                    self._report.missing_commits.append(source)
-        return stored
-
-    def _unpack(self, location: str, stored_commit: StoredCommit) -> list[GitSource]:
-        """Make the repository that replaces a location; return a commit's git dependencies."""
-        # git can redirect a URL to only one repository, so unpack all of its commits into one.
-        repository = self._node.unpacked(self._commits_at(location))
-        self._repositories[location] = repository
-        # Without a lock file, only the commit's own files name its git dependencies.
-        search = ("grep", "-hIE", "git([+]| ?=)", stored_commit.commit)
-        return sources_in(git(repository, *search, "--", *_REQUIREMENT_FILES))
-
-    def _commits_at(self, location: str) -> set[StoredCommit]:
-        return {
-            commit
-            for source, commit in self._sources.items()
-            if commit and source.location == location
-        }
-
-    def _commit_for(self, source: GitSource) -> StoredCommit:
-        """Return a pinned commit, or the one that was recorded for a branch or a tag."""
-        if source.commit:
-            return self._node.find_valid(source)
-        _, ref = self._node.find_ref(source)
-        stored_commit = self._node.find_valid(source._replace(revision=ref.commit))
-        return stored_commit._replace(ref=ref.name)
-
-    @contextmanager
-    def _noting_errors(self, source: GitSource) -> Iterator[None]:
-        """Record an error and go on, because the command may not need this repository."""
-        try:
-            yield
-        except DpipError as error:
-            self._errors[source.location] = error.message
-
     def _add_to_report(self, locations: Set[str]) -> None:
         """Record for the user which of these repositories were replaced, or could not be."""
-        report = self._report
-        report.stored_repositories |= self._repositories.keys() & locations
+        report, errors = self._report, self._stored.errors
+        report.missing_commits += self._stored.missing
+        report.stored_repositories |= self._stored.repositories.keys() & locations
         report.repository_errors |= {
-            f"{location}: {self._errors[location]}" for location in self._errors.keys() & locations
+            f"{location}: {errors[location]}" for location in errors.keys() & locations
         }
-        for source, stored in self._sources.items():
+        for source, stored in self._stored.replaced.items():
             if source.commit:
                 continue  # A pinned commit is the same with and without its host.
-            if stored and source.location in report.stored_repositories:
+            if source.location in report.stored_repositories:
                 report.recorded_refs.add(source.describe(stored.commit))
 
 
@@ -342,26 +256,6 @@ def _as_rewritten(url: str, environ: Mapping[str, str]) -> str:
         arguments = ("ls-remote", "--get-url", "--", url)
         return git(Path(os.devnull), *arguments, environ=as_user(environ)).strip()
     return url
-
-
-def unreachable(sources: Collection[GitSource], environ: Mapping[str, str]) -> list[GitSource]:
-    """Return the sources whose host does not answer, or no longer has the repository."""
-
-    def answers(url: str) -> bool:
-        without_prompts = as_user(environ) | {"GIT_ASKPASS": "", "SSH_ASKPASS_REQUIRE": "never"}
-        without_prompts = with_settings(without_prompts, {"credential.helper": ""})
-        arguments = ("ls-remote", "--heads", "--", url, "HEAD")
-        try:
-            git(Path(os.devnull), *arguments, environ=without_prompts, seconds=ANSWER_SECONDS)
-        except RepositoryUnusable as error:
-            # A host that asks for credentials is up, and the tool or its user may have them.
-            return bool(_WANTS_CREDENTIALS.search(error.message))
-        return True
-
-    urls = list({source.plain_url for source in sources})
-    results = in_parallel([partial(answers, url) for url in urls], MAX_REQUESTS)
-    has_answered = dict(zip(urls, results, strict=True))
-    return [source for source in sources if not has_answered[source.plain_url]]
 
 
 def missing_dependency_messages(report: ProxyReport, advice: str) -> list[str]:

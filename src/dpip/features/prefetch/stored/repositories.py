@@ -29,7 +29,7 @@ from dpip.client.git.archives import (
 )
 from dpip.client.git.from_node import MAX_ARCHIVES, NodeRepositories, StoredCommit, StoredFile
 from dpip.client.git.records import RecordedRef, read_ref, write_indirect, write_ref
-from dpip.client.git.redirects import unreachable
+from dpip.client.git.stored_sources import unreachable
 from dpip.resolver.search.facts import CandidateFile
 from dpip.store.archives.content_store import opened
 from dpip.store.archives.repositories import best_first, repository_files
