@@ -117,11 +117,10 @@ class OutputFile:
         """Open the file, or a temporary one that will replace it."""
         self._place, descriptor = _follow(self._path)
         before = _examine(self._place, descriptor)
-        self._is_regular = descriptor is None and (before is None or stat.S_ISREG(before.st_mode))
         if descriptor is not None:
             # Opening a redirected file by name would overwrite it from the beginning.
             self._file = os.fdopen(os.dup(descriptor), "wb")
-        elif not self._is_regular:
+        elif before is not None and not stat.S_ISREG(before.st_mode):
             self._file = _existing(self._place)
         elif not self._replace(before):
             self._open_copy()
@@ -173,11 +172,11 @@ class OutputFile:
         return True
 
     def _keep(self) -> None:
-        if self._is_regular:
-            _complete(self._file)
-        self._file.close()
-        if not self._temporary:
+        if not self._temporary:  # A device, a pipe or a descriptor has got the content directly.
+            self._file.close()
             return
+        _complete(self._file)
+        self._file.close()
         if self._verify is not None:
             self._verify(self._temporary)
         if not (self._can_rename and self._rename()):

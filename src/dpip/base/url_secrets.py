@@ -28,10 +28,16 @@ from __future__ import annotations
 import os
 import re
 from collections import deque
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import unquote, urlsplit
 
-from dpip.base.archive_suffixes import ARCHIVE_SUFFIXES
+from dpip.base.token_shapes import (
+    SHORTEST_TOKEN,
+    USUAL_FOLDERS,
+    is_harmless,
+    is_random_label,
+    is_readable,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Container, Mapping
@@ -69,32 +75,12 @@ _HARMLESS_CREDENTIALS = r"git|USER:PASSWORD|TOKEN|(?:\w{1,19}:)?(?:\*{4}|\$\{\w+
 _HARMLESS_FRAGMENT = r"(?:&?(?:egg|subdirectory|md5|sha\d+)=[\w./\[\],-]*)+"
 _SECRET_VARIABLE = r"(?i)(?:TOKEN|SECRET|PASSW\w*|PASSPHRASE|CREDENTIALS?|AUTH|_KEY)(?:_?\d+)?$"
 """Only the last word says what a variable holds: AUTH_HOST and TOKEN_URL have no secrets."""
-_NAME = r"[a-z._-]*(?:\d[a-z._-]*){0,4}"
-"""A normalized name. Random tokens have capitals or more digits."""
-_CAPITALIZED_WORD = r"[A-Z](?=[a-z]*[aeiouy])[a-z]{3,}"
-_DATE = r"\b\d{4}-\d\d-\d\d\b"
-_LONG_WORD = r"[a-zA-Z0-9]{20}"
-"""Only a project has such a name. Anywhere else, it is rather a token."""
-_ADVISORY = r"(?:CVE|GHSA|MAL|PYSEC)(?:-[a-z0-9]+){2,3}"
-"""The reason for a block often links to one."""
 
 _LOCAL_SCHEMES = ("file://", "ipfs://", "ipns://", "s3://")
 """Their paths name files, and grant nothing."""
-_USUAL_FOLDERS = frozenset(
-    {"", "simple", "+simple", "pypi", "packages", "web", "whl", "root", "api", "repository"}
-)
-"""Parts of a path that mirrors and index servers have in common, and so are no token."""
-_NODE_FOLDERS = frozenset(
-    {"admin", "dpip", "files", "healthz", "ipfs", "ipns", "private", "readyz", "team", "upstream"}
-)
-_FOLDERS_OF_NAMES = frozenset({"simple", "+simple", "private", "admin"})
-"""What follows these at the end of a path is the name of a project, or of a query to the node."""
-_FILE_SUFFIXES = (*ARCHIVE_SUFFIXES, ".metadata", ".git", ".txt", ".toml", ".json", ".html", ".car")
 
 _SHORTEST_VALUE = 6
 """A variable with a shorter value is rather a switch, and hiding each "1" would ruin a text."""
-SHORTEST_TOKEN = 12
-_SHORTEST_TOKEN_IN_HOST = 16
 _SHORTEST_TOKEN_AS_USER = 20
 """The tokens of the large hosts have at least this length."""
 _LONGEST_FOR_OTHERS = 1000
@@ -207,50 +193,35 @@ def _hide(text: str, *, is_for_log: bool) -> str:
     if ":/" not in text and "?" not in text and "/upstream/" not in text:
         return text
     variables = secret_variables(os.environ)
-    hosts: dict[str, str] = {}
     for name, value in variables.items():
         if re.search(r'[\s"]', value):  # The URL would seem to end within this value.
             text = text.replace(value, f"${{{name}}}")
-
-    def shown(match: re.Match[str]) -> str:
-        scheme = match["scheme"]
-        if scheme is None:
-            return f"?{HIDDEN}"  # the query of a relative URL
-        if not is_for_log and match[0] in _public_urls:
-            return match[0]
-        if scheme.endswith(_LOCAL_SCHEMES) and match["rest"].startswith("/"):
-            return match[0]
-        if (parts := _split(scheme, match["rest"])) is None:
-            return scheme + HIDDEN
-        credentials, host, path, ending = parts
-        if not scheme.endswith(_LOCAL_SCHEMES):
-            name = host.partition(":")[0]
-            if (shown_name := _shown_host(name, variables)) != name:
-                hosts[name] = shown_name
-            host = host.replace(name, shown_name, 1)
-            is_repository = "+" in scheme or ".git@" in path
-            path, at, revision = path.partition("@") if is_repository else (path, "", "")
-            path = _shown_path(path, variables, is_for_log=is_for_log)
-            path += at + with_variables(revision, variables)
-        return f"{scheme}{credentials}{host}{path}{ending}"
-
-    text = re.sub(f"{_URL}|{_RELATIVE_QUERY}", shown, text)
+    cleaner = _UrlCleaner(variables, is_for_log=is_for_log)
+    text = re.sub(f"{_URL}|{_RELATIVE_QUERY}", cleaner.clean, text)
     if f"?{HIDDEN}" in text:
         # A space or a quote in a query has ended the match early.
         text = re.sub(_MORE_OF_A_QUERY, f"&{HIDDEN}", text)
     # The reason of an error repeats the host, as in "cannot connect to HOST".
-    for name, shown_name in hosts.items():
+    for name, shown_name in cleaner.secret_hosts.items():
         text = text.replace(name, shown_name).replace(name.lower(), shown_name)
     return text
 
 
-def _split(scheme: str, rest: str) -> tuple[str, str, str, str] | None:
-    """Return the credentials, host, path and ending that may be shown, each with its delimiter.
+class _UrlParts(NamedTuple):
+    """What follows the scheme of a URL. Only `path` has its delimiter."""
 
-    Returns None if it is not certain where the credentials end.
-    """
+    credentials: str
+    host: str
+    """With its port."""
+    path: str
+    query: str
+    fragment: str
+
+
+def _split(scheme: str, rest: str) -> _UrlParts | None:
+    """Take a URL apart, even an invalid one; None if it is uncertain where its credentials end."""
     authority, slash, path = rest.partition("/")
-    credentials, at, host = authority.rpartition("@")
+    credentials, _, host = authority.rpartition("@")
     if "?" in host or "#" in host:
         host, slash, path = re.split("[?#]", host)[0], "", ""
     # An @ after the host names a revision or a view. But if that host is a single word, it may
@@ -260,72 +231,78 @@ def _split(scheme: str, rest: str) -> tuple[str, str, str, str] | None:
         return None
     path, _, fragment = path.partition("#")
     path, _, query = path.partition("?")
-    # Without a mark, the rest would look like a link that works.
-    ending = f"?{HIDDEN}" if query else ""
-    if re.fullmatch(_HARMLESS_FRAGMENT, fragment):
-        ending += f"#{fragment}"
-    is_harmless = re.fullmatch(_HARMLESS_CREDENTIALS, credentials)
-    return credentials + at if is_harmless else "", host, slash + path, ending
+    return _UrlParts(credentials, host, slash + path, query, fragment)
+
+
+class _UrlCleaner:
+    """Replaces the URLs in one text. `variables` are the secret ones."""
+
+    def __init__(self, variables: Mapping[str, str], *, is_for_log: bool) -> None:
+        self._variables = variables
+        self._is_for_log = is_for_log
+        self.secret_hosts: dict[str, str] = {}
+        """The hosts that had a secret, each with what is shown for it."""
+
+    def clean(self, match: re.Match[str]) -> str:
+        """Return what is shown for a match of `_URL` or of `_RELATIVE_QUERY`."""
+        scheme = match["scheme"]
+        if scheme is None:
+            return f"?{HIDDEN}"
+        is_local = scheme.endswith(_LOCAL_SCHEMES)
+        is_public = not self._is_for_log and match[0] in _public_urls
+        if is_public or (is_local and match["rest"].startswith("/")):
+            return match[0]
+        if (url := _split(scheme, match["rest"])) is None:
+            return scheme + HIDDEN
+        shown = scheme
+        if re.fullmatch(_HARMLESS_CREDENTIALS, url.credentials):
+            shown += f"{url.credentials}@"
+        if is_local:
+            shown += url.host + url.path
+        else:
+            shown += self._host(url.host) + self._path_and_revision(scheme, url.path)
+        if url.query:
+            shown += f"?{HIDDEN}"  # Without a mark, the rest would look like a link that works.
+        if re.fullmatch(_HARMLESS_FRAGMENT, url.fragment):
+            shown += f"#{url.fragment}"
+        return shown
+
+    def _host(self, host: str) -> str:
+        name, colon, port = host.partition(":")
+        if (shown_name := _shown_host(name, self._variables)) != name:
+            self.secret_hosts[name] = shown_name
+        return shown_name + colon + port
+
+    def _path_and_revision(self, scheme: str, text: str) -> str:
+        is_repository = "+" in scheme or ".git@" in text
+        path, at, revision = text.partition("@") if is_repository else (text, "", "")
+        return self._path(path) + at + with_variables(revision, self._variables)
+
+    def _path(self, path: str) -> str:
+        # A variable may also have the beginning of the URL, with its host.
+        values = self._variables.values()
+        of_variables = {part for value in values for part in re.split("[/?#@]", value)}
+        # A segment may have parameters, as in `lamp-1.0.tar.gz;signature=…`.
+        parts = with_variables(path, self._variables).split("/")
+        segments = [part.partition(";")[0] for part in parts]
+        shown: list[str] = []
+        for position, segment in enumerate(segments):
+            before = segments[position - 1] if position else ""
+            is_last = segments[position + 1 : position + 3] in ([], [""])
+            is_for_all = VARIABLE.fullmatch(segment) or is_harmless(
+                segment, before, is_last=is_last
+            )
+            may_be_readable = not self._is_for_log and segment not in of_variables
+            if is_for_all or (may_be_readable and is_readable(VARIABLE.sub("", segment), before)):
+                shown.append(segment)
+            elif shown[-1:] != [HIDDEN]:
+                shown.append(HIDDEN)
+        return "/".join(shown)
 
 
 def _shown_host(name: str, variables: Mapping[str, str]) -> str:
     labels = with_variables(name, variables).split(".")
-    return ".".join(HIDDEN if _is_random(label) else label for label in labels)
-
-
-def _is_random(label: str) -> bool:
-    """Return whether a part of a host is a very long word, or mixes letters and digits."""
-    if len(label) < _SHORTEST_TOKEN_IN_HOST or "${" in label:
-        return False
-    changes = re.findall(r"[a-zA-Z]\d|\d[a-zA-Z]", label)
-    return len(changes) >= 3 or re.search(_LONG_WORD, label) is not None
-
-
-def _shown_path(path: str, variables: Mapping[str, str], *, is_for_log: bool) -> str:
-    path = with_variables(path, variables)
-    # A variable may also have the beginning of the URL, with its host.
-    of_variables = {part for value in variables.values() for part in re.split("[/?#@]", value)}
-    # A segment may have parameters, as in `lamp-1.0.tar.gz;signature=…`.
-    segments = [segment.partition(";")[0] for segment in path.split("/")]
-    shown: list[str] = []
-    for position, segment in enumerate(segments):
-        before = segments[position - 1] if position else ""
-        is_last = segments[position + 1 : position + 3] in ([], [""])
-        is_for_user = not is_for_log and segment not in of_variables
-        if _is_harmless(segment, before, is_last=is_last) or (
-            is_for_user and _is_readable(segment, before)
-        ):
-            shown.append(segment)
-        elif shown[-1:] != [HIDDEN]:
-            shown.append(HIDDEN)
-    return "/".join(shown)
-
-
-def _is_harmless(segment: str, before: str, *, is_last: bool) -> bool:
-    """Return whether a part of a path is a usual folder, or the name of a file or a project."""
-    if segment in _USUAL_FOLDERS or segment in _NODE_FOLDERS or VARIABLE.fullmatch(segment):
-        return True
-    if before == "upstream" and re.fullmatch(r"[\w.-]+[.:]\w+", segment):
-        return not any(map(_is_random, segment.split(".")))  # a host
-    if not is_last:
-        return False
-    is_project = before in _FOLDERS_OF_NAMES and re.fullmatch(_NAME, segment) is not None
-    return is_project or segment.endswith(_FILE_SUFFIXES)
-
-
-def _is_readable(segment: str, before: str) -> bool:
-    """Return whether a part of a path is too short for a token, or is words, or names content."""
-    if len(segment) < SHORTEST_TOKEN or before in {"ipfs", "ipns"}:
-        return True
-    if re.fullmatch(_ADVISORY, segment):
-        return True
-    # Names of people and repositories may begin each word with a capital.
-    words = re.sub(_DATE, "", VARIABLE.sub("", segment))
-    words = re.sub(r"(?<![a-zA-Z0-9])[A-Z]", "x", words)
-    # Hardly any token has no digit and two such words, as "MLPlatformFeed" has.
-    if not re.search(r"\d", words) and len(re.findall(_CAPITALIZED_WORD, segment)) >= 2:
-        words = words.lower()
-    return bool(re.fullmatch(_NAME, words)) and not re.search(_LONG_WORD, words)
+    return ".".join(HIDDEN if is_random_label(label) else label for label in labels)
 
 
 # URLs in files
@@ -368,7 +345,7 @@ def may_hold_token(url: str, index_url: str) -> bool:
     if any(label not in shown and label in text.lower() for label in host.split(".")):
         return True
     # Both are decoded and split alike, because a token may itself have a "=", as base64 does.
-    unusual = set(re.split("[/?&=]", unquote(index.path))) - _USUAL_FOLDERS
+    unusual = set(re.split("[/?&=]", unquote(index.path))) - USUAL_FOLDERS
     if not unusual.isdisjoint(re.split("[/?&=]", text)):
         return True
     # A long one also counts inside another part, as in /dl-TOKEN/. A short one is there by chance.
