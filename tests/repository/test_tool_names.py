@@ -20,6 +20,7 @@ FOR_ONE_TOOL = {
     "features/install/": {"pip"},
     # Each has a part about the settings that `dpip setup` writes for that tool.
     "client/setup/setup.py": {"uv"},
+    "client/setup/plan.py": {"uv"},
     "cli/commands/setup.py": {"uv"},
     "client/setup/team_credentials.py": {"poetry"},
     "features/team/commands.py": {"pip"},

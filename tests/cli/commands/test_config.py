@@ -11,7 +11,7 @@ from tests.lib.systems import needs_symlinks
 
 from dpip import settings
 from dpip.__main__ import main
-from dpip.cli.commands.config import change
+from dpip.client.settings_file import change
 from dpip.home import Home
 
 

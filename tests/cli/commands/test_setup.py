@@ -566,6 +566,14 @@ def settings_of_pip() -> dict[str, str]:
     return {f"{name}.{key}": value for name in parser for key, value in parser[name].items()}
 
 
+def test_status_says_when_a_file_has_lost_the_setup(user: Path) -> None:
+    assert dpip("setup").returncode == 0
+    assert "dpip setup" not in dpip("status").stdout
+    config = user / ".config/pip/pip.conf"
+    config.write_text("[global]\ntimeout = 60\n")
+    assert f"are gone from {config}, so plain tools" in dpip("status").stdout
+
+
 @pytest.mark.usefixtures("user")
 def test_undoing_works_after_pip_has_rewritten_its_file(index: PublicIndex) -> None:
     assert pip("config", "set", "global.index-url", index.url).returncode == 0

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 CONFIGURED_PYTHON = "DPIP_CONFIGURED_PYTHON"
 """The variable with a command's Python, if that has a pip.conf and cannot be activated."""
-_SITE_PACKAGES = ("lib/python*/site-packages", "Lib/site-packages")
+SITE_PACKAGES = ("lib/python*/site-packages", "Lib/site-packages")
 _IS_ISOLATED = re.compile(r"^include-system-site-packages *= *false *$", re.MULTILINE)
 
 
@@ -61,7 +61,7 @@ def has_pip(python: Path) -> bool:
     if is_this_python:
         # Not `importlib.util.find_spec`: setuptools hooks into that, and imports more for "pip".
         return PathFinder.find_spec("pip") is not None
-    for place in _SITE_PACKAGES:
+    for place in SITE_PACKAGES:
         if any(environment_of(python).glob(f"{place}/pip/__main__.py")):
             return True
     if _imports_only_own_packages(environment_of(python)):
@@ -78,7 +78,7 @@ def _imports_only_own_packages(environment: Path) -> bool:
     if os.environ.get("PYTHONPATH") or not _IS_ISOLATED.search(config):
         return False
     # A .pth file can add any folder. That of virtualenv and uv, and that of setuptools, do not.
-    added = {path.name for place in _SITE_PACKAGES for path in environment.glob(f"{place}/*.pth")}
+    added = {path.name for place in SITE_PACKAGES for path in environment.glob(f"{place}/*.pth")}
     return added <= {"_virtualenv.pth", "distutils-precedence.pth"}
 
 

@@ -10,19 +10,16 @@ import sys
 from typing import TYPE_CHECKING, Any
 
 from dpip import settings
-from dpip.base import toml_files
 from dpip.base.errors import AlreadyRunning, DpipError, UsageError
-from dpip.base.http.addresses import parse_networks
-from dpip.base.output import OutputFile
-from dpip.base.system.locks import writing
 from dpip.base.url_secrets import MASK, mask_credentials
 from dpip.cli import setting_conflicts
 from dpip.cli.arguments import add_json
 from dpip.cli.output import Table, print_result, print_secret
 from dpip.cli.streams import print_summary
 from dpip.client.node import changes, control
+from dpip.client.settings_file import change, checked_value, plain_value, write_file
 from dpip.client.setup import service
-from dpip.home import Home, disk_errors, prepare
+from dpip.home import Home
 from dpip.ipc.admin import RELOAD_SETTINGS, Admin
 from dpip.store import team_config
 
@@ -64,7 +61,7 @@ def run(args: argparse.Namespace) -> int:
     if args.action == "get":
         settings.check_name(name)
         loaded = settings.load()
-        value = _plain(
+        value = plain_value(
             getattr(
                 team_config.settings_in_force(loaded) if name in settings.OF_THE_TEAM else loaded,
                 name,
@@ -93,7 +90,7 @@ def update(
     if name not in settings.OF_THE_TEAM or not team_config.is_server_of_team(home):
         apply(home, name, change(home, name, value, checks))
         return
-    parsed = None if value is None else _plain(_checked(home, name, value, checks))
+    parsed = None if value is None else plain_value(checked_value(home, name, value, checks))
     changes.change(home, team_config.set_team_setting, name=name, value=parsed)
     if name == "trusted_nodes":
         sys.stderr.write("warning: restart each server, so that it applies this to its peers\n")
@@ -110,7 +107,7 @@ def _joined(name: str, arguments: list[str]) -> str:
 
 
 def _list(config: settings.Settings, *, as_json: bool) -> int:
-    values = {name: _masked(name, _plain(getattr(config, name))) for name in settings.names()}
+    values = {name: _masked(name, plain_value(getattr(config, name))) for name in settings.names()}
     origins = settings.origins(config.home)
     if Home(config.home).cache_mark.exists():
         origins |= dict.fromkeys(settings.OF_THE_TEAM, "database")
@@ -123,56 +120,6 @@ def _list(config: settings.Settings, *, as_json: bool) -> int:
     table = Table(("setting", "value", "from"), rows, {"default": "dim"})
     print_result(values, *lines, as_json=as_json, table=table)
     return 0
-
-
-def change(
-    home: Path,
-    name: str,
-    value: str | None,
-    checks: Iterable[Callable[[settings.Settings], None]] = (),
-) -> bytes:
-    """Set a setting in the file, or remove it if `value` is None; return the previous file.
-
-    Comments are kept. A running node does not notice this without `apply`. For a setting of a
-    feature, pass its `checks` (see `setting_checks` in `command_table.py`). Raises UsageError.
-    """
-    if name == "home":
-        raise UsageError(
-            "home cannot be set in its own configuration file", hint="use DPIP_HOME or --home"
-        )
-    parsed = None if value is None else _checked(home, name, value, checks)
-    if value is None and name not in toml_files.read(Home(home).config):
-        settings.check_name(name)
-    prepare(home)
-    # Another command may change another setting at the same time.
-    lock = Home(home).config.with_suffix(".lock")
-    with disk_errors(lock), writing(lock):
-        document = toml_files.read(Home(home).config)
-        before = toml_files.encode(document)
-        if value is None:
-            document.pop(name, None)
-        elif settings.has_unit(name):
-            document[name] = settings.as_text(name, parsed)
-        else:
-            document[name] = _plain(parsed)
-        _write(home, toml_files.encode(document))
-        lock.unlink(missing_ok=True)
-    return before
-
-
-def _checked(
-    home: Path, name: str, text: str, checks: Iterable[Callable[[settings.Settings], None]]
-) -> Any:
-    """Return the value of a setting. Raises UsageError if no node would start with it."""
-    value = settings.coerce(name, text)
-    if settings.has_unit(name) and 10**18 <= value < float("inf"):
-        # It would be saved with more digits than are read.
-        raise UsageError(f"setting {name}: {text!r} is too large")
-    if name in {"private_readers", "trusted_proxies"}:
-        parse_networks(value, name)
-    for check in checks:
-        check(settings.Settings(home=home, **{name: value}))
-    return value
 
 
 def apply(home: Path, name: str, before: bytes) -> None:
@@ -214,25 +161,11 @@ def _start_or_take_back(
     except AlreadyRunning:
         raise
     except DpipError as error:
-        _write(home, before)
+        write_file(home, before)
         with contextlib.suppress(DpipError):
             start()
         error.message = f"{name} is unchanged, as the node does not start with it: {error.message}"
         raise
-
-
-def _write(home: Path, data: bytes) -> None:
-    path = Home(home).config
-    prepare(home)
-    with disk_errors(path), OutputFile(path, private=True) as file:
-        file.write(data)
-
-
-def _plain(value: Any) -> Any:
-    """Convert a value to a type that JSON and TOML write alike."""
-    if isinstance(value, tuple):
-        return list(value)
-    return value if value is None or isinstance(value, bool | int | float | str) else str(value)
 
 
 def _masked(name: str, value: Any) -> Any:

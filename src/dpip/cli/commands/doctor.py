@@ -12,7 +12,6 @@ from dpip import settings
 from dpip.base.errors import DpipError, NotRunning
 from dpip.cli.additions import CommandTable, DoctorReport
 from dpip.cli.arguments import add_json
-from dpip.cli.commands.setup import port_problem
 from dpip.cli.output import print_result
 from dpip.cli.text import printable_lines
 from dpip.client.environments.target_environment import NoEnvironment, target_python
@@ -20,8 +19,10 @@ from dpip.client.node import control, queries
 from dpip.client.node.outdated import outdated_warning
 from dpip.client.node.problems import known_problems
 from dpip.client.setup import network, service
+from dpip.client.setup.inspection import plain_tools
+from dpip.client.setup.plan import port_problem
 from dpip.client.setup.record import SetupRecord
-from dpip.client.setup.setup import LOST_TEAM, LOST_TEAM_HINT, has_lost_team, plain_tools
+from dpip.client.setup.setup import LOST_TEAM, LOST_TEAM_HINT, has_lost_team
 from dpip.client.setup.versions import Versions, find_versions
 from dpip.home import check_format
 from dpip.ipc.starting import started_node

@@ -16,6 +16,7 @@ from dpip.cli.output import Field, Table, lines_of, print_result
 from dpip.client.node import on_demand, queries
 from dpip.client.node.outdated import why_outdated
 from dpip.client.node.problems import known_problems
+from dpip.client.setup.record import SetupRecord
 from dpip.home import Home
 from dpip.ipc.admin import LAST_WITHHELD, REFUSED_HOSTS, RESTART_HINT, STORE_USE, STRANGER_ACCESS
 from dpip.ipc.process import read_record
@@ -23,6 +24,7 @@ from dpip.store.checks.problems import DAMAGE, ProblemJson
 
 if TYPE_CHECKING:
     import argparse
+    from pathlib import Path
 
     from dpip.cli.additions import CommandTable, StatusReport
     from dpip.ipc.answers import Health, LastWithheld, RefusedHost, StoreUse, StrangerAccess
@@ -81,6 +83,8 @@ def run(args: argparse.Namespace) -> int:
     if reason := why_outdated(node):
         problem: ProblemJson = {"part": "node", "message": reason, "hint": RESTART_HINT}
         facts |= {"status": "outdated", "problems": [problem, *facts.get("problems", ())]}
+    if replaced := _replaced_setup(home):
+        facts["problems"] = [*facts.get("problems", ()), replaced]
     if any(problem["part"] in DAMAGE for problem in facts.get("problems", ())):
         facts["status"] = "damaged"
     reports = []
@@ -109,6 +113,18 @@ def run(args: argparse.Namespace) -> int:
     table = Table.of_fields(fields, {facts["status"]: _STYLES.get(facts["status"], "bold yellow")})
     print_result(answer, *lines_of(fields), as_json=args.json, table=table)
     return 0
+
+
+def _replaced_setup(home: Path) -> ProblemJson | None:
+    """Return a problem if plain tools have lost the settings that send them to the node."""
+    with contextlib.suppress(OSError):
+        if files := SetupRecord.of(home).replaced_files():
+            message = (
+                f"The changes of `dpip setup` are gone from {', '.join(files)}, so plain tools may"
+                " bypass the node and its rules."
+            )
+            return {"part": "setup", "message": message, "hint": "run `dpip setup` again"}
+    return None
 
 
 def _problem_fields(facts: _Facts, activity: _Activity) -> list[Field]:

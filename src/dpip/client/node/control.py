@@ -12,8 +12,6 @@ import subprocess
 import sys
 import tempfile
 import threading
-from functools import partial
-from hashlib import sha256
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
@@ -31,10 +29,7 @@ from dpip.base.errors import (
     UsageError,
 )
 from dpip.base.pip.variables import (
-    INHERITED_VARIABLES,
-    user_environment,
     with_absolute_paths,
-    without_network_variables,
 )
 from dpip.base.system.processes import (
     DETACHED,
@@ -53,7 +48,6 @@ from dpip.ipc.admin import (
     Admin,
 )
 from dpip.ipc.process import (
-    STARTED_WITH,
     RunningNode,
     attempts,
     is_alive,
@@ -65,14 +59,12 @@ from dpip.ipc.process import (
 )
 from dpip.ipc.starting import announcing_slow_start
 from dpip.settings import (
-    COMMAND_ONLY_SETTINGS,
     ENVIRONMENT_PREFIX,
     Settings,
-    names,
 )
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping, Sequence
+    from collections.abc import Mapping, Sequence
     from pathlib import Path
 
     from dpip.ipc.answers import ReportedError
@@ -93,19 +85,6 @@ _START_ERRORS_BY_SLUG: dict[str, type[DpipError]] = {
 SETUP_HINT = "stop the other process, or choose another port with `dpip setup --port`"
 _RUN_ARGUMENTS = ["-P", "-m", "dpip", "node", "run", "--json"]
 """Python's first arguments for a node. They also identify a node that an older dpip has started."""
-SETTINGS_WITHOUT_RESTART = frozenset(
-    {"home", "port", "name", "log_level", "cache_extra_indexes", *COMMAND_ONLY_SETTINGS}
-)
-"""Settings that do not change what the node serves, and to whom."""
-_CONFIG_PATH_VARIABLES = (
-    "HOME",
-    "APPDATA",
-    "XDG_CONFIG_HOME",
-    "XDG_CONFIG_DIRS",
-    "PIP_CONFIG_FILE",
-    "NETRC",
-)
-"""Variables that say where the user's own configuration files are."""
 
 
 class StartFailed(DpipError):
@@ -129,22 +108,6 @@ class NotRestartable(DpipError):
     slug = "not-restartable"
     exit_code = 8
     default_hint = "restart it there"
-
-
-def variable_digests(environ: Mapping[str, str]) -> dict[str, str]:
-    """Return digests of the variables that change what a node serves; values may hold secrets."""
-    # SSL_CERT_FILE=ca.pem names another file in another folder, and must have another digest.
-    environ = with_absolute_paths(user_environment(environ))
-    return {
-        name: sha256(os.fsencode(environ[name])).hexdigest()
-        for name in (*_setting_variables(), *INHERITED_VARIABLES, *_CONFIG_PATH_VARIABLES)
-        if environ.get(name)
-    }
-
-
-def _setting_variables() -> list[str]:
-    relevant = (name for name in names() if name not in SETTINGS_WITHOUT_RESTART)
-    return [ENVIRONMENT_PREFIX + name.upper() for name in relevant]
 
 
 def has_fixed_port(home: Path) -> bool:
@@ -252,47 +215,18 @@ def as_arguments(flags: Mapping[str, object]) -> list[str]:
     return arguments
 
 
-def stop_for_restart(
-    home: Path,
-    admin: Admin,
-    network_variables: Mapping[str, str] | None = None,
-    *,
-    is_for_others: bool = False,
-) -> Callable[[], RunningNode]:
-    """Stop a node, and return a function that starts it again with its flags and variables.
+def flags_and_environ_of(home: Path, admin: Admin) -> tuple[list[str], Mapping[str, str]]:
+    """Return the arguments with which `start` has started a node.
 
-    `network_variables` replaces the node's network variables, such as HTTPS_PROXY. Raises the
-    errors of `stop`. Before stopping the node, it may raise NotRestartable, or UsageError if the
-    settings are invalid.
+    Raises NotRestartable if it has not, and UsageError if the settings are invalid.
     """
-    if (launch := _flags_and_environ_of(home, admin)) is None:
-        raise NotRestartable(
-            f"the node (process {admin.node.pid}) runs in a terminal or under a service manager"
-        )
-    flags, environ = launch
-    is_automatic = STARTED_WITH in environ
-    if network_variables is not None:
-        # Give an automatic node only the variables whose digests it records. Any other, such as
-        # PIP_TRUSTED_HOST, would silently apply to later commands too. The exception is a node
-        # after `dpip setup`: it serves plain pip and uv, and so gets all network variables.
-        if is_automatic and not has_fixed_port(home):
-            network_variables = user_environment(network_variables)
-        environ = {**without_network_variables(environ), **network_variables}
-    if is_automatic and is_for_others:
-        # DPIP_COOLDOWN=0 was for one install, and no later one could take it back.
-        environ = {name: environ[name] for name in environ if name not in _setting_variables()}
-    if is_automatic:
-        environ = {**environ, STARTED_WITH: json.dumps(variable_digests(environ))}
-    stop(home)
-    return partial(start, Settings(home=home), flags, environ)
-
-
-def _flags_and_environ_of(home: Path, admin: Admin) -> tuple[list[str], Mapping[str, str]] | None:
-    """Return the flags and variables of a node; None if `start` has not started it."""
     node = admin.node
+    not_ours = NotRestartable(
+        f"the node (process {node.pid}) runs in a terminal or under a service manager"
+    )
     with contextlib.suppress(NotRunning):
         if (launch := admin.get(LAUNCH)) is None:
-            return None
+            raise not_ours
         # A node that was free to choose its port keeps it, because running commands use that port.
         port = {"port": urlsplit(node.url).port} if launch["any_port"] else {}
         return as_arguments(launch["flags"] | port), launch["environ"]
@@ -305,7 +239,7 @@ def _flags_and_environ_of(home: Path, admin: Admin) -> tuple[list[str], Mapping[
         )
     (_, *argv), environ = process
     if argv[: len(_RUN_ARGUMENTS)] != _RUN_ARGUMENTS or "--home" not in argv:
-        return None
+        raise not_ours
     # `start` puts the flags after `--home DIR`.
     first_flag = argv.index("--home") + 2
     return argv[first_flag:], environ

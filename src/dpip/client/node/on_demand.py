@@ -1,8 +1,8 @@
 """Decides whether a command uses the running node, replaces it, or starts one.
 
-Each *home* (dpip's data directory) has at most one node, which commands such as `dpip install`
-start with `ensure_running`. The node outlives the command, but what a later command installs must
-not depend on which command happened to start the node. There are two kinds of node.
+Each home has at most one node, which commands such as `dpip install` start with `ensure_running`.
+The node outlives the command, but what a later command installs must not depend on which command
+happened to start the node. There are two kinds of node.
 
 An *automatic* node was started by a command that needed one. It inherits neither variables such as
 PIP_INDEX_URL nor the active virtual environment: it reads the user's configuration files. It does
@@ -22,15 +22,15 @@ use: it imports some modules only when it needs them, so any request may fail.
 
 Commands learn about the running node from its *record*, the file `node.json` in the home. Its
 `variables` are the digests, or None if the user has started the node. They learn about each other
-through `users.py`.
+through `users.py`. `node_environment.py` decides which variables a new node gets.
 """
 
 from __future__ import annotations
 
 import contextlib
-import json
 import os
 import sys
+from functools import partial
 from typing import TYPE_CHECKING
 
 from dpip.base.cache_directory import state
@@ -41,20 +41,19 @@ from dpip.base.errors import (
     PortTaken,
 )
 from dpip.base.http.addresses import is_loopback
-from dpip.base.pip.variables import user_environment
 from dpip.base.timeouts import Timeouts
-from dpip.client.node import control
+from dpip.client.node import node_environment
 from dpip.client.node.control import (
-    SETTINGS_WITHOUT_RESTART,
     NotRestartable,
+    flags_and_environ_of,
     has_fixed_port,
     start,
     stop,
-    variable_digests,
     variables_after_setup,
     wait_for,
     wait_for_answer_or_exit,
 )
+from dpip.client.node.node_environment import SETTINGS_WITHOUT_RESTART, variable_digests
 from dpip.client.node.outdated import is_outdated, outdated_warning
 from dpip.client.node.users import register_and_lock, unregistering
 from dpip.home import Home
@@ -66,7 +65,6 @@ from dpip.ipc.admin import (
 )
 from dpip.ipc.owner import Owner
 from dpip.ipc.process import (
-    STARTED_WITH,
     RunningNode,
     attempts,
     is_locked,
@@ -149,15 +147,24 @@ def ensure_running(settings: Settings) -> RunningNode:
 
 
 def _start_for_command(settings: Settings) -> RunningNode:
-    environ = {**user_environment(os.environ), **variables_after_setup(settings.home)}
+    environ = node_environment.for_command(os.environ, variables_after_setup(settings.home))
     return _start_on_any_port(settings, environ)
 
 
 def stop_for_restart(
     home: Path, admin: Admin, network: Mapping[str, str] | None = None
 ) -> Callable[[], RunningNode]:
-    """Like `control.stop_for_restart`. A node that will serve others gets the saved settings."""
-    return control.stop_for_restart(home, admin, network, is_for_others=serves_others(home))
+    """Stop a node, and return a function that starts it again with its flags and variables.
+
+    `network` replaces the node's network variables, such as HTTPS_PROXY. Raises the errors of
+    `stop`, and before that those of `flags_and_environ_of`.
+    """
+    flags, earlier = flags_and_environ_of(home, admin)
+    environ = node_environment.for_restart(
+        earlier, network, serves_plain_tools=has_fixed_port(home), serves_others=serves_others(home)
+    )
+    stop(home)
+    return partial(start, Settings(home=home), flags, environ)
 
 
 def _check_settings_for_new_node(settings: Settings) -> None:
@@ -173,7 +180,8 @@ def _check_settings_for_new_node(settings: Settings) -> None:
 def start_if_missing(settings: Settings) -> RunningNode:
     """Return the running node as it is, or start one with the variables of this process."""
     with register_and_lock(settings.home):
-        return _usable_node(settings.home) or _start_on_any_port(settings, os.environ)
+        environ = node_environment.with_all_variables(os.environ)
+        return _usable_node(settings.home) or _start_on_any_port(settings, environ)
 
 
 def _usable_node(home: Path) -> RunningNode | None:
@@ -296,15 +304,12 @@ def node_with_full_environ(settings: Settings) -> Iterator[RunningNode]:
             if has_other_users:
                 raise NodeInUse("another command is using the node with another index than pip's")
             stop(settings.home)
-            node = _start_on_any_port(settings, os.environ)
+            node = _start_on_any_port(settings, node_environment.with_all_variables(os.environ))
         yield node
 
 
 def _start_on_any_port(settings: Settings, environ: Mapping[str, str]) -> RunningNode:
     """Start an automatic node: on the configured port, or on a free one if that is taken."""
-    # The node copies the digests into its record, which marks it as automatic. They are taken from
-    # this process's own variables, because later commands compare them with theirs.
-    environ = {**environ, STARTED_WITH: json.dumps(variable_digests(os.environ))}
     try:
         try:
             return start(settings, environ=environ)

@@ -1,6 +1,6 @@
 """Tells whether a running node has older code than the command.
 
-That happens after an upgrade of dpip. `control.py` decides whether such a node is restarted.
+That happens after an upgrade of dpip. `on_demand.py` decides whether such a node is restarted.
 """
 
 from __future__ import annotations

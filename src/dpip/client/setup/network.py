@@ -55,7 +55,7 @@ def save_for_new_shells(home: Path, environ: Mapping[str, str]) -> None:
 
 def _check_script_path(home: Path, environ: Mapping[str, str]) -> Path | None:
     """Return the script with which the user's shells start the node of a home, if there is one."""
-    script = shell_files.script_path("user", environ).with_name(shell_files.CHECK_NAME)
+    script = shell_files.check_path("user", environ)
     if not Home(home).setup_record.is_file():
         return None
     # A user has only one such script, and it may start the node of another home (data directory).

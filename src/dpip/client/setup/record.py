@@ -59,6 +59,10 @@ class SetupRecord:
         changed = [ChangedValue(*each) for each in self.values.get(str(path), ())]
         return original_text(path, read(path), changed)
 
+    def replaced_files(self) -> list[str]:
+        """Return the files that have lost all of dpip's changes, as to a dotfile manager."""
+        return [name for name in self.files if self.original_text(Path(name)) == read(Path(name))]
+
     @contextlib.contextmanager
     def saved(self) -> Iterator[None]:
         """Write the record at the end, also after an error."""

@@ -1,9 +1,9 @@
 """Plans the configuration with which pip, uv and poetry use the node when run without dpip.
 
-The functions here return the new text of each configuration file as a `ConfigChange`, and the
-command `dpip setup` (`cli/commands/setup.py`) writes the files. A tool that cannot be set up safely
-is left as it is, with a reason for the user: it still works, and uses the node under `dpip run`. A
-`scope` is "user" for the current user, or "global" for all users.
+The functions here return the new text of each configuration file as a `ConfigChange`, and
+`applying.py` writes the files. A tool that cannot be set up safely is left as it is, with a reason
+for the user: it still works, and uses the node under `dpip run`. A `scope` is "user" for the
+current user, or "global" for all users.
 
 Lock files must not name the node, or they would not work on other machines. So:
 
@@ -19,14 +19,10 @@ Two things need care throughout. The current folder may be an untrusted clone, s
 is run. And `dpip setup` may have run before, so a file is judged by what the user has written:
 `restore` returns the text without dpip's lines (`base/config_lines.py`). `add` and `add_line`
 replace the lines of an earlier run, while `add_more` and `prepend` keep what dpip has added.
-
-The module has a second job. `plain_tools` reads the present settings, and tells `dpip doctor`
-whether each *plain* tool, which is one that is run without dpip, does use the node.
 """
 
 from __future__ import annotations
 
-import contextlib
 import enum
 import hashlib
 import json
@@ -45,28 +41,21 @@ from dpip.base.http.public_hosts import PublicHosts
 from dpip.base.http.urls import index_root, location_of, without_credentials
 from dpip.base.pip.config import in_file, in_text, pip_files, pip_settings, read_settings
 from dpip.base.pip.indexes import public_index
-from dpip.base.pip.program import pip_of
+from dpip.base.pip.program import SITE_PACKAGES
 from dpip.base.system import users
-from dpip.base.system.places import PIP_FILE, environment_program, uv_configuration
+from dpip.base.system.places import uv_configuration
 from dpip.base.system.programs import find_program
 from dpip.base.system.venv_file import venv_in
 from dpip.client.command.command_files import read_text
 from dpip.client.command.lock_files import LockText, packages_in
 from dpip.client.command.project_indexes import SETUP_INDEX_PREFIX
-from dpip.client.environments.target_environment import is_ours
 from dpip.client.setup import shell_files
 from dpip.client.setup.plain_tools import (
     FIRST_UV_TEXT,
     FIRST_UV_WITH_INDEXES,
     FIRST_UV_WITH_PROXIES,
     PROXY_VARIABLE,
-    ToolVerdict,
     UvProgram,
-    broken_uv,
-    bypassing_uv,
-    plain_pip,
-    plain_poetry,
-    plain_uv,
     proxy_problem,
     proxy_variable,
 )
@@ -76,10 +65,7 @@ from dpip.client.setup.versions import printed_version
 from dpip.home import Home
 from dpip.ipc.relay_protocol import INDEX_FOR_LOCKS
 from dpip.settings import PUBLIC_HOSTS
-from dpip.tools import TOOLS
-from dpip.tools.files import read_toml
 from dpip.tools.poetry import poetry_folder
-from dpip.tools.uv_settings import settings_of_uv
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -95,7 +81,6 @@ LOST_TEAM_HINT = (
 )
 _PROXY_NAME_IN_VARIABLES = "dpip"
 _POETRY_MIRROR = "plugins.pypi_mirror.url"
-_SITE_PACKAGES = ("lib/python*/site-packages", "Lib/site-packages")
 _NOTE_FOR_PIP = """\
 # pip gets its packages from dpip's node. If pip cannot connect, run `dpip doctor`.
 # If you have uninstalled dpip, delete the two lines `index-url` with /dpip/ and the line
@@ -222,19 +207,6 @@ def _means(text: str, settings: Mapping[str, Mapping[str, str]]) -> bool:
         return False
 
 
-def project_environment(folder: Path, environ: Mapping[str, str]) -> Path | None:
-    """Return the environment of a project, if it has pip: `.venv`, else the active one."""
-    # Another user may have planted a `.venv`, as in /tmp.
-    candidates = [venv_in(folder)] if is_ours(folder / ".venv") else []
-    if active := environ.get("VIRTUAL_ENV"):
-        candidates.append(active)
-    for candidate in candidates:
-        python = environment_program(candidate)
-        if python.exists() and pip_of(python):
-            return Path(candidate)
-    return None
-
-
 def current_uv_method(scope: str, environ: Mapping[str, str]) -> UvConfigMethod:
     """Return `FILE` if the user has agreed to it for this scope before, else `VARIABLES`."""
     text = read(uv_configuration(scope, environ))
@@ -284,7 +256,7 @@ def shell_changes(
     if not (startup_files and tool_files):
         return
     script = shell_files.script_path(scope, environ)
-    check_path = script.with_name(shell_files.CHECK_NAME)
+    check_path = shell_files.check_path(scope, environ)
     check = ShellCheck(
         home=Home(settings.home.absolute()),
         python=sys.executable,
@@ -451,7 +423,7 @@ def project_uvs(folder: Path) -> list[UvProgram]:
     locked = packages_in(LockText("uv.lock", read_text(folder / "uv.lock")))
     versions = (package.version for package in locked if package.name == "uv")
     found_in = dict.fromkeys(map(_version_in, versions), "uv.lock")
-    for site_packages in _SITE_PACKAGES:
+    for site_packages in SITE_PACKAGES:
         for dist_info in Path(venv_in(folder)).glob(f"{site_packages}/uv-*.dist-info"):
             found_in[_version_in(dist_info.name)] = ".venv"
     return [UvProgram(str(folder / name), version) for version, name in found_in.items()]
@@ -486,7 +458,7 @@ def files_of_scope(scope: str, environ: Mapping[str, str]) -> list[Path]:
     """Return all files that `dpip setup` may have changed for a scope. They need not exist."""
     script = shell_files.script_path(scope, environ)
     paths = [*pip_files(environ).get(scope, ()), uv_configuration(scope, environ)]
-    paths += [script, script.with_name(shell_files.CHECK_NAME)]
+    paths += [script, shell_files.check_path(scope, environ)]
     paths += shell_files.startup_files(scope, environ)
     if scope == "user":
         paths.append(poetry_file(environ))
@@ -502,48 +474,13 @@ def has_mirror_plugin(program: Path) -> bool:
     """Return whether the environment of a poetry has the plugin for mirrors."""
     # pipx puts a link on PATH, which leads to `bin/poetry` in the environment.
     root = program.resolve().parent.parent
-    patterns = [f"{site_packages}/poetry_plugin_pypi_mirror*" for site_packages in _SITE_PACKAGES]
+    patterns = [f"{site_packages}/poetry_plugin_pypi_mirror*" for site_packages in SITE_PACKAGES]
     return any(any(root.glob(pattern)) for pattern in patterns)
-
-
-def plain_tools(folder: Path, environ: Mapping[str, str], node_url: str) -> Iterator[ToolVerdict]:
-    """Yield for each installed tool whether it uses the node when run in `folder` without dpip."""
-    environment = project_environment(folder, environ)
-    pip = pip_settings(environ, environment=environment)
-    verdict = plain_pip(pip, node_url, overridden_by=_overriding_index(environment, environ))
-    # A tool that is set up still misses the node if it sends its requests to a proxy, to which
-    # 127.0.0.1 is another machine.
-    yield verdict.unless(proxy_problem(environ, node_url, pip))
-    problem = proxy_problem(environ, node_url)
-    if find_program("uv", path=environ.get("PATH")):
-        yield from (uv.unless(problem) for uv in _plain_uvs(folder, environ, node_url))
-    if program := find_program("poetry", path=environ.get("PATH")):
-        document, has_plugin = read_toml(poetry_file(environ)), has_mirror_plugin(Path(program))
-        yield plain_poetry(document, node_url, has_plugin=has_plugin).unless(problem)
-    for tool in TOOLS:
-        if tool.needs_dpip_run and find_program(tool.name, path=environ.get("PATH")):
-            yield ToolVerdict(tool.name, uses_node=False, reason=f"use `dpip run -- {tool.name}`")
-
-
-def _overriding_index(environment: Path | None, environ: Mapping[str, str]) -> str:
-    """Describe the variable or file whose index-url overrides that of `dpip setup`; else ""."""
-    if environ.get("PIP_INDEX_URL"):
-        return "the variable PIP_INDEX_URL"
-    paths = []
-    if config_file := environ.get("PIP_CONFIG_FILE"):
-        paths.append(Path(config_file))
-    if environment is not None:
-        paths.append(environment / PIP_FILE)
-    for path in paths:
-        with contextlib.suppress(ValueError):
-            if any("index-url" in section for section in in_file(path).values()):
-                return f"index-url from {path}"
-    return ""
 
 
 def home_of_shells(scope: str, environ: Mapping[str, str]) -> Path | None:
     """Return the data directory whose node new shells start; None if they start none."""
-    check_path = shell_files.script_path(scope, environ).with_name(shell_files.CHECK_NAME)
+    check_path = shell_files.check_path(scope, environ)
     return home_in(read(check_path).split("\n"))
 
 
@@ -556,39 +493,8 @@ def has_lost_team(settings: Settings, environ: Mapping[str, str]) -> bool:
     home = Home(settings.home.absolute())
     if settings.team or home.setup_record.exists():
         return False
-    check_path = shell_files.script_path("user", environ).with_name(shell_files.CHECK_NAME)
+    check_path = shell_files.check_path("user", environ)
     return is_for_member(read(check_path).split("\n"), home)
-
-
-def _plain_uvs(folder: Path, environ: Mapping[str, str], node_url: str) -> Iterator[ToolVerdict]:
-    """Yield the verdict on the first uv on PATH.
-
-    If that one uses the node, also yield a verdict for each other uv that is too old to use it.
-    """
-    uv_settings = settings_of_uv((), folder, environ)
-    on_path = uv_programs(environ)
-    programs = [*on_path, *project_uvs(folder)]
-    # An old uv that was installed after `dpip setup --uv file` stops at the settings. That is
-    # reported first, even if the shell runs a newer one.
-    for uv in programs:
-        if broken := broken_uv(uv, [*uv_settings.files.values()]):
-            yield broken
-            return
-    shell_uv = on_path[0] if on_path else None
-    script = _command_for_variables(environ)
-    verdict = plain_uv(uv_settings, environ, node_url, program=shell_uv, source_command=script)
-    yield verdict
-    if verdict.uses_node:
-        yield from (bypassing_uv(uv) for uv in programs if uv.is_older_than(FIRST_UV_WITH_PROXIES))
-
-
-def _command_for_variables(environ: Mapping[str, str]) -> str:
-    """Return the shell command that sets uv's variables; "" if `dpip setup` has written none."""
-    for scope in ("user", "global"):
-        script = shell_files.script_path(scope, environ)
-        if PROXY_VARIABLE in read(script):
-            return shell_files.command_for(script)
-    return ""
 
 
 def read(path: Path) -> str:

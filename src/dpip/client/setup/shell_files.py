@@ -39,6 +39,11 @@ def script_path(scope: str, environ: Mapping[str, str]) -> Path:
     return uv_configuration(scope, environ).with_name(SCRIPT_NAME)
 
 
+def check_path(scope: str, environ: Mapping[str, str]) -> Path:
+    """Return the path of the check script."""
+    return script_path(scope, environ).with_name(CHECK_NAME)
+
+
 def script_lines(variables: Mapping[str, str]) -> list[str]:
     """Return the lines of dpip.sh that export variables. They are valid in both sh and fish."""
     return [f"export {name}={shlex.quote(value)}" for name, value in variables.items()]

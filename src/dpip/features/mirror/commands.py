@@ -24,10 +24,11 @@ from dpip.base.http.urls import index_root, is_on_web
 from dpip.base.units import counted, format_size
 from dpip.cache.upstream_index import upstream_of
 from dpip.cli.arguments import add_json, seconds, size
-from dpip.cli.commands.config import apply, change
+from dpip.cli.commands.config import apply
 from dpip.cli.output import Progress, print_result
 from dpip.cli.streams import print_summary
 from dpip.client.node.servers import note_only_here, warn_that_members_ignore_mirror_rules
+from dpip.client.settings_file import change
 from dpip.features.mirror import mirror
 from dpip.features.mirror.sync import queue
 from dpip.features.mirror.sync.sync import SyncLimits

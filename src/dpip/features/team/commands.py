@@ -14,6 +14,8 @@ import socket
 import sys
 import time
 from contextlib import ExitStack, aclosing, contextmanager, suppress
+from dataclasses import dataclass
+from enum import Enum, auto
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
@@ -33,10 +35,13 @@ from dpip.cli.additions import DoctorReport
 from dpip.cli.arguments import add_json
 from dpip.cli.commands import config, setup
 from dpip.cli.output import print_result, print_secret
+from dpip.client import settings_file
 from dpip.client.node import changes, on_demand, queries
 from dpip.client.node.servers import note_on_member, warn_that_members_ignore_mirror_rules
+from dpip.client.setup.inspection import plain_tools
 from dpip.client.setup.record import SetupRecord
-from dpip.client.setup.setup import SHELLS, UvConfigMethod, current_uv_method, plain_tools, write
+from dpip.client.setup.setup import SHELLS, UvConfigMethod, current_uv_method, write
+from dpip.client.setup.undo import undo
 from dpip.features.guard.guarantees import GAPS_HINT
 from dpip.features.guard.rules import Action, short_line
 from dpip.features.identity.client import sign_in
@@ -151,78 +156,133 @@ def own_url(loaded: Settings, listening: str) -> str:
     return named._replace(port=urlsplit(listening).port or 80).url
 
 
+class _Setup(Enum):
+    """What `dpip join` does about the user's plain tools."""
+
+    NONE = auto()
+    NEW = auto()
+    REFRESH = auto()
+    """They were set up before, but still need the credentials, or those of a new invitation."""
+
+
+@dataclass(frozen=True)
+class _JoinPlan:
+    """All that `dpip join` has found out, and has asked the user, before it changes anything."""
+
+    invitation: Invitation
+    signed_in: sign_in.SignedIn | None
+    answer: RulesAnswer
+    confirmed_at: float
+    setup: _Setup
+    index_to_switch_to: str | None
+    about_other_index: str
+    """A warning if the home keeps another index than the team's."""
+
+
 def _join(args: argparse.Namespace) -> Result:
     # The node that is started below must not take it from here: `leave` could not undo that.
     from_variable = os.environ.pop(VARIABLE, None)
     if args.uv and args.no_setup:
         raise UsageError("--uv and --no-setup cannot be used together")
     loaded = settings.load()
+    record = SetupRecord.of(loaded.home)
+    plan = _plan_join(args, from_variable, loaded, record)
+
+    rules, overridden = _become_member(plan, loaded, record)
+    done = None
+    if plan.setup is not _Setup.NONE:
+        is_new = plan.setup is _Setup.NEW
+        record.is_for_team = record.is_for_team or is_new
+        uv_method = _uv_method(args.uv, plan.signed_in)
+        as_service = is_new and not args.no_service
+        done = setup.set_up(settings.load(), record, as_service=as_service, uv_method=uv_method)
+    # With --no-setup, the settings of tools may still have the earlier token.
+    is_earlier_token_in_use = plan.setup is _Setup.NONE and record.files
+    if loaded.team not in {"", plan.invitation.text} and not is_earlier_token_in_use:
+        sign_in.sign_out(Invitation.parse(loaded.team), is_offline=loaded.offline)
+
+    answer = {
+        "url": plan.invitation.url,
+        "name": rules.name,
+        "signed_in_as": plan.signed_in and plan.signed_in.name,
+        "setup": done,
+        "overridden": overridden,
+        "has_other_index": bool(plan.about_other_index),
+    }
+    return answer, list(_describe_join(plan, rules, done, loaded))
+
+
+def _plan_join(
+    args: argparse.Namespace, from_variable: str | None, loaded: Settings, record: SetupRecord
+) -> _JoinPlan:
     invitation, signed_in = _get_invitation(args, from_variable, loaded)
     answer, confirmed_at = _current_or_stored_rules(invitation, loaded)
-    record = SetupRecord.of(loaded.home)
-    wants_setup = not (args.no_setup or (record.port and "user" in record.files.values()))
-    if wants_setup:
+    if args.no_setup:
+        of_tools = _Setup.NONE
+    elif record.port and "user" in record.files.values():
+        of_tools = _Setup.REFRESH
+    else:
+        of_tools = _Setup.NEW
+        # This raises if the tools cannot be set up, while the home is still unchanged.
         setup.set_up(loaded, record, dry_run=True)
     own_index = upstream_of(loaded).index_url
-    has_other_index = _has_other_index(answer, own_index)
-    team_index = _index_with_id(answer.index, loaded) if has_other_index else None
-    switches_index = team_index is not None and _agrees_to_switch(own_index, team_index)
-    with Databases(loaded.home) as databases:
-        rules = keep_rules(Teams(databases.state), invitation, answer, confirmed_at)
+    switch_to, warning = None, ""
+    if _has_other_index(answer, own_index):
+        team_index = _index_with_id(answer.index, loaded)
+        if team_index is not None and _agrees_to_switch(own_index, team_index):
+            switch_to = team_index
+        else:
+            warning = _about_other_index(own_index, team_index)
+    return _JoinPlan(invitation, signed_in, answer, confirmed_at, of_tools, switch_to, warning)
+
+
+def _become_member(
+    plan: _JoinPlan, loaded: Settings, record: SetupRecord
+) -> tuple[TeamRules, list[str]]:
+    """Store the team's rules and the setting `team`; return them, and what they override."""
+    home, invitation = loaded.home, plan.invitation
+    with Databases(home) as databases:
+        rules = keep_rules(Teams(databases.state), invitation, plan.answer, plan.confirmed_at)
         overridden = databases.state.overridden()
     sys.stderr.writelines(f"warning: {line}\n" for line in overridden_lines(overridden))
-    changes.change(loaded.home, log_joining, url=invitation.url, user=changes.user_name())
-    with _storing_sign_in(loaded, invitation, signed_in):
-        before = config.change(loaded.home, "team", invitation.text)
-        if switches_index:
-            _switch_index(loaded.home, team_index, record)
-        config.apply(loaded.home, "team", before)
-    lines = [
-        f"joined:  {short_line(rules.name)} at {invitation.url}",
-        f"rules:   {_summary(rules)}; {GAPS_HINT}",
-    ]
-    if signed_in:
-        lines.insert(1, f"as:      {signed_in.name}, {signed_in.duration}")
+    changes.change(home, log_joining, url=invitation.url, user=changes.user_name())
+    with _storing_sign_in(loaded, invitation, plan.signed_in):
+        before = settings_file.change(home, "team", invitation.text)
+        if plan.index_to_switch_to is not None:
+            _switch_index(home, plan.index_to_switch_to, record)
+        config.apply(home, "team", before)
+    return rules, overridden
+
+
+def _describe_join(
+    plan: _JoinPlan, rules: TeamRules, done: dict[str, Any] | None, loaded: Settings
+) -> Iterator[str]:
+    yield f"joined:  {short_line(rules.name)} at {plan.invitation.url}"
+    if plan.signed_in:
+        yield f"as:      {plan.signed_in.name}, {plan.signed_in.duration}"
+    yield f"rules:   {_summary(rules)}; {GAPS_HINT}"
     if hosts := [entry for entry in rules.public_hosts if entry not in loaded.public_hosts]:
-        lines.append(f"public:  {', '.join(hosts)} (files from there are shared with peers too)")
-    done = None
-    if not args.no_setup:
-        # Tools that were set up before still need the credentials, or those of a new invitation.
-        record.is_for_team = record.is_for_team or wants_setup
-        uv_method = _uv_method(args.uv, signed_in)
-        as_service = wants_setup and not args.no_service
-        done = setup.set_up(settings.load(), record, as_service=as_service, uv_method=uv_method)
-        lines += _about_tools(done)
-    # With --no-setup, the settings of tools may still have the earlier token.
-    if loaded.team not in {"", invitation.text} and (done or not record.files):
-        sign_in.sign_out(Invitation.parse(loaded.team), is_offline=loaded.offline)
-    lines.append(
+        yield f"public:  {', '.join(hosts)} (files from there are shared with peers too)"
+    if done is not None:
+        yield from _about_tools(done)
+    yield (
         "trust:   the team server sees this machine's name and address, and can see and change"
         " what you install"
     )
-    if invitation.url.startswith("http:"):
-        lines.append(_TOKEN_WITHOUT_HTTPS)
-    lines.append("To undo this: dpip leave")
-    if has_other_index and not switches_index:
-        # It comes last, where it is seen.
-        lines.append(_about_other_index(own_index, team_index))
-    return {
-        "url": invitation.url,
-        "name": rules.name,
-        "signed_in_as": signed_in and signed_in.name,
-        "setup": done,
-        "overridden": overridden,
-        "has_other_index": has_other_index and not switches_index,
-    }, lines
+    if plan.invitation.url.startswith("http:"):
+        yield _TOKEN_WITHOUT_HTTPS
+    yield "To undo this: dpip leave"
+    if plan.about_other_index:
+        yield plan.about_other_index  # It comes last, where it is seen.
 
 
-def _switch_index(home: Path, url: str | None, record: SetupRecord) -> None:
+def _switch_index(home: Path, url: str, record: SetupRecord) -> None:
     """Make the team's index the upstream of a home, so that `_switch_index_back` undoes it."""
     configured = settings.from_file(Home(home).config).get("index_url")
     before = record.index_of_team[0] if record.index_of_team else configured
     with record.saved():
         record.index_of_team = [before, url]
-        config.change(home, "index_url", url)
+        settings_file.change(home, "index_url", url)
 
 
 def _switch_index_back(home: Path, record: SetupRecord) -> None:
@@ -231,7 +291,7 @@ def _switch_index_back(home: Path, record: SetupRecord) -> None:
             before, of_team = record.index_of_team
             # The user may have chosen another index since.
             if settings.from_file(Home(home).config).get("index_url") == of_team:
-                config.change(home, "index_url", before)
+                settings_file.change(home, "index_url", before)
             record.index_of_team = []
 
 
@@ -460,38 +520,51 @@ def _leave(_: argparse.Namespace) -> Result:
     if os.environ.get(VARIABLE):
         raise UsageError(f"{VARIABLE} makes this node a member", hint="unset it first")
     # The settings are not loaded, so that an invalid invitation can be removed.
-    text = settings.from_file(Home(home).config).get("team")
+    invitation_text = settings.from_file(Home(home).config).get("team")
     SignInFile(home).replace(None)
-    if not (text or _has_rules_of_team(home)):
+    if not (invitation_text or _has_rules_of_team(home)):
         return {"url": None, "restored": []}, ["This node is not a member of a team"]
+    url = _sign_out(str(invitation_text))
+    record = SetupRecord.of(home)
+    _switch_index_back(home, record)
+    user_files = [name for name, scope in record.files.items() if scope == "user"]
+    if record.is_for_team:
+        undo(home, record, user_files)
+        _end_membership(home)
+        restored = user_files
+        about_tools = [f"Undid the changes to {name}" for name in user_files]
+        about_tools += setup.about_open_shells(user_files)
+    else:
+        _end_membership(home)
+        restored = []
+        about_tools = _remove_credentials(record) if user_files else []
+    return {"url": url, "restored": restored}, [
+        f"Left {url}: its rules no longer apply, and its private names may now come from PyPI",
+        "Deleted the pages that came from it: run `dpip prefetch` before you install offline",
+        *about_tools,
+    ]
+
+
+def _sign_out(invitation_text: str) -> str:
+    """End the token of a sign-in, if that is possible; return how to name the team in a message."""
     url, is_offline = "the team", False
     with suppress(DpipError):
         is_offline = settings.load().offline
     with suppress(DpipError):
-        invitation = Invitation.parse(str(text))
+        invitation = Invitation.parse(invitation_text)
         url = invitation.url
         sign_in.sign_out(invitation, is_offline=is_offline)
-    record = SetupRecord.of(home)
-    _switch_index_back(home, record)
-    restored = [name for name, scope in record.files.items() if scope == "user"]
-    has_own_setup = bool(restored) and not record.is_for_team
-    restored = restored if record.is_for_team else []
-    if record.is_for_team:
-        setup.undo(home, record, restored)
+    return url
+
+
+def _end_membership(home: Path) -> None:
+    """Remove the setting `team`, the team's rules, and the pages that came from its server."""
     try:
-        config.apply(home, "team", config.change(home, "team", None))
+        config.apply(home, "team", settings_file.change(home, "team", None))
     except PortTaken:
         # The undo has brought back the default port, which another user's node may have. The node
         # stays stopped, and the next install starts it on a free port.
-        config.change(home, "team", None)
+        settings_file.change(home, "team", None)
     changes.change(home, leave_team, user=changes.user_name())
-    about_setup = _remove_credentials(record) if has_own_setup else []
     with Databases(home) as databases:
         forget_senders(databases.catalog, lambda name: not name.startswith(TEAM_SENDER)).result()
-    lines = [
-        f"Left {url}: its rules no longer apply, and its private names may now come from PyPI",
-        "Deleted the pages that came from it: run `dpip prefetch` before you install offline",
-    ]
-    lines += [f"Undid the changes to {name}" for name in restored]
-    lines += setup.about_open_shells(restored)
-    return {"url": url, "restored": restored}, [*lines, *about_setup]

@@ -133,7 +133,7 @@ def _start(config: settings.Settings, flags: dict[str, object]) -> RunningNode:
     record = read_record(config.home)
     if record is not None and record.has_lost_installation():
         # Unlike `stop`, this refuses a node of a terminal or of a service manager.
-        control.stop_for_restart(config.home, Admin(config.home, record))
+        on_demand.stop_for_restart(config.home, Admin(config.home, record))
         record = read_record(config.home)
     if record is not None and record.is_automatic:
         # It has started by itself, so it has no options, and any command may restart it.

@@ -18,10 +18,11 @@ from dpip.base.http.addresses import is_loopback
 from dpip.base.system.locks import writing
 from dpip.cache.sharing import UpstreamSharing
 from dpip.cli import team_pins
-from dpip.cli.commands.config import apply, change, update
+from dpip.cli.commands.config import apply, update
 from dpip.cli.output import Progress
 from dpip.cli.setting_conflicts import refuse_other_port
 from dpip.client.node import changes, control
+from dpip.client.settings_file import change
 from dpip.features.peers.configuration import check_settings
 from dpip.features.published import kubo
 from dpip.features.published.following import reading

@@ -1,0 +1,185 @@
+"""Decides what `dpip setup` changes: two settings of the home, and the files of tools and shells.
+
+Tools know the node by its port. So the home gets a port of its own and keeps it, and its settings
+name the upstream, because pip's configuration then names the node. `applying.py` makes the changes.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import socket
+from dataclasses import dataclass
+from hashlib import sha256
+from typing import TYPE_CHECKING, Any
+from urllib.parse import urlsplit
+
+from dpip import settings
+from dpip.base.http.addresses import is_reader_address
+from dpip.base.http.credentials import Credentials
+from dpip.base.http.public_hosts import PublicHosts
+from dpip.base.invitation import Invitation
+from dpip.base.pip.config import is_on_node
+from dpip.base.pip.indexes import pip_index, public_index_url
+from dpip.base.pip.variables import user_environment
+from dpip.client.setup import setup, shell_files, team_credentials
+from dpip.client.setup.plain_tools import PROXY_VARIABLE
+from dpip.client.setup.setup import ConfigChange, UvConfigMethod, read
+from dpip.home import Home, prepare
+from dpip.ipc.owner import Owner, with_token
+from dpip.ipc.process import read_record
+from dpip.ipc.relay_protocol import SETUP_PREFIX
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+    from pathlib import Path
+
+    from dpip.client.setup.record import SetupRecord
+    from dpip.settings import Settings
+
+FIRST_PORT, PORTS = 20000, 10000
+"""Where the home's port is chosen: below the ports of outgoing connections."""
+
+
+@dataclass(frozen=True)
+class SetupPlan:
+    """What `dpip setup` will write. `node_url` has a token if reading needs one."""
+
+    scope: str
+    node_url: str
+    team: Invitation | None
+    indexes: Mapping[str, str]
+    uv_method: UvConfigMethod
+    uv_variables: Mapping[str, str]
+    tools: set[str]
+    """The names of the package tools whose files change."""
+    files: dict[Path, ConfigChange]
+    skipped: list[ConfigChange]
+    """What cannot be set up, with the reasons."""
+
+    def has_secret(self, path: Path) -> bool:
+        """Return whether only its owner may read one of the `files`."""
+        text = self.files[path].text
+        if self.team is not None and self.team.token in text:
+            return True
+        if "@" in self.node_url and self.node_url in text:
+            return True
+        # The check has the user's proxies, with their passwords.
+        return self.scope == "user" and path.name == shell_files.CHECK_NAME
+
+
+def make_plan(config: Settings, scope: str, uv_method: UvConfigMethod) -> SetupPlan:
+    """Work out the new text of each file of the package tools and of the shells."""
+    node_url = _url(config, scope)
+    url = node_url + SETUP_PREFIX
+    indexes = _public_hosts(config).indexes
+    team = None
+    # The token is this user's secret, so it is written for no other scope.
+    if config.team and scope == "user":
+        team = Invitation.parse(config.team)
+        indexes = {**indexes, **team_credentials.proxied_index(team)}
+
+    changes = list(setup.changes(scope, os.environ, url, indexes=indexes, uv_method=uv_method))
+    if team is not None:
+        changes = team_credentials.with_credentials(changes, team, os.environ)
+    tools = {each.tool for each in changes if each.path}
+
+    variables = {}
+    if "uv" in tools and uv_method is UvConfigMethod.VARIABLES:
+        variables = setup.uv_variables(url, indexes)
+    # The variables of an earlier setup name indexes in uv's file, so they last as long as that.
+    if tools & {"uv", team_credentials.UV_CREDENTIALS} or not _has_uv_variables(scope):
+        tool_files = [each.path for each in changes if each.path]
+        changes += setup.shell_changes(scope, os.environ, config, variables, tool_files)
+    files = {each.path: each for each in changes if each.path}
+    for path in files:
+        # Here already, so that nothing is left half done.
+        setup.refuse_link_of_other_user(path)
+    return SetupPlan(
+        scope=scope,
+        node_url=node_url,
+        team=team,
+        indexes=indexes,
+        uv_method=uv_method,
+        uv_variables=variables,
+        tools=tools,
+        files=files,
+        skipped=[each for each in changes if not each.path],
+    )
+
+
+def _has_uv_variables(scope: str) -> bool:
+    """Return whether an earlier run has set up uv by variables, which a refusal must not undo."""
+    return PROXY_VARIABLE in read(shell_files.script_path(scope, os.environ))
+
+
+def _public_hosts(config: Settings) -> PublicHosts:
+    """Return the hosts that the node relays: its own, and those of its team."""
+    if not config.team:
+        return PublicHosts(config.public_hosts)
+    from dpip.store.databases import Databases  # noqa: PLC0415 - only members need it
+
+    with Databases(config.home) as databases:
+        return PublicHosts([*config.public_hosts, *databases.state.team_hosts()])
+
+
+def _url(config: Settings, scope: str) -> str:
+    """Return the URL by which tools reach the home's node, with a token if reading needs one."""
+    host = {"0.0.0.0": "127.0.0.1", "::": "::1"}.get(config.http_host, config.http_host)
+    url = config._replace(host=host).url
+    if scope == "global":
+        return url
+    # Without a token, tools would send the credentials that netrc has for this host, and be
+    # refused.
+    if Credentials().find(url) or not is_reader_address(config.private_readers, host):
+        prepare(config.home)  # The key of the token is kept there.
+        return with_token(url, Owner(config.home).reader_token())
+    return url
+
+
+def own_settings(config: Settings, port: int | None, record: SetupRecord) -> dict[str, Any]:
+    """Return the settings that the home needs: a port of its own, and the URL of its upstream."""
+    configured = settings.from_file(Home(config.home).config)
+    index_url = configured.get("index_url")
+    if index_url and index_url == record.settings.get("index_url", [None])[-1]:
+        # An earlier setup took this from pip. The user may have given pip another index since.
+        of_pip = pip_index("", user_environment(os.environ))
+        if of_pip and not is_on_node(of_pip, record.node):
+            index_url = of_pip
+    return {
+        "port": port or configured.get("port") or _free_port(config.home),
+        "index_url": index_url
+        or config.index_url
+        or pip_index(config.url, os.environ, undo_setup=True)
+        or public_index_url(),
+    }
+
+
+def _free_port(home: Path) -> int:
+    """Return a free port, if possible always the same for a home."""
+    first = int(sha256(os.fsencode(home.absolute())).hexdigest(), 16)
+    ports = (FIRST_PORT + (first + number) % PORTS for number in range(PORTS))
+    return next(port for port in ports if _is_free("127.0.0.1", port))
+
+
+def _is_free(host: str, port: int) -> bool:
+    try:
+        family = socket.AF_INET6 if ":" in host else socket.AF_INET
+        socket.create_server((host, port), family=family).close()
+    except OSError as error:
+        # The node reports any other error itself, such as an address that this machine lacks.
+        return error.errno != errno.EADDRINUSE
+    return True
+
+
+def port_problem(config: Settings) -> str:
+    """Return a message if another process than the home's node listens on its port; else ""."""
+    if runs_on_port(config) or _is_free(config.http_host, config.port):
+        return ""
+    return f"another process listens on {config.http_host}:{config.port}"
+
+
+def runs_on_port(config: Settings) -> bool:
+    """Return whether the home's node runs on its port."""
+    node = read_record(config.home)
+    return node is not None and urlsplit(node.url).port == config.port
