@@ -183,7 +183,7 @@ def test_a_chosen_user_name_removes_nobody_else(company: Company) -> None:
         secrets.append(company.join(f"laptop-{subject}"))
     company.run("server", "invite", "bob")
     assert "can still sign in" in company.attempt("server", "team", "remove", "bob").stderr
-    assert "several people" in company.refusal("server", "team", "remove", "bob")
+    assert "did you mean bob#" in company.refusal("server", "team", "remove", "bob")
     company.run("server", "team", "remove", "2")
     assert [may_read(company.server, secret) for secret in secrets] == [True, False]
 

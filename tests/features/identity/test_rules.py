@@ -263,5 +263,4 @@ def test_only_a_verified_address_is_a_name_of_its_own() -> None:
     chosen = identity_of(claims, [rule(client_id="dpip")])
     job = identity_of({**claims, "email_verified": True}, [rule()])
     assert [each.has_verified_address for each in (verified, chosen, job)] == [True, False, False]
-    assert verified.is_called("aL@acme.example")
     assert not job.is_person

@@ -90,15 +90,6 @@ class VerifiedIdentity(msgspec.Struct, frozen=True):
         """A hash of issuer and subject, which members may see in the team's rules."""
         return hashlib.sha256(json.dumps([self.issuer, self.subject]).encode()).hexdigest()[:32]
 
-    def is_called(self, name: str) -> bool:
-        """Return whether this is the subject, or the name in any case and without its suffix.
-
-        Any name with the suffix matches too, because the person may have had another user name.
-        """
-        own = self.name.casefold()
-        is_own = name.casefold() in {own, own.removesuffix(self.suffix)}
-        return is_own or name == self.subject or name.endswith(self.suffix)
-
     @property
     def has_verified_address(self) -> bool:
         """Whether the name is an address that the provider has verified."""

@@ -81,6 +81,7 @@ def person_json(person: VerifiedIdentity) -> PersonJson:
 class PersonRemoval(TypedDict):
     """The result of `remove_person`, which explains the keys."""
 
+    is_unknown_subject: bool
     may_still_sign_in: bool
     removed: list[PersonJson]
     revoked: list[TokenJson]

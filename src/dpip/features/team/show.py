@@ -133,7 +133,7 @@ def _remove(home: Path, args: argparse.Namespace) -> None:
     ]
     lines += [f"Revoked {token['name']} ({token['id']})" for token in removed["revoked"]]
     print_result(removed, *map(printable, lines), as_json=args.json)
-    if args.issuer and removed["removed"][0]["name"] == args.name:
+    if removed["is_unknown_subject"]:
         sys.stderr.write(
             "warning: nobody has signed in with this subject. Check that it is the claim sub, which"
             " at most providers is an ID, and not an address or a user name\n"

@@ -175,15 +175,30 @@ def test_the_removal_of_an_address_concerns_its_present_owner(server: Server) ->
     assert (server.projects(of_alice), server.projects(of_bob)) == (None, set())
 
 
+def test_a_user_name_is_only_suggested(server: Server) -> None:
+    server.issue(msgspec.structs.replace(ALICE, name=f"sam{ALICE.suffix}"))
+    with pytest.raises(DpipError) as raised:
+        remove_person(server, "sam", "owner")
+    assert raised.value.hint == f"did you mean sam{ALICE.suffix}?"
+
+
 def test_an_ambiguous_name_removes_and_readmits_nobody(server: Server) -> None:
     for person in (ALICE, BOB):
-        server.issue(msgspec.structs.replace(person, name=f"sam{person.suffix}"))
+        server.issue(msgspec.structs.replace(person, name="sam@acme.example"))
+        server.issue(person)
     with pytest.raises(UsageError, match="several people"):
-        remove_person(server, "sam", "owner")
+        remove_person(server, "sam@acme.example", "owner")
     for person in (ALICE, BOB):
-        remove_person(server, person.subject, "owner", ISSUER)
+        assert not remove_person(server, person.subject, "owner", ISSUER)["is_unknown_subject"]
     with pytest.raises(UsageError, match="several people"):
-        readmit_person(server, "sam", "owner")
+        readmit_person(server, "sam@acme.example", "owner")
+
+
+def test_one_address_at_two_providers_is_removed_and_readmitted_together(server: Server) -> None:
+    server.issue(ALICE)
+    People(server.state).remove(msgspec.structs.replace(ALICE, issuer="https://b.example"), "owner")
+    assert len(remove_person(server, ALICE.name, "owner")["removed"]) == 2
+    assert len(readmit_person(server, ALICE.name, "owner")["readmitted"]) == 2
 
 
 @pytest.mark.parametrize(

@@ -58,10 +58,6 @@ class KnownPerson(VerifiedIdentity, frozen=True, omit_defaults=True):
 
     earlier_addresses: tuple[str, ...] = ()
 
-    def is_called(self, name: str) -> bool:
-        """Return whether this is the subject, or a name that the person has or had."""
-        return super().is_called(name) or name.casefold() in self.earlier_addresses
-
 
 def trust_rules(state: State, ids: list[str] | None = None) -> list[TrustRule]:
     """Return all rules, or those with some IDs, sorted by name. It never waits for the network."""
