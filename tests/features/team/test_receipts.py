@@ -27,7 +27,6 @@ from dpip.features.team.stored_rules import Teams, leave_team
 from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, TEAM
 from dpip.store.quarantine import Quarantine
 from dpip.store.state import lost_changes, restores
-from dpip.store.state.lost_names import lost_routes
 from dpip.store.state.owner_log import Step
 from dpip.store.state.quarantine_table import Quarantines
 from koinode.signing import PrivateKey
@@ -51,31 +50,6 @@ def take_back(server: GuardedHome, own: Receipt | None = None, **returned: Any) 
 def test_a_receipt_needs_the_servers_signature() -> None:
     assert receipts.verify(receipts.sign(Receipt(1), KEY), KEY.public_text) == Receipt(1)
     assert receipts.verify(receipts.sign(Receipt(1), OTHER_KEY), KEY.public_text) is None
-
-
-@pytest.mark.parametrize(
-    ("returned", "own", "lost"),
-    [
-        ({"acme": TEAM}, Receipt(), {"acme": PRIVATE}),
-        ({"acme": TEAM}, Receipt(routes={"acme": TEAM}), {}),
-        ({"acme": TEAM}, Receipt(made_public={"acme": 8}), {}),
-        ({"acme": TEAM}, Receipt(made_public={"acme": 7}), {"acme": PRIVATE}),
-        ({"a-*": TEAM}, Receipt(routes={"a-*": TEAM, "a-b": DEFAULT_SOURCE}), {"a-b": PRIVATE}),
-        (
-            {"a-*": TEAM},
-            Receipt(routes={"a-*": TEAM, "a-b": DEFAULT_SOURCE}, made_public={"a-b": 8}),
-            {},
-        ),
-        ({"a-*": TEAM, "a-b": DEFAULT_SOURCE}, Receipt(), {"a-*": PRIVATE, "a-b": DEFAULT_SOURCE}),
-        ({"a-b": DEFAULT_SOURCE}, Receipt(routes={"a-*": TEAM}), {}),
-        ({"lamp+": TEAM}, Receipt(), {"lamp+": PRIVATE}),
-        ({"lamp+": TEAM}, Receipt(routes={"lamp": TEAM}), {}),
-    ],
-)
-def test_a_receipt_makes_names_private_and_never_public(
-    returned: dict[str, str], own: Receipt, lost: dict[str, str]
-) -> None:
-    assert lost_routes(Receipt(issued_at=7, routes=returned), own) == lost
 
 
 def test_lost_names_are_reserved_and_a_lost_release_of_a_name_is_only_reported(

@@ -40,7 +40,6 @@ from dpip.home import Home
 from dpip.settings import Settings
 from dpip.store.databases import Databases
 from dpip.store.quarantine import Quarantine, QuarantinedFile
-from dpip.store.state.lost_names import lost_routes
 from dpip.store.state.restores import is_waiting, note_restore
 from koinode.signing import PrivateKey
 
@@ -313,35 +312,6 @@ async def test_a_member_without_a_receipt_refuses_rules_that_lack_something(offi
     assert await alice.problem() == "older-team-rules"
     office.route("acme", "private")
     assert await alice.problem() is None
-
-
-@pytest.mark.parametrize(
-    ("returned", "own", "made_public", "expected"),
-    [
-        ({"a-*": "team", "a-open": "upstream"}, {}, {}, {"a-*": "private", "a-open": "upstream"}),
-        ({"a-*": "team", "a-open": "upstream"}, {"a-*": "team"}, {}, {}),
-        ({"a-*": "team"}, {"a-*": "team", "a-x": "upstream"}, {"a-x": 5}, {"a-x": "private"}),
-        ({"a-*": "team"}, {"a-*": "team", "a-x": "upstream"}, {"a-x": 15}, {}),
-        ({"a-*": "team", "a-x": "team"}, {}, {"a-*": 15}, {"a-x": "private"}),
-        ({"*": "team"}, {}, {}, {"*": "private"}),
-        ({"a": "upstream", "a+": "team"}, {}, {}, {"a": "upstream", "a+": "private"}),
-        ({"a": "upstream", "a+": "team"}, {"a": "team"}, {}, {}),
-        ({"a": "team"}, {"a": "upstream", "a+": "team"}, {"a": 5}, {"a": "private"}),
-    ],
-)
-def test_lost_routes(
-    returned: dict[str, str],
-    own: dict[str, str],
-    made_public: dict[str, float],
-    expected: dict[str, str],
-) -> None:
-    of_server = Receipt(routes=own, made_public=made_public)
-    assert lost_routes(Receipt(issued_at=10, routes=returned), of_server) == expected
-
-
-def test_a_step_that_a_receipt_knows_is_earlier_whatever_the_clock_said() -> None:
-    returned = Receipt(issued_at=10, routes={"a": "team"}, made_public={"a": 99})
-    assert lost_routes(returned, Receipt(made_public={"a": 99})) == {"a": "private"}
 
 
 @in_office()

@@ -26,9 +26,8 @@ import msgspec
 
 from dpip.features.guard.rules import Action, RuleEntry
 from dpip.features.guard.team_rules import SignedReceipt
-from dpip.simple.routing import PRIVATE, project_of
 from dpip.store.quarantine import Quarantine  # noqa: TC001 - msgspec needs it to decode
-from dpip.store.state.lost_names import lost_routes
+from dpip.store.state.lost_names import lost_names
 from koinode.signing import verifies
 
 if TYPE_CHECKING:
@@ -119,8 +118,7 @@ def dropped(stored: TeamRules, serial: int, new: TeamRules) -> list[str]:
         return []  # such a server cannot say what it has lifted
     later = (new.receipt and _unpack(new.receipt)) or Receipt(routes=new.routes)
     # The stored rules may have no receipt, but their serial is at least their time in milliseconds.
-    routes = lost_routes(Receipt(issued_at=serial / 1000, routes=stored.routes), later)
-    names = [project_of(pattern) for pattern, source in routes.items() if source == PRIVATE]
+    names = lost_names(Receipt(issued_at=serial / 1000, routes=stored.routes), later).names
     blocked = {entry.subject.key for entry in new.rule_entries if entry.action is Action.BLOCK}
     blocks = [
         f"the block of {entry.subject}"

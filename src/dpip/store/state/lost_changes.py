@@ -10,10 +10,10 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from dpip.base.times import moment
-from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, project_of
+from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, uploads_of
 from dpip.store.quarantine import Quarantine
 from dpip.store.state import owner_log
-from dpip.store.state.lost_names import is_more_private, lost_routes
+from dpip.store.state.lost_names import lost_names, private_again
 from dpip.store.state.owner_log import LoggedStep, Step
 from dpip.store.state.route_rows import write_route
 from dpip.store.state.sql import upsert_into
@@ -44,22 +44,31 @@ def take_back_names(
     database: SqlConnection, returned: KnownNames, own: KnownNames, author: str
 ) -> None:
     """Keep the private names of `returned` private in a state that has the names `own`."""
-    for pattern, source in lost_routes(returned, own).items():
-        name = project_of(pattern)
-        if source == PRIVATE:
-            kind = "private name" if name == pattern else "extended project"
-            note(database, f"the {kind} {name}", is_taken_back=True)
-            note(database, f"the uploads of {name} (or its route, if it came from another index)")
-        if source == PRIVATE and name == pattern:
-            write_route(database, pattern, source, author)
-        else:
-            # The name is public already. In the log, this would pass for a new step of the owner.
-            statement = "INSERT INTO routes (pattern, source) VALUES (?,?) ON CONFLICT DO NOTHING"
-            database.execute(statement, (pattern, source))
+    lost = lost_names(returned, own)
+    for name in lost.names:
+        kind = "private name" if name in lost.private else "extended project"
+        note(database, f"the {kind} {name}", is_taken_back=True)
+        note(database, f"the uploads of {name} (or its route, if it came from another index)")
+    for pattern in lost.private:
+        write_route(database, pattern, PRIVATE, author)
+    # These names are public already. In the log, a route would pass for a new step of the owner.
+    insert = "INSERT INTO routes (pattern, source) VALUES (?,?) ON CONFLICT DO NOTHING"
+    for name in lost.extended:
+        database.execute(insert, (uploads_of(name), PRIVATE))
+    for pattern in lost.exceptions:
+        database.execute(insert, (pattern, DEFAULT_SOURCE))
+    _take_back_log(database, returned, own, author)
+
+
+def _take_back_log(
+    database: SqlConnection, returned: KnownNames, own: KnownNames, author: str
+) -> None:
+    """Log the lost steps that made names public, without repeating them."""
+    still_private = private_again(returned, own)
     for pattern, at in returned.made_public.items():
         if at <= own.made_public.get(pattern, 0.0):
             continue
-        if is_more_private(pattern, own, returned):
+        if pattern in still_private:
             note(database, f"{pattern} was made public at {moment(at)}, and is private again")
         # With this entry, an earlier receipt of another member does not bring the name back.
         detail = "made public before a restore; not repeated here"

@@ -7,11 +7,10 @@ receipt.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Protocol
+from enum import IntEnum, auto
+from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from dpip.simple.routing import (
-    DEFAULT_SOURCE,
-    PRIVATE,
     TEAM,
     Routes,
     project_of,
@@ -20,7 +19,7 @@ from dpip.simple.routing import (
 )
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Container, Mapping
 
 
 class KnownNames(Protocol):
@@ -39,46 +38,77 @@ class KnownNames(Protocol):
         """When the owner last made each of them public."""
 
 
-def lost_routes(returned: KnownNames, own: KnownNames) -> dict[str, str]:
-    """Return the routes that a server needs so that the private names of a receipt stay private.
+class LostNames(NamedTuple):
+    """The routes that a server needs so that the private names of a receipt stay private."""
 
-    Their source is PRIVATE, or DEFAULT_SOURCE for a pattern that both sides regard as public, such
-    as the exception `acme-open` from a lost `acme-*`.
-    """
+    private: list[str]
+    """Names and prefixes that need a private route."""
+    extended: list[str]
+    """Public projects that need the route of their uploads."""
+    exceptions: list[str]
+    """What is public on both sides, and must stay so: as `acme-open` beside a lost `acme-*`."""
 
-    def was_made_public_since(pattern: str) -> bool:
-        name = project_of(pattern)
-        # A step that the receipt knows came before it, whatever the clock said at the time.
-        known_until = max(returned.issued_at, returned.made_public.get(name, 0.0))
-        return own.made_public.get(name, 0.0) > known_until
+    @property
+    def names(self) -> list[str]:
+        """Those whose uploads the server would not serve."""
+        return sorted([*self.private, *self.extended])
 
-    theirs = {p: source for p, source in returned.routes.items() if not was_made_public_since(p)}
-    their_routes = Routes.from_patterns(theirs)
-    own_routes = Routes.from_patterns(own.routes)
-    lost = {}
+
+class _Privacy(IntEnum):
+    PUBLIC = auto()
+    EXTENDED = auto()
+    PRIVATE = auto()
+
+
+class _Table:
+    """The routes of one side, without some patterns. Only this class knows the keys of uploads."""
+
+    def __init__(self, routes: Mapping[str, str], without: Container[str] = ()) -> None:
+        rows = {key: source for key, source in routes.items() if project_of(key) not in without}
+        self._routes = Routes.from_patterns(rows)
+        self.patterns = set(map(project_of, rows))
+        self.private = {key for key, source in rows.items() if source == TEAM}
+        self.public = rows.keys() - self.private
+
+    def privacy(self, pattern: str) -> _Privacy:
+        if source_of_pattern(self._routes, pattern) == TEAM:
+            return _Privacy.PRIVATE
+        return _Privacy.EXTENDED if uploads_of(pattern) in self.private else _Privacy.PUBLIC
+
+
+def lost_names(returned: KnownNames, own: KnownNames) -> LostNames:
+    """Return what a server with the names `own` has lost of a receipt. It makes nothing public."""
+    # What the owner has made public after the receipt stays so. But a step that the receipt knows
+    # came before it, whatever the clock said at the time.
+    settled = {
+        pattern
+        for pattern, at in own.made_public.items()
+        if at > max(returned.issued_at, returned.made_public.get(pattern, 0.0))
+    }
+    there, here = _Table(returned.routes, without=settled), _Table(own.routes)
+
+    private, extended = [], []
     # The server's patterns count too: one may be an exception that the owner removed later.
-    for pattern in sorted({*theirs, *own.routes}):
-        if own.routes.get(pattern) == TEAM or was_made_public_since(pattern):
-            continue
-        is_public_here = source_of_pattern(own_routes, project_of(pattern)) == DEFAULT_SOURCE
-        if pattern != project_of(pattern):
-            # This is the route of the uploads of an extended project. Only a public project can be
-            # extended, so it is not needed if the name itself is private here.
-            if is_public_here:
-                lost[pattern] = PRIVATE
-        elif source_of_pattern(their_routes, pattern) == TEAM:
-            lost[pattern] = PRIVATE
-        elif is_public_here and pattern not in own.routes:
-            lost[pattern] = DEFAULT_SOURCE
-    return lost
+    for pattern in sorted((there.patterns | here.patterns) - settled - here.private):
+        privacy = there.privacy(pattern)
+        if privacy is _Privacy.PRIVATE:
+            private.append(pattern)
+        elif privacy is _Privacy.EXTENDED and here.privacy(pattern) is _Privacy.PUBLIC:
+            extended.append(pattern)
+
+    # A receipt may be forged, and an exception would beat a prefix that the owner reserves later.
+    # So one is taken only if the routes above would otherwise hide a public project.
+    taken_back = _Table(dict.fromkeys(private, TEAM))
+    exceptions = [
+        pattern
+        for pattern in sorted(there.public - here.public)
+        if here.privacy(pattern) is not _Privacy.PRIVATE
+        and (pattern in extended or taken_back.privacy(pattern) is _Privacy.PRIVATE)
+    ]
+    return LostNames(private, extended, exceptions)
 
 
-def is_more_private(pattern: str, own: KnownNames, returned: KnownNames) -> bool:
-    """Return whether a pattern is private or extended on the server, but not in a receipt."""
-
-    def privacy(routes: Mapping[str, str]) -> tuple[bool, bool]:
-        is_private = source_of_pattern(Routes.from_patterns(routes), pattern) == TEAM
-        return is_private, uploads_of(pattern) in routes
-
-    # As tuples, private is greater than extended, and extended is greater than public.
-    return privacy(own.routes) > privacy(returned.routes)
+def private_again(returned: KnownNames, own: KnownNames) -> set[str]:
+    """Return what was made public before a receipt, but is private or extended on the server."""
+    there, here = _Table(returned.routes), _Table(own.routes)
+    return {each for each in returned.made_public if here.privacy(each) > there.privacy(each)}

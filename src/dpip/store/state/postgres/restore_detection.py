@@ -28,10 +28,10 @@ import msgspec
 from dpip.base.errors import UsageError
 from dpip.base.times import moment
 from dpip.ipfs.archive import RemoteStoreError
-from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, TEAM, Routes, project_of
+from dpip.simple.routing import DEFAULT_SOURCE, TEAM, Routes, project_of
 from dpip.store.quarantine import Quarantine
 from dpip.store.state import lost_changes, owner_log, revocations
-from dpip.store.state.lost_names import lost_routes
+from dpip.store.state.lost_names import lost_names
 from dpip.store.state.owner_log import MAKING_PUBLIC, Step
 from dpip.store.state.postgres.checks import count_rows
 from dpip.store.state.postgres.markers import Marker
@@ -155,7 +155,7 @@ class RestoreDetector:
         if not is_loss:
             with self._snapshot() as (database, _):
                 own = summarize(database, time.time())
-            if summary is None or PRIVATE not in lost_routes(summary, own).values():
+            if summary is None or not lost_names(summary, own).names:
                 return False
         who = "the marker in the bucket" if isinstance(change, Marker) else "a server's copy"
         with self._locked() as database:
