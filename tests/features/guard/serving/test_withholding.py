@@ -18,7 +18,8 @@ from tests.node.access.asking import request
 from tests.node.built import built_node
 
 from dpip.features.guard.rules import DAY, Action, ContentBlocked, PackageBlocked
-from dpip.features.guard.serving.files import BlockedContent, GuardedBlockstore, GuardedFiles
+from dpip.features.guard.serving.files import GuardedFiles
+from dpip.features.guard.serving.gateway import BlockedContent, GuardedBlockstore
 from dpip.features.guard.serving.pages import WithheldFiles
 from dpip.features.guard.serving.release_rules import GuardRules
 from dpip.ipfs.cid import CID

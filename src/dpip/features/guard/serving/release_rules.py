@@ -10,7 +10,8 @@ from dpip.features.guard.alarms import vanished
 from dpip.features.guard.policy.catalogs import GuardsByIndex
 from dpip.features.guard.policy.policy import Guard, GuardPolicy
 from dpip.features.guard.rules import WITHHELD, NoticeKind, PackageBlocked
-from dpip.features.guard.serving.files import BlockedContent, GuardedBlockstore, GuardedFiles
+from dpip.features.guard.serving.files import GuardedFiles
+from dpip.features.guard.serving.gateway import BlockedContent, GuardedBlockstore
 from dpip.features.guard.serving.pages import WithheldFiles
 from dpip.node.interfaces.rules import ReleaseRules
 
