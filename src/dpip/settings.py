@@ -52,7 +52,7 @@ OF_THE_TEAM = (
 """Settings that become a team's rules. With `database_url`, the database has them."""
 COMMAND_ONLY_SETTINGS = ("link_mode",)
 """Settings that each command reads itself, and that mean nothing to a node."""
-_OF_THE_PRIMARY = ("host", "public_url", "tls_files")
+OF_THE_PRIMARY = ("host", "public_url", "tls_files")
 """Settings in the file of a shared home that describe one machine. Its secondaries ignore them."""
 
 
@@ -399,7 +399,7 @@ def load(
     home = find_home(given.get("home"), environ)
     in_file = from_file(Home(home).config)
     if Home(home).is_secondary:
-        in_file = {name: value for name, value in in_file.items() if name not in _OF_THE_PRIMARY}
+        in_file = {name: value for name, value in in_file.items() if name not in OF_THE_PRIMARY}
     merged = {**in_file, **from_environment(environ), **given}
     merged["home"] = str(home)
     values = {key: coerce(key, value) for key, value in merged.items()}

@@ -9,6 +9,7 @@ from dpip import settings
 from dpip.base.errors import UsageError
 from dpip.base.pip.config import is_on_node
 from dpip.client.node.control import variables_after_setup
+from dpip.home import Home
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -21,6 +22,13 @@ def check(home: Path, name: str, text: str | None) -> None:
 
     It may also print a note.
     """
+    if name in settings.OF_THE_PRIMARY and Home(home).is_secondary:
+        # Only there is a value taken back if the node does not start with it.
+        raise UsageError(
+            f"setting {name} applies only to {Home(home).primary()}, the primary of this data"
+            " directory",
+            hint="run this command on that machine",
+        )
     if name not in _DEPEND_ON_OTHERS:
         return
     try:

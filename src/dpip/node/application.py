@@ -114,7 +114,7 @@ class NodeApplication:
             rules=core.rules,
             require_open=self._require_open,
             blockstore_wrappers=extensions.blockstore_wrappers,
-            before_packages=[core.rule_checks.require],
+            require_rules=core.rule_checks.require,
         )
         self._packages = PackageHandlers(core)
         # The relay also sends files from the store, with the same checks as the route `/files/`.

@@ -22,7 +22,8 @@ from dpip.node.monitoring.logs import logging_to
 from dpip.settings import load
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterator
+    from pathlib import Path
 
     from dpip.node.admin.settings import Launch
     from dpip.node.lifecycle import Node
@@ -42,21 +43,6 @@ def run(settings: Settings, launch: Launch, build: Callable[[Settings, Launch], 
     # In the background, standard error is a deleted file that nobody reads or rotates. If it was
     # closed at the start, its descriptor may belong to any file by now.
     to_stderr = not launch.is_background and sys.__stderr__ is not None
-    with logging_to(Home(settings.home).log, settings.log_level, to_stderr=to_stderr):
-        try:
-            _run_until_stopped(settings, launch, build)
-        except Exception as error:
-            # The command prints the error by itself, but hints lead to `dpip node logs`.
-            is_bug = not isinstance(error, DpipError)
-            log.error("the node ends: %s", error, exc_info=is_bug, extra={"only_in_file": True})  # noqa: TRY400
-            raise
-    return 0
-
-
-def _run_until_stopped(
-    settings: Settings, launch: Launch, build: Callable[[Settings, Launch], Node]
-) -> None:
-    """Run a node, and a new one whenever `shared_state/shared_home.py` asks for a restart."""
     urls: list[str] = []
 
     def on_ready(url: str) -> None:
@@ -65,15 +51,36 @@ def _run_until_stopped(
             _print_ready(url)
         urls.append(url)
 
+    next_launch = launch
+    # Another round follows whenever `shared_state/shared_home.py` asks for a restart.
     while True:
-        with new_runner() as runner:
-            if not runner.run(_run_as_process(partial(build, settings, launch), on_ready)):
-                return
-        gc.unfreeze()  # or the parts of each former node would stay in memory
-        if settings.port == 0:
-            # Commands that are running know the node by its port.
-            launch = replace(launch, flags={**launch.flags, "port": urlsplit(urls[-1]).port})
-        settings = load({**launch.flags, "home": settings.home})
+        with _logging(settings, to_stderr=to_stderr):
+            with new_runner() as runner:
+                if not runner.run(_run_as_process(partial(build, settings, next_launch), on_ready)):
+                    return 0
+            gc.unfreeze()  # or the parts of each former node would stay in memory
+            settings, next_launch = _for_restart(settings.home, launch, urls[-1])
+
+
+@contextlib.contextmanager
+def _logging(settings: Settings, *, to_stderr: bool) -> Iterator[None]:
+    """Write the node's log, with the error that ends the block."""
+    with logging_to(Home(settings.home).log, settings.log_level, to_stderr=to_stderr):
+        try:
+            yield
+        except Exception as error:
+            # The command prints the error by itself, but hints lead to `dpip node logs`.
+            is_bug = not isinstance(error, DpipError)
+            log.error("the node ends: %s", error, exc_info=is_bug, extra={"only_in_file": True})  # noqa: TRY400
+            raise
+
+
+def _for_restart(home: Path, launch: Launch, url: str) -> tuple[Settings, Launch]:
+    """Return the settings and the options with which the node at `url` starts again."""
+    if load({**launch.flags, "home": home}).port == 0:
+        # Commands that are running know the node by its port.
+        launch = replace(launch, flags={**launch.flags, "port": urlsplit(url).port})
+    return load({**launch.flags, "home": home}), launch
 
 
 def new_runner() -> asyncio.Runner:

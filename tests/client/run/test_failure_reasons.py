@@ -119,6 +119,13 @@ def test_an_offline_node_says_once_what_it_lacks(environ: dict[str, str]) -> Non
     assert "not available offline: a suitable file of demo" in line
 
 
+def test_a_long_list_of_hosts_without_a_proxy_is_no_failure(environ: dict[str, str]) -> None:
+    hosts = ",".join(f"10.1.{third}.{fourth}" for third in range(4) for fourth in range(255))
+    no_proxy = dict.fromkeys(["no_proxy", "NO_PROXY"], hosts)
+    done = dpip("download", "demo", **environ, **no_proxy)
+    assert done.returncode == 0, done.stderr
+
+
 def test_no_reason_is_made_up(environ: dict[str, str]) -> None:
     assert reasons(environ, "download", "demo==3.0") == []
     assert reasons(environ, "resolve", "demo==3.0") == []

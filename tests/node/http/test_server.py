@@ -117,11 +117,11 @@ def test_head_has_no_body() -> None:
 
 @pytest.mark.parametrize(
     "request_bytes",
-    [get(b"/" + b"a" * 2000), get(b"/", b"x: " + b"y" * 2000), get(b"/", *[b"x: y"] * 100)],
+    [get(b"/" + b"a" * 2000), get(b"/", b"x: " + b"y" * 5000), get(b"/", *[b"x: y"] * 100)],
     ids=["target", "header", "many headers"],
 )
 def test_a_request_that_is_too_large_is_refused(request_bytes: bytes) -> None:
-    assert exchange(hello, request_bytes, Limits(line=1000)).split()[1] == b"400"
+    assert exchange(hello, request_bytes, Limits(line=1000, head=4000)).split()[1] == b"400"
 
 
 LONG_HEADERS = [b"x%d: " % number + b"y" * 7000 for number in range(12)]

@@ -89,6 +89,10 @@ def test_machines_start_together_and_follow_each_others_rules(network: Network) 
     assert str(primary.home / ".local") in primary.run(OPEN_DATABASES)
     assert str(primary.home / ".local") not in secondary.run(OPEN_DATABASES)
 
+    assert "run this command on" in secondary.run("dpip config set host 0.0.0.0", fails=True)
+    secondary.run("dpip config set log_level debug")
+    primary.run("dpip download -d $TMPDIR lamp; dpip node logs | grep -i debug")
+
     # A plain tool asks the running node, and no command tells that of the change.
     for here, there, name in ((secondary, primary, "lamp"), (primary, secondary, "desk")):
         assert f"{name}-1.0" in there.run(ASK.format(name))

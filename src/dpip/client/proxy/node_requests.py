@@ -45,8 +45,6 @@ if TYPE_CHECKING:
     from dpip.client.proxy.report import ProxyReport
     from dpip.client.proxy.routing import Routing
 
-HASHES_IN_HEADER = 100
-"""The most hashes in one header. The node refuses a much longer header."""
 _STALE = "x-dpip-stale"
 
 
@@ -106,10 +104,8 @@ def request_for_node(
         headers.append((ASKED_SERVERS, "1"))
     if credentials:
         headers.append((INDEX_AUTHORIZATION, credentials))
-    locked = routing.locked_hashes_for(path, named_file.sha256)
-    for start in range(0, len(locked), HASHES_IN_HEADER):
-        hashes = locked[start : start + HASHES_IN_HEADER]
-        headers.append((LOCKED_HASHES, " ".join(hashes)))
+    if locked := routing.locked_hashes_for(path, named_file.sha256):
+        headers.append((LOCKED_HASHES, " ".join(locked)))
     # As in /upstream/index.example/simple/flask/.
     return f"/upstream/{urlsplit(origin.url).netloc}{path}", headers
 

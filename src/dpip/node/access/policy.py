@@ -5,6 +5,13 @@ over a `View`: the pages and blocks that one kind of caller may have. There are 
 readers of private packages and for everybody else. Neither has what the guard withholds.
 If upstream needs credentials, everybody else gets no package at all (`cache/sharing.py`).
 Routes of KOI-net and IPFS are only for readers until the owner opens them (`public_services.py`).
+
+A request passes these steps in order, as far as they apply to its rule:
+
+1. `with_valid_credentials`: credentials that are sent must be valid.
+2. `protect_route`: a stranger needs the route's service to be open.
+3. `protect`: the node must have all its rules, and must admit the caller to its packages.
+4. `_under_rule`: the route's own rule, which ends in the handler for the caller's view.
 """
 
 from __future__ import annotations
@@ -101,8 +108,8 @@ class Route:
 class Policy:
     """Applies access rules.
 
-    `require_open` raises ServiceClosed unless strangers may use a service. The other keyword
-    arguments are explained in `node/extensions.py`.
+    `require_open` raises ServiceClosed unless strangers may use a service, and `require_rules`
+    raises while the node's rules may be incomplete. `node/extensions.py` explains the others.
     """
 
     def __init__(
@@ -113,10 +120,10 @@ class Policy:
         *,
         rules: ReleaseRules,
         require_open: Callable[[PublicService], None],
+        require_rules: Callable[[], Awaitable[None]],
         blockstore_wrappers: Sequence[Callable[[Blockstore], Blockstore]] = (),
-        before_packages: Sequence[Callable[[], Awaitable[None]]] = (),
     ) -> None:
-        self._before_packages = before_packages
+        self._require_rules = require_rules
         self._require_open = require_open
         self._access = access
         self._pages = pages
@@ -176,17 +183,17 @@ class Policy:
 
     def protect(self, access: Access, build: Callable[[View], Endpoint]) -> Endpoint:
         """Return a handler under an access rule. `build` is called for each view."""
-        endpoint = self._protect(access, build)
+        endpoint = self._under_rule(access, build)
 
         async def protected(request: Request, *args: Any, **parameters: str) -> Response:
-            for step in self._before_packages if access in _PACKAGES else ():
-                await step()
+            if access in _PACKAGES:
+                await self._require_rules()
             answer = partial(endpoint, request, *args, **parameters)
             return await (self._if_admitted(request, answer) if access in _CONTENT else answer())
 
         return protected
 
-    def _protect(self, access: Access, build: Callable[[View], Endpoint]) -> Endpoint:
+    def _under_rule(self, access: Access, build: Callable[[View], Endpoint]) -> Endpoint:
         full, public = build(self.readers), build(self.everybody)
         readers = self._access.readers
 

@@ -48,6 +48,54 @@ class Ends(NamedTuple):
     server: tuple[str, int]
 
 
+class _ParsedSizes:
+    """Works out what the bytes were that aiohttp's parser has got, which it does not tell.
+
+    All that it shows is how far the body of the newest request has grown. The rest of a piece was
+    a head, a trailer, or the sizes of chunks.
+    """
+
+    def __init__(self) -> None:
+        self.heads = 0
+        """Bytes of heads and trailers that aiohttp holds, and that no application has got yet."""
+        self._body: StreamReader = EMPTY_PAYLOAD
+        """That of the newest request."""
+        self._body_on_wire = 0
+        """Its bytes so far, with the sizes of its chunks."""
+        self._was_in_body = False
+        self._content_before = 0
+
+    @property
+    def is_in_body(self) -> bool:
+        return not self._body.is_eof()
+
+    @property
+    def has_tiny_chunks(self) -> bool:
+        content = self._body.total_bytes
+        # The parser may have paused within its last piece, which is then not counted as content.
+        overhead = self._body_on_wire - content - PARSE_SIZE
+        return self.is_in_body and overhead > content / BYTES_PER_CHUNK_BYTE
+
+    def before_parsing(self) -> None:
+        self._was_in_body, self._content_before = self.is_in_body, self._body.total_bytes
+
+    def after_parsing(self, size: int, queued: StreamReader | None, *, is_paused: bool) -> None:
+        """Count a piece. `queued` is the body of the last request that is not begun yet."""
+        content = self._body.total_bytes - self._content_before
+        # A paused parser only keeps what it is given, so the body need not have grown.
+        is_all_body = self._was_in_body and self.is_in_body and (content > 0 or is_paused)
+        if not is_all_body:
+            self.heads += max(0, size - content)
+        elif queued is None:
+            # No head is waiting. What was counted since this request began were sizes of chunks.
+            self.heads = 0
+
+        if queued is not None and queued is not self._body:
+            self._body, self._body_on_wire = queued, 0
+        elif self._was_in_body:
+            self._body_on_wire += size
+
+
 class Connection(web.RequestHandler):
     """The asyncio protocol for one client."""
 
@@ -65,7 +113,7 @@ class Connection(web.RequestHandler):
             access_log=cast("logging.Logger", None),
             auto_decompress=False,
             max_line_size=limits.line,
-            max_field_size=limits.line,
+            max_field_size=limits.head,
             max_headers=limits.headers,
         )
         self.ends = ends
@@ -84,11 +132,7 @@ class Connection(web.RequestHandler):
         self.request_ended.set()
         self.first_bytes = b""
         """The beginning of the next request, unless it was sent before the last one had ended."""
-        self._head_size = 0
-        """Bytes of heads and trailers that aiohttp holds, and that no application has got yet."""
-        self._last_body: StreamReader = EMPTY_PAYLOAD
-        self._last_body_on_wire = 0
-        """The bytes of that body that the parser has got, with the sizes of its chunks."""
+        self._sizes = _ParsedSizes()
         self._unparsed = b""
         """What has arrived while the parser waits for the application to read a body."""
         self._clients = clients
@@ -142,46 +186,27 @@ class Connection(web.RequestHandler):
 
     def _parse_within_limit(self, data: bytes) -> None:
         """Parse up to `Limits.head`. aiohttp limits each header and their number, not the sum."""
+        sizes = self._sizes
         data, self._unparsed, start = self._unparsed + data, b"", 0
-        while (room := self.limits.head - self._head_size) > 0:
-            if self._reading_paused and not self._last_body.is_eof():
+        while (room := self.limits.head - sizes.heads) > 0:
+            if self._reading_paused and sizes.is_in_body:
                 # aiohttp would keep it too, but then parse it without any check in between.
                 self._unparsed = data[start:]
                 return
             # Empty data is parsed too: that is how aiohttp resumes a parser that it has paused.
             piece = data[start : start + min(room, PARSE_SIZE)]
-            self._parse_and_count(piece)
             start += len(piece)
-            if self._has_tiny_chunks():
+            sizes.before_parsing()
+            self._parse(piece)
+            queued_body = self._messages[-1][1] if self._messages else None
+            sizes.after_parsing(len(piece), queued_body, is_paused=self._reading_paused)
+            if sizes.has_tiny_chunks:
                 self.refuse_body()
                 return
-            if self._head_size >= self.limits.head:
+            if sizes.heads >= self.limits.head:
                 self._refuse_head()
             if start == len(data):
                 return
-
-    def _parse_and_count(self, piece: bytes) -> None:
-        body = self._last_body
-        was_in_body, size_before = not body.is_eof(), body.total_bytes
-        self._parse(piece)
-        if self._messages:
-            self._last_body = self._messages[-1][1]
-        is_same_body = was_in_body and self._last_body is body
-        self._last_body_on_wire = self._last_body_on_wire + len(piece) if is_same_body else 0
-        body_bytes = body.total_bytes - size_before
-        # While aiohttp waits for the application to read a body, it only keeps what it is given.
-        if was_in_body and not body.is_eof() and (body_bytes or self._reading_paused):
-            if not self._messages:
-                # What was counted since the request began were the sizes of chunks.
-                self._head_size = 0
-        else:
-            self._head_size += max(0, len(piece) - body_bytes)
-
-    def _has_tiny_chunks(self) -> bool:
-        content = self._last_body.total_bytes
-        # The parser may have paused within its last piece, which is then not counted as content.
-        overhead = self._last_body_on_wire - content - PARSE_SIZE
-        return not self._last_body.is_eof() and overhead > content / BYTES_PER_CHUNK_BYTE
 
     def _count_bodies(self) -> None:
         if self._counted_body is not None:
@@ -190,7 +215,7 @@ class Connection(web.RequestHandler):
             self.budget.hold_body(self, sum(body.total_bytes for body in bodies))
 
     def _refuse_head(self) -> None:
-        if not self._last_body.is_eof():
+        if self._sizes.is_in_body:
             # The application would wait for the rest of this body, which is never parsed.
             self.abort()
         elif self._messages or not self.request_ended.is_set():
@@ -238,7 +263,7 @@ class Connection(web.RequestHandler):
         """Record that the headers of a request have arrived."""
         self.first_bytes = b""
         if not self._messages:
-            self._head_size = 0
+            self._sizes.heads = 0  # The application has got the last of them.
         if not self.is_lost:
             self.request_ended = asyncio.Event()
             self.wait_for_response()

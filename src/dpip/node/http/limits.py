@@ -17,11 +17,12 @@ class Limits:
     """Limits for a client, in bytes and seconds."""
 
     line: int = 2**13
-    """The request line, and each header."""
+    """The request line."""
     headers: int = 64
     """Number of headers of a request."""
     head: int = 2**15
-    """The request line and all headers together. Pipelined requests that wait share this limit."""
+    """The request line and all headers together. Pipelined requests that wait share this limit.
+    One header may take most of it: that of a command's proxy has all of its NO_PROXY."""
     head_time: float = 20.0
     """From connecting to the end of the first request's headers."""
     body_time: float = 60.0
