@@ -54,6 +54,7 @@ TOKEN = "k3y9x7q2m5z8w1v4"
         ("https://a.example/team-a/simple/", "", "https://a.example/***/simple/"),
         ("https://a.example/feed@Local/simple/", "", "https://a.example/***/simple/"),
         ("git+ssh://git@a.example/My-Company/a.git@v1", "", "git+ssh://git@a.example/***/a.git@v1"),
+        ("https://a.example/${ORG}-aB3xK9mQ2p/simple/", "https://a.example/***/simple/", ""),
         ("https://a.example/lamp-1.zip#sha256=00", "", ""),
         ("postgresql://USER:PASSWORD@HOST/NAME", "", "postgresql://USER:PASSWORD@HOST/***"),
         (f"file:///{TOKEN}/a@b", "", ""),

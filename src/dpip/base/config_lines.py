@@ -137,7 +137,7 @@ def _marked(lines: list[str]) -> str:
 
 
 def _digest(line: str) -> str:
-    return sha256(line.rstrip("\r\n").encode()).hexdigest()[:6]
+    return sha256(line.rstrip("\r\n").encode("utf-8", "surrogateescape")).hexdigest()[:6]
 
 
 def _has_values(lines: Iterable[str]) -> bool:

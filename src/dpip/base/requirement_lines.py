@@ -20,7 +20,8 @@ import shlex
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
-from dpip.base.url_secrets import VARIABLE, hide_secrets
+from dpip.base.token_shapes import VARIABLE
+from dpip.base.url_secrets import hide_secrets
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

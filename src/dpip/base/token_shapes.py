@@ -10,7 +10,10 @@ import re
 
 from dpip.base.archive_suffixes import ARCHIVE_SUFFIXES
 
-# The patterns are compiled on first use, because every command imports this module.
+VARIABLE = re.compile(r"\$\{([A-Z0-9_]+)\}")
+"""A reference to an environment variable, as pip and uv expand it."""
+
+# The other patterns are compiled on first use, because every command imports this module.
 _NAME = r"[a-z._-]*(?:\d[a-z._-]*){0,4}"
 """A normalized name. Random tokens have capitals or more digits."""
 _CAPITALIZED_WORD = r"[A-Z](?=[a-z]*[aeiouy])[a-z]{3,}"
@@ -43,7 +46,7 @@ def is_random_label(label: str) -> bool:
 
 def is_harmless(segment: str, before: str, *, is_last: bool) -> bool:
     """Return whether a part of a path is a usual folder, or the name of a file or a project."""
-    if segment in USUAL_FOLDERS or segment in _NODE_FOLDERS:
+    if segment in USUAL_FOLDERS or segment in _NODE_FOLDERS or VARIABLE.fullmatch(segment):
         return True
     if before == "upstream" and re.fullmatch(r"[\w.-]+[.:]\w+", segment):
         return not any(map(is_random_label, segment.split(".")))  # a host
@@ -60,7 +63,7 @@ def is_readable(segment: str, before: str) -> bool:
     if re.fullmatch(_ADVISORY, segment):
         return True
     # Names of people and repositories may begin each word with a capital.
-    words = re.sub(_DATE, "", segment)
+    words = re.sub(_DATE, "", VARIABLE.sub("", segment))
     words = re.sub(r"(?<![a-zA-Z0-9])[A-Z]", "x", words)
     # Hardly any token has no digit and two such words, as "MLPlatformFeed" has.
     if not re.search(r"\d", words) and len(re.findall(_CAPITALIZED_WORD, segment)) >= 2:

@@ -34,6 +34,7 @@ from urllib.parse import unquote, urlsplit
 from dpip.base.token_shapes import (
     SHORTEST_TOKEN,
     USUAL_FOLDERS,
+    VARIABLE,
     is_harmless,
     is_random_label,
     is_readable,
@@ -45,10 +46,8 @@ if TYPE_CHECKING:
 HIDDEN = "***"
 MASK = "****"
 """Stands for credentials where it matters that there are some, as in pip's output."""
-VARIABLE = re.compile(r"\$\{([A-Z0-9_]+)\}")
-"""A reference to an environment variable, as pip and uv expand it."""
 
-# The other patterns are compiled on first use, because every command imports this module. No part
+# The patterns are compiled on first use, because every command imports this module. No part
 # of a match reaches past the next scheme, so that the time is linear in the length of a hostile
 # text. And none changes where a string ends, so that JSON stays valid.
 _URL = r"""(?x)
@@ -289,11 +288,10 @@ class _UrlCleaner:
         for position, segment in enumerate(segments):
             before = segments[position - 1] if position else ""
             is_last = segments[position + 1 : position + 3] in ([], [""])
-            is_for_all = VARIABLE.fullmatch(segment) or is_harmless(
-                segment, before, is_last=is_last
-            )
             may_be_readable = not self._is_for_log and segment not in of_variables
-            if is_for_all or (may_be_readable and is_readable(VARIABLE.sub("", segment), before)):
+            if is_harmless(segment, before, is_last=is_last) or (
+                may_be_readable and is_readable(segment, before)
+            ):
                 shown.append(segment)
             elif shown[-1:] != [HIDDEN]:
                 shown.append(HIDDEN)

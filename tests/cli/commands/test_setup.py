@@ -567,11 +567,15 @@ def settings_of_pip() -> dict[str, str]:
 
 
 def test_status_says_when_a_file_has_lost_the_setup(user: Path) -> None:
-    assert dpip("setup").returncode == 0
-    assert "dpip setup" not in dpip("status").stdout
-    config = user / ".config/pip/pip.conf"
-    config.write_text("[global]\ntimeout = 60\n")
-    assert f"are gone from {config}, so plain tools" in dpip("status").stdout
+    profile, config = user / ".bash_profile", user / ".config/pip/pip.conf"
+    profile.touch()
+    assert dpip("setup", SHELL="/bin/bash").returncode == 0
+    assert "status: ok" in dpip("status").stdout
+    config.write_text(config.read_text().replace("/dpip/simple/", "/other/"))
+    profile.unlink()
+    assert f"are gone from {config}, {profile}, so plain tools" in dpip("status").stdout
+    assert dpip("setup", SHELL="/bin/bash").returncode == 0
+    assert "status: ok" in dpip("status").stdout
 
 
 @pytest.mark.usefixtures("user")

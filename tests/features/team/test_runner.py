@@ -111,7 +111,10 @@ def test_a_laptop_that_is_cut_off_says_so_within_the_hour(
 
 def test_a_refused_certificate_of_the_server_is_mentioned_at_once(tmp_path: Path) -> None:
     home, port = tmp_path / "server", free_port()
-    with FixtureIndex() as index, node(home, "--index-url", index.url, **with_tls(tmp_path, port)):
+    with (
+        FixtureIndex() as index,
+        node(home, "--index-url", index.url, port=0, **with_tls(tmp_path, port)),
+    ):
         index.add("demo", wheel("demo", "1.0"))
         laptop = {"DPIP_INDEX_URL": index.url, "DPIP_PORT": "0"}
         trusted = dict.fromkeys(

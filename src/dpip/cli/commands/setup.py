@@ -134,11 +134,11 @@ def set_up(
     if uv_method is None:
         uv_method = _default_uv_method(scope, may_ask=not dry_run)
     if dry_run:
-        return _summary(make_plan(config, scope, uv_method), own["index_url"])
+        return _summary(make_plan(config, own, scope, uv_method))
     with with_marks_repaired(record, scope):
-        plan = make_plan(config, scope, uv_method)
-        service_file = apply(plan, config, own, record, as_service=as_service)
-    answer = _summary(plan, own["index_url"])
+        plan = make_plan(config, own, scope, uv_method)
+        service_file = apply(plan, record, as_service=as_service)
+    answer = _summary(plan)
     answer["service"] = service_file
     answer["warnings"] = _check_tools(plan)
     return answer
@@ -155,7 +155,7 @@ def _refuse_home_of_sudo_user() -> None:
         )
 
 
-def _summary(plan: SetupPlan, upstream: str | None) -> dict[str, Any]:
+def _summary(plan: SetupPlan) -> dict[str, Any]:
     """Return a plan as `--json` prints it."""
     summary: dict[str, Any] = {
         "node": without_credentials(plan.node_url),
@@ -164,7 +164,7 @@ def _summary(plan: SetupPlan, upstream: str | None) -> dict[str, Any]:
         "not_changed": [{"tool": each.tool, "reason": each.reason} for each in plan.skipped],
         "uv": None,
     }
-    if upstream:
+    if upstream := plan.own_settings["index_url"]:
         summary["upstream"] = without_credentials(upstream)
     if "uv" in plan.tools:
         summary["uv"] = _about_uv(plan.scope, plan.uv_method, plan.indexes)

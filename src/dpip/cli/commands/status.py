@@ -6,6 +6,7 @@ Features add facts and fields of their own, see `command_table.py`.
 from __future__ import annotations
 
 import contextlib
+from pathlib import Path
 from typing import TYPE_CHECKING, NotRequired, TypedDict
 
 from dpip import settings
@@ -24,7 +25,6 @@ from dpip.store.checks.problems import DAMAGE, ProblemJson
 
 if TYPE_CHECKING:
     import argparse
-    from pathlib import Path
 
     from dpip.cli.additions import CommandTable, StatusReport
     from dpip.ipc.answers import Health, LastWithheld, RefusedHost, StoreUse, StrangerAccess
@@ -85,6 +85,8 @@ def run(args: argparse.Namespace) -> int:
         facts |= {"status": "outdated", "problems": [problem, *facts.get("problems", ())]}
     if replaced := _replaced_setup(home):
         facts["problems"] = [*facts.get("problems", ()), replaced]
+        if facts["status"] == "ok":
+            facts["status"] = "degraded"
     if any(problem["part"] in DAMAGE for problem in facts.get("problems", ())):
         facts["status"] = "damaged"
     reports = []
@@ -117,14 +119,16 @@ def run(args: argparse.Namespace) -> int:
 
 def _replaced_setup(home: Path) -> ProblemJson | None:
     """Return a problem if plain tools have lost the settings that send them to the node."""
-    with contextlib.suppress(OSError):
-        if files := SetupRecord.of(home).replaced_files():
-            message = (
-                f"The changes of `dpip setup` are gone from {', '.join(files)}, so plain tools may"
-                " bypass the node and its rules."
-            )
-            return {"part": "setup", "message": message, "hint": "run `dpip setup` again"}
-    return None
+    record = SetupRecord.of(home)
+    names = [name for name in record.files if record.has_lost_changes(Path(name))]
+    if not names:
+        return None
+    option = " --global" if record.files[names[0]] == "global" else ""
+    message = (
+        f"Changes of `dpip setup` are gone from {', '.join(names)}, so plain tools may bypass the"
+        " node and its rules."
+    )
+    return {"part": "setup", "message": message, "hint": f"run `dpip setup{option}` again"}
 
 
 def _problem_fields(facts: _Facts, activity: _Activity) -> list[Field]:

@@ -29,35 +29,30 @@ from dpip.ipc.admin import NODE_UPSTREAM, RESTART_HINT, Admin
 from dpip.ipc.process import read_record
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
+    from collections.abc import Iterable, Iterator, Mapping
 
     from dpip.client.setup.record import SetupRecord
     from dpip.settings import Settings
 
 
-def apply(
-    plan: SetupPlan,
-    config: Settings,
-    own_settings: dict[str, Any],
-    record: SetupRecord,
-    *,
-    as_service: bool,
-) -> str | None:
+def apply(plan: SetupPlan, record: SetupRecord, *, as_service: bool) -> str | None:
     """Save the settings, start the node, and write the files; returns the file of the service.
 
     The files come last, so that no tool is sent to a node that has not started.
     """
+    config = plan.config
     with record.saved():
         _create_folders(plan.files, record)
         record.node = without_credentials(plan.node_url)
         record.keep_network_of(os.environ)
-        _change_settings(config.home, own_settings, record)
+        _change_settings(config.home, plan.own_settings, record)
         for_all_machines = Home(config.home).shared.root
         uv_caches.remember_caches(for_all_machines, uv_caches.caches_of_user(os.environ))
         _note_what_ran_before(config.home, record, as_service=as_service)
         service_file = _start(config, as_service=as_service)
         record.port = config.port
         _write_files(plan, record)
+        _forget_restored_files(plan, record)
     return service_file
 
 
@@ -104,7 +99,7 @@ def _create_folders(files: Iterable[Path], record: SetupRecord) -> None:
         output.check(path)
 
 
-def _change_settings(home: Path, own: dict[str, Any], record: SetupRecord) -> None:
+def _change_settings(home: Path, own: Mapping[str, Any], record: SetupRecord) -> None:
     """Change settings of a home, so that `undo` restores them."""
     configured = settings.from_file(Home(home).config)
     for name, value in own.items():
@@ -121,6 +116,18 @@ def _write_files(plan: SetupPlan, record: SetupRecord) -> None:
         record.files[str(path)] = plan.scope
         record.values[str(path)] = changed_values(path, each.text)
         setup.write(path, each.text, private=plan.has_secret(path))
+
+
+def _forget_restored_files(plan: SetupPlan, record: SetupRecord) -> None:
+    """Drop the files of an earlier setup that have nothing of it left, and get nothing now."""
+    for name, scope in list(record.files.items()):
+        path = Path(name)
+        if scope == plan.scope and path not in plan.files:
+            text = read(path)
+            if record.original_text(path) == text:
+                record.forget(name)
+                if name in record.created and not text.strip():
+                    path.unlink(missing_ok=True)
 
 
 def _start(config: Settings, *, as_service: bool) -> str | None:

@@ -52,6 +52,17 @@ def changed_values(path: Path, text: str) -> list[ChangedValue]:
         return []
 
 
+def has_lost_changes(path: Path, text: str, changed: Sequence[ChangedValue]) -> bool:
+    """Return whether somebody has removed or replaced something that dpip has written."""
+    if not changed:
+        return restore(text) == text  # A shell script has only its marks.
+    try:
+        current = _parse(path, text)
+    except ValueError:
+        return False  # The tool itself reports that.
+    return any(_value_without_dpip(current, x) == _value_at(current, x.keys) for x in changed)
+
+
 def original_text(path: Path, text: str, changed: Sequence[ChangedValue]) -> str:
     """Return the text of a file without dpip's changes, and with all other changes since.
 

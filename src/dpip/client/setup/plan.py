@@ -45,6 +45,9 @@ FIRST_PORT, PORTS = 20000, 10000
 class SetupPlan:
     """What `dpip setup` will write. `node_url` has a token if reading needs one."""
 
+    config: Settings
+    own_settings: Mapping[str, Any]
+    """The settings to save. `config` has them already."""
     scope: str
     node_url: str
     team: Invitation | None
@@ -68,7 +71,9 @@ class SetupPlan:
         return self.scope == "user" and path.name == shell_files.CHECK_NAME
 
 
-def make_plan(config: Settings, scope: str, uv_method: UvConfigMethod) -> SetupPlan:
+def make_plan(
+    config: Settings, own: Mapping[str, Any], scope: str, uv_method: UvConfigMethod
+) -> SetupPlan:
     """Work out the new text of each file of the package tools and of the shells."""
     node_url = _url(config, scope)
     url = node_url + SETUP_PREFIX
@@ -96,6 +101,8 @@ def make_plan(config: Settings, scope: str, uv_method: UvConfigMethod) -> SetupP
         # Here already, so that nothing is left half done.
         setup.refuse_link_of_other_user(path)
     return SetupPlan(
+        config=config,
+        own_settings=own,
         scope=scope,
         node_url=node_url,
         team=team,

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from dpip.base import output
 from dpip.base.pip.variables import network_variables, user_environment
-from dpip.client.setup.changed_values import ChangedValue, original_text
+from dpip.client.setup.changed_values import ChangedValue, has_lost_changes, original_text
 from dpip.client.setup.setup import read
 from dpip.home import Home, prepare
 
@@ -55,13 +55,23 @@ class SetupRecord:
 
     def original_text(self, path: Path) -> str:
         """Return the text that a file would have now without `dpip setup`."""
-        # In JSON, each has become a plain list.
-        changed = [ChangedValue(*each) for each in self.values.get(str(path), ())]
-        return original_text(path, read(path), changed)
+        return original_text(path, read(path), self._changed_in(path))
 
-    def replaced_files(self) -> list[str]:
-        """Return the files that have lost all of dpip's changes, as to a dotfile manager."""
-        return [name for name in self.files if self.original_text(Path(name)) == read(Path(name))]
+    def has_lost_changes(self, path: Path) -> bool:
+        """Return whether one of the `files` lacks something of dpip's, or cannot be read."""
+        try:
+            return has_lost_changes(path, read(path), self._changed_in(path))
+        except OSError:
+            return True
+
+    def _changed_in(self, path: Path) -> list[ChangedValue]:
+        # In JSON, each has become a plain list.
+        return [ChangedValue(*each) for each in self.values.get(str(path), ())]
+
+    def forget(self, name: str) -> None:
+        """Remove a file that no longer has any change of dpip's."""
+        self.files.pop(name, None)
+        self.values.pop(name, None)
 
     @contextlib.contextmanager
     def saved(self) -> Iterator[None]:

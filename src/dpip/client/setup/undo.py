@@ -95,8 +95,7 @@ def _restore(record: SetupRecord, name: str) -> list[str]:
     if path.name == shell_files.CHECK_NAME:
         path.with_name(shell_files.LAST_SHELL_NAME).unlink(missing_ok=True)
     if not remaining:
-        record.files.pop(name, None)
-        record.values.pop(name, None)
+        record.forget(name)
     return remaining
 
 

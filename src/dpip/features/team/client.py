@@ -58,6 +58,13 @@ class TeamUnreachable(TeamError):
     default_hint = "check the network or the VPN, and that the team server runs"
 
 
+class TeamCertificateRefused(TeamUnreachable):
+    """The certificate of the team server is not accepted. Unlike an outage, that does not pass."""
+
+    slug = "team-certificate-refused"
+    default_hint = CERTIFICATE_HINT
+
+
 class TeamRestored(TeamError):
     """The team server was restored from a backup, and sends no rules until its owner says so."""
 
@@ -251,10 +258,9 @@ class TeamClient:
             if isinstance(error, UpstreamUnavailable) and error.cause:
                 reason = error.cause
             message = f"the team server {base} cannot be reached: {reason or 'timed out'}"
-            is_untrusted = isinstance(error, UpstreamUnavailable) and error.is_untrusted
-            raise TeamUnreachable(
-                message, hint=CERTIFICATE_HINT if is_untrusted else None
-            ) from None
+            if isinstance(error, UpstreamUnavailable) and error.is_untrusted:
+                raise TeamCertificateRefused(message) from None
+            raise TeamUnreachable(message) from None
         if response.status != 200:
             # The team server sends 421 for a host name that it does not know as its own.
             hint = "add this name to the setting allowed_hosts of the team server"

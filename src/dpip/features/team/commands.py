@@ -185,9 +185,9 @@ def _join(args: argparse.Namespace) -> Result:
     if args.uv and args.no_setup:
         raise UsageError("--uv and --no-setup cannot be used together")
     loaded = settings.load()
-    record = SetupRecord.of(loaded.home)
-    plan = _plan_join(args, from_variable, loaded, record)
+    plan = _plan_join(args, from_variable, loaded)
 
+    record = SetupRecord.of(loaded.home)
     rules, overridden = _become_member(plan, loaded, record)
     done = None
     if plan.setup is not _Setup.NONE:
@@ -212,11 +212,10 @@ def _join(args: argparse.Namespace) -> Result:
     return answer, list(_describe_join(plan, rules, done, loaded))
 
 
-def _plan_join(
-    args: argparse.Namespace, from_variable: str | None, loaded: Settings, record: SetupRecord
-) -> _JoinPlan:
+def _plan_join(args: argparse.Namespace, from_variable: str | None, loaded: Settings) -> _JoinPlan:
     invitation, signed_in = _get_invitation(args, from_variable, loaded)
     answer, confirmed_at = _current_or_stored_rules(invitation, loaded)
+    record = SetupRecord.of(loaded.home)
     if args.no_setup:
         of_tools = _Setup.NONE
     elif record.port and "user" in record.files.values():
@@ -528,20 +527,21 @@ def _leave(_: argparse.Namespace) -> Result:
     record = SetupRecord.of(home)
     _switch_index_back(home, record)
     user_files = [name for name, scope in record.files.items() if scope == "user"]
-    if record.is_for_team:
-        undo(home, record, user_files)
-        _end_membership(home)
-        restored = user_files
-        about_tools = [f"Undid the changes to {name}" for name in user_files]
-        about_tools += setup.about_open_shells(user_files)
-    else:
-        _end_membership(home)
-        restored = []
-        about_tools = _remove_credentials(record) if user_files else []
+    is_setup_for_team = record.is_for_team
+    restored = user_files if is_setup_for_team else []
+    if is_setup_for_team:
+        undo(home, record, restored)
+    _end_membership(home)
+    about_own_setup = _remove_credentials(record) if user_files and not is_setup_for_team else []
+    # This comes last, because a node repeats it at its next start if it fails.
+    with Databases(home) as databases:
+        forget_senders(databases.catalog, lambda name: not name.startswith(TEAM_SENDER)).result()
     return {"url": url, "restored": restored}, [
         f"Left {url}: its rules no longer apply, and its private names may now come from PyPI",
         "Deleted the pages that came from it: run `dpip prefetch` before you install offline",
-        *about_tools,
+        *(f"Undid the changes to {name}" for name in restored),
+        *setup.about_open_shells(restored),
+        *about_own_setup,
     ]
 
 
@@ -558,7 +558,7 @@ def _sign_out(invitation_text: str) -> str:
 
 
 def _end_membership(home: Path) -> None:
-    """Remove the setting `team`, the team's rules, and the pages that came from its server."""
+    """Remove the setting `team`, and the team's rules."""
     try:
         config.apply(home, "team", settings_file.change(home, "team", None))
     except PortTaken:
@@ -566,5 +566,3 @@ def _end_membership(home: Path) -> None:
         # stays stopped, and the next install starts it on a free port.
         settings_file.change(home, "team", None)
     changes.change(home, leave_team, user=changes.user_name())
-    with Databases(home) as databases:
-        forget_senders(databases.catalog, lambda name: not name.startswith(TEAM_SENDER)).result()

@@ -299,7 +299,11 @@ class Membership:
                 copies = await self._copies(Subject.parse(subject))
                 # If there are too many, those in the store matter least.
                 copies.sort(key=lambda copy: copy.kind == "stored")
-                await self._client.ask(CopiesReport(self._machine, subject, copies[:MAX_COPIES]))
+                if len(copies) > MAX_COPIES:
+                    first, more = copies[MAX_COPIES - 1], len(copies) - MAX_COPIES
+                    summary = msgspec.structs.replace(first, where=f"{first.where} and {more} more")
+                    copies[MAX_COPIES - 1 :] = [summary]
+                await self._client.ask(CopiesReport(self._machine, subject, copies))
 
     async def _adopt(self, answer: RulesAnswer, now: float) -> None:
         """Store new rules and put them in force. If this home cannot, it has no rules any more."""

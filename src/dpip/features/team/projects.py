@@ -58,7 +58,7 @@ def problems_in(
         return  # pip writes no lock file, so the node gives it the team's packages as they are.
     is_named = any(_is_of_team(index.url, team) for index in project_indexes(folder))
     needed = sorted(name for name in _dependencies(pyproject) if routes.source_of(name) == TEAM)
-    if needed and not is_named:
+    if needed and not _asks_team_first(folder, team):
         yield f"no index is named for the team's {', '.join(needed)}: {_remedy(folder, team)}"
     for package in packages_in(LockText("uv.lock", read_text(folder / "uv.lock"))):
         name = package.name
@@ -112,18 +112,21 @@ def _is_of_team(url: str, team: Invitation) -> bool:
 
 
 def _dependencies(document: dict[str, Any]) -> set[str]:
-    """Return the names that a pyproject.toml needs from an index."""
+    """Return the names that a pyproject.toml needs from an index, and gives no source."""
     groups = [
         table(document, "project").get("dependencies"),
         *table(document, "project", "optional-dependencies").values(),
         *table(document, "dependency-groups").values(),
+        table(document, "tool", "uv").get("dev-dependencies"),
     ]
     strings = (text for group in groups if isinstance(group, list) for text in group)
     matches = (_NAME.match(text) for text in strings if isinstance(text, str))
+    names = [each[1] for each in matches if each and not each[2]]
     # A path, a repository or a member of the workspace needs no index. Nor do its own extras.
-    elsewhere = [
-        *table(document, "tool", "uv", "sources"),
-        table(document, "project").get("name"),
-    ]
-    names = {normalize(each[1]) for each in matches if each and not each[2]}
-    return names - {normalize(str(name)) for name in elsewhere}
+    elsewhere = [*table(document, "tool", "uv", "sources"), table(document, "project").get("name")]
+    poetry = table(document, "tool", "poetry")
+    for group in (poetry, *(table(poetry, "group", name) for name in table(poetry, "group"))):
+        for name, entry in table(group, "dependencies").items():
+            has_source = isinstance(entry, dict) and entry.keys() & {"source", "path", "git", "url"}
+            (elsewhere if has_source else names).append(name)
+    return set(map(normalize, names)) - {normalize(str(name)) for name in elsewhere}

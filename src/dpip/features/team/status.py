@@ -19,7 +19,6 @@ from dpip.client.node import on_demand
 from dpip.features.team.stored_rules import SETTING_LOST, SETTING_LOST_HINT
 from dpip.home import Home
 from dpip.ipc.admin import Admin, AdminQuery
-from dpip.simple.repository import CERTIFICATE_HINT
 from dpip.store.state.restores import RESUME_HINT, WAITING
 
 if TYPE_CHECKING:
@@ -69,9 +68,7 @@ def require_rules(settings: Settings, node: RunningNode) -> None:
         raise NoTeamRules(message, hint=problem["hint"])
     # A laptop is often away for a moment. A CI runner is not, and its log is all that anybody sees.
     is_runner = bool(os.environ.get(VARIABLE))
-    # A certificate that is refused does not get better by waiting.
-    may_be_brief = problem["error"] == "team-unreachable" and problem["hint"] != CERTIFICATE_HINT
-    if is_runner or not may_be_brief or team["age"] > OLD_RULES:
+    if is_runner or problem["error"] != "team-unreachable" or team["age"] > OLD_RULES:
         sys.stderr.write(f"dpip: warning: {problem['message']}; {rules_age(team)}\n")
 
 

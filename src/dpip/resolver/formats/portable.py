@@ -18,14 +18,8 @@ from dpip.base.errors import UsageError
 from dpip.base.http.errors import BadAnswer
 from dpip.base.http.urls import is_on_web, path_of
 from dpip.base.requirement_lines import format_line
-from dpip.base.token_shapes import SHORTEST_TOKEN
-from dpip.base.url_secrets import (
-    VARIABLE,
-    bare_url,
-    expand_variables,
-    with_variables,
-    without_password,
-)
+from dpip.base.token_shapes import SHORTEST_TOKEN, VARIABLE
+from dpip.base.url_secrets import bare_url, expand_variables, with_variables, without_password
 from dpip.resolver.locations import relative_path, same_place, split_revision
 
 if TYPE_CHECKING:

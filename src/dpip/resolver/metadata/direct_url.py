@@ -19,7 +19,8 @@ from dpip.base.git import RepositoryUnusable, git_in_work_tree
 from dpip.base.git_sources import GitSource
 from dpip.base.http.errors import BadAnswer, HttpFailure, NotOffline
 from dpip.base.http.urls import local_path, path_of, without_credentials
-from dpip.base.url_secrets import VARIABLE, without_password
+from dpip.base.token_shapes import VARIABLE
+from dpip.base.url_secrets import without_password
 from dpip.resolver.errors import BadMetadata, BuildFailed, BuildsTurnedOff, HashMismatch
 from dpip.resolver.fetch.downloads import archive_at
 from dpip.resolver.locations import (

@@ -132,8 +132,9 @@ def _run_node(config: settings.Settings, flags: dict[str, Any], args: argparse.N
 def _start(config: settings.Settings, flags: dict[str, object]) -> RunningNode:
     record = read_record(config.home)
     if record is not None and record.has_lost_installation():
-        # Unlike `stop`, this refuses a node of a terminal or of a service manager.
-        on_demand.stop_for_restart(config.home, Admin(config.home, record))
+        # This raises for a node of a terminal or of a service manager.
+        control.flags_and_environ_of(config.home, Admin(config.home, record))
+        control.stop(config.home)
         record = read_record(config.home)
     if record is not None and record.is_automatic:
         # It has started by itself, so it has no options, and any command may restart it.
