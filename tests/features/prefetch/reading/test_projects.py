@@ -394,6 +394,18 @@ def with_option(line: str) -> dict[str, str]:
     return LOCKED | {"uv.lock": f"{UV_LOCK}[options]\n{line}"}
 
 
+def cut_off(setting: str, locked: str) -> dict[str, str]:
+    return with_option(f"exclude-newer{locked}") | {"uv.toml": f"exclude-newer{setting}"}
+
+
+# pdm 2.29 has written this hash.
+OF_PDM = """[project]\nname = "app"\nrequires-python = ">=3.9"
+[dependency-groups]\nDev_X = []\n[tool.pdm.dev-dependencies]\nlint = []"""
+PDM_HASH = "sha256:0c4911f0e31949cf5dae978b9af4411b81d94293cde0cf55bdabb9d16de542f4"
+HASHED = {"pdm.lock": f"metadata.content_hash = '{PDM_HASH}'\n{PDM_LOCK}"}
+FLAT = "[[tool.uv.index]]\nurl = 'https://links.example/'\nformat = 'flat'\n"
+
+
 def limited(kind: str, requirement: str) -> dict[str, str]:
     return LOCKED | {"pyproject.toml": f'{APP}[tool.uv]\n{kind}-dependencies = ["{requirement}"]'}
 
@@ -438,6 +450,20 @@ def limited(kind: str, requirement: str) -> dict[str, str]:
         (with_option("") | {"uv.toml": "resolution = 'lowest'"}, "", "uv's settings have"),
         (with_option("resolution-mode = 'lowest'") | {"uv.toml": "resolution = 'lowest'"}, "", ""),
         (with_option("") | {"uv.toml": "resolution = 'highest'"}, "", ""),
+        (cut_off("='2024-01-01'", "='2024-02-02T00:00:00Z'"), "", "uv's settings have"),
+        (cut_off("='2024-03-01'", "='2024-02-02T00:00:00Z'"), "", ""),
+        (cut_off("='2024-02-02T01:00:00+01:00'", "='2024-02-02T00:00:00Z'"), "", ""),
+        (cut_off("='7 days'", "='2024-02-02T00:00:00Z'"), "", "uv's settings have"),
+        (cut_off("='8 days'", "-span='P7D'"), "", "uv's settings have"),
+        (cut_off("='7 days'", "-span='P7D'"), "", ""),
+        (cut_off("-package.web='8 days'", "-package.web.span='P7D'"), "", "uv's settings have"),
+        (cut_off("-package.Web='7 days'", "-package.web.span='P7D'"), "", ""),
+        (cut_off("-package.web=false", "-package.web=false"), "", ""),
+        (HASHED | {"pyproject.toml": OF_PDM}, "", ""),
+        (HASHED | {"pyproject.toml": f"{OF_PDM}\nnew = []"}, "", "changed since it was locked"),
+        (HASHED | {"pyproject.toml": f"{OF_PDM}\n[tool.pdm.workspace]\nmembers = ['a']"}, "", ""),
+        ({"pyproject.toml": APP + FLAT}, "", "a newer version on an index wins"),
+        ({"pyproject.toml": f"{APP}{FLAT}default = true"}, "", ""),
         (
             {"pyproject.toml": f"{APP}[tool.pdm.dev-dependencies]\ndev = ['-e ./a', 'yak']"}
             | {"pdm.lock": PDM_LOCK},

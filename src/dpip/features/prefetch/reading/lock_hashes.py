@@ -1,6 +1,6 @@
-"""Compares a project with the hash of it that poetry.lock and Pipfile.lock have.
+"""Compares a project with the hash of it that poetry.lock, pdm.lock and Pipfile.lock have.
 
-Both tools hash some tables of the project's file, written as JSON. Which tables has changed over
+These tools hash some tables of the project's file, written as JSON. Which tables has changed over
 the years, so a lock file is up to date if any version that may have written it would say so.
 """
 
@@ -16,7 +16,7 @@ from dpip.base.pip.indexes import public_index_url
 from dpip.base.pip.program import PipMissing
 from dpip.features.prefetch.reading.tools import tool_of
 from dpip.simple.names import normalize
-from dpip.tools.files import read_toml, rows, table, text_of
+from dpip.tools.files import array, read_toml, rows, table, text_of
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
@@ -34,9 +34,11 @@ _CATEGORIES_IN_LOCK = {"packages": "default", "dev-packages": "develop"}
 def has_project_changed(lock: Path) -> bool:
     """Return whether a valid lock file has a hash of its project that no longer matches."""
     tool = tool_of(lock)
-    compare = {"poetry": _has_pyproject_changed, "pipenv": _has_pipfile_changed}.get(
-        tool.lock_format
-    )
+    compare = {
+        "poetry": _has_pyproject_changed,
+        "pdm": _has_project_of_pdm_changed,
+        "pipenv": _has_pipfile_changed,
+    }.get(tool.lock_format)
     if compare is None:
         return False
     document = read_toml(lock.with_name(tool.project_file))
@@ -71,6 +73,36 @@ def _text_of_pyproject(own: Table, project: Table, groups: Table) -> str:
     else:
         hashed = dict.fromkeys(_FIRST_KEYS_OF_POETRY) | own
     return json.dumps(hashed, sort_keys=True, default=str)
+
+
+def _has_project_of_pdm_changed(lock: Path, document: Table) -> bool:
+    metadata = table(read_toml(lock), "metadata")
+    if "lock_inputs" in metadata or table(document, "tool", "pdm", "workspace"):
+        return False  # pdm then compares something else.
+    sha256 = str(metadata.get("content_hash", "")).removeprefix("sha256:")
+    return _matches_none(sha256, _texts_of_pdm(document))
+
+
+def _texts_of_pdm(document: Table) -> Iterator[str]:
+    own, project = table(document, "tool", "pdm"), table(document, "project")
+    of_pdm, resolution = table(own, "dev-dependencies"), table(own, "resolution")
+    all_groups: dict[str, list[object]] = {}
+    for groups in (table(document, "dependency-groups"), of_pdm):
+        for name in groups:
+            all_groups.setdefault(normalize(name), []).extend(array(groups, name))
+    common = {
+        "sources": own.get("source", []),
+        "dependencies": project.get("dependencies", []),
+        "optional-dependencies": project.get("optional-dependencies", {}),
+        "requires-python": project.get("requires-python", ""),
+    }
+    # As pdm 2.29, 2.19 and 2.15 have it.
+    for more in (
+        {"dev-dependencies": all_groups, "resolution": resolution},
+        {"dev-dependencies": of_pdm, "resolution": resolution},
+        {"dev-dependencies": of_pdm, "overrides": table(resolution, "overrides")},
+    ):
+        yield json.dumps(common | more, sort_keys=True, default=str)
 
 
 def _has_pipfile_changed(lock: Path, pipfile: Table) -> bool:

@@ -9,7 +9,10 @@ that include each other. So this compares what the two mean on each of the commo
 from __future__ import annotations
 
 import os
+import re
+from collections import ChainMap
 from contextlib import suppress
+from datetime import datetime, timedelta
 from functools import lru_cache
 from typing import TYPE_CHECKING
 from urllib.parse import parse_qsl, unquote, urlsplit
@@ -18,6 +21,7 @@ from packaging.specifiers import InvalidSpecifier, SpecifierSet
 
 from dpip.base.errors import UsageError
 from dpip.base.git_sources import GitSource
+from dpip.base.quantities import parse_duration
 from dpip.base.requires_python import RequiresPython
 from dpip.base.units import short_list
 from dpip.resolver.inputs import (
@@ -33,6 +37,7 @@ from dpip.resolver.markers import environment
 from dpip.resolver.project_files import script_metadata
 from dpip.resolver.search.facts import Requirement
 from dpip.simple.filenames import parse_version
+from dpip.simple.names import normalize
 from dpip.tools.files import array, read_toml, rows, table
 from dpip.tools.uv_settings import settings_of_uv
 
@@ -112,10 +117,31 @@ def _changed_options(path: Path) -> Iterator[str]:
         modes = {str(settings.value(key) or ""), str(locked.get(f"{key}-mode", ""))}
         if len(modes) > 1 and not modes <= {"", *defaults}:
             yield key
-    # The lock file has the time in another form.
-    has_cutoff = str(settings.value("exclude-newer") or False).lower() != "false"
-    if has_cutoff != bool(locked.get("exclude-newer") or locked.get("exclude-newer-span")):
+    then = {"timestamp": locked.get("exclude-newer"), "span": locked.get("exclude-newer-span")}
+    if _has_other_cutoff(settings.value("exclude-newer"), then):
         yield "exclude-newer"
+    tables = (table(x.value) for x in settings.in_force if x.key == "exclude-newer-package")
+    now = ChainMap(*({normalize(name): value for name, value in x.items()} for x in tables))
+    for name, value in table(locked, "exclude-newer-package").items():
+        if _has_other_cutoff(now.get(name), table(value) or {"timestamp": value}):
+            yield f"exclude-newer-package for {name}"
+
+
+def _has_other_cutoff(setting: object, locked: Table) -> bool:
+    """Return whether uv locks again for a date, a time or an age. For a later time it does not."""
+    now, time, age = str(setting or False), locked.get("timestamp"), locked.get("span")
+    is_set = now.lower() != "false"
+    if not (is_set and (time or age)):
+        return is_set != bool(time or age)
+    if not re.match(r"\d{4}-", now):
+        with suppress(UsageError):
+            return not age or parse_duration(now) != parse_duration(str(age))
+        return False
+    with suppress(ValueError, OverflowError, OSError):
+        # For uv, a date is the end of that day in this machine's time zone.
+        moment = datetime.fromisoformat(now) + timedelta(days=len(now) == len("2026-11-20"))
+        return bool(age) or moment.timestamp() < datetime.fromisoformat(str(time)).timestamp()
+    return False  # uv reports an invalid value itself.
 
 
 def new_own_versions(path: Path, files: ProjectFiles) -> Iterator[str]:
