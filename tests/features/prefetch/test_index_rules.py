@@ -170,9 +170,13 @@ def test_a_private_name_has_one_source_under_every_strategy(indexes: Indexes) ->
     assert indexes.main.count("/simple/desk") == indexes.extra.count("/simple/desk") == 0
 
 
-@pytest.mark.parametrize("command", ["prefetch", "snapshot create"])
+@pytest.mark.parametrize("command", ["prefetch", "prefetch --check", "snapshot create"])
 def test_upstream_stands_in_for_no_index_that_is_not_kept(indexes: Indexes, command: str) -> None:
     indexes.write({"requirements.txt": "--index-url EXTRA\ndesk"})
+    if "--check" in command:
+        prefetch(indexes.home)
+        # Tools reach no index directly if the node is offline.
+        prefetch(indexes.home, "--check", DPIP_CACHE_EXTRA_INDEXES="off", DPIP_OFFLINE="on")
     done = dpip(*command.split(), DPIP_CACHE_EXTRA_INDEXES="off")
     assert "dpip config unset cache_extra_indexes" in done.stderr
     lines = [f"--extra-index-url {indexes.extra.origin}/{number}/" for number in range(33)]

@@ -10,10 +10,9 @@ from operator import add
 from typing import TYPE_CHECKING
 
 from dpip.base import debug_log
-from dpip.base.errors import DpipError, UsageError
+from dpip.base.errors import DpipError
 from dpip.base.http.urls import index_root, split_credentials
 from dpip.base.pip.config import connection_settings
-from dpip.base.pip.indexes import is_public_index
 from dpip.cli.text import printable
 from dpip.client.node import queries
 from dpip.client.proxy.own_commands import HomeNode, OwnRelay
@@ -25,7 +24,7 @@ from dpip.features.prefetch.fetching.node_view import NodeView
 from dpip.features.prefetch.planning.locked import files_with_other_metadata, wheels_beside_sources
 from dpip.features.prefetch.planning.plan import Plan
 from dpip.features.prefetch.planning.planner import Planner
-from dpip.features.prefetch.stored.packages import extra_indexes_of, stored_packages
+from dpip.features.prefetch.stored.packages import relayed_indexes, stored_packages
 from dpip.features.prefetch.stored.repositories import StoredRepositories
 from dpip.features.team.status import ensure_current
 from dpip.ipc.admin import END_COMMAND
@@ -234,20 +233,8 @@ def _connected(
     """Connect to the node. Raises UsageError if it would not keep one of the indexes."""
     node = HomeNode(settings, ensure_current(settings))
     upstream, known = index_root(node.upstream_url), node.served_index_urls()
-
-    def is_relayed(url: str) -> bool:
-        # For the others that it knows, such as the public index, the node's own index stands in.
-        if url == upstream or url in known:
-            return url == upstream
-        if settings.cache_extra_indexes or is_public_index(url):
-            return settings.cache_extra_indexes
-        # Upstream must not stand in for this one: a stranger may have its names there.
-        raise UsageError(
-            f"the packages of {url} cannot be kept, because `cache_extra_indexes` is off",
-            hint="run `dpip config unset cache_extra_indexes`",
-        )
-
-    relayed = extra_indexes_of(tasks, is_relayed)
+    # For the others that it knows, such as the public index, the node's own index stands in.
+    relayed = relayed_indexes(tasks, settings, {upstream}, lambda url: url in known - {upstream})
     credentials: dict[str, tuple[str, str]] = {}
     for task in tasks:
         credentials.update(task.needs.indexes.credentials)

@@ -47,8 +47,8 @@ _LOOPBACK = frozenset({"127.0.0.1", "::1", "localhost"})
 class StoredPackages:
     """Opens what a home has of indexes, and finds the page that the relay has for a URL.
 
-    The node's own index answers for all URLs that are not `relayed`. `upstream` are the URLs whose
-    pages may be in that index. What the rules of `guards` withhold does not count.
+    `relayed` is the result of `relayed_indexes`. `upstream` are the URLs whose pages may be in the
+    node's own index. What the rules of `guards` withhold does not count.
     """
 
     def __init__(
@@ -191,19 +191,17 @@ def offline_packages(
         ports = {settings.port, origin_of(record.url).port if record else None}
         named = {url for task in tasks for url in task.needs.indexes.named_as_extra}
 
-        def is_node(url: str) -> bool:
+        def is_own(url: str) -> bool:
             # A lock file may be from a time when the node had another port.
             _, host, port = origin_of(url)
-            return host in _LOOPBACK and (port in ports or url not in named)
+            is_node = host in _LOOPBACK and (port in ports or url not in named)
+            return url not in known and (url in upstream or is_node)
 
-        extra = extra_indexes_of(
-            tasks, lambda url: url in known or not (url in upstream or is_node(url))
-        )
         yield StoredPackages(
             catalog,
             archives,
             routes,
-            extra,
+            relayed_indexes(tasks, settings, upstream, is_own),
             upstream,
             guards=_guards(settings, databases, routes),
             prefetched=prefetched_names(databases.state),
@@ -239,14 +237,29 @@ def _urls_of_upstream(settings: Settings, catalog: Catalog) -> set[str | None]:
     return {index_root(url) for url in urls if url}
 
 
-def extra_indexes_of(tasks: Sequence[InstallTask], is_extra: Callable[[str], bool]) -> list[str]:
-    """Return the extra indexes among all that projects name. Raises UsageError."""
-    urls = {url for task in tasks for url in task.index_urls()} - {OWN}
-    roots = {root for url in urls if (root := index_root(url)) and is_extra(root)}
-    if len(roots) > MAX_INDEXES:
-        # Upstream would be asked in the place of any that is left out.
+def relayed_indexes(
+    tasks: Sequence[InstallTask],
+    settings: Settings,
+    upstream: Collection[str | None],
+    is_own: Callable[[str], bool],
+) -> list[str]:
+    """Return the indexes of projects, except those for which the node's own index answers.
+
+    It must not answer for any other, because a stranger may have that one's names on upstream. So
+    this raises UsageError for an index that cannot be relayed.
+    """
+    roots = (index_root(url) for task in tasks for url in task.index_urls() - {OWN})
+    relayed = sorted({url for url in roots if url and not is_own(url)})
+    if not (settings.cache_extra_indexes or settings.offline):
+        if direct := [url for url in relayed if not (url in upstream or is_public_index(url))]:
+            raise UsageError(
+                f"the packages of {direct[0]} cannot be kept, because `cache_extra_indexes` is off",
+                hint="run `dpip config unset cache_extra_indexes`",
+            )
+        relayed = [url for url in relayed if url in upstream]
+    if len(relayed) > MAX_INDEXES:
         raise UsageError(
             f"the projects name more than {MAX_INDEXES} extra indexes",
             hint="name fewer projects at a time",
         )
-    return sorted(roots)
+    return relayed
