@@ -85,8 +85,12 @@ def test_settings_choose_files_but_stay_out_of_the_output(
 
 
 @pytest.mark.process
-def test_no_index_is_asked_if_pip_asks_none(resolve: Resolve, index: FixtureIndex) -> None:
-    configure("no-index = true\nfind-links = wheels")
+@pytest.mark.parametrize("is_url", [False, True])
+def test_no_index_is_asked_if_pip_asks_none(
+    resolve: Resolve, index: FixtureIndex, is_url: bool
+) -> None:
+    url = Path("wheels").absolute().as_uri().replace("file:///", "file:/")
+    configure(f"no-index = true\nfind-links = {url if is_url else 'wheels'}")
     assert resolve(f"lamp -i {index.url}").out == "lamp==1.5\n"
     assert not index.requests
 

@@ -27,8 +27,9 @@ from dpip.tools.pip import PIP_FILE_VARIABLES
 from dpip.tools.uv_settings import settings_of_uv
 
 if TYPE_CHECKING:
-    from dpip.features.prefetch.reading.needs import InstallTask
+    from dpip.features.prefetch.reading.needs import IndexSettings, InstallTask
     from dpip.tools import Tool
+    from dpip.tools.uv_merge import UvSettings
 
 _DESTINATIONS = ("target", "prefix", "root")
 
@@ -37,29 +38,31 @@ def needs_uv_pip(task: InstallTask, node_url: str) -> bool:
     """Return whether `uv pip` has to take the place of pip in the trial of a file of pip."""
     indexes, folder = task.needs.indexes, working_directory(task.project.path)
     of_uv = settings_of_uv((), folder, os.environ).for_pip()
-    declared = of_uv.declared_indexes
-    of_setup = index_roots(x.url for x in declared if x.name.startswith(SETUP_INDEX_PREFIX))
-    planned = {
-        url
-        for url in {indexes.default, *indexes.extra, *indexes.for_builds}
-        - {"", *indexes.named_in_file, *of_setup}
-        if not (is_public_index(url) or is_on_node(url, node_url))
-    }
-    of_pip = [x.value for x in install_settings("", os.environ) if x.name.endswith("index-url")]
-    has_sources = bool(table(read_toml(folder / PROJECT_FILE), "tool", "uv", "sources"))
-    if task.project.requirement:
-        has_sources = False  # They are for the dependencies of the project.
-    is_known_to_pip = planned.issubset(index_roots(of_pip)) and not has_sources
-    if indexes.installer is Installer.PIP_INSTALL and is_known_to_pip:
-        return False
+    needed = _indexes_from_settings(indexes, of_uv, node_url)
+    of_pip = (x.value for x in install_settings("", os.environ) if x.name.endswith("index-url"))
+    unknown_to_pip = needed.difference(index_roots(of_pip))
     # uv asks an explicit index only for the packages that have it as their source.
-    asked = {*index_roots(each.url for each in of_uv.indexes), *indexes.sources}
-    if only_of_pip := [*sorted(planned - asked), *_deciding_settings_of_pip()]:
+    unknown_to_uv = needed.difference(index_roots(x.url for x in of_uv.indexes), indexes.sources)
+    # Only uv reads them. They are for the dependencies of the project, and not for --with.
+    sources = table(read_toml(folder / PROJECT_FILE), "tool", "uv", "sources")
+    has_sources = sources and not task.project.requirement
+
+    if indexes.installer is Installer.PIP_INSTALL and not (unknown_to_pip or has_sources):
+        return False
+    if only_of_pip := [*sorted(unknown_to_uv), *_deciding_settings_of_pip()]:
         raise UsageError(
             f"uv's settings are needed to try it, but only pip's name {only_of_pip[0]};"
             " give both tools the same indexes, and put other options into the requirements file"
         )
     return True
+
+
+def _indexes_from_settings(indexes: IndexSettings, of_uv: UvSettings, node_url: str) -> set[str]:
+    """Return the indexes of a plan that a tool asks only if its own settings name them."""
+    of_setup = (x.url for x in of_uv.declared_indexes if x.name.startswith(SETUP_INDEX_PREFIX))
+    planned = {indexes.default, *indexes.extra, *indexes.for_builds}
+    planned -= {"", *indexes.named_in_file, *index_roots(of_setup)}
+    return {url for url in planned if not (is_public_index(url) or is_on_node(url, node_url))}
 
 
 def _deciding_settings_of_pip() -> list[str]:
