@@ -21,6 +21,7 @@ from dpip.resolver.project.reader import (
     dependencies_of,
     is_project,
     is_script,
+    request_without,
     to_request,
 )
 from dpip.resolver.project.settings import apply_settings
@@ -65,6 +66,7 @@ __all__ = [
     "parse_package_date",
     "parse_pip_date",
     "read_pip_settings",
+    "request_without",
     "sources_of",
     "sources_of_project",
     "split_group",

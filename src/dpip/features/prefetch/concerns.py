@@ -7,6 +7,10 @@ from __future__ import annotations
 
 import enum
 from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from dpip.base.errors import DpipError
 
 
 class ConcernKind(enum.Enum):
@@ -97,3 +101,8 @@ def unbuilt(reason: str, package: str, source: str) -> Concern:
 def uncertain(reason: str, remedy: str = "") -> Concern:
     """Return the concern for a choice that dpip cannot foresee."""
     return Concern(ConcernKind.UNCERTAIN, reason, remedy)
+
+
+def in_one_line(error: DpipError) -> str:
+    """Return an error in one line."""
+    return " ".join(error.message.split())

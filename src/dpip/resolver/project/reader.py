@@ -382,21 +382,11 @@ def to_request(inputs: Inputs, target: Target) -> ResolveRequest:
         inputs: The requirements and options that a reader has collected.
         target: The Python and the platform to install for.
     """
-
-    def kept(given: Iterable[UserRequirement]) -> tuple[UserRequirement, ...]:
-        return tuple(each for each in given if each.requirement.name not in inputs.excluded)
-
-    # An excluded name must also go where other packages require it. An override replaces all
-    # requirements on its project, so one whose marker is never true removes them.
-    removed = (
-        UserRequirement(Requirement(name, marker="python_version < '0'"), "--exclude")
-        for name in dict.fromkeys(inputs.excluded)
-    )
-    return ResolveRequest(
-        kept(inputs.requirements),
+    request = ResolveRequest(
+        tuple(inputs.requirements),
         target,
-        constraints=kept(inputs.constraints),
-        overrides=(*kept(inputs.overrides), *removed),
+        constraints=tuple(inputs.constraints),
+        overrides=tuple(inputs.overrides),
         sources=tuple(inputs.sources),
         resolution=inputs.resolution,
         releases=ReleaseControl(frozenset(inputs.all_releases), frozenset(inputs.only_final)),
@@ -406,4 +396,26 @@ def to_request(inputs: Inputs, target: Target) -> ResolveRequest:
         prefer_binary=inputs.prefer_binary,
         ignore_requires_python=inputs.ignore_requires_python,
         require_hashes=inputs.require_hashes,
+    )
+    return request_without(request, inputs.excluded)
+
+
+def request_without(request: ResolveRequest, names: Collection[str]) -> ResolveRequest:
+    """Return a request whose solution lacks some packages, whoever requires them.
+
+    Args:
+        request: The request, which may name them itself.
+        names: The normalized names of the packages.
+    """
+
+    def kept(given: Iterable[UserRequirement]) -> tuple[UserRequirement, ...]:
+        return tuple(each for each in given if each.requirement.name not in names)
+
+    # An override replaces all requirements on its project, and this marker is never true.
+    never = (Requirement(name, marker="python_version < '0'") for name in sorted(set(names)))
+    return replace(
+        request,
+        requirements=kept(request.requirements),
+        constraints=kept(request.constraints),
+        overrides=(*kept(request.overrides), *(UserRequirement(x, "--exclude") for x in never)),
     )

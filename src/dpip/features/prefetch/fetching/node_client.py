@@ -23,6 +23,7 @@ from dpip.base.http.urls import split_credentials, without_credentials
 from dpip.base.threads import in_parallel
 from dpip.cli.output import Progress
 from dpip.client.run.failure import withheld_reason
+from dpip.features.prefetch.concerns import in_one_line
 from dpip.features.prefetch.stored.index import OWN
 from dpip.resolver import IndexConfig, ResolveCache, Resolver
 from dpip.resolver.inputs import IndexRule
@@ -208,8 +209,3 @@ def _reason(response: Response) -> str:
         return str(reported["message"])
     except (ValueError, LookupError, TypeError, DpipError):
         return f"{without_credentials(response.url)} responded with status {response.status}"
-
-
-def in_one_line(error: DpipError) -> str:
-    """Return an error in one line."""
-    return " ".join(error.message.split())

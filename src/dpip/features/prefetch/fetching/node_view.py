@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 
 from dpip.base.errors import DpipError
-from dpip.features.prefetch.fetching.node_client import in_one_line
+from dpip.features.prefetch.concerns import in_one_line
 from dpip.features.prefetch.planning.view import IndexView
 from dpip.resolver.search.facts import DirectReference, ProjectPage, UnavailableFact
 from dpip.resolver.stored import matching_versions

@@ -21,6 +21,7 @@ from dpip.base.system.names import subdirectory_in
 from dpip.client.command.command_files import read_text
 from dpip.features.prefetch.concerns import missing, unbuilt, unsolved
 from dpip.features.prefetch.planning.plan import Plan, PlannedPackage, RecordedCommit
+from dpip.features.prefetch.planning.required import all_requirements, git_requirements
 from dpip.features.prefetch.planning.solver import lists_everything
 from dpip.features.prefetch.reading.build_needs import build_files, build_needs
 from dpip.features.prefetch.reading.needs import Installer
@@ -31,19 +32,20 @@ from dpip.resolver.inputs import (
     ProjectFolder,
     dependencies_of,
     fragment,
+    request_without,
     sources_of_project,
 )
 from dpip.resolver.project_files import ProjectFiles
+from dpip.resolver.search.facts import Requirement
 from dpip.resolver.without_builds import not_fetched
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Iterator, Sequence
     from pathlib import Path
 
-    from dpip.features.prefetch.reading.needs import InstallTask
+    from dpip.features.prefetch.reading.needs import InstallRequest, InstallTask
     from dpip.features.prefetch.stored.repositories import StoredRepositories
-    from dpip.resolver import ResolveRequest
-    from dpip.resolver.search.facts import Requirement
+    from dpip.resolver import Pin, ResolveRequest
     from dpip.resolver.without_builds import LockedPackage, LockedRepository
 
 MAX_REQUIRED = 200
@@ -68,13 +70,31 @@ class _Followed(NamedTuple):
 
 
 class FromGit(NamedTuple):
-    """What some git requirements add to a request."""
+    """A request after its git requirements were followed."""
 
     plan: Plan
     request: ResolveRequest
     """With their dependencies. It may still ask for their own names, which no index must hear."""
-    urls: dict[str, str]
+    followed: dict[str, str]
     """The URL of each of their packages."""
+    limits: dict[str, str]
+    """The URLs in overrides and constraints, which count only once their package is required."""
+
+    def for_solver(self) -> ResolveRequest:
+        """Return the request without the names that have a URL."""
+        return request_without(self.request, self.limits | self.followed)
+
+    def wanted(self, pins: Sequence[Pin]) -> list[Requirement]:
+        """Return all requirements of a solution, also those that the solver has not seen."""
+        return list(all_requirements(structs.replace(self.request, constraints=()), pins))
+
+    def by_url(self, pins: Sequence[Pin]) -> Iterator[Requirement]:
+        """Yield what a solution needs from a URL: further packages, or extras of followed ones."""
+        urls = self.limits | self.followed
+        for each in self.wanted(pins):
+            if each.name in urls and (each.extras or each.name not in self.followed):
+                yield Requirement(each.name, extras=each.extras, url=urls[each.name])
+        yield from (x for x in git_requirements(pins, self.request) if x.name not in self.limits)
 
 
 class GitDependencies:
@@ -99,9 +119,9 @@ class GitDependencies:
             version = project.version
         return replace(plan, packages=(PlannedPackage(package.name, version, frozenset()),))
 
-    def follow(self, requirements: Iterable[Requirement], request: ResolveRequest) -> FromGit:
+    def follow(self, selection: InstallRequest) -> FromGit:
         """Return the plan for git requirements, and a request that has their dependencies too."""
-        waiting = list(dict.fromkeys(requirements))
+        request, waiting = selection.request, list(dict.fromkeys(selection.repositories))
         plan, urls, added = Plan(), dict[str, str](), []
         for count, wanted in enumerate(waiting):  # grows meanwhile
             if count == MAX_REQUIRED:
@@ -122,7 +142,9 @@ class GitDependencies:
                     added.append(UserRequirement(each, f"the repository of {followed.name}"))
         if not lists_everything(request):
             request = structs.replace(request, requirements=(*request.requirements, *added))
-        return FromGit(plan, request, urls)
+        # The first limit on a name counts.
+        limits = {each.name: each.url for each in reversed(selection.limits_by_url)}
+        return FromGit(plan, request, urls, limits)
 
     def _follow(self, wanted: Requirement) -> _Followed:
         source = GitSource.of_requirement(wanted.url)

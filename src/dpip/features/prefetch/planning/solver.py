@@ -12,14 +12,14 @@ So the request is amended and solved again, until its solution calls for no furt
 from __future__ import annotations
 
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from msgspec.structs import astuple, replace
 
 from dpip.base.errors import DpipError
 from dpip.base.http.urls import index_root
 from dpip.base.requires_python import RequiresPython
-from dpip.features.prefetch.concerns import Concern, unsolved
+from dpip.features.prefetch.concerns import Concern, in_one_line, unsolved
 from dpip.features.prefetch.planning.pip_releases import SearchAsPip
 from dpip.features.prefetch.planning.required import (
     all_requirements,
@@ -31,20 +31,20 @@ from dpip.features.prefetch.reading.index_rules import PIP_RULE
 from dpip.features.prefetch.reading.pythons import without_stand_ins
 from dpip.resolver import Solution, UserRequirement
 from dpip.resolver.errors import DirectNeedsBuild
-from dpip.resolver.inputs import parse_dependency
+from dpip.resolver.inputs import parse_dependency, request_without
 from dpip.resolver.markers.environment import Target
-from dpip.resolver.search.facts import Requirement, UnavailableFact
+from dpip.resolver.search.facts import UnavailableFact
 from dpip.resolver.stored import matching_versions
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable, Iterator, Sequence
+    from collections.abc import Iterator, Sequence
 
-    from dpip.features.prefetch.planning.view import IndexView
+    from dpip.features.prefetch.planning.view import IndexView, OnReading
     from dpip.features.prefetch.reading.needs import InstallTask
     from dpip.features.prefetch.recordings import RecordedFile
     from dpip.features.prefetch.stored.offered import IndexOrder
     from dpip.resolver import Explanation, Pin, ResolveRequest
-    from dpip.resolver.search.facts import Dependencies
+    from dpip.resolver.search.facts import Dependencies, Requirement
     from dpip.resolver.stored import PipRules
 
 MAX_AMENDMENTS = 50
@@ -57,14 +57,18 @@ class _TargetOfPip(Target, frozen=True):
         return RequiresPython.parse(requires_python).admits_as_pip(self.python)
 
 
+class _Search(NamedTuple):
+    result: Solution | Concern
+    from_git: set[str]
+    """The names that any metadata which it has read requires from a git repository."""
+
+
 class ToolSolver:
     """Solves the requests of all tasks, and remembers the results."""
 
     def __init__(self, view: IndexView) -> None:
         self._view = view
-        self._solved: dict[tuple[str, IndexOrder], Solution | Concern] = {}
-        self._required_from_git: set[str] = set()
-        """The names that any metadata which was read requires from a git repository."""
+        self._searches: dict[tuple[str, IndexOrder], _Search] = {}
 
     def solve(
         self, request: ResolveRequest, order: IndexOrder, task: InstallTask, pip: PipRules
@@ -102,34 +106,38 @@ class ToolSolver:
         return self._without_git(request, order)
 
     def _without_git(self, request: ResolveRequest, order: IndexOrder) -> Solution | Concern:
-        # Each solution may reach metadata that requires more from git.
+        # Each search may get further, to metadata that requires more from git.
         left_out: set[str] = set()
-        solved = self._as_given(request, order)
-        while self._required_from_git - left_out:
-            left_out = set(self._required_from_git)
-            solved = self._as_given(request_without(request, left_out), order)
-        if isinstance(solved, Concern):
-            return self._as_given(request, order)
-        # A name may have been from a release that was not chosen, or from another project.
-        needed = {each.name for each in git_requirements(solved.pins, request)}
-        return self._as_given(request_without(request, needed), order)
+        search = first = self._search(request, order)
+        while not search.from_git <= left_out:
+            left_out |= search.from_git
+            search = self._search(request_without(request, left_out), order)
+        if isinstance(search.result, Concern):
+            return first.result
+        # A name may have been from a release that was not chosen.
+        needed = {each.name for each in git_requirements(search.result.pins, request)}
+        return self._search(request_without(request, needed), order).result
 
-    def _as_given(self, request: ResolveRequest, order: IndexOrder) -> Solution | Concern:
+    def _search(self, request: ResolveRequest, order: IndexOrder) -> _Search:
         key = repr(request), order
-        if key not in self._solved:
-            self._solved[key] = self._search(request, order)
-        return self._solved[key]
+        if key not in self._searches:
+            read: list[Dependencies] = []
+            result = self._result(request, order, read.extend)
+            names = {x.name for each in read for x in each.requires if x.url.startswith("git+")}
+            self._searches[key] = _Search(result, names)
+        return self._searches[key]
 
-    def _search(self, request: ResolveRequest, order: IndexOrder) -> Solution | Concern:
+    def _result(
+        self, request: ResolveRequest, order: IndexOrder, on_reading: OnReading
+    ) -> Solution | Concern:
         needs_build = False
         try:
-            result = self._view.solve(request, order, self._note_git_requirements)
+            result = self._view.solve(request, order, on_reading)
             if isinstance(result, Solution):
                 return result
             reason = self._conclusion(result.explanation)
         except DpipError as error:
-            reason = " ".join(error.message.split())
-            needs_build = isinstance(error, DirectNeedsBuild)
+            reason, needs_build = in_one_line(error), isinstance(error, DirectNeedsBuild)
         return unsolved(without_stand_ins(reason, request.target), needs_build=needs_build)
 
     def _conclusion(self, explanation: Explanation) -> str:
@@ -138,27 +146,6 @@ class ToolSolver:
         if why := self._view.why_withheld(*explanation.projects()):
             return f"{conclusion.removesuffix('.')}; {why}"
         return conclusion
-
-    def _note_git_requirements(self, records: Iterable[Dependencies]) -> None:
-        for record in records:
-            from_git = [each for each in record.requires if each.url.startswith("git+")]
-            self._required_from_git.update(each.name for each in from_git)
-
-
-def request_without(request: ResolveRequest, names: Collection[str]) -> ResolveRequest:
-    """Return a request whose solution lacks some packages, whoever requires them."""
-
-    def kept(given: Iterable[UserRequirement]) -> tuple[UserRequirement, ...]:
-        return tuple(each for each in given if each.requirement.name not in names)
-
-    # An override replaces all requirements on its project, and this marker is never true.
-    never = (Requirement(name, marker="python_version < '0'") for name in sorted(names))
-    return replace(
-        request,
-        requirements=kept(request.requirements),
-        constraints=kept(request.constraints),
-        overrides=(*kept(request.overrides), *(UserRequirement(x, "--exclude") for x in never)),
-    )
 
 
 def lists_everything(request: ResolveRequest) -> bool:

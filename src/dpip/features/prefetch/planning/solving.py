@@ -19,10 +19,9 @@ from dpip.features.prefetch.planning.plan import PackageSet, Plan, PlannedPackag
 from dpip.features.prefetch.planning.required import (
     all_requirements,
     combined,
-    git_requirements,
     is_prerelease,
 )
-from dpip.features.prefetch.planning.solver import lists_everything, request_without
+from dpip.features.prefetch.planning.solver import lists_everything
 from dpip.features.prefetch.reading.index_rules import PIP_RULE
 from dpip.features.prefetch.reading.needs import Installer, InstallRequest
 from dpip.features.prefetch.reading.pythons import (
@@ -174,31 +173,20 @@ class RequirementsPlanner:
 
     def _with_git(self, selection: InstallRequest, pip: PipRules) -> _Resolved:
         """Resolve a request with git dependencies. A solution may reveal more of those."""
-        from_git = list(selection.repositories)
-        # The first limit on a name counts.
-        limits = {each.name: each.url for each in reversed(selection.limits_by_url)}
         while True:
-            followed = self.git.follow(from_git, selection.request)
-            urls = limits | followed.urls
-            results = self._on_all_systems(request_without(followed.request, urls), pip)
+            followed = self.git.follow(selection)
+            results = self._on_all_systems(followed.for_solver(), pip)
             solutions = [each for each in results if isinstance(each, Solution)]
             pins = [pin for solution in solutions for pin in solution.pins]
-            # The solver has seen no requirement on these names, and so none of their extras.
-            wanted = list(all_requirements(structs.replace(followed.request, constraints=()), pins))
-            hidden = [
-                Requirement(each.name, extras=each.extras, url=urls[each.name])
-                for each in wanted
-                if each.name in urls and (each.extras or each.name not in followed.urls)
-            ]
-            found = [each for each in hidden if each.url.startswith("git+")]
-            found += (x for x in git_requirements(pins, selection.request) if x.name not in limits)
-            more = [each for each in found if each not in from_git]
-            if not more:
+            new = [each for each in followed.by_url(pins) if each not in selection.repositories]
+            from_git = [each for each in new if each.url.startswith("git+")]
+            if not from_git:
                 break
-            from_git += more
-        required = {each.name for each in (*wanted, *from_git)}
+            selection = selection._replace(repositories=(*selection.repositories, *from_git))
+        wanted = followed.wanted(pins)
+        required = {each.name for each in (*wanted, *selection.repositories)}
         concerns = [each for each in results if isinstance(each, Concern)]
-        concerns += (unsolved(not_fetched(each.url)) for each in hidden if each not in from_git)
+        concerns += (unsolved(not_fetched(each.url)) for each in new)
         plan = followed.plan + Plan(
             packages=tuple(map(self._package_of, pins)),
             concerns=(*concerns, *_about_git_versions(followed.plan, wanted)),
