@@ -18,7 +18,7 @@ from urllib.parse import quote, unquote, urlsplit
 from msgspec import structs
 
 from dpip.base.archive_suffixes import ARCHIVE_SUFFIXES
-from dpip.features.published.tree import JSON_PAGE, MAX_PAGE, PAGE
+from dpip.features.published.tree import FILE_LIST, JSON_PAGE, MAX_PAGE, PAGE
 from dpip.ipfs import unixfs
 from dpip.ipfs.errors import NoLink
 from dpip.ipfs.unixfs import Kind
@@ -135,6 +135,15 @@ def resolve_url(store: Blockstore, url: str) -> CID:
     """Return the CID at a URL that begins with `SCHEME`. Raises IpfsError."""
     cid, segments = unixfs.split(unquote(url.removeprefix(SCHEME)))
     return unixfs.resolve(store, cid, segments).cid
+
+
+def is_snapshot(store: Blockstore, root: CID) -> bool:
+    """Return whether an index has a list of files, as only snapshots do. Raises IpfsError."""
+    try:
+        unixfs.resolve(store, root, [FILE_LIST])
+    except NoLink:
+        return False
+    return True
 
 
 def _unreadable(name: str, reason: str) -> UpstreamInvalid:

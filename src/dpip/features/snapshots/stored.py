@@ -16,11 +16,10 @@ from dpip.features.private.packages import PrivatePackages
 from dpip.features.published import ipfs_content
 from dpip.features.published.following import snapshot_rules as rules
 from dpip.features.published.indexes import Subscription
-from dpip.features.published.project_page import find_project, read_page
-from dpip.features.published.tree import FILE_LIST
+from dpip.features.published.project_page import find_project, is_snapshot, read_page
 from dpip.features.snapshots.snapshot import seeds_of
-from dpip.ipfs import CID, unixfs
-from dpip.ipfs.errors import IpfsError, NoLink
+from dpip.ipfs import CID
+from dpip.ipfs.errors import IpfsError
 from dpip.simple.repository import UpstreamInvalid
 from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, TEAM
 from dpip.store.databases import Databases
@@ -100,14 +99,11 @@ def open_snapshots(settings: Settings) -> Iterator[StoredSnapshots]:
             read = cache(partial(files_of, chosen))
             return StoredSnapshots(read, is_mirror, has_others, has_any=bool(chosen))
 
-        fallbacks = [each for each in snapshots if not _lacks_file_list(blocks, each)]
+        fallbacks = [each for each in snapshots if _may_be_snapshot(blocks, each)]
         yield replace(among(snapshots), for_other_hosts=among(fallbacks))
 
 
-def _lacks_file_list(blocks: Blockstore, followed: Subscription) -> bool:
-    try:
-        unixfs.resolve(blocks, CID.parse(followed.root), [FILE_LIST])
-    except IpfsError as error:
-        # Of a snapshot that is used by its CID, the home may have nothing yet.
-        return isinstance(error, NoLink)
-    return False
+def _may_be_snapshot(blocks: Blockstore, followed: Subscription) -> bool:
+    with suppress(IpfsError):
+        return is_snapshot(blocks, CID.parse(followed.root))
+    return True  # Of a snapshot that is used by its CID, the home may have nothing yet.

@@ -12,8 +12,6 @@ import contextlib
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
-from dpip.features.published.project_page import SCHEME
-from dpip.features.published.tree import FILE_LIST
 from dpip.simple.routing import DEFAULT_SOURCE
 
 if TYPE_CHECKING:
@@ -39,7 +37,7 @@ async def fallback_files(
             pages.append((await uploads[source].fetch(name)).project)
     for followed in indexes if source == DEFAULT_SOURCE else ():
         with contextlib.suppress(DpipError):
-            if await _is_snapshot(followed):
+            if await followed.is_snapshot():
                 pages.append((await followed.fetch(name)).project)
     return frozenset((f.filename, f.sha256) for page in pages if page for f in page.files)
 
@@ -49,16 +47,7 @@ async def fallback_names(indexes: Sequence[PublishedIndex], uploads: PageFetcher
     names: set[str] = set()
     for followed in indexes:
         with contextlib.suppress(DpipError):
-            if await _is_snapshot(followed):
+            if await followed.is_snapshot():
                 for source in (followed, uploads):
                     names |= {entry.name async for entry in source.projects()}
     return names
-
-
-async def _is_snapshot(followed: PublishedIndex) -> bool:
-    """Return whether an index is named by its CID. Raises DpipError if it has no list of files."""
-    # The publisher of an index with a name could add the list, and any project.
-    if followed.label != str(root := followed.root()):
-        return False
-    await followed.read_range(f"{SCHEME}{root}/{FILE_LIST}", 0, 0)
-    return True

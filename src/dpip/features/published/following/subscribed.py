@@ -143,6 +143,13 @@ class PublishedIndex:
             raise UpstreamInvalid(f"the record of {self.label} points to a path, not to a CID")
         return cid
 
+    async def is_snapshot(self) -> bool:
+        """Return whether it is a snapshot that is named by its CID. Raises DpipError."""
+        # The publisher of an index with a name could add the list of files, and any project.
+        if self.label != str(root := self.root()):
+            return False
+        return await self._run(lambda: project_page.is_snapshot(self._store, root))
+
     async def directories(self) -> list[str]:
         """Return the names of all projects, including those that the root page leaves out."""
 
