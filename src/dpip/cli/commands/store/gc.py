@@ -6,7 +6,7 @@ import shutil
 import sys
 import time
 from dataclasses import asdict
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from dpip import settings
 from dpip.base.errors import DpipError, NotRunning
@@ -34,6 +34,20 @@ if TYPE_CHECKING:
     from dpip.ipfs.archive import StoredArchive
     from dpip.ipfs.disk import Archive, Archives, CollectionResult
     from dpip.store.catalog.catalog import Catalog
+
+
+class _Result(NamedTuple):
+    """What is removed, or would be with --dry-run."""
+
+    unpinned: CollectionResult
+    too_recent: int
+    """The number of files that are no longer listed, but stay because of --grace."""
+    over_limit: list[Archive]
+    of_installs: CacheSize
+    others: partial_and_metadata.Sizes
+    freed: int
+    """Bytes; 0 with --dry-run."""
+    store_size: int
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -68,12 +82,23 @@ def run(args: argparse.Namespace) -> int:
     check_format(config.home)  # not `prepare`, which may need the space that is released first
     was_full = disk_reserve.release(config.home)
     try:
-        return _collect(config, args)
+        result = _collect(config, args)
+        if not args.dry_run:
+            result = result._replace(freed=result.freed + _remove_from_bucket(config))
+            command_table: CommandTable = args.command_table
+            for notify in command_table.after_store_change():
+                notify(config, "garbage is collected on this node")
     finally:
         disk_reserve.refill(config.home, was_full=was_full)
+    answer = asdict(result.unpinned) | {"dry_run": args.dry_run, "freed": result.freed}
+    answer |= {"over_limit": [x.filename for x in result.over_limit], "size": result.store_size}
+    verb = "Would remove" if args.dry_run else "Removed"
+    print_result(answer, *_lines(result, verb), as_json=args.json)
+    return 0
 
 
-def _collect(config: settings.Settings, args: argparse.Namespace) -> int:
+def _collect(config: settings.Settings, args: argparse.Namespace) -> _Result:
+    """Take each step in the home. Each one obeys --dry-run itself."""
     with (
         Progress("collecting garbage") as progress,
         Databases(config.home) as databases,
@@ -81,33 +106,22 @@ def _collect(config: settings.Settings, args: argparse.Namespace) -> int:
     ):
         size_limit = _size_limit(config)
         kept, cleared = _trim_install_cache(config, args, size_limit, disk.store_size(archives))
-        done, too_recent = _remove_unpinned(databases, archives, args, progress)
-        freed = 0 if args.dry_run else _trim_copies(config, archives, everything=args.cache)
+        unpinned, too_recent = _remove_unpinned(databases, archives, args, progress)
+        of_copies = _trim_copies(config, archives, args)
         # After the archives, because the metadata of a project stays as long as any of its files.
         dropped, metadata = _trim_partial_and_metadata(
             databases, archives, args, size_limit, sum(kept) + sum(cleared)
         )
         limit = Limit(databases, left_for_archives(size_limit, kept.bytecode, metadata))
-        over, freed_for_limit = _keep_limit(limit, archives, args, progress)
-        if not args.dry_run:
-            with Progress("compacting", unit="B") as copying:
-                freed += compact(archives.store, progress=copying.show).freed
-            freed += freed_for_limit + sum(dropped)
+        over, of_limit = _keep_limit(limit, archives, args, progress)
+        freed = 0 if args.dry_run else of_copies + sum(dropped) + of_limit + _compact(archives)
         size = disk.store_size(archives) + sum(kept) + sum(partial_and_metadata.measure(databases))
-    if not args.dry_run:
-        freed += _remove_from_bucket(config)
-        command_table: CommandTable = args.command_table
-        for notify in command_table.after_store_change():
-            notify(config, "garbage is collected on this node")
-    lines = _lines(done, over, size, cleared=cleared, dropped=dropped, dry_run=args.dry_run)
-    if too_recent:
-        lines.insert(
-            0, f"No longer listed, but kept for now: {counted(too_recent, 'file')}; see --grace"
-        )
-    answer = asdict(done) | {"dry_run": args.dry_run, "freed": freed}
-    answer |= {"over_limit": [archive.filename for archive in over], "size": size}
-    print_result(answer, *lines, as_json=args.json)
-    return 0
+    return _Result(unpinned, too_recent, over, cleared, dropped, freed, size)
+
+
+def _compact(archives: Archives) -> int:
+    with Progress("compacting", unit="B") as progress:
+        return compact(archives.store, progress=progress.show).freed
 
 
 def _remove_unpinned(
@@ -144,9 +158,11 @@ def _remove_unpinned(
     return done, too_recent
 
 
-def _trim_copies(config: settings.Settings, archives: Archives, *, everything: bool) -> int:
+def _trim_copies(config: settings.Settings, archives: Archives, args: argparse.Namespace) -> int:
     """Delete what can be made again from the store; return the bytes that were counted."""
-    if everything:
+    if args.dry_run:
+        return 0
+    if args.cache:
         shutil.rmtree(Home(config.home).repositories, ignore_errors=True)
         _drop_cached_copies_of_uploads(archives)
     return disk.trim(archives, hot_size_of(config)).freed
@@ -212,18 +228,13 @@ def _trim_partial_and_metadata(
     return dropped, metadata - dropped.metadata if args.dry_run else metadata
 
 
-def _lines(
-    done: CollectionResult,
-    over: list[Archive],
-    size: int,
-    *,
-    cleared: CacheSize,
-    dropped: partial_and_metadata.Sizes,
-    dry_run: bool,
-) -> list[str]:
+def _lines(result: _Result, verb: str) -> list[str]:
     """Return what is removed, and as the last line the sum and the size of the store."""
-    verb = "Would remove" if dry_run else "Removed"
-    lines = [f"{verb} {archive.filename}: over the limit" for archive in over]
+    done, over, lines = result.unpinned, result.over_limit, []
+    if result.too_recent:
+        files = counted(result.too_recent, "file")
+        lines.append(f"No longer listed, but kept for now: {files}; see --grace")
+    lines += (f"{verb} {archive.filename}: over the limit" for archive in over)
     if done.young:
         lines.append(f"Too recent to remove: {counted(done.young, 'block')}; see --grace")
     counts, parts = ((done.archives, "file"), (done.blocks, "block")), []
@@ -231,16 +242,15 @@ def _lines(
         parts.append(f"{what} ({format_size(done.size)})")
     if over:
         parts.append(f"{counted(len(over), 'file')} over the limit")
-    if cleared.bytecode > 0:
-        parts.append(f"{format_size(cleared.bytecode)} of bytecode")
-    if cleared.prepared > 0:
-        parts.append(f"{format_size(cleared.prepared)} of prepared wheels")
-    if dropped.partial > 0:
-        parts.append(f"{format_size(dropped.partial)} of partial downloads")
-    if dropped.metadata > 0:
-        parts.append(f"{format_size(dropped.metadata)} of metadata")
-    result = f"{verb} {', and '.join(parts)}" if parts else "Nothing to remove"
-    return [*lines, f"{result}; the store has {format_size(size)}"]
+    sizes = {
+        "bytecode": result.of_installs.bytecode,
+        "prepared wheels": result.of_installs.prepared,
+        "partial downloads": result.others.partial,
+        "metadata": result.others.metadata,
+    }
+    parts += (f"{format_size(size)} of {kind}" for kind, size in sizes.items() if size > 0)
+    total = f"{verb} {', and '.join(parts)}" if parts else "Nothing to remove"
+    return [*lines, f"{total}; the store has {format_size(result.store_size)}"]
 
 
 def _size_limit(config: settings.Settings) -> int:
