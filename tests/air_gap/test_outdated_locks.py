@@ -12,7 +12,8 @@ POETRY = "[tool.poetry]\npackage-mode = false\n"
 PROJECT = "[project]\nname = 'a'\nversion = '1'\nrequires-python = '>=3.9'\n"
 SOURCE = f"[[source]]\nname = 'main'\nurl = 'https://{PUBLIC}/simple'\nverify_ssl = true\n"
 FILES = {"poetry": ("pyproject.toml", "poetry.lock"), "pipenv": ("Pipfile", "Pipfile.lock")}
-CHECK = {"poetry": "poetry check --lock", "pipenv": "pipenv verify"}
+FILES["pdm"] = ("pyproject.toml", "pdm.lock")
+CHECK = {"poetry": "poetry check --lock", "pipenv": "pipenv verify", "pdm": "pdm lock --check"}
 
 
 @pytest.mark.parametrize(
@@ -23,8 +24,9 @@ CHECK = {"poetry": "poetry check --lock", "pipenv": "pipenv verify"}
         ("poetry", POETRY + PROJECT + "[dependency-groups]\ndev = ['Desk']"),
         ("pipenv", "[packages]\nDesk = '*'\n[scripts]\nhello = 'true'"),
         ("pipenv", SOURCE + "[docs]\nDesk = {version = '*'}"),
+        ("pdm", PROJECT + "dependencies = ['desk']\n[dependency-groups]\nDesk = ['saw']"),
     ],
-    ids=["tool.poetry", "project", "dependency-groups", "no source", "category"],
+    ids=["tool.poetry", "project", "dependency-groups", "no source", "category", "pdm"],
 )
 def test_the_tool_agrees(world: AirGap, tool: str, text: str) -> None:
     connected, (project, lock) = world.connected("connected"), FILES[tool]

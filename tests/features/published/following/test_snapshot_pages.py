@@ -14,6 +14,7 @@ from tests.node.built import built_node
 
 from dpip.compose import CompleteNode
 from dpip.features.mirror.layer import MirrorLayer
+from dpip.features.published import project_page
 from dpip.features.published.following import snapshot_rules as rules
 from dpip.features.published.following.comparison import IndexComparison
 from dpip.features.published.following.fallback_files import fallback_files
@@ -25,7 +26,7 @@ from dpip.features.published.keep import Replicator
 from dpip.ipfs.cid import CID
 from dpip.ipfs.disk import ArchiveBlockstore
 from dpip.settings import Settings
-from dpip.simple.client import Fetched, Range
+from dpip.simple.client import Fetched
 from dpip.simple.model import File, Project
 from dpip.simple.page import Page, PageRequest, Validators
 from dpip.simple.repository import ProjectNotFound, UpstreamUnavailable
@@ -105,9 +106,6 @@ class Snapshot(FollowedIndex):
 
     async def fetch(self, name: str, known: Validators | None = None) -> Fetched:
         return Fetched(Project("lamp", files=OFFERED), Validators())
-
-    async def read_range(self, url: str, offset: int, length: int) -> Range:
-        return Range(b"", 0, 0)
 
 
 @pytest.fixture
@@ -202,8 +200,9 @@ def test_single_requests_get_more(
     [("", DEFAULT_SOURCE, True), ("a name", DEFAULT_SOURCE, False), ("", PRIVATE, False)],
 )
 def test_only_a_snapshot_stands_in_and_only_for_a_public_name(
-    snapshot: Snapshot, label: str, source: str, counts: bool
+    snapshot: Snapshot, monkeypatch: pytest.MonkeyPatch, label: str, source: str, counts: bool
 ) -> None:
+    monkeypatch.setattr(project_page, "is_snapshot", lambda *_: True)
     snapshot.label = label or snapshot.label
     assert bool(asyncio.run(fallback_files([snapshot], source, {}, "lamp"))) == counts
 
