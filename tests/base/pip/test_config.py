@@ -16,6 +16,7 @@ from dpip.base.pip.config import PipSettings, install_settings, pip_settings
 from dpip.base.pip.indexes import pip_indexes
 from dpip.base.pip.program import PipMissing, environment_python
 from dpip.base.system.places import PIP_FILE, environment_program
+from dpip.client.proxy.environment import variables_replacing_pip_config
 
 pytestmark = pytest.mark.process
 
@@ -40,6 +41,14 @@ def test_settings_of_pip_by_section(tmp_path: Path) -> None:
     assert settings.values["global"]["index-url"] == "http://a.invalid/simple"
     assert settings.values["install"]["find-links"].split() == ["/one", "/two"]
     assert settings.values[":env:"]["extra-index-url"] == "http://user:secret@b.invalid/"
+
+
+def test_variables_count_also_if_no_file_is_read(tmp_path: Path) -> None:
+    environ = with_config(tmp_path, "[global]\ntimeout = 3\n", PIP_ROOT="/stage")
+    assert config.settings_on(["root"], environ).get("root") == "/stage"
+    # A file that was not read must not be turned off.
+    environ["PIP_INDEX_URL"] = f"{OWN}/simple/"
+    assert variables_replacing_pip_config(OWN, "http://a.invalid/", environ, "/no/pipenv") == {}
 
 
 @pytest.mark.parametrize("names_file", [True, False])

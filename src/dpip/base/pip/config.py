@@ -89,11 +89,18 @@ def pip_settings(
     With `environment`, that is for the pip in there. It may have come with a repository, so it is
     not started, and no pip gets to see its configuration, which can name a Python to run.
     """
+    possible = _possible_files(environ)
+    if not (possible and (environment or any(map(os.path.isfile, possible)))):
+        return read_settings((), environ)
     files = pip_files(environ)
     if environment is not None:
         files["site"] = [environment / PIP_FILE]
-    paths = [path for kind in _KINDS for path in files.get(kind, ())]
-    return read_settings(paths, environ, before_setup=before_setup)
+    return read_settings(in_order(files), environ, before_setup=before_setup)
+
+
+def in_order(files: Mapping[str, Iterable[Path]]) -> list[Path]:
+    """Return pip's files, given by kind, in the order in which they override each other."""
+    return [path for kind in _KINDS for path in files.get(kind, ())]
 
 
 def read_settings(
@@ -123,10 +130,7 @@ def install_settings(
 
     The node at `own_url` is left out of the extra indexes. `environment` is as for `pip_settings`.
     """
-    pip = read_settings((), environ)
-    paths = _possible_files(environ)
-    if paths and (environment or any(map(os.path.isfile, paths))):
-        pip = pip_settings(environ, environment=environment)
+    pip = pip_settings(environ, environment=environment)
     if pip.invalid_files:
         # It may have a safeguard such as `only-binary`. pip does not go on without it either.
         raise UsageError(
@@ -251,6 +255,14 @@ def _files_of(python: Path, environ: Mapping[str, str]) -> dict[str, list[Path]]
     if not folders:
         return _files_from_command(python, environ)
     files = {kind: [Path(each, PIP_FILE) for each in paths] for kind, paths in folders.items()}
+    return with_named_file(files, environ)
+
+
+def with_named_file(
+    files: Mapping[str, list[Path]], environ: Mapping[str, str]
+) -> dict[str, list[Path]]:
+    """Add PIP_CONFIG_FILE to files by kind. If it exists, pip skips those of the user."""
+    files = dict(files)
     if named := environ.get("PIP_CONFIG_FILE"):
         files["env"] = [Path(named)]
         if os.access(named, os.F_OK):
@@ -312,18 +324,14 @@ def connection_settings(
 def settings_on(
     options: Iterable[str], environ: Mapping[str, str], environment: Path | None = None
 ) -> PipSettings:
-    """Return pip's settings if one of its files may name one of these options, else none.
-
-    Only then is pip asked. Variables (`PIP_…`) win over files. The result may lack them, so the
-    caller has to read them itself. `environment` is as for `pip_settings`. Raises PipMissing.
-    """
+    """Like `pip_settings`, but without the files if they cannot decide any of these options."""
     undecided = [option for option in options if not environ.get(_variable(option))]
     for path in _possible_files(environ):
         # A search of the text is enough: a false hit, say in a comment, only costs time.
         text = _text(path).lower().replace("_", "-")
         if environment is not None or any(option in text for option in undecided):
             return pip_settings(environ, environment=environment)
-    return PipSettings()
+    return read_settings((), environ)
 
 
 def is_set_up(environ: Mapping[str, str]) -> bool:

@@ -197,7 +197,7 @@ def _options_in_settings(calls: Sequence[Call], command: ToolCommand) -> list[Pi
 
 
 def _has_proxy(environ: Mapping[str, str]) -> bool:
-    return bool(environ.get("PIP_PROXY") or settings_on(["proxy"], environ).get("proxy"))
+    return bool(settings_on(["proxy"], environ).get("proxy"))
 
 
 def _options_in_file(path: Path) -> Iterator[tuple[str, str]]:

@@ -69,8 +69,7 @@ def extra_indexes(command: ToolCommand) -> list[NamedIndex]:
 def find_links(command: ToolCommand) -> list[str]:
     """Return the URLs of the pages with links that a command may use besides its indexes."""
     environ = command.environ
-    strings = [environ.get("PIP_FIND_LINKS", "")]
-    strings += [x.value for x in possible_installer_options(command.argv) if x.name == "find-links"]
+    strings = [x.value for x in possible_installer_options(command.argv) if x.name == "find-links"]
     strings += command.files.find_links
     # A value may be a string, a list or missing. `_URL` finds the URLs in the `str` of any of them.
     for section in settings_on(["find-links"], environ).values.values():

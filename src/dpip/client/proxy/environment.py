@@ -90,8 +90,7 @@ def running_proxy(
     for name, bundle in bundles.items():
         copy_names.setdefault(bundle, name)
     # With `proxy` in pip.conf, pip ignores HTTPS_PROXY. Only PIP_PROXY overrides that setting.
-    is_in_pip_config = any(section.get("proxy") for section in pip_config.values.values())
-    has_pip_proxy = bool(environ.get("PIP_PROXY")) or is_in_pip_config
+    has_pip_proxy = any(section.get("proxy") for section in pip_config.values.values())
 
     def prepare(folder: Path) -> ProxyCertificates:
         hosts = {index.host for index in routing.index_origins}
@@ -226,7 +225,7 @@ def with_file_hosts(
 def _ca_bundles(environ: Mapping[str, str], pip_cert: str | None) -> dict[str, str]:
     """Return the variables that name trusted certificates, with the user's own file or "".
 
-    `pip_cert` is the file in pip's configuration.
+    `pip_cert` is the file in pip's settings.
     """
     bundles = {
         "SSL_CERT_FILE": environ.get("SSL_CERT_FILE", ""),
@@ -236,8 +235,8 @@ def _ca_bundles(environ: Mapping[str, str], pip_cert: str | None) -> dict[str, s
         # requests falls back to curl's variable, but no longer once dpip has set its own.
         bundles["REQUESTS_CA_BUNDLE"] = environ.get("CURL_CA_BUNDLE", "")
     # pip prefers its own setting to the other variables.
-    if pip_bundle := environ.get("PIP_CERT") or pip_cert:
-        bundles["PIP_CERT"] = pip_bundle
+    if pip_cert:
+        bundles["PIP_CERT"] = pip_cert
     return bundles
 
 
@@ -308,6 +307,8 @@ def variables_replacing_pip_config(
     )
     if index_root(pip_config.get("index-url") or "") not in own_index_urls(node_url):
         return {}
+    if pip_config.values.keys() == {":env:"}:
+        return {}  # A variable names the node, and no file was read.
     if pip_config.invalid_files:
         return {}  # Their settings cannot be copied. The tool stops at such a file, and says why.
     # pip's files are turned off altogether, so their other settings become variables.

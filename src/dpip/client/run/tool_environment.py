@@ -531,8 +531,7 @@ def _may_run_pip_lock(command: ToolCommand) -> bool:
 def _turns_pip_cache_off(command: ToolCommand) -> bool:
     """Return whether a command's arguments, variables or pip.conf turn pip's cache off."""
     # The value does not matter: pip turns its cache off even for `no-cache-dir = no`.
-    in_file = settings_on(["no-cache-dir"], command.environ).get("no-cache-dir")
-    if command.environ.get("PIP_NO_CACHE_DIR") or in_file:
+    if settings_on(["no-cache-dir"], command.environ).get("no-cache-dir"):
         return True
     return any(x.name == "no-cache-dir" for x in possible_options(command.argv, PIP.programs))
 

@@ -214,10 +214,9 @@ def read_settings(
     Later entries override earlier ones. The files are read in the order that pip's manual gives.
     Raises FallbackToPip if a file is invalid.
     """
-    config_file = environ.get("PIP_CONFIG_FILE", "")
-    # pip skips the user's files if PIP_CONFIG_FILE names a file that exists.
-    user_files = [] if config_file and Path(config_file).exists() else pip.user_files
-    paths = map(Path, [*pip.global_files, *user_files, pip.site_file, config_file])
+    by_kind = {"global": pip.global_files, "user": pip.user_files, "site": [pip.site_file]}
+    files = {kind: [*map(Path, paths)] for kind, paths in by_kind.items()}
+    paths = config.in_order(config.with_named_file(files, environ))
     settings = config.read_settings(paths, environ)
     if settings.invalid_files:
         raise FallbackToPip(f"dpip cannot read {settings.invalid_files[0]}")
