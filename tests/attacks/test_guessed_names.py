@@ -22,6 +22,7 @@ AT_A_HOST = [
     *("pypi/NAME/json", "pypi/TITLE/1.0/json", "simple/NAME/FILE", "packages/TITLE-1.0.tar.gz"),
     *("packages/FILE", "packages/FILE.metadata", "packages/FILE?sha256=SHA256"),
     *("packages/FILE?sha256=0", "packages/NAME-1-0withheld-py3-none-any.whl"),
+    "packages/NAME.whl",
     *(f"packages/NAME-{'1' * length}.zip" for length in (170, 230, 300)),
 ]
 GUESSES = [
@@ -81,6 +82,7 @@ def test_the_relay_answers_alike_for_private_and_unknown_names(tmp_path: Path, m
         with node(tmp_path, *options, port=0, **environ) as running:
             assert upload(running, token(running), wheel(PRIVATE, "1.0"))[0] == 200
             command(tmp_path, "block", f"{PRIVATE}==1.0", "--why", "has a password in it")
+            command(tmp_path, "rules", "route", "set", f"{PRIVATE}-*", "private")
             for host in (upstream, listed):
                 host.manner = manner
                 host.switches.status = int(manner) if manner.isdigit() else None

@@ -17,9 +17,9 @@ from urllib.parse import urljoin
 import aiohttp
 import pytest
 from tests.features.team.listed_hosts import CPU, CUDA, ask, file_at, listed_index, pin
-from tests.features.team.office import Office, dpip, in_office
+from tests.features.team.office import GOOD, Office, dpip, in_office
 from tests.lib import programs
-from tests.lib.fixture_index import FixtureIndex
+from tests.lib.fixture_index import FixtureIndex, IndexHandler
 from tests.lib.waiting import until_async
 from tests.lib.wheels import Archive, wheel
 from tests.node.relay.as_proxy import relay
@@ -124,11 +124,13 @@ async def test_a_public_page_cannot_make_a_private_file_public(office: Office) -
 async def test_a_server_is_no_open_proxy(office: Office) -> None:
     listed, internal = listed_index(office), office.enter_context(FixtureIndex())
     internal.add("lamp", CPU)
+    assert await ask(office, f"{office.index.url}demo/") != 404
     for url in (
         f"{internal.url}lamp/",
         # Upstream has this project, but must not answer for another index.
         f"{internal.url}demo/",
         f"{internal.origin}/pypi/demo/json",
+        f"{internal.origin}/files/{GOOD.filename}",
         file_at(internal),
         f"{file_at(internal)}?sha256={CPU.sha256}",
     ):
@@ -140,6 +142,22 @@ async def test_a_server_is_no_open_proxy(office: Office) -> None:
     secrets = {"cookie": "a=b", INDEX_AUTHORIZATION: basic("me", "secret")}
     assert await ask(office, file_at(listed), **secrets) == CPU.content
     assert not any(seen.headers.keys() & {"cookie", "authorization"} for seen in listed.requests)
+
+
+@in_office()
+async def test_no_redirect_to_an_unlisted_host_leads_past_the_rules(office: Office) -> None:
+    class Moved(FixtureIndex):
+        def handler(self) -> type[IndexHandler]:
+            class Handler(IndexHandler):
+                def _page(self, name: str) -> None:
+                    self.send(302, "text/plain", b"", {"Location": f"http://127.0.0.1:9/{name}/"})
+
+            return Handler
+
+    listed = office.enter_context(Moved())
+    office.server.core.defaults.public_hosts = PublicHosts([listed.origin])
+    await office.rule(Action.BLOCK, "lamp==1.0")
+    assert await ask(office, f"{listed.url}lamp/") == 502
 
 
 @in_office()

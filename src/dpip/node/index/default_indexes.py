@@ -178,10 +178,12 @@ class DefaultIndexes:
     def is_page_of_other_index(self, location: str) -> bool:
         """Return whether a location asks for a project on a host that is none of the `roots`."""
         is_page = self.project_in(location) is not None or JSON_API.fullmatch(location) is not None
+        return is_page and not self.is_at_own_index(location)
+
+    def is_at_own_index(self, location: str) -> bool:
+        """Return whether a location is, or may be, on the host of one of the `roots`."""
         # Without pip, the node cannot know the host of the public index.
-        if not is_page or self.public is None:
-            return False
-        return not any(_is_on_host(location, root) for root in self.roots)
+        return self.public is None or any(_is_on_host(location, root) for root in self.roots)
 
     def is_at_public_index(self, location: str) -> bool:
         """Return whether a location is on a host of the public index."""

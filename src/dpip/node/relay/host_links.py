@@ -183,37 +183,49 @@ class HostLinks:
         """Return the links for a project of upstream. Raises NoPublicUrls."""
         if request.context is None and request.fallback is not None:
             return self._for_listed_index(request, project)
-        urls = {file.filename: file.url for file in project.files}
-        canonical = self._defaults.canonical(request.location, urls)
+        of_upstream = {file.filename: file.url for file in project.files}
+        # These are the URLs that the host itself has, where upstream is a mirror of it.
+        canonical = self._defaults.canonical(request.location, of_upstream)
         followed: set[str] = set()
-        is_install = request.started is not None or request.is_uv_install
-        if request.context is not None and not is_install:
-            followed = {name for name, url in urls.items() if url.startswith("ipfs://")}
-        if request.is_plain_uv_install and (public := self._defaults.public):
-            # As for private files: uv refuses links to a mirror with paths of its own.
-            base = f"https://{public.files}/packages/"
-            urls |= {name: base + quote(name) for name in urls if urls[name].startswith("http")}
-        elif request.context is None and request.agent.needs_files and not canonical:
-            _refuse_other_paths(project.name, urls.values())
-        # In a closed network, even `uv sync --locked` needs a snapshot's page for each build.
-        may_build = is_outage and request.context is None and request.agent.builds
-        if (request.is_plain_uv_install or may_build) and (public := self._defaults.public):
-            urls |= {
-                file.filename: _followed_url(f"https://{public.files}/packages/", file)
-                for file in project.files
-                if file.url.startswith("ipfs://")
+        if request.context is None:
+            if request.agent.needs_files and not (canonical or self._may_make_up_urls(request)):
+                _refuse_other_paths(project.name, of_upstream.values())
+            urls = {
+                x.filename: self._for_plain_tool(request, x, is_outage=is_outage)
+                for x in project.files
             }
+        else:
+            urls = of_upstream
+            if request.started is None and not request.is_uv_install:  # It may write a lock file.
+                followed = {file.filename for file in project.files if _is_only_followed(file)}
         visible = self._without_tokens(request, project.name, urls | canonical)
         may_get_any_source = request.is_own_command or request.agent.keeps_no_lock_file
+        has_other_urls = bool(urls.keys() - canonical.keys() - followed)
         return Links(
             _links(request, project, visible, followed),
             # A tool takes a yanked file only for an exact version, and then prints the reason.
             has_followed_files=any(
                 file.filename in followed and file.yanked is None for file in project.files
             ),
-            are_wrong_for_lock=len(canonical.keys() | followed) < len(urls)
-            and not may_get_any_source,
+            are_wrong_for_lock=has_other_urls and not may_get_any_source,
         )
+
+    def _may_make_up_urls(self, request: HostRequest) -> bool:
+        return request.is_plain_uv_install and self._defaults.public is not None
+
+    def _for_plain_tool(self, request: HostRequest, file: File, *, is_outage: bool) -> str:
+        """Return the URL of a file for a tool without the proxy, which may be a made-up one."""
+        if (public := self._defaults.public) is None:
+            return file.url
+        # As for private files: uv refuses any link that is not below this.
+        base = f"https://{public.files}/packages/"
+        if file.url.startswith("http") and request.is_plain_uv_install:
+            return base + quote(file.filename)
+        # In a closed network, even `uv sync --locked` needs a snapshot's page for each build.
+        may_build = is_outage and request.agent.builds
+        if _is_only_followed(file) and (request.is_plain_uv_install or may_build):
+            return _followed_url(base, file)
+        return file.url
 
     def _for_listed_index(self, request: HostRequest, project: Project) -> Links:
         """Return the links of a snapshot that answers for an index in `public_hosts`."""
@@ -246,26 +258,35 @@ class HostLinks:
 def _links(
     request: HostRequest, project: Project, urls: dict[str, str], followed: Container[str] = ()
 ) -> list[str]:
-    """Return a link for each file. `urls` has those at their hosts, by file name."""
-    context, prefix = request.context, _prefix(request)
-    if context is not None:
+    """Return a link for each file. `urls` has those at their hosts, by file name.
+
+    A file without a URL on the web gets a link to the node, unless it is `followed`.
+    """
+    if request.context is not None:
         node = f"http://{header(request.http, b'host')}"
+        # The host that the tool has asked: the relay may have upstream's page answer for it.
+        host = request.http["raw_path"].decode("latin-1").removeprefix(PREFIX).partition("/")[0]
+        of_followed = f"{request.context.scheme}://{host}{FOLLOWED_FILES}"
     else:
-        node = base_path(request.http) if request.location else ""
-    keeps_urls = context is not None or request.is_for_pip_lock
+        node, of_followed = base_path(request.http) if request.location else "", ""
+    keeps_urls, prefix = request.context is not None or request.is_for_pip_lock, _prefix(request)
 
-    def link(filename: str, served: str) -> str:
-        url = urls.get(filename, "")
-        if context is not None and filename in followed:
-            # The host that the tool has asked: the relay may have upstream's page answer for it.
-            host = request.http["raw_path"].decode("latin-1").removeprefix(PREFIX).partition("/")[0]
-            return f"{context.scheme}://{host}{FOLLOWED_FILES}{served.removeprefix('../../files/')}"
-        if not url.startswith("http"):
-            return node + served.removeprefix("../..")
-        return url if keeps_urls else prefix + location_of(url)
+    links = []
+    for file, served in zip(project.files, served_urls(project.files), strict=True):
+        url = urls.get(file.filename, "")
+        if file.filename in followed:
+            links.append(of_followed + served.removeprefix("../../files/"))
+        elif not url.startswith("http"):
+            links.append(node + served.removeprefix("../.."))
+        elif keeps_urls:
+            links.append(url)
+        else:
+            links.append(prefix + location_of(url))
+    return links
 
-    pairs = zip(project.files, served_urls(project.files), strict=True)
-    return [link(file.filename, served) for file, served in pairs]
+
+def _is_only_followed(file: File) -> bool:
+    return file.url.startswith("ipfs://")
 
 
 def _followed_url(base: str, file: File) -> str:

@@ -281,8 +281,10 @@ class HostPaths:
         is_name_enough = (
             # A lock file has the public URL, and upstream is a mirror with URLs of its own.
             self._defaults.is_at_public_index(location)
-            # Without a proxy, as for plain uv, the request cannot be left to the host.
-            or not request.may_ask_host
+            # Snapshots answer for the host, and `named` has only their files.
+            or request.fallback is not None
+            # Without a proxy, as for plain uv, the request cannot be left to upstream's host.
+            or (not request.may_ask_host and self._defaults.is_at_own_index(location))
             # A private name has one source, whichever host the link names.
             or self._index.is_private(name)
         )

@@ -191,6 +191,11 @@ class RelayedPages:
             return PageAddress(root, normalize(name))
         return None
 
+    @property
+    def has_any_rule(self) -> bool:
+        """Whether a rule may hide a file of some project."""
+        return self._rules.has_any
+
     async def may_ask(self, request: ToolRequest, address: PageAddress) -> bool:
         """Return whether an index may be asked for a name. This prevents dependency confusion."""
         root = address.root

@@ -37,7 +37,12 @@ from dpip.node.relay.tool_request import ToolRequest
 from dpip.simple.filenames import is_safe_filename
 from dpip.simple.model import is_valid_name
 from dpip.simple.names import normalize
-from dpip.simple.repository import FileNotFound, ProjectNotFound, UpstreamUnavailable
+from dpip.simple.repository import (
+    FileNotFound,
+    ProjectNotFound,
+    UpstreamInvalid,
+    UpstreamUnavailable,
+)
 from dpip.store.catalog.digest_paths import DigestPath
 
 if TYPE_CHECKING:
@@ -175,8 +180,7 @@ class PublicIndexes:
         except IndexRefusal as refusal:
             status, target = refusal.response.status, refusal.response.headers.get("location")
             if status in REDIRECTS and target and not refusal.response.has_credentials:
-                link = self._link(request, urljoin(request.url, target.replace(address.name, name)))
-                return Response(None, 307, {"location": link})
+                return self._redirect(request, target.replace(address.name, name))
             # Indexes on object stores, such as PyTorch's, answer 403 for the names that they lack.
             if status in {403, 404}:
                 raise unknown from None
@@ -190,6 +194,17 @@ class PublicIndexes:
             request.http, page, lambda: encoded(request, page, lambda url: self._link(request, url))
         )
         return with_notes(relayed(request, response, page.name, is_stale=page.is_stale), page)
+
+    def _redirect(self, request: AnonymousRequest, target: str) -> Response:
+        """Pass on the redirect of a page. Raises UpstreamInvalid if it leads past the rules."""
+        url = urljoin(request.url, target)
+        # Any rule counts, or the answer would tell a private name from its decoy.
+        if self._pages.has_any_rule and not self._defaults.is_public_url(url):
+            raise UpstreamInvalid(
+                "the rules cannot be applied to this index, which redirects to another host",
+                hint="add that host to the setting public_hosts",
+            )
+        return Response(None, 307, {"location": self._link(request, url)})
 
     def _check_room(self, root: str) -> None:
         """Raise UpstreamUnavailable if a new index would exceed the limit for their number."""
