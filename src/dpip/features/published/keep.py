@@ -24,7 +24,7 @@ from dpip.base.errors import DpipError
 from dpip.cache.files.archive_metadata import NotAWheel, read_wheel_metadata
 from dpip.features.published.indexes import Subscription
 from dpip.features.published.project_page import find_project, read_page, resolve_url
-from dpip.features.published.tree import FILE_LIST, JSON_PAGE, MAX_PAGE, PAGE, put_file
+from dpip.features.published.tree import FILE_LIST, JSON_PAGE, MAX_PAGE, PAGE, SEED_LIST, put_file
 from dpip.ipfs import (
     CID,
     DAG_PB,
@@ -125,8 +125,9 @@ class Replicator:
     def follow(self, root: CID, stop: Callable[[], bool]) -> None:
         """Store all projects in use below `root`, and then release earlier roots."""
         self._hold(root)
-        # The list of all files, which only a snapshot has.
+        # Only a snapshot has these lists.
         self._keep_file(root, FILE_LIST)
+        self._keep_file(root, SEED_LIST)
         done: set[str] = set()
         # Clients may begin to use further projects while this runs.
         while names := self.projects() - done:
@@ -164,8 +165,8 @@ class Replicator:
         """Return the projects in use."""
         store = self._archives.store
         names = {name for root in self.roots() for name in _stored_entries(store, root)}
-        # These two are in the root directory beside the projects.
-        return names - {PAGE, FILE_LIST}
+        # These are in the root directory beside the projects.
+        return names - {PAGE, FILE_LIST, SEED_LIST}
 
     def _store(self, block: Block) -> None:
         """Store a block that was read. A full disk is no error for the reader."""

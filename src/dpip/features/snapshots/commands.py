@@ -177,6 +177,7 @@ def run(args: argparse.Namespace) -> int:
 
 
 def _use(config: Settings, args: argparse.Namespace) -> None:
+    following.require_changeable(config)
     imported: list[SnapshotFile] = []
     private_root = None
     if is_file(args.snapshot):

@@ -54,7 +54,12 @@ class PrefetchedProjects:
         if self._listing is None or self._listing[0] != version:
             self._listing = version, asyncio.create_task(self._list())
         done, _ = await asyncio.wait([self._listing[1]], timeout=LIST_SECONDS)
-        return done.pop().result() if done else set()
+        names = done.pop().result() if done else set()
+        if done and not names:
+            self._listing = (
+                None  # The snapshots could not be read, so the next command tries again.
+            )
+        return names
 
     async def _list(self) -> set[str]:
         return set().union(*[await layer.fallback_names() for layer in self._core.index.layers])

@@ -167,6 +167,8 @@ def test_verify_finds_forged_metadata() -> None:
     for listed in (genuine, forged, unhashed):
         report.add([listed], [genuine])
     assert [one.name for one in report.findings] == [f"{LISTED.filename}.metadata"] * 2
+    report.add([forged], [File(LISTED.filename, "", genuine.hashes)])
+    assert report.problems == [f"{LISTED.filename}.metadata: upstream gives no SHA-256"]
 
 
 def test_verify_finds_a_yank_that_the_index_lacks() -> None:

@@ -38,6 +38,7 @@ pytestmark = [pytest.mark.process, pytest.mark.timeout(300)]
 DEMO = wheel("demo", "1.0", requires=["needed"], size=1_500_000)
 NEEDED, UNUSED = wheel("needed", "1.0"), wheel("unused", "1.0")
 NO_UPSTREAM = "--index-url", "http://127.0.0.1:9/"
+NOBODY_HAS = str(CID.parse("f01701220" + "0" * 64))
 
 
 def publish(home: Path, upstream: FixtureIndex | None = None) -> Any:
@@ -122,6 +123,31 @@ def test_whole_index_is_kept_and_followed(tmp_path: Path) -> None:
     assert newer.filename in run(b, "ipfs", "ls", f"{root}/unused")
     run(b, "index", "remove", head["name"])
     assert pins() == {}
+
+
+def test_an_index_that_cannot_be_kept_does_not_hold_up_the_next(tmp_path: Path) -> None:
+    a, b = tmp_path / "a", tmp_path / "b"
+    with FixtureIndex() as upstream, node(a, "--index-url", upstream.url) as publisher:
+        head = publish(a, upstream)
+        run(b, "index", "use", "--keep", NOBODY_HAS)
+        run(b, "index", "use", "--keep", f"{head['name']}@{publisher.url}")
+        upstream.add("unused", wheel("unused", "2.0"))
+        root = ask(a, "mirror", "sync")["published"]["root"]
+        with node(b, *NO_UPSTREAM) as follower:
+            follower.schedule_tasks("index heads", "whole indexes")
+            until(lambda: root in [f"/ipfs/{pin['cid']}" for pin in ask(b, "store", "pins")])
+
+
+def test_the_pin_of_an_index_that_was_never_saved_is_removed() -> None:
+    assert dpip("index", "use", "--keep", f"{NOBODY_HAS}@http://127.0.0.1:9").returncode != 0
+    assert "followed" in dpip("store", "pins").stdout
+    assert dpip("index", "remove", NOBODY_HAS).returncode == 0
+    assert "followed" not in dpip("store", "pins").stdout
+
+
+def test_nothing_is_fetched_if_a_variable_decides_what_is_followed() -> None:
+    index = f"{NOBODY_HAS}@http://127.0.0.1:9"
+    assert "unset it" in dpip("index", "use", "--keep", index, DPIP_FOLLOWED_INDEXES="").stderr
 
 
 @pytest.mark.full

@@ -67,12 +67,22 @@ def followed(config: settings.Settings) -> list[Subscription]:
     return [Subscription.parse(text) for text in config.followed_indexes]
 
 
+def require_changeable(config: settings.Settings) -> None:
+    """Raise UsageError if a variable overrides the setting. Call this before any work."""
+    # The list in the file would be replaced by that of the variable.
+    if "DPIP_FOLLOWED_INDEXES" in os.environ and not is_server_of_team(config.home):
+        raise UsageError(
+            "DPIP_FOLLOWED_INDEXES decides which indexes are followed", hint="unset it first"
+        )
+
+
 def follow(config: settings.Settings, wanted: Subscription, args: argparse.Namespace) -> list[str]:
     """Follow an index with the options of `add_options`; return the new setting.
 
     One that is followed already keeps its options: giving it another gateway must not open a
     closed index.
     """
+    require_changeable(config)
     same = [wanted, *(one for one in followed(settings_in_force(config)) if one.is_same(wanted))]
     only, keep = any(one.only for one in same), any(one.keep for one in same)
     wanted = replace(wanted, only=only or args.only, keep=keep or args.keep)
@@ -87,7 +97,12 @@ def follow(config: settings.Settings, wanted: Subscription, args: argparse.Names
 
 def unfollow(config: settings.Settings, gone: Subscription) -> list[str]:
     """Stop following an index, and release what is kept of it; return the new setting."""
+    require_changeable(config)
     with _changing(config) as present:
+        if not any(map(gone.is_same, followed(present))):
+            # A `--keep` that has failed leaves its pin, but has not changed the setting.
+            with opened(config.home) as archives:
+                release_ended(archives, [str(gone)], [], keeps_imports=True)
         return _save(present, [str(one) for one in followed(present) if not one.is_same(gone)])
 
 
@@ -123,11 +138,6 @@ def _save(config: settings.Settings, strings: list[str]) -> list[str]:
         before = list(config.followed_indexes)
         strings = changes.change(home, change_followed_indexes, before=before, after=strings)
     else:
-        if "DPIP_FOLLOWED_INDEXES" in os.environ:
-            # The list in the file would be replaced by that of the variable.
-            raise UsageError(
-                "DPIP_FOLLOWED_INDEXES decides which indexes are followed", hint="unset it first"
-            )
         # An empty list is written, too: without the setting, a default index would come back.
         update(home, "followed_indexes", ",".join(strings), [check_followed_indexes])
     now = {one.label: one for one in map(Subscription.parse, strings)}

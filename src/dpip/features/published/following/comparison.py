@@ -85,8 +85,13 @@ class IndexComparison(Report):
         """Find forged metadata files, which would add dependencies to a genuine wheel."""
         theirs = _metadata_hashes(upstream)
         expected = {(name, sha256): metadata for name, sha256, metadata in theirs}
+        genuine = {(file.filename, file.sha256) for file in upstream if file.sha256}
         for name, sha256, metadata in _metadata_hashes(listed):
-            if (wanted := expected.get((name, sha256))) not in {None, metadata}:
+            if (name, sha256) not in genuine:
+                continue  # The file itself has been reported.
+            if (wanted := expected.get((name, sha256))) is None:
+                self.problems.append(f"{name}.metadata: upstream gives no SHA-256")
+            elif wanted != metadata:
                 hashes = {"index": metadata, "upstream": wanted}
                 self.findings.append(FileFinding("different", f"{name}.metadata", DISAGREE, hashes))
 

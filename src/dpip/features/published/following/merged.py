@@ -292,21 +292,12 @@ class MergedPages:
         except ProjectDenied:
             raise
         except (ProjectNotFound, UpstreamUnavailable) as error:
-            # Only the index can help now, however long it takes.
-            try:
-                listing = listing or await self._listing(name)
-            except NoHead as no_head:
-                # The index may well have the project, so "not found" alone would mislead.
-                error.message += f"; and {no_head.message}"
-                error.hint, error.args = no_head.hint, (error.message,)
-            if listing is None:
-                raise
-            if not isinstance(error, UpstreamUnavailable):
+            listing = listing or await self._listing_at_any_cost(name, error)
+            if isinstance(error, ProjectNotFound):
                 # Only the index has this project, so its listing is merged with an empty page.
                 fetched = Fetched(Project(name), Validators())
-            elif _upstream_validators(known, listing) is not None:
-                # The stored page has this listing, and is served as in any outage.
-                raise
+            elif _is_merged_with(known, listing):
+                raise  # The cache serves its stored page, as in any outage.
             else:
                 # The listing is new, and its releases should not have to wait for upstream.
                 fetched = await asyncio.to_thread(self._available, name, listing)
@@ -346,6 +337,19 @@ class MergedPages:
             log.warning("cannot read %s from a followed index: %s", name, error, extra=extra)
             return await asyncio.to_thread(self._saved.get, name)
 
+    async def _listing_at_any_cost(self, name: str, of_upstream: DpipError) -> IndexListing:
+        """Wait for the page of the index, as nothing else can help. Else raise upstream's error."""
+        try:
+            listing = await self._listing(name)
+        except NoHead as no_head:
+            # The index may well have the project, so "not found" alone would mislead.
+            of_upstream.message += f"; and {no_head.message}"
+            of_upstream.hint, of_upstream.args = no_head.hint, (of_upstream.message,)
+            listing = None
+        if listing is None:
+            raise of_upstream
+        return listing
+
     async def _listing(self, name: str) -> IndexListing | None:
         """Read and save the page of the index; None if it has no such project. Raises NoHead."""
         saved, listing = await asyncio.to_thread(self._saved.get, name), None
@@ -364,7 +368,7 @@ class MergedPages:
         """Merge upstream's answer with a listing, and save which files are refused."""
         if listing is None:
             return fetched
-        etag = f'{listing.prefix}{quote(fetched.validators.etag or "", safe="")}"'
+        etag = with_upstream_etag(listing.prefix, fetched.validators.etag)
         validators = Validators(etag, sender=fetched.validators.sender)
         if fetched.project is None:
             # Upstream says "not modified". It was asked that only if the listing is unchanged too.
@@ -414,15 +418,24 @@ def _upstream_validators(
     if listing is None:
         # The ETag of a merged page matches none of upstream's.
         return known
-    if known is None or not known.etag or not known.etag.startswith(listing.prefix):
-        # The stored page was merged with another listing, or with none.
+    if known is None or not _is_merged_with(known, listing):
         return None
-    return Validators(upstream_etag(known.etag), sender=known.sender)
+    return Validators(upstream_etag(known.etag or ""), sender=known.sender)
 
 
-def upstream_etag(merged: str) -> str | None:
-    """Return upstream's ETag, which is the last part of that of a merged page."""
-    return unquote(merged.removesuffix('"').rpartition("/")[2]) or None
+def _is_merged_with(stored: Validators | None, listing: IndexListing) -> bool:
+    """Return whether a stored page was merged with this listing, and not with another or none."""
+    return stored is not None and (stored.etag or "").startswith(listing.prefix)
+
+
+def with_upstream_etag(prefix: str, of_upstream: str | None) -> str:
+    """Return the ETag of a page that was made from upstream's. `prefix` says with what."""
+    return f'{prefix}{quote(of_upstream or "", safe="")}"'
+
+
+def upstream_etag(etag: str) -> str | None:
+    """Return upstream's ETag from a result of `with_upstream_etag`."""
+    return unquote(etag.removesuffix('"').rpartition("/")[2]) or None
 
 
 class MergedFiles(FilesByUrl):

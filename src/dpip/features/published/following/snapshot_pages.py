@@ -23,13 +23,12 @@ import hashlib
 import logging
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING
-from urllib.parse import quote
 
 from msgspec import structs
 
 from dpip.cache.protocols import is_filtering
 from dpip.features.published.following import snapshot_rules as rules
-from dpip.features.published.following.merged import OUTAGE, upstream_etag
+from dpip.features.published.following.merged import OUTAGE, upstream_etag, with_upstream_etag
 from dpip.simple.client import Fetched
 from dpip.simple.model import Project, files_of_index, with_files
 from dpip.simple.page import PageStep, Validators
@@ -232,7 +231,7 @@ class SnapshotPages:
 
 def _combine(offer: _Offer, fetched: Fetched, *, has_project: bool = True) -> Fetched:
     """Return upstream's answer with the files that snapshots may add to it. Blocks."""
-    etag = f'{offer.confirmed_prefix}{quote(fetched.validators.etag or "", safe="")}"'
+    etag = with_upstream_etag(offer.confirmed_prefix, fetched.validators.etag)
     page = fetched.project
     if page is None or not offer.files:
         return replace(fetched, validators=replace(fetched.validators, etag=etag))
