@@ -153,7 +153,7 @@ class LazyIndex:
         for file in (*wants.metadata, *wants.ahead):
             self.asked.append(file.filename)
             known.metadata[file.filename] = self.facts.metadata.get(file.filename, nothing)
-        for url in wants.direct:
+        for url in (each.url for each in wants.direct):
             known.direct_references[url] = self.facts.direct_references.get(url, nothing)
 
 

@@ -132,7 +132,7 @@ class FactFetcher:
             given_up = {each for kind, each in guesses if (kind, each) in self._failed}
         pages = [name for name in request.projects if name not in given_up]
         files = [file for file in request.metadata if file.url not in given_up]
-        needed = [self._fetch_direct(url) for url in request.direct]
+        needed = [self._fetch_direct(each.url) for each in request.direct]
         needed += [self._fetch_page(name, request.follow_up) for name in pages]
         needed += [self._fetch_file(file, request.follow_up) for file in files]
         # These are guesses, so they are neither waited for nor followed further.

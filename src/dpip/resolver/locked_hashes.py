@@ -32,6 +32,7 @@ if TYPE_CHECKING:
         CandidateFile,
         Dependencies,
         DirectReference,
+        Requirement,
         UnavailableFact,
     )
     from dpip.resolver.search.request import ResolveRequest, UserRequirement
@@ -83,13 +84,14 @@ class HashedFacts:
         ]
         self._ready.update(zip(pages, in_parallel(calls, MAX_TRANSFERS), strict=True))
 
-    def _check_archive(self, url: str) -> None:
+    def _check_archive(self, wanted: Requirement) -> None:
         """Raise HashMismatch if a URL has a source archive that is not the locked one."""
+        url = wanted.url
         is_file = url.startswith("file:") and os.path.isfile(path_of(url))  # noqa: PTH113 - never raises
         if not (is_file or is_on_web(url)):
             return
         file = archive_at(url)
-        allowed = _hashes_for_url(url, file.filename, self._request)
+        allowed = _hashes_for_url(wanted, file.filename, self._request)
         if allowed and file.kind == "sdist":
             # The run keeps this download, so these are the bytes that are built.
             _, digest = self._downloads.verified(replace(file, url=url))
@@ -101,12 +103,11 @@ def _given(request: ResolveRequest) -> tuple[UserRequirement, ...]:
     return *request.requirements, *request.constraints, *request.overrides
 
 
-def _hashes_for_url(url: str, filename: str, request: ResolveRequest) -> set[str]:
+def _hashes_for_url(wanted: Requirement, filename: str, request: ResolveRequest) -> set[str]:
     """Return the hashes that a request has for a URL, or for the name of the package there."""
     given = _given(request)
-    at_url = [x for x in given if x.requirement.url and same_place(x.requirement.url, url)]
-    names = {each.requirement.name for each in at_url}
-    names |= {each.name for each in request.sources if each.url and same_place(each.url, url)}
+    at_url = [x for x in given if x.requirement.url and same_place(x.requirement.url, wanted.url)]
+    names = {wanted.name, *(each.requirement.name for each in at_url)}
     names = names - {""} or {project_from_filename(filename) or ""}
     by_name = [
         each

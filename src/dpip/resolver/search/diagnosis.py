@@ -84,7 +84,7 @@ def _try(
         together = FactRequest(
             tuple(dict.fromkeys(name for each in needed for name in each.projects)),
             tuple(dict.fromkeys(file for each in needed for file in each.metadata)),
-            tuple(dict.fromkeys(url for each in needed for url in each.direct)),
+            tuple(dict.fromkeys(direct for each in needed for direct in each.direct)),
         )
         fetch(together)
         outcomes = [

@@ -108,7 +108,7 @@ class _Walk:
         self.references: dict[str, DirectReference] = {}
         self.indexes: dict[str, PackageSource] = {}
         self.settled: set[str] = set()
-        self.unread: dict[str, None] = {}
+        self.unread: dict[Requirement, None] = {}
         self.waiting: list[tuple[PackageSource, tuple[str, ...]]] = []
         self.chosen: dict[str, PackageSource] = {}
         self.extras: defaultdict[str, set[str]] = defaultdict(set)
@@ -198,7 +198,7 @@ class _Walk:
             return
         direct = self.facts.direct(source.url)
         if direct is None:
-            self.unread[source.url] = None
+            self.unread[Requirement(source.name, url=source.url)] = None
             return
         if isinstance(direct, UnavailableFact):
             reason = direct.detail or direct.cause

@@ -291,8 +291,8 @@ class FactRequest(msgspec.Struct, frozen=True):
     """The normalized names or page keys whose pages are needed."""
     metadata: tuple[CandidateFile, ...] = ()
     """The files whose dependencies are needed."""
-    direct: tuple[str, ...] = ()
-    """The URLs of the direct references that have to be read."""
+    direct: tuple[Requirement, ...] = ()
+    """The direct references that have to be read: each URL, with its name if that is known."""
     ahead: tuple[CandidateFile, ...] = ()
     follow_up: FollowUp | None = None
     """Predicts further requests from each fact that arrives. Its use is optional."""
