@@ -14,7 +14,6 @@ again with that in `wanted`.
 
 from __future__ import annotations
 
-from collections import defaultdict
 from typing import TYPE_CHECKING, NamedTuple
 
 from msgspec.structs import replace
@@ -63,19 +62,23 @@ def gather(
     wanted: Iterable[Requirement] = (),
 ) -> Gathered | FactRequest:
     """Return where packages come from, or the URLs to read next. Raises BadDirect and Forked."""
-    walk = _Walk(request, environment, facts)
     requirements = _applying(request.requirements, environment)
     limits = _applying((*request.constraints, *request.overrides), environment)
+    for given in (*requirements, *limits):
+        if given.requirement.url:
+            _fork_unless_everywhere(environment, given.requirement)
+    walk = _Walk(request, environment, facts)
     # A URL without a name has to be read to learn what it is for.
     for given in (*requirements, *(each for each in limits if not each.requirement.name)):
         if given.requirement.url and given.requirement.name not in walk.overridden:
-            walk.waiting.append((_as_source(given), given.requirement.extras))
+            walk.add(_as_source(given), given.requirement.extras)
     for given in requirements:
-        walk.require(replace(given.requirement, url=""), given.origin, None)
+        if given.requirement.name:
+            walk.require(replace(given.requirement, url=""), given.origin, None)
     walk.run()
     for each in wanted:
         if each.extras:
-            walk.extras[each.name].update(each.extras)
+            walk.note(each.name, each.extras)
         else:
             # A reference's source for a name holds even if only a package of an index requires it.
             owners = (one for one in walk.references.values() if sources_of(each.name, one.sources))
@@ -86,11 +89,17 @@ def gather(
     named = (source for each in walk.references.values() for source in each.sources)
     sources = (*request.sources, *walk.prescribed, *named)
     local = tuple(walk.of_local_projects)
-    return Gathered(walk.references, walk.indexes, walk.settled, sources, walk.followed, local)
+    return Gathered(walk.references, walk.indexes, walk.needed, sources, walk.followed, local)
 
 
 def _applying(givens: Iterable[UserRequirement], environment: Environment) -> list[UserRequirement]:
     return [each for each in givens if environment.matches(each.requirement.marker)]
+
+
+def _fork_unless_everywhere(environment: Environment, wanted: Requirement, extra: str = "") -> None:
+    """Raise Forked if a URL is for some environments only: the others need an index."""
+    if parts := environment.forks([(Requirement(wanted.name), ""), (wanted, extra)]):
+        raise Forked(parts)
 
 
 def _as_source(given: UserRequirement) -> PackageSource:
@@ -101,18 +110,20 @@ def _as_source(given: UserRequirement) -> PackageSource:
 
 
 class _Walk:
-    """Follows the user's requirements, and those of the direct references that they lead to."""
+    """Follows the user's requirements, and those of the direct references that they lead to.
+
+    `require` queues the source of a package, `add` reads it, and `_follow` requires what it needs.
+    """
 
     def __init__(self, request: ResolveRequest, environment: Environment, facts: Facts) -> None:
         self.request, self.environment, self.facts = request, environment, facts
+        self.needed: dict[str, set[str]] = {}
+        """The packages that something requires, each with its extras."""
+        self.waiting: list[PackageSource] = []
+        self.chosen: dict[str, PackageSource] = {}
         self.references: dict[str, DirectReference] = {}
         self.indexes: dict[str, PackageSource] = {}
-        self.settled: set[str] = set()
         self.unread: dict[Requirement, None] = {}
-        self.waiting: list[tuple[PackageSource, tuple[str, ...]]] = []
-        self.chosen: dict[str, PackageSource] = {}
-        self.extras: defaultdict[str, set[str]] = defaultdict(set)
-        """The extras that are required of each package."""
         self.followed: dict[str, set[str]] = {}
         """The extras with which the requirements of each reference were followed."""
         self.of_local_projects: dict[UserRequirement, None] = {}
@@ -127,67 +138,69 @@ class _Walk:
         self.prescribed = [_as_source(each) for each in (*kept, *overrides) if each.requirement.url]
         """The URLs in constraints and overrides."""
 
-    def _note(self, name: str, extras: Iterable[str]) -> None:
+    def note(self, name: str, extras: Iterable[str]) -> None:
         """Note that a package is needed, and so is a URL that is prescribed for it."""
-        if name not in self.settled:
-            self.settled.add(name)
-            self.waiting += ((each, ()) for each in self.prescribed if each.name == name)
-        self.extras[name].update(extras)
+        if name not in self.needed:
+            self.waiting += (each for each in self.prescribed if each.name == name)
+        self.needed.setdefault(name, set()).update(extras)
 
     def require(self, wanted: Requirement, origin: str, by: DirectReference | None) -> None:
-        """Note where a requirement of the user, or of a direct reference, comes from."""
-        name = wanted.name
-        if not name:
-            return
-        self._note(name, wanted.extras)
-        if name in self.overridden:
-            return
-        own = for_extras(sources_of(name, by.sources), self.extras[by.name]) if by else ()
-        sources = self._active(name, list(own))
-        if not sources and wanted.url:
-            sources = [PackageSource(name, origin, url=wanted.url)]
-        for source in sources or self._active(name, sources_of(name, self.request.sources)):
-            self.waiting.append((replace(source, name=name, written=_written(source, by)), ()))
+        """Queue where a requirement of the user, or of a direct reference, comes from."""
+        self.note(wanted.name, wanted.extras)
+        for source in self._sources_for(wanted, origin, by):
+            self.waiting.append(replace(source, name=wanted.name, written=_written(source, by)))
 
-    def _active(self, name: str, sources: list[PackageSource]) -> list[PackageSource]:
+    def _sources_for(
+        self, wanted: Requirement, origin: str, by: DirectReference | None
+    ) -> list[PackageSource]:
+        """Return the first that there is: the sources of `by`, the URL, the user's sources."""
+        name = wanted.name
+        if name in self.overridden:
+            return []
+        own = for_extras(sources_of(name, by.sources), self.needed[by.name]) if by else ()
+        if active := self._active(name, own):
+            return active
+        if wanted.url:
+            return [PackageSource(name, origin, url=wanted.url)]
+        return self._active(name, sources_of(name, self.request.sources))
+
+    def _active(self, name: str, sources: Iterable[PackageSource]) -> list[PackageSource]:
         """Return the sources that apply. Raises Forked if they do in some environments only."""
         active = [each for each in sources if self.environment.matches(each.marker)]
         for each in active:
-            self._fork_unless_everywhere(Requirement(name, marker=each.marker, url=each.place))
+            wanted = Requirement(name, marker=each.marker, url=each.place)
+            _fork_unless_everywhere(self.environment, wanted)
         return active
-
-    def _fork_unless_everywhere(self, wanted: Requirement, extra: str = "") -> None:
-        """Raise Forked if a URL is for some environments only: the others need an index."""
-        if parts := self.environment.forks([(Requirement(wanted.name), ""), (wanted, extra)]):
-            raise Forked(parts)
 
     def run(self) -> None:
         """Read what is waiting, and follow its requirements, until nothing is new."""
-        while self.waiting or self._outdated():
+        while True:
             while self.waiting:
-                self._add(*self.waiting.pop(0))
-            for direct in self._outdated():
-                self.followed[direct.name] = set(self.extras[direct.name])
-                if self.request.follows(direct.url):
-                    for extra in ("", *sorted(self.followed[direct.name])):
-                        self._follow(direct, extra)
+                self.add(self.waiting.pop(0))
+            # A further extra may also change the sources of the requirements that were followed.
+            outdated = [x for x in self.references if self.followed.get(x) != self.needed[x]]
+            if not outdated:
+                return
+            for name in outdated:
+                self.followed[name] = set(self.needed[name])
+                for extra in ("", *sorted(self.followed[name])):
+                    self._follow(self.references[name], extra)
 
     def _follow(self, direct: DirectReference, extra: str) -> None:
+        if not self.request.follows(direct.url):
+            return
         origin = f"required by {direct.name}"
         for each in direct.dependencies.requires:
             if not self.environment.matches(each.marker, extra):
                 continue
             if each.url:
-                self._fork_unless_everywhere(each, extra)
+                _fork_unless_everywhere(self.environment, each, extra)
             if direct.url.startswith("file:") and direct.file.sha256 is None:
                 self.of_local_projects[UserRequirement(replace(each, marker=""), origin)] = None
             self.require(each, origin, direct)
 
-    def _outdated(self) -> list[DirectReference]:
-        references = self.references.items()
-        return [each for name, each in references if self.followed.get(name) != self.extras[name]]
-
-    def _add(self, source: PackageSource, extras: tuple[str, ...]) -> None:
+    def add(self, source: PackageSource, extras: Iterable[str] = ()) -> None:
+        """Let a package come from a source, or note that its URL is unread. Raises BadDirect."""
         if source.problem:
             raise BadDirect(
                 f"cannot use the source of {source.name} ({source.origin}): {source.problem}"
@@ -210,7 +223,7 @@ class _Walk:
             raise BadDirect(
                 f"{_shown(source)} contains {direct.name}, not {source.name} ({source.origin})"
             )
-        self._note(direct.name, extras)
+        self.note(direct.name, extras)
         if not source.name and direct.name in self.overridden:
             return
         first = self._choose(replace(source, name=direct.name))

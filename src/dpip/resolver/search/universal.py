@@ -5,6 +5,7 @@ can be true anywhere in the set, so one version must suit every environment. Whe
 impossible the set is split ("forked"), and the parts are solved one after the other:
 
 * one version's requirements on the same project differ, under different markers;
+* a URL or a source is for some environments only;
 * a requirement applies to newer Pythons only, and may lead to packages that need them;
 * a version needs a newer Python than the oldest of the set, and the set has newer ones;
 * a version has no file for one of the required environments.
@@ -210,16 +211,6 @@ def requested_environments(request: ResolveRequest) -> EnvironmentSet:
     return EnvironmentSet(UniversalTarget(marker, request.target, required), marker)
 
 
-def _split_by_urls(environments: Marker, request: ResolveRequest) -> list[Marker]:
-    """Split by the markers of direct references: elsewhere the project comes from the index."""
-    parts = [environments]
-    for given in (*request.requirements, *request.constraints, *request.overrides):
-        if given.requirement.url and given.requirement.marker:
-            meaning = algebra.from_text(given.requirement.marker)
-            parts = _cut_all(parts, meaning)
-    return parts
-
-
 class UniversalSearch:
     """Solves the parts of a universal request in turn, keeping its state between runs."""
 
@@ -236,8 +227,7 @@ class UniversalSearch:
                 f"none of the environments to resolve for has Python {request.pythons}",
                 hint="give the oldest Python of the setting `environments` with --python-version",
             )
-        parts = _split_by_urls(limited, request)
-        self.waiting = [EnvironmentSet(self.environments.target, part) for part in parts]
+        self.waiting = [EnvironmentSet(self.environments.target, limited)]
         """The parts that are left. The first is being solved."""
         self.solved: list[Marker] = []
         self.pins: dict[tuple[str, str, str], tuple[Pin, Marker]] = {}
