@@ -27,7 +27,7 @@ from dpip.base.http.caching import max_age
 from dpip.base.http.credentials import HOW_TO_AUTHENTICATE
 from dpip.base.http.errors import HttpFailure, NotOffline
 from dpip.base.http.transport import Request
-from dpip.base.http.urls import DENIES_UNKNOWN_NAMES, index_root, without_credentials
+from dpip.base.http.urls import DENIES_UNKNOWN_NAMES, OWN_ERROR, index_root, without_credentials
 from dpip.base.pip.indexes import is_at_public_index, is_public_index
 from dpip.base.threads import in_parallel
 from dpip.base.url_secrets import bare_url
@@ -40,10 +40,13 @@ from dpip.resolver.search.facts import NOT_ON_INDEX, ProjectPage, UnavailableFac
 from dpip.simple.routing import DEFAULT_SOURCE
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
+    from collections.abc import Callable, Mapping
 
     from dpip.base.http.transport import Response, Transport
     from dpip.resolver.fetch.cache import ResolveCache
+
+    Answer = bytes | UnavailableFact
+    """What one index says about a project: the record of its page, or why there is none."""
 
 _HEADERS = {
     "Accept": "application/vnd.pypi.simple.v1+json, "
@@ -55,7 +58,10 @@ _PARSING = threading.Semaphore(1)
 """Pages are decompressed and parsed one at a time: threads would only use more memory."""
 NOT_FOUND = b""
 """Digest and record of a page that does not exist, which is cached too."""
-_ABSENT = CachedPage(etag=None, modified=None, fresh_until=0, digest=NOT_FOUND, record=NOT_FOUND)
+_NOT_LISTED = UnavailableFact("not-found")
+"""The answer of an index that has no such project."""
+_NOT_STORED = UnavailableFact("offline", "it is not in the cache, and dpip is offline")
+"""In place of an answer that would take a request. The index may have the project."""
 MAX_CONFIRMED_AT_ONCE = 50
 PRIVATE = "it is private, or routed to another index"
 
@@ -95,16 +101,10 @@ class ProjectPages:
         ):
             return self._kept.get(key)
         name, source = split_page_key(key)
-        records: dict[str, bytes] = {}
-        for index in self._indexes_to_ask(name, source, records):
-            cached = self._cache.page(self._cache_key(index, name))
-            if cached is None or not self._is_usable(cached):
-                return None
-            debug_log.cache_lookup("page", name, is_hit=True)
-            self._note_expiry(cached)
-            if cached.record != NOT_FOUND:
-                records[index] = cached.record
-        return self._note_seen(key, self._merged(name, source, records))
+        answers = self._ask_in_order(name, source, self._from_cache)
+        if _NOT_STORED in answers.values():
+            return None
+        return self._note_seen(key, self._merged(name, source, answers))
 
     def project(self, key: str) -> ProjectPage | UnavailableFact:
         """Return a project from the indexes that the rule chooses, by requests if needed.
@@ -112,7 +112,10 @@ class ProjectPages:
         Raises Unreachable, HttpFailure or BadAnswer if an index fails. It does not continue with
         the next index then, because an outage must not change the result.
         """
-        page = self._kept.setdefault(key, self._fetch(*split_page_key(key)))
+        name, source = split_page_key(key)
+        ask = self._from_index if self._config.relay_kind is RelayKind.NONE else self._from_relay
+        answers = self._ask_in_order(name, source, ask)
+        page = self._kept.setdefault(key, self._merged(name, source, answers))
         return self._note_seen(key, page)
 
     def seen(self) -> dict[str, ProjectPage | UnavailableFact]:
@@ -141,40 +144,37 @@ class ProjectPages:
         """Return the index that has provided a project, and those that were not asked therefore."""
         return self._hidden.get(name)
 
-    def _fetch(self, name: str, source: str) -> ProjectPage | UnavailableFact:
-        records: dict[str, bytes] = {}
-        refusal = None
-        for index in self._indexes_to_ask(name, source, records):
-            cached = self._current(index, name)
-            if cached is None:
+    def _ask_in_order(
+        self, name: str, source: str, ask: Callable[[str, str], Answer]
+    ) -> dict[str, Answer]:
+        """Return the answers of the indexes that the rule chooses, by index."""
+        answers: dict[str, Answer] = {}
+        provider, skipped = "", []
+        for index in self._indexes_for(name, source):
+            if provider and not self._config.rule.also_asks(index, name):
+                skipped.append(without_credentials(index))
+                continue
+            answers[index] = answer = ask(index, name)
+            if isinstance(answer, bytes):
+                provider = provider or index
+            elif not self._is_passed_over(answer):
                 break  # It may have the project, so a later index must not take its place.
-            if isinstance(cached, UnavailableFact):
-                # 401 is never passed over: the tool may have credentials that dpip lacks.
-                if not (self._config.rule.skips_forbidden and cached.is_forbidden):
-                    return cached
-                refusal = refusal or cached
-            elif cached.record != NOT_FOUND:
-                records[index] = cached.record
-        return refusal if refusal and not records else self._merged(name, source, records)
+        if skipped:
+            self._hidden[name] = without_credentials(provider), skipped
+        return answers
 
-    def _indexes_to_ask(
-        self, name: str, source: str, records: Mapping[str, bytes]
-    ) -> Iterator[str]:
-        """Yield indexes in order. In between, the caller adds their pages to `records`."""
+    def _indexes_for(self, name: str, source: str) -> list[str]:
         if self._is_routed_elsewhere(name):
-            return
+            return []
         if source:
             self._refuse_public_index(name, source, source)
-        rule = self._config.rule
-        urls = [source.rstrip("/")] if source else rule.indexes_for(name, self._config.indexes)
-        skipped = []
-        for index in dict.fromkeys(url.removesuffix("/") + "/" for url in urls):
-            if not records or rule.also_asks(index, name):
-                yield index
-            else:
-                skipped.append(without_credentials(index))
-        if skipped:
-            self._hidden[name] = without_credentials(next(iter(records))), skipped
+            return [source.rstrip("/") + "/"]
+        urls = self._config.rule.indexes_for(name, self._config.indexes)
+        return list(dict.fromkeys(url.removesuffix("/") + "/" for url in urls))
+
+    def _is_passed_over(self, answer: UnavailableFact) -> bool:
+        # 401 never is: the tool may have credentials that dpip lacks.
+        return answer is _NOT_LISTED or (answer.is_forbidden and self._config.rule.skips_forbidden)
 
     def _refuse_public_index(self, name: str, index: str, url: str) -> None:
         """Raise UsageError if an index leads to a URL at PyPI, and the user has replaced that."""
@@ -189,8 +189,15 @@ class ProjectPages:
             )
 
     def _merged(
-        self, name: str, source: str, records: Mapping[str, bytes]
+        self, name: str, source: str, answers: Mapping[str, Answer]
     ) -> ProjectPage | UnavailableFact:
+        records = {index: each for index, each in answers.items() if isinstance(each, bytes)}
+        reasons = (each for each in answers.values() if isinstance(each, UnavailableFact))
+        refusals = [each for each in reasons if each.cause == "refused"]
+        if refusals and not self._is_passed_over(refusals[-1]):
+            return refusals[-1]
+        if refusals and not records:
+            return refusals[0]
         facts = {index: self._fact(name, source, record) for index, record in records.items()}
         pages = {index: page for index, page in facts.items() if isinstance(page, ProjectPage)}
         return self._config.rule.merge(pages) if pages else self._fact(name, source, NOT_FOUND)
@@ -200,11 +207,6 @@ class ProjectPages:
         # Any requirements file can say --trusted-host. A page that was read like that, perhaps from
         # an impostor, must not serve the runs that check the certificate.
         return url if self._transport.checks_certificate(url) else f"unverified {url}"
-
-    def _is_usable(self, cached: CachedPage) -> bool:
-        """Return whether a cached page will do without a request."""
-        config = self._config
-        return config.offline or (not config.refresh and is_fresh(cached.fresh_until, self._now))
 
     def _is_routed_elsewhere(self, name: str) -> bool:
         routes = self._config.routes
@@ -228,47 +230,46 @@ class ProjectPages:
             if self._is_routed_elsewhere(name):
                 return UnavailableFact("refused", PRIVATE)
             if self._config.offline:
-                return UnavailableFact("offline", "it is not in the cache, and dpip is offline")
+                return _NOT_STORED
             if source:
                 return NOT_ON_INDEX
             return UnavailableFact("not-found", f"no index has a project {name}")
         return page_parser.project(page)
 
-    def _current(self, index: str, name: str) -> CachedPage | UnavailableFact | None:
-        """Return the answer of one index; None if dpip is offline, and has never asked it."""
-        if self._config.relay_kind is not RelayKind.NONE:
-            return self._from_relay(index, name)
-        key = self._cache_key(index, name)
-        cached = self._cache.page(key)
-        if cached is None or not self._is_usable(cached):
-            if self._config.offline:
-                return None
-            fetched = self._request(index, name, key, cached)
-            if isinstance(fetched, UnavailableFact):
-                return fetched
-            cached = fetched
-        self._note_expiry(cached)
-        return cached
+    def _from_cache(self, index: str, name: str) -> Answer:
+        """Return the answer of one index if the cache has it, and it needs no confirmation."""
+        config, cached = self._config, self._cache.page(self._cache_key(index, name))
+        if cached is None:
+            return _NOT_STORED
+        if not config.offline and (config.refresh or not is_fresh(cached.fresh_until, self._now)):
+            return _NOT_STORED
+        debug_log.cache_lookup("page", name, is_hit=True)
+        return self._use(cached)
 
-    def _from_relay(self, index: str, name: str) -> CachedPage | UnavailableFact:
+    def _from_index(self, index: str, name: str) -> Answer:
+        answer = self._from_cache(index, name)
+        if answer is not _NOT_STORED or self._config.offline:
+            return answer
+        key = self._cache_key(index, name)
+        return self._request(index, name, key, self._cache.page(key))
+
+    def _from_relay(self, index: str, name: str) -> Answer:
         """Return a page as the relay has it now: what it withholds may change at any moment."""
         self.fresh_until = 0.0
-        direct_key = self._cache_key(index, name)
         # The relay's page may differ from that of the index, so a run without it must not get it.
-        key = f"proxy {direct_key}"
+        key = f"proxy {self._cache_key(index, name)}"
         try:
-            page = self._request(index, name, key, self._cache.page(key))
+            answer = self._request(index, name, key, self._cache.page(key))
         except NotOffline:
-            page = _ABSENT
-        is_absent = isinstance(page, CachedPage) and page.record == NOT_FOUND
-        if is_absent and self._config.offline and self._config.relay_kind is RelayKind.CACHE:
+            answer = _NOT_STORED
+        has_none = answer in (_NOT_STORED, _NOT_LISTED)
+        if has_none and self._config.offline and self._config.relay_kind is RelayKind.CACHE:
             # An earlier run may have read the index without the relay.
-            return self._cache.page(direct_key) or page
-        return page
+            earlier = self._from_cache(index, name)
+            return answer if earlier is _NOT_STORED else earlier
+        return answer
 
-    def _request(
-        self, index: str, name: str, key: str, cached: CachedPage | None
-    ) -> CachedPage | UnavailableFact:
+    def _request(self, index: str, name: str, key: str, cached: CachedPage | None) -> Answer:
         """Request a page, and cache it under `key`."""
         url = page_url(index, name)
         bare = without_credentials(url)
@@ -285,7 +286,9 @@ class ProjectPages:
                     response.close()
                     return self._request(index, name, key, None)
                 self._cache.refresh_page(key, until)
-                return cached._replace(fresh_until=until)
+                return self._use(cached._replace(fresh_until=until))
+            if response.status == 404 and self._config.offline and OWN_ERROR in response.headers:
+                return _NOT_STORED  # The node says so, and not the index.
             is_denied = response.status == 403 and bare.startswith(DENIES_UNKNOWN_NAMES)
             if response.status in {404, 410} or is_denied:
                 fresh = CachedPage(
@@ -302,7 +305,7 @@ class ProjectPages:
             else:
                 fresh = _read(response, index, name, until, cached)
         self._cache.put_page(key, fresh)
-        return fresh
+        return self._use(fresh)
 
     def _note_seen(
         self, key: str, page: ProjectPage | UnavailableFact
@@ -310,9 +313,11 @@ class ProjectPages:
         with self._lock:
             return self._seen.setdefault(key, page)
 
-    def _note_expiry(self, cached: CachedPage) -> None:
+    def _use(self, cached: CachedPage) -> Answer:
+        """Return the answer in a page of the cache, and note when that expires."""
         with self._lock:
             self.fresh_until = min(self.fresh_until, cached.fresh_until)
+        return _NOT_LISTED if cached.record == NOT_FOUND else cached.record
 
 
 def _is_same(old: ProjectPage | UnavailableFact, new: ProjectPage | UnavailableFact) -> bool:
