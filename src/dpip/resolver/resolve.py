@@ -107,6 +107,8 @@ class Resolver:
         self._has_confirmed = False
         self.unmet_build_requirements: list[str] = []
         """The projects in each conflict that has kept a source archive from being built."""
+        self.build_warnings: list[str] = []
+        """The warnings from resolving the requirements of the builds so far."""
         self._built: dict[str, Path] = {}
         self.transport = transport or Transport(
             (*config.indexes, *config.credentials, *filter(is_on_web, config.find_links)),
@@ -142,6 +144,7 @@ class Resolver:
                 a page has changed. Set it if a failure ends the command, and not for a mere trial.
             on_conflict: Called with the first conflict at once, before the search for hints.
         """
+        is_for_build = facts is not None
         if facts is None:
             self.request, facts = request, self.facts
             self.cache_keys.package_sources = request.sources
@@ -166,6 +169,8 @@ class Resolver:
         for pin in outcome.pins:
             debug_log.debug("chose %s from %s", pin.file.filename or pin.name, pin.file.url)
         warnings = (*outcome.warnings, *self._about_dropped_files(request, outcome.pins, facts))
+        if not is_for_build:
+            warnings += tuple(sorted(set(self.build_warnings)))
         outcome = replace(outcome, warnings=warnings)
         if self.config.find_links:
             # A folder lists no hashes, but its files are cheap to hash. Other files without one
@@ -384,6 +389,8 @@ class DependencyReaders:
             self._resolver.unmet_build_requirements += solution.explanation.projects()
             reason = solution.explanation.cause[:MAX_REASON]
             raise BuildFailed(f"{where}: its build requirements cannot be met: {reason}")
+        warnings = [f"in the build of {where}: {each}" for each in solution.warnings]
+        self._resolver.build_warnings += warnings
         return [self._resolver.wheel(pin, inner) for pin in solution.pins]
 
 

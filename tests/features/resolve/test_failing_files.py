@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 import hashlib
+import os
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
 import pytest
+from tests.cli.projects import project
 from tests.faults.upstream import FaultyIndex
 from tests.features.resolve.resolving import Resolve, built_sdist
 from tests.lib.fixture_index import FixtureIndex
 from tests.lib.machine import Machine
+from tests.lib.nodes import node
 from tests.lib.wheels import Archive, sdist, wheel
 
 OLD, NEW = wheel("lamp", "1.0"), wheel("lamp", "2.0", files={"lamp/__main__.py": b""})
@@ -67,6 +70,29 @@ def test_an_unreadable_release_is_skipped_with_a_warning(resolve: Resolve, newes
     assert "lamp 2.0 was skipped" in printed.err
 
 
+def test_a_broken_wheel_that_installers_would_choose_is_named(resolve: Resolve) -> None:
+    broken = replace(NEW, content=b"no zip file", metadata=None)
+    resolve.index.add("lamp", broken, sdist("lamp", "2.0"))
+    printed = resolve("lamp")
+    assert printed.pins == {"lamp": "2.0"}
+    assert f"installers will choose {NEW.filename}, which cannot be read" in printed.err
+
+
+@pytest.mark.process
+@pytest.mark.parametrize("command", ["resolve", "pack"])
+def test_a_skipped_build_requirement_is_named(
+    resolve: Resolve, tmp_path: Path, command: str
+) -> None:
+    broken = replace(wheel("tool", "2.0"), content=b"no zip file", metadata=None)
+    resolve.index.add("tool", wheel("tool", "1.0"), broken)
+    resolve.index.add("lamp", built_sdist(NEW, tmp_path / "log", ["tool"]))
+    if command == "pack":
+        # With the dependencies in the cache, the only build comes after the resolve.
+        resolve("lamp")
+    printed = resolve("lamp -m lamp -o a.pyz" if command == "pack" else "lamp", command=command)
+    assert "in the build of lamp-2.0.tar.gz: tool 2.0 was skipped" in printed.err
+
+
 def test_a_number_that_python_cannot_read_is_an_invalid_requirement(resolve: Resolve) -> None:
     resolve.index.add("lamp", OLD)
     Path("r.txt").write_text(f"lamp=={LONG_NUMBER}")
@@ -81,6 +107,7 @@ def test_a_number_that_python_cannot_read_is_an_invalid_requirement(resolve: Res
         ("{url} --hash=sha256:{hash}", ""),
         ("lamp @ {url}", "lamp==2.0 --hash=sha256:{hash}"),
         ("{url}", "lamp==2.0 --hash=sha256:{hash}"),
+        ("./app", "lamp==2.0 --hash=sha256:{hash}"),
     ],
 )
 def test_an_archive_at_a_url_is_hashed_before_it_is_built(
@@ -89,6 +116,9 @@ def test_an_archive_at_a_url_is_hashed_before_it_is_built(
     source = built_sdist(NEW, log := tmp_path / "log")
     resolve.index.add("lamp", source)
     url = f"{resolve.index.origin}/packages/{source.filename}"
+    resolve.add_to_folder("app", replace(source, filename="main.tar.gz"))
+    unnamed = Path("app/main.tar.gz").absolute().as_uri()
+    Path("app/pyproject.toml").write_text(project("app", f"lamp @ {unnamed}"))
     for digest, code in (("0" * 64, 1), (source.sha256, 0)):
         Path("r.txt").write_text(requirement.format(url=url, hash=digest))
         Path("c.txt").write_text(constraint.format(hash=digest))
@@ -133,6 +163,20 @@ def test_offline_an_index_that_was_never_asked_may_have_the_project(resolve: Res
         assert "offline" in resolve(f"{both} --offline", code=1).err
         resolve(both)
         assert resolve(f"{both} --offline --no-header").pins == {"lamp": "2.0"}
+
+
+@pytest.mark.process
+def test_offline_a_node_tells_an_unknown_project_from_a_missing_one(resolve: Resolve) -> None:
+    resolve.index.add("lamp", NEW)
+    home = Path(os.environ["DPIP_HOME"])
+    with FixtureIndex() as company, node(home, "--index-url", resolve.index.url):
+        company.add("bulb", wheel("bulb", "1.0"))
+        resolve("lamp")
+        company_first = f"lamp --extra-index-url {company.url}"
+        assert "offline" in resolve(f"{company_first} --offline", code=1).err
+        upstream_first = f"bulb -i {company.url} --extra-index-url {resolve.index.url}"
+        for arguments in (company_first, upstream_first):
+            assert resolve(arguments).pins == resolve(f"{arguments} --offline").pins
 
 
 def test_a_download_never_deletes_the_file_that_it_copies(resolve: Resolve) -> None:

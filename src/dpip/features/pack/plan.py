@@ -163,6 +163,8 @@ class PackPlanner:
                 if failure := self._add_platform(platform):
                     warning = f"cannot pack for {failure.target}: {failure.cause.message}"
                     self._plan.warnings.append(warning)
+        # The wheels are built after the last resolve.
+        self._plan.warnings += filterfalse(_ABOUT_PIP.search, self._resolver.build_warnings)
         self._plan.warnings = list(dict.fromkeys([*self._plan.warnings, *_surprises(environments)]))
         return self._plan
 

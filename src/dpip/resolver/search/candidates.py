@@ -85,6 +85,8 @@ class Candidates:
         """Set of versions whose metadata was read."""
         self.skipped: dict[int, UnavailableFact] = {}
         """The error of each version that was passed over because its metadata is unavailable."""
+        self.broken: dict[str, UnavailableFact] = {}
+        """By URL, the error of each file that has a dead link, or is no archive of its release."""
         self._usable: dict[int, list[CandidateFile] | Unusable] = {}
         self._by_rank: dict[int, RankedFiles] = {}
         self._records: dict[Versions, tuple[Dependencies, CandidateFile]] = {}
@@ -310,6 +312,8 @@ class Candidates:
             if isinstance(metadata, Dependencies):
                 return self._accept(number, metadata, file)
             failures.append(metadata)
+            if metadata.cause == "broken":
+                self.broken[file.url] = metadata
             if metadata.cause in {"invalid", "build-failed"}:
                 break  # Other files of the release have the same error.
         # The error of the best file is reported: the others were only tried in its place.

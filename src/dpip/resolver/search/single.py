@@ -141,7 +141,14 @@ def warnings(
             for repaired in pin.record.repaired[:1]
         ]
         candidates = provider.finder.candidates(pin.name)
-        if candidates is not None and candidates.skipped:
+        assert candidates is not None
+        if broken := candidates.broken.get(pin.file.url):
+            # Another file has told the dependencies, but pip and uv do not go on to another file.
+            messages.append(
+                f"for {pin.name} {pin.version}, installers will choose {pin.file.filename}, which"
+                f" cannot be read: {broken.detail}"
+            )
+        if candidates.skipped:
             number = max(candidates.skipped)
             failure = candidates.skipped[number]
             state = "is invalid" if failure.cause == "invalid" else "cannot be read"
