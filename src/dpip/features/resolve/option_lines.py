@@ -14,7 +14,7 @@ import os
 import sys
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from msgspec.structs import replace
 
@@ -30,7 +30,7 @@ from dpip.simple.routing import DEFAULT_SOURCE
 
 if TYPE_CHECKING:
     import argparse
-    from collections.abc import Callable, Iterator, Sequence
+    from collections.abc import Callable, Iterator
 
     from dpip.features.resolve.inputs import CommandInputs
     from dpip.resolver import Solution
@@ -44,9 +44,18 @@ _SWITCH_OF = {
 }
 
 
+class _WrittenIndexes(NamedTuple):
+    """The values of `--index-url` and `--extra-index-url` in the output."""
+
+    main: str | None
+    extra: list[str]
+
+
 def options_text(solution: Solution, given: CommandInputs, args: argparse.Namespace) -> str:
     """Return the lines, and an empty one after them."""
-    inputs = replace(given.own_inputs, index_url=_main_of_files(given), choices=_choices(given))
+    main, extra = _written_indexes(given, args)
+    inputs = replace(given.own_inputs, index_url=main, extra_index_urls=extra)
+    inputs = replace(inputs, choices=_choices(given))
     if args.emit_find_links:
         as_written = {place: place for place in args.find_links} | inputs.written
         inputs = replace(inputs, find_links=args.find_links + inputs.find_links, written=as_written)
@@ -58,7 +67,7 @@ def options_text(solution: Solution, given: CommandInputs, args: argparse.Namesp
         flags = {"--pre": args.pre, "--prefer-binary": args.prefer_binary}
         choices = [(flag, "") for flag, is_given in flags.items() if is_given]
         inputs = replace(inputs, choices=choices + args.choices + inputs.choices)
-    lines = option_lines(solution, inputs, _indexes(given) if args.emit_index_url else ())
+    lines = option_lines(solution, inputs)
     lines = [line for line in lines if not is_turned_off(line.split()[0], args)]
     if not lines:
         return ""
@@ -80,12 +89,26 @@ def is_turned_off(option: str, args: argparse.Namespace) -> bool:
     return option in _SWITCH_OF and getattr(args, _SWITCH_OF[option]) is False
 
 
-def _main_of_files(given: CommandInputs) -> str | None:
-    """Return the main index that the input files name, unless the command has replaced it."""
-    of_files, of_command = given.own_inputs.index_url, given.options.index_url
-    if of_files and of_command and index_root(of_files) != index_root(of_command):
-        return None
-    return of_files
+def _written_indexes(given: CommandInputs, args: argparse.Namespace) -> _WrittenIndexes:
+    """Return the indexes of the input files; with --emit-index-url, those that were used."""
+    options, own, node = given.options, given.own_inputs, given.node
+    if not (args.emit_index_url and given.index_config.indexes):
+        named = options.index_url
+        is_replaced = named and index_root(named) != index_root(own.index_url or "")
+        return _WrittenIndexes(None if is_replaced else own.index_url, own.extra_index_urls)
+    *extra, main = given.index_config.indexes
+    # Those of pip's settings stay out. But if the command names none, it can only mean these.
+    is_configured = any(each.name.endswith("index-url") for each in given.pip_settings)
+    if is_configured and (options.index_url or options.extra_index_url):
+        main = options.index_url or own.index_url or ""
+        extra = [*options.extra_index_url, *own.extra_index_urls]
+    if node is not None and given.uses_upstream and node.routes.sources != {DEFAULT_SOURCE}:
+        main = node.index_url  # With upstream as its index, pip would ask there for private names.
+
+    def without_secrets(url: str) -> str:
+        return url if url in given.inputs.written else without_credentials(url)
+
+    return _WrittenIndexes(without_secrets(main) or None, list(map(without_secrets, extra)))
 
 
 def _choices(given: CommandInputs) -> list[tuple[str, str]]:
@@ -101,39 +124,15 @@ def _choices(given: CommandInputs) -> list[tuple[str, str]]:
     return choices
 
 
-def _indexes(given: CommandInputs) -> Sequence[str]:
-    """Return the indexes to write. The last is the main one, or the home's node, or empty."""
-    written, node = given.inputs.written, given.node
-    urls = [url if url in written else without_credentials(url) for url in _without_pips(given)]
-    if node is not None and given.uses_upstream and node.routes.sources != {DEFAULT_SOURCE}:
-        # With upstream as its index, pip would ask there for private names.
-        urls[-1] = node.index_url
-    return urls
-
-
-def _without_pips(given: CommandInputs) -> Sequence[str]:
-    """Return the indexes that were used, with "" for a main index from pip's settings."""
-    options, own, used = given.options, given.own_inputs, given.index_config.indexes
-    if not (options.index_url or options.extra_index_url):
-        return used  # The user can only be asking for pip's.
-    is_configured = any(each.name.endswith("index-url") for each in given.pip_settings)
-    if not (used and is_configured):
-        return used
-    main = options.index_url or own.index_url or ""
-    return [*options.extra_index_url, *own.extra_index_urls, main]
-
-
 def about_replaced_indexes(
     solution: Solution, given: CommandInputs, args: argparse.Namespace
 ) -> Iterator[str]:
     """Yield a warning for each index that a pin needs, but that an `--index-url` line turns off."""
-    if not args.emit_index_url or is_turned_off("--index-url", args):
-        return
-    written = _indexes(given)
-    if not (written and written[-1]):
+    written = _written_indexes(given, args)
+    if not (args.emit_index_url and written.main) or is_turned_off("--index-url", args):
         return
     needed = {index_root(pin.file.index) for pin in solution.pins if not (pin.url or pin.written)}
-    needed -= set(map(index_root, written))
+    needed -= set(map(index_root, (written.main, *written.extra)))
     for url in given.inputs.extra_index_urls:
         if index_root(url) in needed:
             yield (
@@ -168,18 +167,18 @@ def about_unnamed_places(
                 yield _warning(link, names, "--emit-find-links")
     if not (args.emit_index_url or is_turned_off("--index-url", args)):
         for index, names in by_index.items():
-            if not _needs_no_line(index, given):
+            if not _needs_no_line(index, given, _written_indexes(given, args)):
                 yield _warning(index, names, "--emit-index-url")
 
 
-def _needs_no_line(index: str, given: CommandInputs) -> bool:
+def _needs_no_line(index: str, given: CommandInputs, written: _WrittenIndexes) -> bool:
     """Return whether pip asks an index anyway, or it is this home's node, which stays out."""
     node_url = settings.load().url
     if is_on_node(index, node_url):
         return True
     of_pip = pip_index(node_url, os.environ, environment=configured_environment())
     # If the input files name none, a constraints file in pip's settings may.
-    named = _main_of_files(given) if given.own_inputs.index_url else given.inputs.index_url
+    named = written.main if given.own_inputs.index_url else given.inputs.index_url
     main = named or of_pip or ""
     with suppress(PipMissing):
         main = main or public_index_url(Path(sys.executable))

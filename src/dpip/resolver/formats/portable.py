@@ -164,7 +164,7 @@ def requirement_text(pin: Pin) -> str:
     return location
 
 
-def option_lines(solution: Solution, inputs: Inputs, named: Sequence[str]) -> list[str]:
+def option_lines(solution: Solution, inputs: Inputs) -> list[str]:
     """Return the lines of a requirements file that say which files pip is to take.
 
     These are the options in the input files, and the indexes of sources. Raises UsageError for an
@@ -173,9 +173,8 @@ def option_lines(solution: Solution, inputs: Inputs, named: Sequence[str]) -> li
     Args:
         solution: The result of `Resolver.solve`.
         inputs: The options that were read from the input files.
-        named: URLs that replace the indexes of the input files; the last one is the main index.
     """
-    options = list(dict.fromkeys(_index_options(solution, inputs, named)))
+    options = list(dict.fromkeys(_index_options(solution, inputs)))
     # A later choice may undo an earlier one, so of a repeated line it is the last that counts.
     for option, value in reversed(dict.fromkeys(reversed(inputs.choices))):
         options.append((option, value.replace(" ", "")))
@@ -183,13 +182,11 @@ def option_lines(solution: Solution, inputs: Inputs, named: Sequence[str]) -> li
     return [format_line(options=[each], written_by_user=each[1]) for each in options]
 
 
-def _index_options(
-    solution: Solution, inputs: Inputs, named: Sequence[str]
-) -> Iterator[tuple[str, str]]:
+def _index_options(solution: Solution, inputs: Inputs) -> Iterator[tuple[str, str]]:
     def written(url: str) -> str:
         return without_password(inputs.written.get(url, url))
 
-    *extra, main = named or (*inputs.extra_index_urls, inputs.index_url or "")
+    main, extra = inputs.index_url or "", inputs.extra_index_urls
     if inputs.no_index:
         yield "--no-index", ""
     else:
