@@ -29,7 +29,7 @@ from dpip.resolver.formats.lock_parser import LockedPackage, LockedRepository
 from dpip.resolver.formats.read_locks import Lock
 from dpip.resolver.formats.read_locks import read as read_lock
 from dpip.resolver.locations import file_url, is_web_url
-from dpip.resolver.markers import algebra
+from dpip.resolver.markers import algebra, wheel_tags
 from dpip.resolver.metadata import records
 from dpip.resolver.metadata.isolated_build import BuildSystem
 from dpip.resolver.metadata.local_archives import wheel_metadata
@@ -55,7 +55,6 @@ from dpip.simple.names import wheel_name
 if TYPE_CHECKING:
     from dpip.resolver.formats.requirements_txt import Inputs
     from dpip.resolver.markers.environment import Target
-    from dpip.resolver.search.facts import Requirement
 
 __all__ = [
     "BuildSystem",
@@ -225,6 +224,12 @@ def archive_build_requires(path: Path, filename: str) -> tuple[UserRequirement, 
     return build_requires(content.decode("utf-8", "replace"), filename)
 
 
+def _without_unknown_index(source: PackageSource) -> PackageSource:
+    if "${" in source.index.rpartition("@")[2]:
+        return replace(source, index="", problem="the URL of its index has a variable")
+    return source
+
+
 class _LocalPackages:
     """Takes the requirements that are not for an index out of what a reader has found."""
 
@@ -246,62 +251,58 @@ class _LocalPackages:
 
     def replace(self) -> list[Path]:
         """Leave only the requirements for indexes, and return the folders of local projects."""
-        inputs, kept = self.inputs, []
-        unknown = "the URL of its index has a variable"
-        inputs.sources = [
-            replace(each, index="", problem=unknown)
-            if "${" in each.index.rpartition("@")[2]
-            else each
-            for each in inputs.sources
-        ]
-        for given in inputs.requirements:  # grows meanwhile
-            try:
-                if not self._take(given):
-                    kept.append(given)
-            except DpipError as error:
-                inputs.problems.append(error.message)
-                if isinstance(error, DynamicProject):
-                    inputs.dynamic.append(error.message)
-        left_out = [each for each in inputs.sources if not (each.index or self._keeps(each.url))]
-        direct = [each.name for each in left_out if self._applies(each.marker)]
-        inputs.excluded = sorted({*inputs.excluded, *direct} - {""})
-        inputs.sources = [each for each in inputs.sources if each not in left_out]
-        inputs.requirements = kept
+        inputs = self.inputs
+        inputs.sources = list(map(_without_unknown_index, inputs.sources))
+        for_resolver = []
+        # To follow a local package adds its dependencies to this list.
+        for given in inputs.requirements:
+            wanted = given.requirement
+            if not self._applies(wanted.marker):
+                if wanted.url:
+                    inputs.for_other_targets.append(wanted)
+                else:
+                    for_resolver.append(given)
+                continue
+            source = self._source_of(given)
+            if source.problem:
+                inputs.not_on_index.append(f"{source.origin}: {wanted.name}: {source.problem}")
+            elif self._is_for_resolver(source.url):
+                for_resolver.append(given)
+            else:
+                self._take_out(given, source)
+        inputs.requirements = for_resolver
         inputs.local_extras = {
             name: {extra for place, extras in self.seen if place == url for extra in extras}
             for name, url in self.urls.items()
             if url.startswith("file:")
         }
-        # The resolver would open their URLs.
-        for listed in (inputs.overrides, inputs.constraints):
-            for given in [each for each in listed if each.requirement.url]:
-                limit = given.requirement
-                if not self._keeps(limit.url):
-                    listed.remove(given)
-                    if self._applies(limit.marker) and limit.name not in inputs.excluded:
-                        inputs.limits_by_url.append(limit)
+        self._remove_other_urls()
         return list(self.folders)
 
-    def _keeps(self, url: str) -> bool:
-        return self.with_archives and is_web_url(url)
+    def _remove_other_urls(self) -> None:
+        """Remove the sources, overrides and constraints whose URLs the resolver must not open."""
+        inputs = self.inputs
+        left_out = [x for x in inputs.sources if x.problem or not self._is_for_resolver(x.url)]
+        direct = [each.name for each in left_out if self._applies(each.marker)]
+        inputs.excluded = sorted({*inputs.excluded, *direct} - {""})
+        inputs.sources = [each for each in inputs.sources if each not in left_out]
+        for listed in (inputs.overrides, inputs.constraints):
+            for given in [x for x in listed if not self._is_for_resolver(x.requirement.url)]:
+                listed.remove(given)
+                limit = given.requirement
+                if self._applies(limit.marker) and limit.name not in inputs.excluded:
+                    inputs.limits_by_url.append(limit)
+
+    def _is_for_resolver(self, url: str) -> bool:
+        """Return whether a package is on an index (it has no URL), or in a wanted archive."""
+        return not url or (self.with_archives and is_web_url(url))
 
     def _applies(self, marker: str) -> bool:
         return self.target is None or self.target.matches(marker)
 
-    def _take(self, given: UserRequirement) -> bool:
-        """Follow a requirement if it is not for an index, and return whether that is so."""
+    def _take_out(self, given: UserRequirement, source: PackageSource) -> None:
+        """Keep the name of a package from the indexes, and put its dependencies in its place."""
         wanted, inputs = given.requirement, self.inputs
-        if not self._applies(wanted.marker):
-            if wanted.url:
-                inputs.for_other_targets.append(wanted)
-            return bool(wanted.url)
-        source = self._source_of(given)
-        if source.problem:
-            inputs.not_on_index.append(f"{source.origin}: {wanted.name}: {source.problem}")
-            return True
-        url = source.url
-        if not url or self._keeps(url):
-            return False
         inputs.excluded.append(wanted.name)
         if self.target is None and source.marker:
             # The other environments would need the index, where it may be a stranger's.
@@ -309,10 +310,15 @@ class _LocalPackages:
                 f"{source.origin}: {wanted.name} is left out for all environments, although it is"
                 f" from elsewhere only if {source.marker}"
             )
-        if (url, wanted.extras) not in self.seen:
-            self.seen.add((url, wanted.extras))
-            self._follow(url, source.written or url, given)
-        return True
+        if (source.url, wanted.extras) in self.seen:
+            return
+        self.seen.add((source.url, wanted.extras))
+        try:
+            self._follow(source.url, source.written or source.url, given)
+        except DpipError as error:
+            inputs.problems.append(error.message)
+            if isinstance(error, DynamicProject):
+                inputs.dynamic.append(error.message)
 
     def _source_of(self, given: UserRequirement) -> PackageSource:
         """Return where a requirement comes from. For the default indexes, it has no place."""
@@ -328,8 +334,9 @@ class _LocalPackages:
         for source in sources_of(name, inputs.sources):
             if self._applies(source.marker):
                 return source
-        url = self.urls.get(name) or self._take_wheel(given.requirement)
-        return PackageSource(name, given.origin, url)
+        if name in self.urls:
+            return PackageSource(name, given.origin, self.urls[name])
+        return self._linked_wheel(given) or PackageSource(name, given.origin)
 
     def _follow(self, url: str, written: str, given: UserRequirement) -> None:
         if folder := folder_of(url):
@@ -353,8 +360,9 @@ class _LocalPackages:
         named = [each for each in self.inputs.requirements if each.requirement.name == name]
         self.inputs.requirements += [each for each in named if each.requirement.extras]
 
-    def _take_wheel(self, wanted: Requirement) -> str:
-        """Return the URL of the newest wheel in --find-links that meets a requirement, or ""."""
+    def _linked_wheel(self, given: UserRequirement) -> PackageSource | None:
+        """Return the newest fitting wheel in --find-links, for the platforms that have any."""
+        wanted = given.requirement
         fitting = [
             (release[1], wheel)
             for wheel in self.wheels
@@ -363,10 +371,11 @@ class _LocalPackages:
             and (self.target is None or self.target.rank(wheel.name) is not None)
         ]
         if not fitting:
-            return ""
-        _, wheel = max(fitting)
+            return None
         self.inputs.linked.append(wanted.name)
-        return file_url(wheel)
+        names = filter(None, (wheel_name(wheel.name) for _, wheel in fitting))
+        marker = algebra.text(algebra.any_of(map(wheel_tags.platforms, names)))
+        return PackageSource(wanted.name, given.origin, file_url(max(fitting)[1]), marker=marker)
 
     def _add_wheel(self, path: Path, given: UserRequirement) -> None:
         record = records.from_text(wheel_metadata(path, path.name), path.name)

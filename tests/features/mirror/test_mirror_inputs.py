@@ -138,6 +138,16 @@ def test_a_package_that_is_local_in_some_environments_is_named(tmp_path: Path) -
     assert any("own is left out for all environments" in each for each in warnings)
 
 
+@pytest.mark.parametrize(("platform", "is_named"), [("win_amd64", True), ("any", False)])
+def test_a_linked_wheel_for_some_platforms_is_named(
+    tmp_path: Path, platform: str, is_named: bool
+) -> None:
+    (tmp_path / "wheels").mkdir()
+    (tmp_path / f"wheels/own-1-py3-none-{platform}.whl").write_bytes(wheel("own", "1").content)
+    warnings = configured(tmp_path, {"a.txt": "-f wheels\nown\nlamp"}).inputs.warnings
+    assert any("own is left out for all environments" in each for each in warnings) == is_named
+
+
 def test_another_index_of_a_lock_file_is_named(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
