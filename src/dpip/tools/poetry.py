@@ -83,6 +83,22 @@ class _Poetry(Tool):
 POETRY = _Poetry()
 
 
+def names_from_pypi(settings: Table) -> list[str]:
+    """Return the packages with `source = "pypi"`, which stands for the default index.
+
+    Args:
+        settings: The table `[tool.poetry]`.
+    """
+    groups = (table(each, "dependencies") for each in table(settings, "group").values())
+    tables = (table(settings, "dependencies"), table(settings, "dev-dependencies"), *groups)
+    return [
+        name
+        for each in tables
+        for name, entry in each.items()
+        if any(str(table(x).get("source")).lower() == "pypi" for x in (entry, *rows(each, name)))
+    ]
+
+
 def poetry_folder(environ: Mapping[str, str]) -> Path:
     """Return the folder with the configuration of poetry for this user."""
     import platformdirs  # noqa: PLC0415 - most commands do without it

@@ -14,7 +14,6 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 import msgspec
-from msgspec.structs import replace
 
 from dpip.base.errors import UsageError
 from dpip.base.url_secrets import expand_variables
@@ -25,11 +24,11 @@ from dpip.resolver.formats.toml_document import dotted
 from dpip.resolver.locations import relative_path
 from dpip.resolver.names import normalize
 from dpip.resolver.project.indexes import credentials_of, declared_indexes, with_credentials
-from dpip.resolver.project.sources import names_from_pypi
 from dpip.resolver.project.workspace import UV
 from dpip.resolver.search.index_rule import INDEX_STRATEGIES
 from dpip.resolver.search.request import ALL, NEVER, RESOLUTIONS
 from dpip.tools import IndexChoice
+from dpip.tools.poetry import names_from_pypi
 from dpip.tools.uv_merge import OF_PROJECTS, UvSettings
 from dpip.tools.uv_settings import settings_file_in
 
@@ -130,52 +129,79 @@ def apply_settings(
         for_uv_pip: Whether to read uv's settings as `uv pip compile` does, or else as `uv sync`.
     """
     root = project.root
-    own_path = path = root.folder / pyproject.PROJECT_FILE
+    own = of_uv = _File(root.folder / pyproject.PROJECT_FILE, root.document, inputs)
     if not root.is_script:
         path = settings_file_in(root.folder)
         inputs.uv_settings_files.append(str(path))
-    document, table = (root.document, UV) if path == own_path else (root.files.document(path), ())
+        if path != own.path:
+            of_uv = _File(path, root.files.document(path), inputs)
     merged = UvSettings(
-        {path: document.get(dict, *table)},
+        {of_uv.path: of_uv.document.get(dict, *of_uv.uv_table)},
         {},
         is_for_pip=for_uv_pip,
-        root={own_path: root.document.get(dict, *UV)},
+        root={own.path: own.document.get(dict, *UV)},
     )
-    own = _Settings(root.folder, root.document, inputs, environ, merged)
-    settings = replace(own, document=document)
-    in_force = {(each.file, each.keys) for each in merged.in_force}
-    for setting in merged.written:
-        reader, start = (settings, table) if setting.file == path else (own, UV)
-        keys = (*start, *setting.keys)
-        # uv.toml cannot have the environments, so they count beside it, as for `uv lock`.
-        is_environments = setting.key.endswith("environments") and reader is own
-        if is_environments or (setting.file, setting.keys) in in_force:
-            reader.apply(keys)
-            continue
-        # uv refuses an invalid value even if another one overrides it.
-        replace(reader, inputs=Inputs()).apply(keys)
-        if setting.key in OF_PROJECTS and setting.file != path:
-            own.warn(keys, "is ignored: as for `uv pip compile`, uv.toml replaces [tool.uv]")
-    settings.add_formats(table)
+    _apply_uv_keys(merged, of_uv, own)
     if project is not root:
-        member = replace(own, folder=project.folder, document=project.document)
-        member.add_indexes("pyproject.toml", has_uv_settings=False)
-    settings.add_uv_indexes(table)
-    if path != own_path:
-        settings.add_indexes("uv.toml")
-    own.add_indexes("pyproject.toml", has_uv_settings=path == own_path)
+        member = _File(project.folder / pyproject.PROJECT_FILE, project.document, inputs)
+        _read_index_rows(member, environ, has_uv_settings=False)
+    _add_uv_indexes(of_uv, merged)
+    if of_uv is not own:
+        _read_index_rows(of_uv, environ, has_uv_settings=True)
+    _read_index_rows(own, environ, has_uv_settings=of_uv is own)
     for key in root.document.get(dict, "tool", "pdm", "resolution"):
         if key != "respect-source-order":
             own.warn(("tool", "pdm", "resolution", key))
 
 
-class _Settings(msgspec.Struct):
-    """Applies the keys of one document, which is in `folder`."""
+class _File(msgspec.Struct):
+    """A pyproject.toml or a uv.toml, and the inputs that get its settings."""
 
-    folder: Path
+    path: Path
     document: TomlDocument
     inputs: Inputs
-    environ: Mapping[str, str]
+
+    @property
+    def uv_table(self) -> Keys:
+        return UV if self.path.name == pyproject.PROJECT_FILE else ()
+
+    def warn(self, keys: Keys, effect: str = "is ignored") -> None:
+        # The last key of a whole index is its position.
+        is_index_rule = keys[-1] in {"priority", "exclude_packages"} or isinstance(keys[-1], int)
+        warnings = self.inputs.index_warnings if is_index_rule else self.inputs.warnings
+        warnings.append(f"{self.document.origin(keys)}: {dotted(keys)} {effect}")
+
+    def add_link(self, place: str) -> None:
+        """Add a value of --find-links. A path starts at the project."""
+        if "://" not in place:
+            place = relative_path(self.path.parent / place, Path.cwd())
+        self.inputs.find_links.append(place)
+
+    def set_default_index(self, url: str, keys: Keys) -> None:
+        self.inputs.index_url = self.inputs.index_url or url
+        if self.inputs.index_url != url:
+            self.warn(keys, "is ignored as the default index: an earlier input names another one")
+
+
+def _apply_uv_keys(merged: UvSettings, of_uv: _File, own: _File) -> None:
+    """Apply the keys of uv's file, and those of `own` pyproject.toml that count beside it."""
+    in_force = {(each.file, each.keys) for each in merged.in_force}
+    for setting in merged.written:
+        file = of_uv if setting.file == of_uv.path else own
+        keys = (*file.uv_table, *setting.keys)
+        # uv.toml cannot have the environments, so they count beside it, as for `uv lock`.
+        is_environments = setting.key.endswith("environments") and file is not of_uv
+        counts = is_environments or (setting.file, setting.keys) in in_force
+        # uv refuses an invalid value even if another one overrides it.
+        _UvKeys(file.path, file.document, file.inputs if counts else Inputs(), merged).apply(keys)
+        if not counts and setting.key in OF_PROJECTS and file is not of_uv:
+            own.warn(keys, "is ignored: as for `uv pip compile`, uv.toml replaces [tool.uv]")
+    _UvKeys(of_uv.path, of_uv.document, of_uv.inputs, merged).add_formats()
+
+
+class _UvKeys(_File):
+    """Checks and applies uv's keys in one file."""
+
     merged: UvSettings
 
     def apply(self, keys: Keys) -> None:
@@ -201,7 +227,7 @@ class _Settings(msgspec.Struct):
                 inputs.environments += self.markers(keys)
             case "required-environments":
                 inputs.required_environments += self.markers(keys)
-            # The next three only check types: these keys count together, in `add_uv_indexes` and
+            # The next three only check types: these keys count together, in `_add_uv_indexes` and
             # `add_formats`.
             case "index-url":
                 document.get(str, *keys)
@@ -212,7 +238,8 @@ class _Settings(msgspec.Struct):
             case "index-strategy" if value in INDEX_STRATEGIES:
                 inputs.index_strategy = value
             case "find-links":
-                inputs.find_links += map(self.place, self.strings(keys))
+                for place in self.strings(keys):
+                    self.add_link(place)
             case "no-index":
                 inputs.no_index |= document.get(bool, *keys)
             case "allow-insecure-host":
@@ -240,17 +267,11 @@ class _Settings(msgspec.Struct):
                 if value not in (_AS_DPIP_DOES.get(str(key)), False, [], {}):
                     self.warn(keys)
 
-    def warn(self, keys: Keys, effect: str = "is ignored") -> None:
-        # The last key of a whole index is its position.
-        is_index_rule = keys[-1] in {"priority", "exclude_packages"} or isinstance(keys[-1], int)
-        warnings = self.inputs.index_warnings if is_index_rule else self.inputs.warnings
-        warnings.append(f"{self.document.origin(keys)}: {dotted(keys)} {effect}")
-
     def strings(self, keys: Keys) -> list[str]:
         return [text for _, text in self.document.items(str, *keys)]
 
-    def add_formats(self, table: Keys) -> None:
-        """Add which packages have no wheels, no builds or no sources. `table` has uv's keys."""
+    def add_formats(self) -> None:
+        """Add which packages have no wheels, no builds or no sources."""
         no_binary, no_build, no_sources = (
             [name if name == ALL else normalize(name) for name in self.merged.packages(key)]
             for key in ("no-binary", "no-build", "no-sources")
@@ -264,7 +285,7 @@ class _Settings(msgspec.Struct):
             effect = f"is ignored for {', '.join(both)}: with no-binary, it would leave no file"
             for setting in self.merged.in_force:
                 if setting.key in {"no-build", "no-build-package", "only-binary"} and setting.value:
-                    self.warn((*table, *setting.keys), effect)
+                    self.warn((*self.uv_table, *setting.keys), effect)
 
     def requirements(self, keys: Keys) -> list[UserRequirement]:
         """Return a list of requirements. Tables, which are for one dependent, give a warning."""
@@ -281,10 +302,6 @@ class _Settings(msgspec.Struct):
         strings = [value] if isinstance(value, str) else self.strings(keys)
         return [requirement.parse_marker(text) for text in strings]
 
-    def place(self, written: str) -> str:
-        """Return a value of --find-links. A path starts at the project."""
-        return written if "://" in written else relative_path(self.folder / written, Path.cwd())
-
     def prerelease(self, keys: Keys, name: str) -> None:
         mode, inputs = self.document.get(str, *keys), self.inputs
         if mode in {"allow", "disallow"}:
@@ -295,88 +312,85 @@ class _Settings(msgspec.Struct):
             # pip's options cannot except a package from their rule without giving it the other one.
             self.warn(keys)
 
-    # -- indexes
 
-    def add_uv_indexes(self, table: Keys) -> None:
-        """Add the indexes that uv asks for any package. `table` has uv's keys."""
-        inputs, default = self.inputs, self.merged.default_index
-        if default and default.is_flat and len(self.merged.declared_indexes) == 1:
-            inputs.no_index |= not (inputs.index_url or inputs.extra_index_urls)
-        for index in self.merged.indexes:
-            if index.is_flat:
-                inputs.find_links.append(self.place(index.url))
-                if not inputs.no_index:
-                    effect = "is read like --find-links: a newer version on an index wins"
-                    self.warn((*table, *index.setting.keys), effect)
-            elif not index.is_default:
-                inputs.extra_index_urls.append(index.url)
-        if default and not default.is_flat:
-            self._set_default(default.url, (*table, *default.setting.keys))
+def _add_uv_indexes(file: _File, merged: UvSettings) -> None:
+    """Add the indexes that uv asks for any package."""
+    inputs, default = file.inputs, merged.default_index
+    if default and default.is_flat and len(merged.declared_indexes) == 1:
+        inputs.no_index |= not (inputs.index_url or inputs.extra_index_urls)
+    for index in merged.indexes:
+        if index.is_flat:
+            file.add_link(index.url)
+            if not inputs.no_index:
+                effect = "is read like --find-links: a newer version on an index wins"
+                file.warn((*file.uv_table, *index.setting.keys), effect)
+        elif not index.is_default:
+            inputs.extra_index_urls.append(index.url)
+    if default and not default.is_flat:
+        file.set_default_index(default.url, (*file.uv_table, *default.setting.keys))
 
-    def _set_default(self, url: str, keys: Keys) -> None:
-        self.inputs.index_url = self.inputs.index_url or url
-        if self.inputs.index_url != url:
-            self.warn(keys, "is ignored as the default index: an earlier input names another one")
 
-    def add_indexes(self, kind: str, *, has_uv_settings: bool = True) -> None:
-        """Check the document's rows of indexes, add their credentials, and add poetry's and pdm's.
-
-        Unless it `has_uv_settings`, those of uv are only for sources.
-        """
-        indexes = list(declared_indexes(self.document, kind))
-        priorities = {x.keys: self.document.get(str, *x.keys, "priority") for x in indexes}
-        ranked = [each for each in indexes if each.tool.index_choice is IndexChoice.BY_PRIORITY]
-        primary = [each for each in ranked if priorities[each.keys] in {"", "primary"}]
-        public = [each for each in ranked if not each.url]
-        from_public = list(names_from_pypi(self.document)) if ranked else []
-        self.inputs.from_default_index += from_public
-        for index in public:
-            if index.is_explicit and from_public:
-                self.warn((*index.keys, "priority"), "is ignored: PyPI is asked last for any name")
-        # With a primary source, poetry asks PyPI only if that is listed, too. So the last one takes
-        # its place, unless another index has done so.
-        keeps_public = any(from_public or not each.is_explicit for each in public)
-        is_replaced = self.inputs.index_url or any(each.is_default for each in ranked)
-        last = primary[-1] if primary and not (keeps_public or is_replaced) else None
-        for index in indexes:
-            for key in sorted(index.row.keys() - INDEX_KEYS):
-                if (key, index.row[key]) != ("verify_ssl", True):
-                    self.warn((*index.keys, key))
-            if priorities[index.keys] in {"supplemental", "secondary"} and index.url:
-                self.warn((*index.keys, "priority"), "is ignored: this index is asked first")
-            if index.tool.reads_uv_settings and not (has_uv_settings or index.is_explicit):
-                why = "uv takes its settings from another file"
-                self.warn(index.keys, f"is used only for the sources that name it: {why}")
-                self._add_index(index._replace(is_explicit=True), is_default=False)
-            elif index.url:
-                self._add_index(index, is_default=index.is_default or index is last)
-
-    def _add_index(self, index: DeclaredIndex, *, is_default: bool) -> None:
-        inputs = self.inputs
-        url = index.url
-        if index.tool.expands_index_urls:
-            url = expand_variables(url, self.environ)
-        inputs.written[url] = index.url
-        user, password = (
-            expand_variables(self.document.get(str, *index.keys, key), self.environ)
-            for key in ("username", "password")
-        )
-        if (
-            credentials := (user, password)
-            if password
-            else credentials_of(index.name, url, self.environ)
-        ):
-            inputs.credentials.append(with_credentials(url, credentials))
-        if index.is_explicit:
-            if is_default:
-                self.warn((*index.keys, "default"), "is ignored for an explicit index")
-        elif not (index.is_flat or url.startswith(("http://", "https://", "${"))):
-            raise self.document.error(index.keys, f"dpip cannot read the index {index.name!r}")
-        elif index.tool.reads_uv_settings:
-            return  # `add_uv_indexes` has put it in its place.
-        elif index.is_flat:
-            inputs.find_links.append(self.place(url))
-        elif is_default:
-            self._set_default(url, index.keys)
+def _read_index_rows(file: _File, environ: Mapping[str, str], *, has_uv_settings: bool) -> None:
+    """Check a file's rows of indexes, add their credentials, and add poetry's and pdm's indexes."""
+    inputs, rows = file.inputs, list(declared_indexes(file.document, file.path.name))
+    for row in _with_default_of_poetry(file, rows):
+        for key in sorted(row.row.keys() - INDEX_KEYS):
+            if (key, row.row[key]) != ("verify_ssl", True):
+                file.warn((*row.keys, key))
+        if row.url and _priority(file, row) in {"supplemental", "secondary"}:
+            file.warn((*row.keys, "priority"), "is ignored: this index is asked first")
+        url = _note_url(file, row, environ)
+        if row.is_explicit:
+            if row.is_default and url:
+                file.warn((*row.keys, "default"), "is ignored for an explicit index")
+        elif row.tool.reads_uv_settings and not has_uv_settings:
+            why = "uv takes its settings from another file"
+            file.warn(row.keys, f"is used only for the sources that name it: {why}")
+        elif url and not (row.is_flat or url.startswith(("http://", "https://", "${"))):
+            raise file.document.error(row.keys, f"dpip cannot read the index {row.name!r}")
+        elif row.tool.reads_uv_settings or not url:
+            continue  # `_add_uv_indexes` has added uv's, and poetry's PyPI is the default anyway.
+        elif row.is_flat:
+            file.add_link(url)
+        elif row.is_default:
+            file.set_default_index(url, row.keys)
         elif url != inputs.index_url:
             inputs.extra_index_urls.append(url)
+
+
+def _with_default_of_poetry(file: _File, rows: list[DeclaredIndex]) -> list[DeclaredIndex]:
+    """Return the rows, with the source that replaces PyPI as default. Note what stays on PyPI."""
+    sources = [each for each in rows if each.tool.index_choice is IndexChoice.BY_PRIORITY]
+    public = [each for each in sources if not each.url]
+    from_public = names_from_pypi(file.document.get(dict, "tool", "poetry")) if sources else []
+    file.inputs.from_default_index += map(normalize, from_public)
+    for each in public:
+        if each.is_explicit and from_public:
+            file.warn((*each.keys, "priority"), "is ignored: PyPI is asked last for any name")
+    # With a primary source, poetry asks PyPI only if that is listed, too. So the last one takes
+    # its place, unless another index has done so.
+    keeps_public = any(from_public or not each.is_explicit for each in public)
+    is_replaced = file.inputs.index_url or any(each.is_default for each in sources)
+    primary = [each for each in sources if _priority(file, each) in {"", "primary"}]
+    if keeps_public or is_replaced or not primary:
+        return rows
+    return [each._replace(is_default=True) if each is primary[-1] else each for each in rows]
+
+
+def _priority(file: _File, row: DeclaredIndex) -> str:
+    return file.document.get(str, *row.keys, "priority")
+
+
+def _note_url(file: _File, row: DeclaredIndex, environ: Mapping[str, str]) -> str:
+    """Return the URL of an index, and note how it is written, and its credentials."""
+    if not row.url:
+        return ""
+    url = expand_variables(row.url, environ) if row.tool.expands_index_urls else row.url
+    file.inputs.written[url] = row.url
+    user, password = (
+        expand_variables(file.document.get(str, *row.keys, key), environ)
+        for key in ("username", "password")
+    )
+    if credentials := (user, password) if password else credentials_of(row.name, url, environ):
+        file.inputs.credentials.append(with_credentials(url, credentials))
+    return url

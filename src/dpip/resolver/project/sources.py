@@ -213,15 +213,6 @@ def _poetry_tables(document: TomlDocument) -> Sequence[tuple[str, ...]]:
     return [("dependencies",), ("dev-dependencies",), *in_groups]
 
 
-def names_from_pypi(document: TomlDocument) -> Iterator[str]:
-    """Yield the packages with poetry's `source = "pypi"`, which stands for the default index."""
-    for table in _poetry_tables(document):
-        for name in document.get(dict, *_POETRY, *table):
-            for _, entry in _entries(document, *_POETRY, *table, name):
-                if isinstance(entry, dict) and str(entry.get("source")).lower() == "pypi":
-                    yield normalize(name)
-
-
 def _poetry_sources(project: ProjectFolder) -> Iterator[PackageSource]:
     document = project.document
     taken: set[str] = set()

@@ -17,6 +17,7 @@ from dpip.base.pip.indexes import public_index
 from dpip.features.prefetch.reading import search
 from dpip.features.prefetch.reading.build_needs import build_needs
 from dpip.features.prefetch.reading.files import RemoteIncludes
+from dpip.features.prefetch.reading.index_rules import of_poetry
 from dpip.features.prefetch.reading.needs import LocalProject, Needs
 from dpip.features.prefetch.reading.project import needs_of
 from dpip.features.prefetch.reading.pythons import Pythons
@@ -579,3 +580,19 @@ def test_the_settings_of_the_user_are_a_doubt_too(
     monkeypatch.setenv("PDM_CONFIG_FILE", str(path))
     [doubt] = doubts(needs(tmp_path, f"{tool}.lock", PDM_LOCK))
     assert doubt.endswith(f"in {path} is not taken into account")
+
+
+@pytest.mark.parametrize(
+    "table",
+    [
+        'dependencies.Lamp = {source = "pypi"}',
+        'dependencies.Lamp = [{source = "PyPI", python = ">=3"}]',
+        'dev-dependencies.Lamp = {source = "pypi"}',
+    ],
+)
+def test_poetry_asks_only_pypi_for_a_package_with_that_source(tmp_path: Path, table: str) -> None:
+    source = 'source = [{name = "own", url = "https://own.example/simple/"}]'
+    write(tmp_path / "pyproject.toml", f"[tool.poetry]\n{source}\n{table}")
+    public = "https://public.example/simple/"
+    indexes = of_poetry(tmp_path, public)
+    assert indexes.rule.indexes_for("lamp", indexes.urls) == [public]

@@ -21,6 +21,7 @@ from dpip.simple.names import normalize
 from dpip.tools.files import read_toml, rows, table
 from dpip.tools.pdm import pdm_sources
 from dpip.tools.pipenv import PIPENV
+from dpip.tools.poetry import names_from_pypi
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
@@ -68,12 +69,7 @@ def of_poetry(folder: Path, public_index: str) -> ToolIndexes:
     supplemental = with_priority("supplemental")
     urls = index_roots((*primary, *with_priority("secondary"), *supplemental))
     # The resolver knows the other values of `source`, which name an index with a URL.
-    from_pypi = tuple(
-        (public_index, normalize(name))
-        for group in (settings, *table(settings, "group").values())
-        for name, entry in table(group, "dependencies").items()
-        if str(table(entry).get("source")).lower() == "pypi"
-    )
+    from_pypi = tuple((public_index, normalize(name)) for name in names_from_pypi(settings))
     explicit = (public_index,) if from_pypi and public_index not in urls else ()
     rule = IndexRule(
         "unsafe-best-match",
