@@ -17,6 +17,8 @@ from typing import NamedTuple
 from urllib.parse import unquote
 
 PUBLIC_FORGES = ("github.com", "gitlab.com", "codeberg.org", "bitbucket.org", "git.sr.ht")
+LOCKED_COMMIT = re.compile("[0-9a-f]{40,64}")
+"""A commit in a lock file, which may be that of a repository with SHA-256."""
 OBJECT_ID = "[0-9a-fA-F]{40}"
 _USER = r"(?:(?P<user>[\w$:][\w.~%:+=!*${}-]*)@)?"
 _PATH = r"(?P<path>/?[\w~.][\w.~%+/-]*)"

@@ -18,7 +18,7 @@ from dpip.resolver.metadata.sdist import released_metadata, static_metadata
 from dpip.resolver.names import version
 from dpip.resolver.search.candidates import Candidates
 from dpip.resolver.search.facts import ProjectPage, Requirement
-from dpip.resolver.search.pip_rules import NEWEST_PIP, OLDEST_PIP, PipRules, allows_yanked
+from dpip.resolver.search.pip_rules import NEWEST_PIP, OLDEST_PIP, PipRules
 from dpip.resolver.search.request import ResolveRequest, UserRequirement
 from dpip.resolver.search.session import run_search
 
@@ -43,7 +43,6 @@ __all__ = [
     "OLDEST_PIP",
     "PipRules",
     "StoredProjectPage",
-    "allows_yanked",
     "archive_at",
     "dependencies_in",
     "is_file_of",

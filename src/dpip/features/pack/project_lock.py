@@ -8,13 +8,12 @@ and the explanation names the lock file.
 
 from __future__ import annotations
 
-import re
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from msgspec.structs import replace
 
-from dpip.base.git_sources import GitSource, requirement_url
+from dpip.base.git_sources import LOCKED_COMMIT, GitSource, requirement_url
 from dpip.base.http.urls import index_root, local_path
 from dpip.features.pack.errors import CannotPack
 from dpip.resolver import UserRequirement
@@ -32,8 +31,6 @@ if TYPE_CHECKING:
     from dpip.resolver import IndexConfig, Pin, ResolveRequest
     from dpip.resolver.markers.environment import Target
     from dpip.resolver.without_builds import LockedPackage
-
-_COMMIT = re.compile("[0-9a-f]{40,64}")
 
 
 class _Entry(NamedTuple):
@@ -79,7 +76,7 @@ class ProjectLock:
         commits = tuple(
             (f"{requirement_url(git.url)}{suffix}#subdirectory={git.subdirectory}", git.commit)
             for package in self.packages
-            if (git := package.repository) and _COMMIT.fullmatch(git.commit)
+            if (git := package.repository) and LOCKED_COMMIT.fullmatch(git.commit)
             for suffix in _revision_suffixes(git.revision)
         )
         # pdm.lock names no index. With hashes, it does not matter which one provides a file.
@@ -134,7 +131,7 @@ class ProjectLock:
 
     def _check_commit(self, pin: Pin, entries: Iterable[_Entry]) -> None:
         repositories = filter(None, (each.package.repository for each in entries))
-        locked = {each.commit for each in repositories if _COMMIT.fullmatch(each.commit)}
+        locked = {each.commit for each in repositories if LOCKED_COMMIT.fullmatch(each.commit)}
         commit = GitSource.of_requirement(pin.file.url).revision
         if locked and commit not in locked:
             raise CannotPack(

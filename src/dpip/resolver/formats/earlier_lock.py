@@ -7,7 +7,6 @@ so that none is lost in silence.
 from __future__ import annotations
 
 import json
-import re
 from contextlib import suppress
 from itertools import pairwise
 from typing import TYPE_CHECKING, Any
@@ -16,6 +15,7 @@ import msgspec
 from msgspec.structs import replace
 
 from dpip.base.errors import UsageError
+from dpip.base.git_sources import LOCKED_COMMIT
 from dpip.base.hashes import checked_digest
 from dpip.base.url_secrets import expand_variables
 from dpip.resolver import names
@@ -32,8 +32,6 @@ from dpip.resolver.markers.parser import InvalidMarker, check_strings
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterator, Mapping
-
-_COMMIT = re.compile("[0-9a-f]{40,64}")
 
 
 class EarlierPin(msgspec.Struct, frozen=True):
@@ -221,7 +219,7 @@ def _of_pylock(package: PylockPackage, environ: Mapping[str, str]) -> EarlierPin
 def _with_commit(pin: EarlierPin, revision: str) -> EarlierPin:
     """Return a pin whose URL may name a commit, with the requested revision in its place."""
     repository, commit = split_revision(pin.url)
-    if not (pin.url.startswith("git+") and _COMMIT.fullmatch(commit)):
+    if not (pin.url.startswith("git+") and LOCKED_COMMIT.fullmatch(commit)):
         return pin
     _, mark, rest = pin.url.partition("#")
     url = f"git+{repository}{'@' if revision else ''}{revision}{mark}{rest}"

@@ -25,7 +25,13 @@ from msgspec.structs import replace
 from packaging.specifiers import InvalidSpecifier
 
 from dpip.resolver.search.environment import Forked
-from dpip.resolver.search.facts import Dependencies, ProjectPage, Requirement, UnavailableFact
+from dpip.resolver.search.facts import (
+    Dependencies,
+    ProjectPage,
+    Requirement,
+    UnavailableFact,
+    is_pin,
+)
 from dpip.resolver.search.reasons import Unusable
 from dpip.resolver.search.request import NEVER
 from dpip.resolver.solver.version_set import Universe
@@ -109,8 +115,8 @@ class Candidates:
             # Clause by clause, because other bounds may stand beside the pin, as in pip:
             # `>=1,==1.2` pins 1.2, and so does `===1.2`. `==1.*` pins nothing.
             for clause in one.requirement.specifier.split(","):
-                if clause.startswith("==") and not clause.endswith("*"):
-                    pinned |= self.matching(replace(one.requirement, specifier=clause))
+                if is_pin(alone := replace(one.requirement, specifier=clause)):
+                    pinned |= self.matching(alone)
         return pinned
 
     def matching(self, requirement: Requirement) -> Versions:

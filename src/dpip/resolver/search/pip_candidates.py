@@ -21,8 +21,8 @@ from dpip.base.requires_python import RequiresPython
 from dpip.resolver import names
 from dpip.resolver.markers import parser
 from dpip.resolver.search.candidates import build_number
-from dpip.resolver.search.facts import CandidateFile
-from dpip.resolver.search.pip_rules import NEWEST_PIP, OLDEST_PIP, allows_yanked
+from dpip.resolver.search.facts import CandidateFile, is_pin
+from dpip.resolver.search.pip_rules import NEWEST_PIP, OLDEST_PIP
 from dpip.resolver.search.request import ALL
 from dpip.resolver.solver.version_set import Universe, clauses
 from dpip.simple.names import wheel_name
@@ -377,7 +377,7 @@ class PipCandidates:
         if source_archives:
             return source_archives[0]
         # pip takes a yanked file only if all that match are yanked, and a rejected one was not.
-        if len(yanked) == 1 and not self._rejected and seen.surely_include(allows_yanked):
+        if len(yanked) == 1 and not self._rejected and seen.surely_include(is_pin):
             return yanked[0]
         return None
 

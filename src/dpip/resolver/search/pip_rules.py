@@ -15,7 +15,6 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, NamedTuple
 
-from dpip.resolver.search.facts import is_pin
 from dpip.resolver.solver.version_set import clauses, is_valid
 
 if TYPE_CHECKING:
@@ -56,12 +55,3 @@ _INCLUSIVE = frozenset({"==", "===", "~=", ">=", "<="})
 OLDEST_PIP = PipRules(prerelease_operators=_INCLUSIVE, falls_back_with_specifier=False)
 """Such as the pip 23 that comes with Python 3.11. For `lamp<2.0rc1`, it takes 1.0 and not 1.5b1."""
 NEWEST_PIP = PipRules(prerelease_operators=_INCLUSIVE | {"<", ">"}, falls_back_with_specifier=True)
-
-
-def allows_yanked(requirement: Requirement) -> bool:
-    """Return whether pip takes a yanked release for a requirement. All its versions agree.
-
-    Args:
-        requirement: Only its version specifier counts. It may be that of a dependency.
-    """
-    return is_pin(requirement)

@@ -19,8 +19,7 @@ from msgspec.structs import replace
 from dpip.features.prefetch.concerns import Concern
 from dpip.features.prefetch.planning.required import all_requirements, combined, is_prerelease
 from dpip.resolver import Solution, UserRequirement
-from dpip.resolver.search.facts import Requirement
-from dpip.resolver.stored import allows_yanked
+from dpip.resolver.search.facts import Requirement, is_pin
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
@@ -89,7 +88,7 @@ class SearchAsPip:
         if pin.url or not (is_yanked or is_prerelease(pin.version)):
             return False
         wanted = self._wanted(pin.name, pins)
-        if is_yanked and not allows_yanked(wanted):
+        if is_yanked and not is_pin(wanted):
             return True
         return is_prerelease(pin.version) and self._takes_only_final(wanted)
 
