@@ -25,7 +25,13 @@ from msgspec.structs import replace
 from packaging.specifiers import InvalidSpecifier
 
 from dpip.resolver.search.environment import Forked
-from dpip.resolver.search.facts import Dependencies, ProjectPage, Requirement, UnavailableFact
+from dpip.resolver.search.facts import (
+    Dependencies,
+    ProjectPage,
+    Requirement,
+    UnavailableFact,
+    is_pin,
+)
 from dpip.resolver.search.reasons import Unusable
 from dpip.resolver.search.request import NEVER
 from dpip.resolver.solver.version_set import Universe
@@ -85,6 +91,8 @@ class Candidates:
         """Set of versions whose metadata was read."""
         self.skipped: dict[int, UnavailableFact] = {}
         """The error of each version that was passed over because its metadata is unavailable."""
+        self.broken: dict[str, UnavailableFact] = {}
+        """By URL, the error of each file that has a dead link, or is no archive of its release."""
         self._usable: dict[int, list[CandidateFile] | Unusable] = {}
         self._by_rank: dict[int, RankedFiles] = {}
         self._records: dict[Versions, tuple[Dependencies, CandidateFile]] = {}
@@ -107,8 +115,8 @@ class Candidates:
             # Clause by clause, because other bounds may stand beside the pin, as in pip:
             # `>=1,==1.2` pins 1.2, and so does `===1.2`. `==1.*` pins nothing.
             for clause in one.requirement.specifier.split(","):
-                if clause.startswith("==") and not clause.endswith("*"):
-                    pinned |= self.matching(replace(one.requirement, specifier=clause))
+                if is_pin(alone := replace(one.requirement, specifier=clause)):
+                    pinned |= self.matching(alone)
         return pinned
 
     def matching(self, requirement: Requirement) -> Versions:
@@ -310,6 +318,8 @@ class Candidates:
             if isinstance(metadata, Dependencies):
                 return self._accept(number, metadata, file)
             failures.append(metadata)
+            if metadata.cause == "broken":
+                self.broken[file.url] = metadata
             if metadata.cause in {"invalid", "build-failed"}:
                 break  # Other files of the release have the same error.
         # The error of the best file is reported: the others were only tried in its place.
