@@ -3,7 +3,7 @@
 uv installs from its cache without any request, so the node has to delete from that cache what the
 user's rules forbid, such as a blocked release. But the node does not see the user's shell variables
 or projects. So `dpip setup`, `dpip doctor` and `dpip run` find the caches, and record them in the
-*home*, dpip's data directory.
+home.
 
 Because dpip deletes files there, only the user may choose such a folder. Their *own* caches are the
 default one, and those of their variables, options and own uv.toml. Two things do not count:

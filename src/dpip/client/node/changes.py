@@ -1,4 +1,4 @@
-"""Makes a command's change to `state.db`, the database in dpip's data directory (the *home*).
+"""Makes a command's change to `state.db`, the database of a home.
 
 If the node is running, it makes the change, so that it applies at once. Otherwise the command opens
 the database itself. Callers need not know which:

@@ -1,4 +1,4 @@
-"""Finds the known problems of a home (dpip's data directory) for `dpip status` and `dpip doctor`.
+"""Finds the known problems of a home for `dpip status` and `dpip doctor`.
 
 If the node is running, it is asked. Otherwise the home's databases are read directly. A *lost
 upload* is a private package that the databases list, but whose file is gone.

@@ -4,7 +4,7 @@ A team has one or more *servers*, and *members*: machines that get their package
 servers. Several servers share the team's state in PostgreSQL, and each keeps a local copy of it.
 So a change may not have reached every server yet, may belong to one server alone, or may have been
 made on a member, where it does nothing for the team. Administrative commands call these functions
-to say so. A *home* is dpip's data directory on one machine.
+to say so.
 """
 
 from __future__ import annotations

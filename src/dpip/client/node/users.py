@@ -1,9 +1,9 @@
 """Which commands are using the node at this moment.
 
 A command must not restart the node while another one is installing through it. So each command
-registers itself in the *home* (dpip's data directory), with a file that is named after its process
-ID. The file counts only while that process runs, so a command that is killed leaves nothing to
-clean up. A lock beside those files lets one command at a time decide to start or restart the node.
+registers itself in the home, with a file that is named after its process ID. The file counts only
+while that process runs, so a command that is killed leaves nothing to clean up. A lock beside those
+files lets one command at a time decide to start or restart the node.
 """
 
 from __future__ import annotations

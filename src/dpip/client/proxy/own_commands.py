@@ -9,7 +9,7 @@ only the requests for its indexes go there.
 
 The node's *upstream* is its main index, and an *extra index* is any other index of a command. A
 *route* is a rule that ties a project name to one source, such as the team's server or the private
-packages that were uploaded to the node. A *home* is dpip's data directory.
+packages that were uploaded to the node.
 """
 
 from __future__ import annotations

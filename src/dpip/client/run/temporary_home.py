@@ -1,9 +1,9 @@
 """A temporary home, with which `dpip install --no-cache-dir` leaves no packages behind.
 
-The *home* is dpip's data directory, where its node stores what it downloads. Dockerfiles pass
-`--no-cache-dir` to keep the image small. On a machine that has no home yet, such a command gets a
-temporary home. Emptying the real home afterwards would be worse: that could delete what another
-command has stored meanwhile, and the next line of the Dockerfile would find a home.
+A node stores what it downloads in its home. Dockerfiles pass `--no-cache-dir` to keep the image
+small. On a machine that has no home yet, such a command gets a temporary home. Emptying the real
+home afterwards would be worse: that could delete what another command has stored meanwhile, and the
+next line of the Dockerfile would find a home.
 
 Root also gets a temporary home in place of another user's home: see `cli/as_root.py`.
 

@@ -4,12 +4,12 @@
 (`tool_environment.py`). That can fail for two reasons: the tool has a setting that leads around
 dpip's proxy, such as `pip --proxy URL`, or no node can be started.
 
-Either way, the question is whether the *home* (dpip's data directory) has rules, such as private
-packages, blocks or routes to other indexes, or the setting `index_url` or `offline`. If it has
-none, the node is only a cache. A tool that misses the cache is merely slower, so dpip warns.
-Otherwise the tool might install what the rules forbid, or a stranger's package from PyPI in place
-of the company's, so dpip refuses. The option `--no-node` runs a command without the node in any
-case. The rules belong to dpip's features, so this module asks for them through `ToolAdditions`.
+Either way, the question is whether the home has rules, such as private packages, blocks or routes
+to other indexes, or the setting `index_url` or `offline`. If it has none, the node is only a cache.
+A tool that misses the cache is merely slower, so dpip warns. Otherwise the tool might install what
+the rules forbid, or a stranger's package from PyPI in place of the company's, so dpip refuses. The
+option `--no-node` runs a command without the node in any case. The rules belong to dpip's features,
+so this module asks for them through `ToolAdditions`.
 
 Root never uses the node of another user's home (`cli/as_root.py`). So `sudo -E dpip install` may go
 on only if root can get the same packages without that home: see `why_root_needs_home`.

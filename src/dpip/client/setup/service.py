@@ -1,9 +1,9 @@
 """Installs and controls the node as a service that starts by itself.
 
 After `dpip setup`, pip and uv fail without the node, so a service manager such as systemd or
-launchd can be asked to keep it running. Each *home* (dpip's data directory) has its own service.
-This module decides the service's command, variables and writable folders. `base/system/services.py`
-writes them in the manager's format, and talks to the manager.
+launchd can be asked to keep it running. Each home has its own service. This module decides the
+service's command, variables and writable folders. `base/system/services.py` writes them in the
+manager's format, and talks to the manager.
 
 Root may install a service for the home of another user. The service then runs as that user, and
 every step that opens the home does too (`_as_owner`).

@@ -487,8 +487,8 @@ def home_of_shells(scope: str, environ: Mapping[str, str]) -> Path | None:
 def has_lost_team(settings: Settings, environ: Mapping[str, str]) -> bool:
     """Return whether the tools were set up for a team that dpip no longer knows of.
 
-    That is so after dpip's data directory (the *home*) was deleted. The check script of new shells
-    lies outside the home, and still says that the user was a member.
+    That is so after the home was deleted. The check script of new shells lies outside the home,
+    and still says that the user was a member.
     """
     home = Home(settings.home.absolute())
     if settings.team or home.setup_record.exists():

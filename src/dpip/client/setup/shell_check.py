@@ -174,7 +174,7 @@ compares it with /proc/PID/stat, where the start time is field 22, or `${20}` af
 name. The field after the name is the state: Z for a process that has ended, and T for a suspended
 one.
 
-Two files in the home (dpip's data directory) tell the script what it cannot ask dpip:
+Two files in the home tell the script what it cannot ask dpip:
 `$no_rules_mark` exists while there are no rules, and `$renewal_refused_mark` when the member's
 access to the team could not be renewed.
 """

@@ -110,7 +110,7 @@ class TeamService(Service, Explainer):
     async def reload(self) -> None:
         """Apply the team's rules after another process has changed the node's stored state.
 
-        Several machines can share one data directory (the *home*). Only one of them, the primary,
+        Several machines can share one home. Only one of them, the primary,
         opens its databases; a secondary takes the team's rules over from the primary.
         """
         settings = self._core.settings

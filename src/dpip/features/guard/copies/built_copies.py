@@ -18,8 +18,7 @@ from typing import TYPE_CHECKING
 from dpip.base.pip.config import settings_on
 from dpip.features.guard.copies.copies import first_bytes
 from dpip.features.guard.copies.environments import installed
-from dpip.features.guard.rules import Subject
-from dpip.simple.names import project_from_filename, version_in
+from dpip.simple.names import project_from_filename
 from dpip.tools.pip_cache import built_wheels
 
 if TYPE_CHECKING:
@@ -64,10 +63,7 @@ def was_built_by_pip(copy: Copy, command: ToolCommand) -> bool:
 
 
 def _is_of_release(filename: str, copy: Copy) -> bool:
-    if project_from_filename(filename) != copy.project:
-        return False
-    release = Subject(copy.project, version_in(filename, copy.project))
-    return release.key == Subject(copy.project, copy.version).key
+    return project_from_filename(filename) == copy.project and copy.is_from_release_of(filename)
 
 
 def _hashes_of_wheel(path: Path) -> set[bytes]:

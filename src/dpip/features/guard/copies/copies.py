@@ -23,6 +23,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 from urllib.parse import urlsplit
 
 from dpip.base.http.urls import without_credentials
+from dpip.features.guard.rules import Subject
 from dpip.ipc.admin import AdminCommand, AdminQuery
 from dpip.simple.names import normalize, project_from_filename, version_in
 from dpip.tools.files import read_toml, table
@@ -55,6 +56,17 @@ class Copy(NamedTuple):
     digits in `direct_url.json`, in the URL, or in uv's record of the download."""
     may_be_own_build: bool = False
     """Whether the user may have built it from source, in which case only blocks apply to it."""
+    is_download: bool = False
+    """Whether it is uv's record of a download, and not a package itself."""
+
+    @property
+    def release(self) -> str:
+        """A key for its project and version, however that is spelled."""
+        return Subject(self.project, self.version).key
+
+    def is_from_release_of(self, filename: str) -> bool:
+        """Return whether a file of its project has its version."""
+        return Subject(self.project, version_in(filename, self.project)).key == self.release
 
 
 class Fault(enum.StrEnum):

@@ -1,8 +1,8 @@
 """Finds the Python environments that a command has used, and keeps a list of them.
 
 When the user blocks a release later, dpip searches the environments on that list to say where the
-release is installed. The list is a folder in dpip's data directory (the *home*), with one small
-file for each environment that contains its path.
+release is installed. The list is a folder in the home, with one small file for each environment
+that contains its path.
 
 This module is imported before each install, so it must be quick to import.
 """

@@ -28,7 +28,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import os
 from dataclasses import replace
 from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
@@ -39,7 +38,7 @@ from dpip.base.http.urls import filename_in, index_root, location_of, origin_of,
 from dpip.base.popular_names import PROJECTS
 from dpip.features.guard.copies.copies import Fault, Judgement, Suspects
 from dpip.features.guard.rules import NoticeKind, Subject, short_line
-from dpip.simple.names import version_in, wheel_name
+from dpip.simple.names import wheel_name
 from dpip.simple.page import Freshness, PageRequest
 from dpip.store.catalog.digest_paths import DigestPath
 from dpip.store.catalog.file_records import BY_URL, UNVERIFIED
@@ -168,7 +167,7 @@ class RulesJudge:
     def _candidate_files(self, copy: Copy) -> list[FileRecord]:
         """Return the files in the catalog, of any index, that a copy may have come from."""
         project_files = self._guard.catalog.files_of_all_indexes(copy.project)
-        files = [file for file in project_files if _is_of_release(file.filename, copy)]
+        files = [file for file in project_files if copy.is_from_release_of(file.filename)]
         if not copy.url:
             # The tags in a wheel may differ from those in its name. If no file has the copy's
             # tags, it may therefore be any file of the release.
@@ -233,9 +232,11 @@ class RulesJudge:
         """Return whether the quarantine of a project's source covers a copy of unknown origin."""
         catalog = self._guard.catalog
         quarantined_files = [
-            file for file in quarantine.files if _is_of_release(file.filename, copy)
+            file for file in quarantine.files if copy.is_from_release_of(file.filename)
         ]
-        is_listed = any(_is_of_release(file.filename, copy) for file in catalog.files(copy.project))
+        is_listed = any(
+            copy.is_from_release_of(file.filename) for file in catalog.files(copy.project)
+        )
         # After its end, a quarantine covers only the releases that the index has deleted.
         if not quarantine.is_active and (is_listed or not quarantined_files):
             return False
@@ -246,7 +247,7 @@ class RulesJudge:
             return True
         # Otherwise the copy is covered, unless the node has this release from another index.
         files_of_others = self._guard.quarantines.files_of_others(quarantine)
-        keys = (file.key for file in files_of_others if _is_of_release(file.filename, copy))
+        keys = (file.key for file in files_of_others if copy.is_from_release_of(file.filename))
         return not catalog.stored_keys(keys)
 
     def _indexes_of_download(self, copy: Copy) -> list[str]:
@@ -256,9 +257,7 @@ class RulesJudge:
         list another index's URL to get that file quarantined. The only effect is that the file is
         deleted from uv's cache and downloaded again.
         """
-        # For a download, `place` is uv's record of it, a file. For other copies it is a folder.
-        is_download = not copy.tags and os.path.isfile(copy.place)  # noqa: PTH113 - never raises
-        if not is_download:
+        if not copy.is_download:
             return []
         if self._core.defaults.roots_with_files_at(location_of(copy.url)):
             # The URL is on the host of upstream's or PyPI's files.
@@ -300,7 +299,7 @@ class RulesJudge:
 
         def is_file_of_copy(file: File) -> bool:
             if not copy.url:
-                return _is_of_release(file.filename, copy)
+                return copy.is_from_release_of(file.filename)
             is_at_url = without_credentials(file.url) == copy.url
             return (
                 file.sha256 in copy.hashes
@@ -389,12 +388,6 @@ class RulesJudge:
 
         await asyncio.gather(*map(get, names))
         return pages
-
-
-def _is_of_release(filename: str, copy: Copy) -> bool:
-    """Return whether a file of a copy's project has its version, however that is spelled."""
-    release = Subject(copy.project, version_in(filename, copy.project))
-    return release.key == Subject(copy.project, copy.version).key
 
 
 def _release_for_message(copy: Copy) -> str:

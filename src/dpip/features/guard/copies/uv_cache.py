@@ -173,22 +173,16 @@ class UvCache:
             project = project_from_filename(filename)
             has_wanted_hash = any(sha256 in hashes for sha256 in recorded_hashes)
             if project and (has_wanted_hash or is_wanted(project)):
-                version = version_in(filename, project)
-                yield Copy(
-                    project=project, version=version, place=path, url=url, hashes=recorded_hashes
-                )
+                releases = [(project, version_in(filename, project))]
             elif has_wanted_hash:
                 # A file name such as v1.0.tar.gz has no project name. Take the name and version
                 # from the packages that uv built from it, which are stored beside this record.
-                for entry in self.entries:
-                    if entry.path.is_relative_to(Path(path).parent):
-                        yield Copy(
-                            project=entry.project,
-                            version=entry.version,
-                            place=path,
-                            url=url,
-                            hashes=recorded_hashes,
-                        )
+                built = (x for x in self.entries if x.path.is_relative_to(Path(path).parent))
+                releases = [(entry.project, entry.version) for entry in built]
+            else:
+                continue
+            for name, version in releases:
+                yield Copy(name, version, path, url=url, hashes=recorded_hashes, is_download=True)
 
     def forbidden(self, judge: Judge) -> list[Judgement]:
         """Return what uv could install or run from this cache against the rules."""
@@ -267,7 +261,7 @@ class UvCache:
         """Delete the judged copies, and others of the same releases. Raises UvCacheNotCleaned."""
         # A judged project page has no version, and is no release. Only its own file is deleted.
         copies = [judgement.copy for judgement in forbidden if judgement.copy.version]
-        releases = {Subject(copy.project, copy.version).key for copy in copies}
+        releases = {copy.release for copy in copies}
         names = {copy.project for copy in copies}
         paths = {Path(judgement.copy.place) for judgement in forbidden}
         for entry in self.entries:
@@ -277,7 +271,7 @@ class UvCache:
             # Delete the download records too, or uv would rebuild the release from its cached
             # sources. Without them, uv must request the file from the node, which checks it.
             for download in self.downloads(names.__contains__):
-                if Subject(download.project, download.version).key in releases:
+                if download.release in releases:
                     paths.add(Path(download.place))
         for path in paths:
             # A failure is detected below.
