@@ -24,6 +24,7 @@ from dpip.simple.model import File, Project
 from dpip.simple.page import Validators
 from dpip.store.catalog import page_rows
 from dpip.store.catalog.catalog import Catalog
+from dpip.store.catalog.deletions import deleted_files
 from dpip.store.catalog.file_records import to_record
 from dpip.store.catalog.senders import forget_senders
 
@@ -201,3 +202,12 @@ async def test_leaving_the_team_does_not_lift_a_quarantine(office: Office) -> No
     alice = await without_team()
     assert alice.node.stored.catalog.page_record("demo") is None
     assert (await alice.download(BAD))[0] == 403
+
+
+def test_what_the_index_has_deleted_is_not_forgotten_with_a_sender(catalog: Catalog) -> None:
+    send(catalog, "", REAL, ADDED)
+    send(catalog, "", REAL)
+    send(catalog, LIAR)
+    distrust(catalog, LIAR)
+    send(catalog, "", REAL)
+    assert [each.record.filename for each in deleted_files(catalog, "demo")] == [ADDED.filename]

@@ -15,6 +15,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import aclosing
 from functools import partial
 from pathlib import Path
+from urllib.parse import urljoin
 
 import pytest
 from tests.faults.asking import pip_succeeds
@@ -27,6 +28,7 @@ from tests.lib.wheels import wheel
 from tests.node.http.serving import running as serving
 
 from dpip.compose import build
+from dpip.ipfs.archive.store import LocalArchives
 from dpip.node.http.limits import Limits
 from dpip.settings import Settings
 
@@ -111,6 +113,26 @@ def test_hash_mismatch_refreshes_the_page_of_a_replaced_file(
         assert answer(f"{running.url}/files/{old.sha256}/{old.filename}")[0] == 502
         assert new.sha256.encode() in answer(f"{running.simple}demo/")[1]
         assert answer(f"{running.url}/files/{new.sha256}/{new.filename}")[1] == new.content
+
+
+def test_a_hash_that_the_index_has_not_given_is_forgotten_with_its_file(
+    tmp_path: Path, index: FaultyIndex
+) -> None:
+    old, new = wheel("demo", "1.0", size=1000), wheel("demo", "1.0", size=2000)
+    index.switches.hashes = False
+    index.add("demo", old)
+    with node(tmp_path, "--index-url", index.url) as running:
+
+        def download() -> tuple[int, bytes]:
+            [file] = running.ask("/simple/demo/").json()["files"]
+            return answer(urljoin(f"{running.simple}demo/", file["url"]))[:2]
+
+        assert download() == (200, old.content)
+        running.wait_until_idle()
+        index.projects["demo"] = [new]
+        LocalArchives(tmp_path / "archives").delete(old.sha256)
+        assert download()[0] == 502
+        assert download() == download() == (200, new.content)
 
 
 @pytest.mark.parametrize("fault", ["500", "429", "reset", "half"])

@@ -17,7 +17,7 @@ from dpip.ipfs.unixfs import FileHasher
 from dpip.simple.repository import ArrivingFile, UpstreamInvalid, WholeFile
 from dpip.store.catalog.digest_paths import DigestPath
 from dpip.store.catalog.file_records import FileRecord
-from dpip.store.catalog.url_contents import record_at
+from dpip.store.catalog.url_contents import last_content, record_at
 from dpip.store.checks.rebuild import compute_missing_cids
 
 NAME = "lamp-1.0-py3-none-any.whl"
@@ -154,6 +154,15 @@ def test_bytes_that_the_url_has_not_just_sent_need_its_digest(mirror: Mirror) ->
     asyncio.run(receive(files_for(mirror, record, Waiter.CLIENT)))
     # The resumed file was refused, so the URL had to send all of it.
     assert mirror.index.asked[record.url] == 2
+
+
+@pytest.mark.parametrize("left", [0, 1000])
+def test_a_resumed_download_does_not_show_what_its_url_has(mirror: Mirror, left: int) -> None:
+    record = locked(mirror)
+    if left:
+        mirror.downloader._part(record).write_bytes(DATA[:left])
+    asyncio.run(_fetched(mirror, record))
+    assert (last_content(mirror.catalog, record.url) is None) == bool(left)
 
 
 @pytest.mark.parametrize(("size", "delay"), [(1000, 0.05), (len(DATA), 0)])

@@ -11,10 +11,12 @@ import pytest
 from msgspec.structs import replace
 from tests.cache.fakes import busy_writer
 
+from dpip.base.errors import DiskFull
 from dpip.simple.codecs.rendering import render
 from dpip.simple.model import File, Project
 from dpip.simple.page import PageResponse
 from dpip.store.catalog import catalog as catalog_module
+from dpip.store.catalog.arrivals import FIRST_STORED
 from dpip.store.catalog.catalog import Catalog
 from dpip.store.catalog.excerpts import read_excerpts, write_excerpts
 from dpip.store.catalog.file_records import OWN_INDEX, to_records
@@ -234,3 +236,24 @@ def test_an_excerpt_keeps_the_metadata_of_a_wheel_that_is_not_stored(
     with closing(Catalog(tmp_path / "new.db")) as new:
         new.write(lambda connection: write_excerpts(connection, "a", excerpt)).result(60)
         assert new.metadata(file) == b"Name: a"
+
+
+def test_files_that_an_excerpt_lacks_have_not_just_arrived(
+    catalog: Catalog, tmp_path: Path
+) -> None:
+    put(catalog, page_of("a", 1, 2))
+    excerpt = read_excerpts(catalog.read, [OWN_INDEX], "a", ["a-1.tar.gz"])
+    with closing(Catalog(tmp_path / "new.db")) as new:
+        new.write(lambda connection: write_excerpts(connection, "a", excerpt)).result(60)
+        put(new, page_of("a", 1, 2), at=2.0)
+        put(new, page_of("a", 1, 2, 3), at=3.0)
+        assert new.arrivals("a").keys() - {FIRST_STORED} == {"a-3.tar.gz"}
+
+
+def test_a_disk_that_fills_during_a_write_is_reported_as_full(catalog: Catalog) -> None:
+    def fill(connection: sqlite3.Connection) -> None:
+        connection.execute("PRAGMA max_page_count=1")  # No more than it has.
+        connection.execute("INSERT INTO marks VALUES ('large', zeroblob(1000000))")
+
+    with pytest.raises(DiskFull):
+        catalog.write(fill).result(60)

@@ -337,6 +337,8 @@ class Downloader:
                 if is_retryable(error):
                     # The file may have been replaced, and its page would then have a new hash.
                     await asyncio.wrap_future(self.catalog.expire_page_of(record))
+                    if sent and record.sha256 not in {None, sent}:
+                        await asyncio.wrap_future(self.catalog.forget_download(record))
                     self._backoff.note_invalid(record, error, sent)
                 raise
         raise AssertionError("the last try returns or raises")
@@ -436,8 +438,7 @@ class Downloader:
         )
         # A page says which file a URL has. Without one, only a lock file does, which any repository
         # may bring along. So that counts for later requests only if the URL has sent every byte.
-        senders = {origin, *(source for source, size in transfer.sizes.items() if size > 0)}
-        is_from_url = record.index_url not in BY_URL or senders == {ORIGIN}
+        is_from_url = record.index_url not in BY_URL or transfer.is_from_origin
         if is_from_url and record.index_url in BY_URL:
             # Writes keep their order, so it is enough to wait for the next one.
             note_content(self.catalog, record, UrlContent(file.sha256, transfer.validators))

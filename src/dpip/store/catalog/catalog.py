@@ -292,7 +292,7 @@ class Catalog:
         )
 
     def delete_page(self, connection: sqlite3.Connection, name: str) -> None:
-        """Delete a page as if it had never been stored, in a transaction of `write`."""
+        """Delete a page that is no longer trusted, in a transaction of `write`."""
         self._decoded.set_unsaved((self.index_url, name), None)
         page_rows.delete_page(connection, self.index_url, name)
 
@@ -325,6 +325,10 @@ class Catalog:
     def expire_page_of(self, file: FileRecord) -> Future[None]:
         """Expire the page that lists a file, because its entry for the file is wrong."""
         return self._execute(f"{_EXPIRE} {OF_PAGE}", (file.index_url, file.project))
+
+    def forget_download(self, file: FileRecord) -> Future[None]:
+        """Take the SHA-256 of a file off its page, if only an earlier download has shown it."""
+        return self._writer.submit(lambda connection: page_rows.forget_download(connection, file))
 
     # Files
 

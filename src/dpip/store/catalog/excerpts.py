@@ -25,7 +25,6 @@ from dpip.simple.model import Project, with_files
 from dpip.simple.names import possible_projects
 from dpip.simple.routing import PRIVATE
 from dpip.store.catalog import metadata_keys, page_rows
-from dpip.store.catalog.arrivals import FIRST_STORED
 from dpip.store.catalog.digest_paths import DigestPath
 from dpip.store.catalog.file_records import BY_URL, FOUND_ON_DISK, OWN_INDEX
 from dpip.store.catalog.page_rows import OF_PAGE, OF_PROJECT, RECORD_COLUMNS
@@ -119,7 +118,7 @@ def _read_excerpt(
     releases = set(filter(None, map(release_of, filenames)))
 
     def is_wanted(filename: str) -> bool:
-        return filename in filenames or filename == FIRST_STORED or release_of(filename) in releases
+        return filename in filenames or release_of(filename) in releases
 
     page = index_url, name
     answers = read(f"SELECT {RECORD_COLUMNS} FROM projects {OF_PAGE}", *page)

@@ -49,6 +49,9 @@ REPLACE INTO listings (page, prefix, size)
 SELECT ?, json_extract(value, '$[0]'), json_extract(value, '$[1]') FROM json_each(?)
 """
 _UNLIST = "DELETE FROM listings WHERE page=? AND prefix IN (SELECT value FROM json_each(?))"
+_RELIST = f"""
+UPDATE OR REPLACE listings SET prefix=? WHERE prefix=? AND page=(SELECT id FROM pages {OF_PAGE})
+"""
 FILES_OF_PROJECT = f"SELECT {FILE_COLUMNS} FROM files {OF_PROJECT}"
 _SET_SENDER = f"UPDATE files SET sender=? {OF_PROJECT} AND key=? AND filename=?"
 _CLAIMED = f"{OF_PROJECT} AND sender!=''"
@@ -213,7 +216,9 @@ def _record_arrivals(connection: sqlite3.Connection, change: _PageChange) -> Non
         return
     known = [(row.filename, row.sha256) for row in change.rows]
     known += [(file.filename, file.sha256) for file in change.old_page.files]
-    had_files = bool(change.old_page.files) and not is_from_bucket(change.old_record.sender)
+    # An excerpt lacks them too. It comes back as a page that was reset, and without FIRST_STORED.
+    may_be_partial = is_from_bucket(change.old_record.sender) or change.old_record.was_reset
+    had_files = bool(change.old_page.files) and not may_be_partial
     arrivals.record_arrivals(
         connection,
         change.page,
@@ -296,7 +301,12 @@ def _put_page(
 
 
 def delete_page(connection: sqlite3.Connection, index_url: str, name: str) -> None:
-    """Delete a page with all that derives from it."""
+    """Delete a page with all that derives from it.
+
+    The tombstones of deleted and replaced files go only with their rows in the table `files`: the
+    index may have caused them earlier, and no later page would bring them back. If one is forged,
+    the index's next page ends it.
+    """
     page = index_url, name
     if stored := connection.execute(f"SELECT id, value FROM pages {OF_PAGE}", page).fetchone():
         number, value = stored
@@ -307,7 +317,9 @@ def delete_page(connection: sqlite3.Connection, index_url: str, name: str) -> No
         connection.execute(_UNLIST, (number, json.dumps(list(map(key_prefix, keys)))))
         metadata_keys.delete_rows(connection, index_url, file_keys(listed.files))
     connection.execute(f"DELETE FROM projects {OF_PAGE}", page)
-    connection.execute(f"DELETE FROM tombstones {OF_PROJECT}", page)
+    connection.execute(
+        f"DELETE FROM tombstones {OF_PROJECT} AND reason NOT IN ('deleted', 'replaced')", page
+    )
     connection.execute(f"DELETE FROM arrivals {OF_PROJECT}", page)
 
 
@@ -328,13 +340,24 @@ def write_download(
     if file.index_url in BY_URL:
         return
     if file.key != sha256:
-        connection.execute(
-            "UPDATE OR REPLACE listings SET prefix=? WHERE prefix=?"
-            f" AND page=(SELECT id FROM pages {OF_PAGE})",
-            (key_prefix(sha256), key_prefix((earlier and earlier[0]) or file.key), *page),
-        )
+        listed_as = (earlier and earlier[0]) or file.key
+        connection.execute(_RELIST, (key_prefix(sha256), key_prefix(listed_as), *page))
     if file.key != sha256 or file.size is None:
         revise_page(connection, file)
+
+
+def forget_download(connection: sqlite3.Connection, file: FileRecord) -> None:
+    """Undo what `write_download` has added to a page that gives no SHA-256 for a file."""
+    if file.index_url in BY_URL:
+        return
+    page = file.index_url, file.project
+    learnt = f"{OF_PROJECT} AND filename=? AND sha256=? AND key!=sha256"
+    values = (*page, file.filename, file.sha256)
+    for (key,) in connection.execute(f"SELECT key FROM files {learnt}", values).fetchall():
+        connection.execute(_RELIST, (key_prefix(key), key_prefix(file.sha256 or ""), *page))
+        metadata_keys.delete_rows(connection, file.index_url, [key])
+        revise_page(connection, file)
+    connection.execute(f"DELETE FROM files {learnt}", values)
 
 
 def revise_page(connection: sqlite3.Connection, file: FileRecord) -> None:

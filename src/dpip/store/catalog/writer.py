@@ -105,6 +105,9 @@ class Writer:
             if self._connection.in_transaction:
                 self._connection.execute("ROLLBACK TO one")
                 self._connection.execute("RELEASE one")
+            elif isinstance(error, sqlite3.Error):
+                # SQLite has rolled back the earlier writes too, as it does on a full disk.
+                raise
             if isinstance(error, sqlite3.Error):
                 return handle_sqlite_error(error, self._path)
             # For example an integer from an index that is too large for SQLite.
