@@ -136,7 +136,7 @@ def build(
         file_sources=[peer_sources.exchange, *team_source.copies],
         peers=peer_sources.network,
         metadata_peers=peer_sources.exchange.metadata,
-        remote_files=[peer_sources.exchange, followed],
+        remote_files=[peer_sources.exchange, followed, *team_source.copies],
         file_names=peer_sources.file_names,
         rules=rules,
         tokens=[uploads, identity_tokens],

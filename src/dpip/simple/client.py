@@ -37,6 +37,7 @@ from dpip.base.http.credentials import HOW_TO_AUTHENTICATE
 from dpip.base.http.errors import BadAnswer, PrivateAddress, Unreachable
 from dpip.base.http.urls import (
     DENIES_UNKNOWN_NAMES,
+    ONLY_CACHED,
     MAX_REDIRECTS,
     REDIRECTS,
     filename_in,
@@ -262,7 +263,7 @@ class IndexClient:
         raise UpstreamInvalid(f"{self._shown(name)}: more than {MAX_REDIRECTS} redirects")
 
     async def page_response(
-        self, url: str, known: Validators | None = None, *, follow: bool = True
+        self, url: str, known: Validators | None = None, *, follow: bool = True, only_stored: bool = False
     ) -> PageResponse:
         """Return the response for the page of a project, whatever its status.
 
@@ -272,6 +273,7 @@ class IndexClient:
             url: The absolute URL of the page.
             known: The ETag and Last-Modified of the copy that the caller has, if any.
             follow: Whether redirects are followed rather than returned.
+            only_stored: Whether a node is to list only the files that it has stored.
         """
         if known is None or known.sender:
             # A page with a sender is a copy from the team server or from a peer. An index's 304
@@ -279,7 +281,8 @@ class IndexClient:
             # with the same ETag. So the request has no condition.
             known = Validators()
         # The node is a cache itself, so caches on the way must ask the index.
-        headers = {"Accept": ACCEPT, "Cache-Control": "max-age=0", **_conditions(known)}
+        caching = ONLY_CACHED if only_stored else "max-age=0"
+        headers = {"Accept": ACCEPT, "Cache-Control": caching, **_conditions(known)}
         async with ask(self._transport, url, headers, follow=follow) as answer:
             page = await _gather(body(answer, url), self._max_page_size, url)
         response = self._response(answer, page)

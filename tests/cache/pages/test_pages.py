@@ -22,7 +22,7 @@ from dpip.features.mirror.rules.config import parse_config
 from dpip.features.mirror.rules.scope import MirrorScope
 from dpip.simple.client import Fetched, received
 from dpip.simple.model import File, Project
-from dpip.simple.page import Freshness, PageRequest, PageResponse, Validators
+from dpip.simple.page import Freshness, PageRequest, PageResponse, Purpose, Validators
 from dpip.simple.repository import ProjectNotFound, UpstreamUnavailable
 from dpip.store.catalog.file_records import FileRecord
 from dpip.store.catalog.records import PageRecord
@@ -313,6 +313,30 @@ def test_expired_page_is_requested_again_and_keeps_its_time(mirror: Mirror) -> N
     assert mirror.index.asked["thing"] == 3
 
 
+def test_expired_page_is_not_fresh_while_it_is_requested(mirror: Mirror) -> None:
+    mirror.index.add("thing", "thing-1.0.tar.gz", DATA)
+    pages = mirror.pages()
+
+    async def story() -> None:
+        await pages.page("thing")
+        mirror.index.add("thing", "thing-2.0.tar.gz", b"2")
+        pages.cache.expire("thing")
+        gate = mirror.index.gate = asyncio.Event()
+        first = asyncio.create_task(pages.page("thing"))
+        await until_async(lambda: mirror.index.asked["thing"] == 2)
+        # The answer that is under way may lack this change.
+        second = asyncio.create_task(pages.page("thing"))
+        await asyncio.sleep(0)
+        pages.cache.expire("thing")
+        gate.set()
+        assert all(b"thing-2.0" in page.json for page in await asyncio.gather(first, second))
+        await pages.page("thing")
+        await pages.page("thing")
+
+    asyncio.run(story())
+    assert mirror.index.asked["thing"] == 3
+
+
 def test_expired_page_stays_expired_if_the_index_sends_an_older_one(mirror: Mirror) -> None:
     old, new = (mirror.index.add("thing", f"thing-{n}.0.tar.gz", b"%d" % n) for n in (1, 2))
     mirror.index.pages["thing"] = Project("thing", (old,), last_serial=9)
@@ -511,3 +535,23 @@ def test_a_tool_gets_its_own_answer_while_that_of_another_is_stored(
     monkeypatch.setattr(catalog, write, overtaken)
     page = asyncio.run(mirror.pages().cache.get(PageRequest("thing"), Tool(mine)))
     assert page.content.response == mine
+
+
+@pytest.mark.parametrize("stored", [["1.0", "3.0a1"], ["3.0a1"]])
+def test_a_stored_pre_release_does_not_hide_that_a_release_is_missing(
+    mirror: Mirror, stored: list[str]
+) -> None:
+    for version in ("1.0", "2.0", "3.0a1"):
+        mirror.index.add("thing", f"thing-{version}.tar.gz", version.encode())
+    available = AvailableFiles(mirror.catalog, nobody, mirror.clock, max_age=2)
+    request = PageRequest("thing", Freshness.RECENT, Purpose.INSTALL)
+
+    async def story() -> str:
+        await mirror.pages().page("thing")
+        for record in mirror.catalog.files("thing"):
+            if any(version in record.filename for version in stored):
+                await mirror.downloader.fetch(record).wait_finished()
+        page = await mirror.pages(offline=True).cache.get(request)
+        return (await available.apply(page, request)).older_release
+
+    assert asyncio.run(story()) == f"thing {stored[0]} (the index has 2.0)"

@@ -106,6 +106,38 @@ async def test_a_member_installs_from_the_team_while_the_index_is_down(office: O
 
 
 @in_office()
+async def test_in_an_outage_members_are_offered_what_they_or_the_team_have(office: Office) -> None:
+    alice, bob = await office.member(), await office.member("bob")
+    await bob.versions("demo")
+    await bob.download(GOOD)
+    office.index.add("demo", wheel("demo", "1.2"))
+    office.server.pages.upstream.expire_all()
+    await alice.versions("demo")
+    await alice.download(BAD)
+    office.index.switches.status = 503
+    for node in (office.server, bob.node):
+        node.pages.upstream.expire_all()
+    assert await bob.versions("demo") == ["1.0", "1.1"]
+    assert await (await office.member("new")).versions("demo") == ["1.0", "1.1"]
+
+
+@in_office()
+async def test_an_old_copy_of_the_team_does_not_replace_a_newer_page(office: Office) -> None:
+    office.index.switches.serial = None
+    alice, new = await office.member(page_max_age=0), wheel("demo", "1.2")
+    await alice.versions("demo")
+    office.index.add("demo", new)
+    front = office.front
+    office.go_away()
+    await alice.versions("demo")
+    await alice.download(new)
+    office.front, office.index.switches.status = front, 503
+    office.server.pages.upstream.expire_all()
+    assert await alice.problem() is None
+    assert await alice.versions("demo") == ["1.2"]
+
+
+@in_office()
 async def test_a_member_with_another_index_keeps_it(office: Office) -> None:
     other = office.enter_context(FixtureIndex())
     other.add("demo", wheel("demo", "7.0"))

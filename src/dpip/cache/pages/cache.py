@@ -131,6 +131,8 @@ class _Lookup:
     client: PageClient
     stored: StoredAnswer | None
     fallback_caches: Sequence[PageCache]
+    expiry: object | None
+    """The page's mark in `PageCache._expired` at that moment."""
 
     @property
     def name(self) -> str:
@@ -178,8 +180,8 @@ class PageCache:
         """The requests that others can join, by project and `PageClient.key`."""
         self._tasks: set[asyncio.Task[Page]] = set()
         self._failures: dict[str, _Failures] = {}
-        self._expired: set[str] = set()
-        """The projects whose stored page does not count as fresh, however recent it is."""
+        self._expired: dict[str, object] = {}
+        """A unique mark for each project whose page is not fresh, however recent it is."""
         self._expired_before = 0.0
         """No page that was last confirmed before this time counts as fresh."""
         self.requests = 0
@@ -242,7 +244,8 @@ class PageCache:
     def _look_up(
         self, request: PageRequest, client: PageClient, fallback_caches: Sequence[PageCache] = ()
     ) -> _Lookup:
-        return _Lookup(request, client, self.last_answer(request.name, client), fallback_caches)
+        stored = self.last_answer(request.name, client)
+        return _Lookup(request, client, stored, fallback_caches, self._expired.get(request.name))
 
     def last_answer(self, name: str, client: PageClient) -> StoredAnswer | None:
         """Return the index's last stored answer about a page, unless it is invalid for a client."""
@@ -279,10 +282,7 @@ class PageCache:
         if lookup.stored is None:
             return state
         record, content = lookup.stored
-        is_expired = lookup.name in self._expired or record.confirmed_at < self._expired_before
-        # A page from the bucket (the object store of a team's servers) is only a stand-in that was
-        # built during an outage. The outage may be over, so the index is always asked again.
-        is_expired = is_expired or is_from_bucket(record.sender)
+        is_expired = self._is_expired(record)
         if content is None:
             return replace(
                 state, absent=True, confirmed_at=None if is_expired else record.confirmed_at
@@ -295,6 +295,20 @@ class PageCache:
         head = content.head if client.policy.obeys_index else None
         max_age = head.max_age if head else 0.0
         return replace(state, stored=True, confirmed_at=record.confirmed_at, index_max_age=max_age)
+
+    def _is_expired(self, record: PageRecord) -> bool:
+        """Return whether the index has to be asked for a page, however recent the stored one is."""
+        # A page from the bucket (the object store of a team's servers) is only a stand-in that was
+        # built during an outage, which may be over.
+        if is_from_bucket(record.sender):
+            return True
+        return record.name in self._expired or record.confirmed_at < self._expired_before
+
+    def _end_expiry(self, lookup: _Lookup) -> None:
+        """Let a page be fresh again, now that the answer to a lookup is stored."""
+        # A later mark is about a change that the answer may lack, so it stays.
+        if self._expired.get(lookup.name) is lookup.expiry:
+            self._expired.pop(lookup.name, None)
 
     def _stored_page(self, stored: StoredAnswer | None) -> Page:
         assert stored is not None and stored.content is not None, "a page is stored"  # noqa: PT018
@@ -461,10 +475,6 @@ class PageCache:
                 # The stored page disagrees with the node's record of a quarantine (PEP 792). Only
                 # a whole page can begin or end one, so a 304 would not help.
                 validators = None
-        was_expired = name in self._expired
-        # The mark is cleared before the request, and not after it. A call of `expire` in between
-        # is about a change that the answer may lack, so its mark has to stay.
-        self._expired.discard(name)
         self.requests += 1
         source_at_start = self.client.source
         answer: Fetched | ProjectNotFound
@@ -472,10 +482,6 @@ class PageCache:
             answer = await client.fetch(name, validators)
         except ProjectNotFound as error:
             answer = error
-        except BaseException:
-            if was_expired:
-                self._expired.add(name)
-            raise
         if client is self.client and source_at_start is not self.client.source:
             # The followed indexes have changed during the request, and a closed one may now own
             # this project. So the answer is discarded, and the new source is asked.
@@ -483,17 +489,12 @@ class PageCache:
         if isinstance(answer, ProjectNotFound):
             await self._store_refusal(lookup, answer)
             raise answer
-        store = self._store_answer if answer.is_modified else self._confirm
-        try:
-            page = await store(lookup, answer)
-        except DpipError:
-            if was_expired:
-                self._expired.add(name)  # The stored page has been neither replaced nor confirmed.
-            raise
         if answer.stale:
             # The index is another dpip node that cannot reach its own upstream. It may leave files
             # out meanwhile, so the next request asks again.
-            self._expired.add(name)
+            self._expired[name] = object()
+        store = self._store_answer if answer.is_modified else self._confirm
+        page = await store(lookup, answer)
         cookies = answer.response.cookies if answer.response else ()
         return replace(page, is_stale=answer.stale, is_outage=answer.is_outage, cookies=cookies)
 
@@ -512,7 +513,8 @@ class PageCache:
         head = stored.content.head if lookup.client.policy.obeys_index else None
         if is_uncacheable and head and head.max_age:
             # The stored page keeps its old headers, by which it would now be fresh again.
-            self._expired.add(lookup.name)
+            self._expired[lookup.name] = object()
+        self._end_expiry(lookup)
         # A download may have added to the page meanwhile, or a peer may have sent a newer one.
         content = self.catalog.content(lookup.name) or stored.content
         if content.version != stored.content.version:
@@ -565,6 +567,7 @@ class PageCache:
         self._refuse_if_older(self.last_answer(name, client), fetched)
         with _ignoring_disk_errors(name):
             await self._store(name, fetched, now)
+        self._end_expiry(lookup)
         # The page is read back, because storing it adds what the catalog already knew.
         content, response = self.catalog.content(name), fetched.response
         if response is not None and _was_overwritten(content, client, response):
@@ -633,6 +636,8 @@ class PageCache:
         reason = Reason.FILTERED if isinstance(error, ProjectExcluded) else Reason.DELETED
         with _ignoring_disk_errors(name):
             await asyncio.wrap_future(cache.catalog.put_absence(absent, reason=reason))
+        if cache is self:
+            self._end_expiry(lookup)
 
     # Changes that no request has caused
 
@@ -661,7 +666,7 @@ class PageCache:
         if stored is not None and _has_older_serial(stored.record, fetched.project):
             raise UpstreamUnavailable(f"the page of {name!r} is older than the stored one")
         await self._store(name, fetched, at)
-        self._expired.discard(name)
+        self._expired.pop(name, None)
 
     async def mark_absent(self, name: str, at: float, sender: str) -> None:
         """Record that a trusted peer reports a project as deleted.
@@ -675,7 +680,7 @@ class PageCache:
         """Ask the source at the next request, even if the page is fresh."""
         # The record keeps its time, which is that of the source's last response.
         if self.catalog.page_record(name) is not None:
-            self._expired.add(name)
+            self._expired[name] = object()
 
     def expire_all(self) -> None:
         """Ask the source for each page at its next request."""

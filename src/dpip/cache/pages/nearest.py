@@ -10,6 +10,8 @@ from typing import TYPE_CHECKING, Protocol
 from msgspec import structs
 
 from dpip.simple.client import Fetched, decoded, received
+from dpip.simple.codecs.json_codec import serial_of
+from dpip.simple.model import files_of_index
 from dpip.simple.repository import NoResponse, UpstreamUnavailable
 
 if TYPE_CHECKING:
@@ -89,7 +91,7 @@ class NearestPages:
             copy = copy or (await self._last_copy(name) if takes_copy else None)
             if copy is None:
                 raise
-            return copy
+            return replace(copy, is_outage=True)
 
     def projects(self) -> AsyncIterator[ProjectEntry]:
         """Stream the project list."""
@@ -134,7 +136,20 @@ class NearestPages:
         if copy.is_partial and self._catalog.revision(name) is not None:
             # The files that only the stored page lists would pass for deleted.
             return None
+        if copy.is_stale and not await asyncio.to_thread(self._may_replace_stored, name, copy):
+            return None
         if copy.has_credentials:
             # The team server has authenticated, so what comes from there is not for everybody.
             self._index.note_credentials()
         return received(structs.replace(copy, has_credentials=False), known, self._index.root)
+
+    def _may_replace_stored(self, name: str, copy: PageResponse) -> bool:
+        """Return whether a stale copy cannot be older than the stored page. Blocks."""
+        record = self._catalog.page_record(name)
+        if record is None or record.sender == copy.sender or not record.is_from(self._index.root):
+            return True
+        stored = self._catalog.project(name)
+        if stored is None or not files_of_index(stored):
+            return True
+        serial = serial_of(copy.headers.get("x-pypi-last-serial"))
+        return serial is not None and record.serial is not None and serial >= record.serial

@@ -6,12 +6,15 @@ wrong with it, the index itself is asked.
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
 import logging
 from dataclasses import replace
 from typing import TYPE_CHECKING
 from urllib.parse import quote
 
 import msgspec
+from cachetools import LRUCache
 
 from dpip.base.errors import DpipError
 from dpip.base.http.urls import location_of
@@ -39,6 +42,7 @@ if TYPE_CHECKING:
     from dpip.features.team.client import TeamClient
     from dpip.simple.model import ProjectEntry
     from dpip.simple.page import PageResponse, Validators
+    from dpip.store.catalog.file_records import FileRecord
 
 log = logging.getLogger(__name__)
 
@@ -53,6 +57,8 @@ class TeamIndex(FilesByUrl):
         self._is_private = is_private
         self.client = client
         self.url = client.invitation.index_url
+        self._stale: LRUCache[str, bool] = LRUCache(1000)
+        """The projects of which the team server has sent a stale copy."""
 
     async def fetch(self, name: str, known: Validators | None = None) -> Fetched:
         """Return the page of one of the team's names. Raises TeamError and ProjectNotFound."""
@@ -96,9 +102,27 @@ class TeamIndex(FilesByUrl):
         copy = answer.response
         if copy.status != 200 and not (copy.status == 304 and etag):
             return None
+        if copy.is_stale:
+            self._stale[name] = True
         # A tool takes these for the index's, and would keep them beyond the membership.
         headers = {key: value for key, value in copy.headers.items() if key in HEADERS}
         return msgspec.structs.replace(copy, headers=headers, cookies=(), sender=sender)
+
+    async def stored_files(self, record: FileRecord) -> set[str]:
+        """Return the hashes that the team server can send of a project during an outage."""
+        if record.project not in self._stale:
+            return set()
+        url = f"{self.url}{record.project}/"
+        with contextlib.suppress(DpipError, TimeoutError):
+            async with asyncio.timeout(self.client.settings.timeouts.team_response):
+                server = self.client.files(public_only=True)
+                # Its usual page also has the files of its bucket and its peers. But if it has
+                # none, that page lists all.
+                if (await server.page_response(url, only_stored=True)).status == 200:
+                    response = await server.page_response(url)
+                    page = await asyncio.to_thread(response.decode, record.project)
+                    return {file.sha256 for file in page.files if file.sha256}
+        return set()
 
     def fetcher_for_url(self, url: str) -> FileFetcher:
         """Return the client that has the token. Raises TeamError."""

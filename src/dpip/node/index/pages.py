@@ -49,7 +49,7 @@ MAX_INDEX_CACHES = 1000
 
 
 class RemoteFiles(Protocol):
-    """Others who have files of upstream: peers, or the publishers of followed indexes."""
+    """Others who have files of upstream: peers, publishers of followed indexes, the team."""
 
     async def stored_files(self, record: FileRecord) -> Set[str]:
         """Return the hashes that they have of the project of a file, which is missing here."""
@@ -219,7 +219,7 @@ class Pages:
         await self.writes.finish_all()
 
     async def _remote_files(self, record: FileRecord) -> set[str]:
-        """Return the hashes that peers and publishers have of the project of a file."""
+        """Return the hashes that others have of the project of a file."""
         if record.index_url != OWN_INDEX or self._index.is_private(record.project):
             # They must not learn the name.
             return set()
