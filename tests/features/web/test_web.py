@@ -15,6 +15,7 @@ from pathlib import Path
 import pytest
 from packaging.metadata import parse_email
 from tests.attacks.claims import Claim
+from tests.features.private import in_office as private
 from tests.features.team.office import Office, in_office
 from tests.lib.asking import ask
 from tests.lib.fixture_index import FixtureIndex
@@ -25,6 +26,7 @@ from tests.lib.uploading import token, upload
 from tests.node.seeded import download, release
 
 from dpip.cache.files.traffic import HOUR, Traffic
+from dpip.features.guard.rules import Action
 from dpip.features.web.commands import addresses
 from dpip.features.web.display import plot_week
 from dpip.features.web.markup import to_html
@@ -330,6 +332,18 @@ async def test_a_member_shows_uv_the_index_that_has_the_package(office: Office) 
             await asyncio.wrap_future(alice.node.stored.catalog.write(lambda _: None))
             page = (await alice.get(f"/project/{name}/"))[1].decode()
             assert f"uv add --index team={url}/private/ {name}==1.0" in page
+
+
+@in_office()
+async def test_a_blocked_upload_of_an_extended_project_is_shown_as_blocked(office: Office) -> None:
+    await private.change(office, "extend_project")
+    await private.upload(office, private.PATCH)
+    await office.rule(Action.BLOCK, "demo==1.0+acme1")
+    headers = {"Authorization": f"Bearer {office.server.core.owner.token()}"}
+    async with office.session.get(f"{office.url}/project/demo/1.0+acme1/", headers=headers) as got:
+        page = await got.text()
+    assert (got.status, "steals tokens" in page, "uv add" in page) == (200, True, False)
+    assert ">blocked<" in page.partition('id="uploads"')[2].partition("</section>")[0]
 
 
 def test_the_link_to_a_server_has_an_address_that_a_browser_can_open(tmp_path: Path) -> None:

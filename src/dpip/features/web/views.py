@@ -158,6 +158,9 @@ class Views:
                 hint="a project appears here after its first install through the node",
             )
         notices = await self.run(self._guard.guard.notices, name)
+        if visitor.is_reader and self._core.index.routes().extends(name):
+            of_uploads = await self.run(self._guard.guard.decisions, uploads_of(name))
+            notices += [notice for notice in of_uploads if notice not in notices]
         needs = [need.name for need in release.needs]
         readme, is_complete = await asyncio.gather(
             self._readmes.render(release.readme, release.readme_type), self._update_index()
@@ -175,6 +178,7 @@ class Views:
             "warnings": release.warnings,
             "notices": [notice for notice in notices if visitor.may_see_notice(notice.kind)],
             "withheld": {one.version: one.kind for one in notices if one.kind in WITHHELD},
+            "withheld_files": {one.filename for one in notices if one.kind in WITHHELD},
             "uploads": await self.run(self._uploads, name) if visitor.is_reader else [],
             "uploaders": await self.run(private.uploaders, name) if visitor.is_reader else {},
             "publishers": await self.run(self._releases.publishers, release),
