@@ -10,6 +10,8 @@ from dpip.base.http.connection_settings import ConnectionSettings
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
+COMMAND_ID = "dpip-command"
+"""Has the process ID of the dpip command whose proxy has sent a request."""
 RELAY = "dpip-relay"
 """Header with a `RelayContext` as JSON."""
 INDEX_AUTHORIZATION = "dpip-index-authorization"

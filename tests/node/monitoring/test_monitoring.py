@@ -124,3 +124,10 @@ def test_every_request_is_counted_and_in_the_debug_log(caplog: pytest.LogCapture
     assert counted(stats, "dpip_requests_total") == {"simple 200": 2}
     assert counted(stats, "dpip_package_requests_total") == {"": 2}
     assert counted(stats, "dpip_package_failures_total") == {"": 0}
+
+
+@pytest.mark.parametrize("route", ["simple", "private"])
+def test_a_failed_request_for_a_package_is_counted(route: str) -> None:
+    stats = RequestStats()
+    stats.count(route, 503, 0.1, failed=True)
+    assert counted(stats, "dpip_package_failures_total") == {"": 1}

@@ -1,5 +1,11 @@
 from __future__ import annotations
 
+import sys
+
+import pytest
+from tests.lib.fixture_index import FixtureIndex
+from tests.lib.machine import Machine
+from tests.lib.wheels import wheel
 from tests.simple.asking import request_for
 
 from dpip.base.errors import DpipError
@@ -53,3 +59,16 @@ def test_few_requests_are_remembered_and_none_of_web_pages() -> None:
     found = recent.since(0, "127.0.0.1")
     assert len(found) == MAX_REQUESTS
     assert found[0].page_of == f"p{MAX_REQUESTS + 4}"
+
+
+@pytest.mark.process
+def test_a_command_is_not_given_the_reason_of_another(
+    machine: Machine, index: FixtureIndex
+) -> None:
+    index.add("lamp", wheel("lamp", "1.0"))
+    machine.dpip("block", "lamp", "--why", "steals tokens")
+    other = [sys.executable, "-m", "dpip", "install", "lamp"]
+    script = (
+        f"import subprocess as s; exit(b'steals' in s.run({other}, capture_output=True).stderr)"
+    )
+    assert "steals" not in machine.dpip("run", "--", sys.executable, "-c", script, code=1).stderr

@@ -21,6 +21,7 @@ from dpip.base.http.urls import REDIRECTS
 from dpip.client.proxy.report import OWN_NODE
 from dpip.ipc.relay_protocol import (
     ASKED_SERVERS,
+    COMMAND_ID,
     FOLLOWED_PROJECT,
     INDEX_AUTHORIZATION,
     LOCKED_HASHES,
@@ -71,6 +72,7 @@ def request_for_node(
     # Address the node, and authenticate with its token. The index's credentials, if any, are
     # forwarded in the header INDEX_AUTHORIZATION.
     headers = [("host", urlsplit(node.url).netloc), ("authorization", f"Bearer {node.token}")]
+    headers.append((COMMAND_ID, node.command_id))
     if node.is_at(origin):
         return path, headers
 

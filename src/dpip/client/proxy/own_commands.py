@@ -14,6 +14,7 @@ packages that were uploaded to the node. A *home* is dpip's data directory.
 
 from __future__ import annotations
 
+import os
 import time
 from typing import TYPE_CHECKING
 
@@ -126,6 +127,7 @@ class OwnRelay(NodeRelay):
             url=node.url,
             token=node.link.token,
             started=time.time(),
+            command_id=str(os.getpid()),
             connect=node.link.connect,
             is_own_command=True,
         )

@@ -61,6 +61,8 @@ class NodeAccess(NamedTuple):
 
     The node does not revalidate a page that it has validated since then. None for other commands.
     """
+    command_id: str = ""
+    """For the header `COMMAND_ID`. The proxy itself may run in another process."""
     is_own_command: bool = False
     """Whether the only client is dpip itself, see `own_commands.py`."""
     is_offline: bool = False

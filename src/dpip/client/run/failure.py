@@ -9,6 +9,7 @@ A parameter `began` is the start of the command, in seconds since the epoch.
 
 from __future__ import annotations
 
+import os
 import re
 import shlex
 from typing import TYPE_CHECKING
@@ -78,7 +79,12 @@ def offline_message(began: float, command: ToolCommand) -> str:
         # The node lists what it has lacked since `began`. It words its advice on `dpip prefetch`
         # from the requirements, the command line, or the name of a lock file that is still missing.
         line = admin.get(
-            MISSING, since=began, named=requirements, program=placeholder, missing_lock=missing_lock
+            MISSING,
+            since=began,
+            named=requirements,
+            program=placeholder,
+            missing_lock=missing_lock,
+            command=os.getpid(),
         )
     except DpipError:
         return ""
@@ -143,7 +149,7 @@ def _reasons(began: float, *, should_mention_offline: bool) -> Iterator[str]:
     home = load_settings().home
     try:
         node = queries.running(home)
-        recent = Admin(home, node).get(REFUSAL, since=began)
+        recent = Admin(home, node).get(REFUSAL, since=began, command=os.getpid())
         refusal = recent["refusal"]  # an error with which the node has answered a request, if any
         is_offline = queries.is_offline(node.url)
         has_error_besides_cache_miss = refusal and refusal["error"] not in _NOT_STORED

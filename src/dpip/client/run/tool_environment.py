@@ -415,6 +415,7 @@ def _node_access(command: ToolCommand, node: _NodeFacts) -> NodeAccess:
         url=link.node.url,
         token=link.token,
         started=started,
+        command_id=str(os.getpid()),
         connect=link.connect,
         # A node of an older version does not send these three.
         is_offline=plan.get("is_offline", False),

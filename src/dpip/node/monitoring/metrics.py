@@ -18,7 +18,7 @@ from dpip.base.handlers.responses import uncached
 from dpip.cache.files.traffic import SOURCES, MissReason, Traffic
 from dpip.node.health.problems import PARTS
 from dpip.node.monitoring import logs
-from dpip.node.monitoring.refusals import RecentRequests, RefusedHosts
+from dpip.node.monitoring.refusals import PATHS, RecentRequests, RefusedHosts
 from dpip.store.checks.problems import status_of
 
 if TYPE_CHECKING:
@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 
 BUCKETS = (0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 60.0)
 """Upper bounds of the histogram of durations, in seconds."""
-_PACKAGE_ROUTES = frozenset({"simple", "private", "files", "packages", "pypi", "upstream"})
+_PACKAGE_ROUTES = frozenset(path.strip("/") for path in PATHS)
 
 # Otherwise each counter would come with a second series, for the time at which it was created.
 prometheus_client.disable_created_metrics()  # type: ignore[no-untyped-call]

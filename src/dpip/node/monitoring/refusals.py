@@ -22,6 +22,7 @@ from packaging.tags import platform_tags
 
 from dpip.base.archive_suffixes import ARCHIVE_SUFFIXES
 from dpip.base.handlers.requests import CROSS_SITE, client_address
+from dpip.ipc.relay_protocol import COMMAND_ID
 from dpip.node.interfaces.explainer import UNAVAILABLE, UNKNOWN, Explainer, Refusal
 from dpip.node.monitoring.missing import describe_missing
 from dpip.simple.names import normalize, project_from_filename
@@ -69,6 +70,8 @@ class PackageRequest:
     """Whether the proxy was told to ask the host itself."""
     python: str = ""
     """The Python for which the tool installs, such as "3.12", if its User-Agent says so."""
+    command: str = ""
+    """Its `COMMAND_ID`, if it has come through a proxy."""
 
     @property
     def file_of(self) -> str | None:
@@ -105,15 +108,20 @@ class RecentRequests:
             strings = error.slug, error.message[:LONGEST_TEXT], error.hint[:LONGEST_TEXT]
         match = _PYTHON_IN_AGENT.search(request.headers.get("user-agent", ""))
         python = match[1] if match else ""
+        client, command = client_address(request), request.headers.get(COMMAND_ID, "")[:20]
         self._requests.append(
-            PackageRequest(began, client_address(request), path, strings, is_passed_on, python)
+            PackageRequest(began, client, path, strings, is_passed_on, python, command)
         )
 
-    def since(self, began: float, client: str) -> list[PackageRequest]:
-        """Return the last request of a client for each path, newest first."""
+    def since(self, began: float, client: str, command: str = "") -> list[PackageRequest]:
+        """Return the last request of a client for each path, newest first.
+
+        With a `command`, those of other commands are left out.
+        """
         latest: dict[str, PackageRequest] = {}
         for request in reversed(self._requests):
-            if request.began >= began and request.client == client:
+            is_of_other = command and request.command not in {"", command}
+            if request.began >= began and request.client == client and not is_of_other:
                 latest.setdefault(request.path, request)
         return list(latest.values())
 
@@ -178,6 +186,17 @@ def missing_projects(requests: Sequence[PackageRequest]) -> list[str]:
     return sorted(absent - {"", "pip"}) or [name for name in unsuitable(requests) if name != "pip"]
 
 
+def _maybe_withheld(requests: Sequence[PackageRequest]) -> list[str]:
+    """Return the projects of which a withheld release would explain a failure."""
+    # pip looks for a new version of itself after each command.
+    refusals = [each for each in refused(requests) if each.project != "pip"]
+    if not refusals:
+        only_pip = all(request.page_of == "pip" for request in requests)
+        return [name for name in unsuitable(requests) if name != "pip" or only_pip]
+    # poetry asks for the JSON of a locked release, which is missing if it is withheld.
+    return [each.project for each in refusals] if refusals[0].error in UNKNOWN else []
+
+
 def unserved(requests: Iterable[PackageRequest]) -> Iterator[tuple[str, PackageRequest]]:
     """Yield each project with its last request, unless that got a file. Newest first, as given."""
     seen = set()
@@ -209,18 +228,25 @@ class Refusals:
         self._deleted = core.pages.deleted
         self._explainers = explainers
 
-    async def latest(self, since: str, client: str) -> LatestRefusal:
+    async def latest(self, since: str, client: str, command: str = "") -> LatestRefusal:
         """Return the most likely `refusal` or None, and the number of `requests` since a time.
 
         It is in seconds since the epoch: an age would be wrong by the delay of the query.
         """
-        requests = self._requests(since, client)
+        requests = self._requests(since, client, command)
         if refusal := await self._reason(requests):
             return {"refusal": refusal.as_dict(), "requests": len(requests)}
         return {"refusal": None, "requests": len(requests)}
 
     async def missing(
-        self, since: str, client: str, named: str = "", program: str = "", missing_lock: str = ""
+        self,
+        since: str,
+        client: str,
+        named: str = "",
+        program: str = "",
+        missing_lock: str = "",
+        *,
+        command: str = "",
     ) -> str:
         """Return what a client has lacked since a time because the node has no network, or "".
 
@@ -232,7 +258,7 @@ class Refusals:
             upstream.is_offline or upstream.health.last_connect_failed or upstream.health.is_down
         ):
             return ""
-        requests = self._requests(since, client)
+        requests = self._requests(since, client, command)
         files = missing_files(requests)
         projects = missing_projects(requests)
         if named and {request.page_of for request in requests} == {"pip"}:
@@ -258,9 +284,9 @@ class Refusals:
             pythons={x.python for x in requests if (x.page_of or x.file_of) in lacking} - {""},
         )
 
-    def _requests(self, since: str, client: str) -> list[PackageRequest]:
+    def _requests(self, since: str, client: str, command: str) -> list[PackageRequest]:
         age = time.time() - float(since)
-        return self._recent.since(time.perf_counter() - age, client)
+        return self._recent.since(time.perf_counter() - age, client, command)
 
     async def withheld(self, names: str) -> RefusalJson | None:
         """Return why files of one of some projects, separated by commas, are not on its page."""
@@ -293,17 +319,10 @@ class Refusals:
     async def _reason(self, requests: list[PackageRequest]) -> Refusal | None:
         if damaged := await asyncio.to_thread(self._damaged, requests):
             return damaged
-        refusals = refused(requests)
-        # pip also looks for a new version of itself.
-        only_pip = all(request.page_of == "pip" for request in requests)
-        names = [name for name in unsuitable(requests) if name != "pip" or only_pip]
-        if others := [refusal for refusal in refusals if refusal.project != "pip"]:
-            # poetry asks for the JSON of a locked release, which is missing if it is withheld.
-            names = [each.project for each in others] if others[0].error in UNKNOWN else []
-        if withheld := await asyncio.to_thread(self._left_out, names):
+        if withheld := await asyncio.to_thread(self._left_out, _maybe_withheld(requests)):
             return withheld
-        for refusal in refusals:
-            return await self._explain(refusal)
+        if refusals := refused(requests):
+            return await self._explain(refusals[0])
         for name in unsuitable(requests)[:MAX_LOOKUPS]:
             if (rule := await self._excluded(name)) is not None:
                 return rule
