@@ -11,7 +11,9 @@ from tests.ipfs.conformance.blockstore import fill
 from tests.ipfs.disk.checks import check
 from tests.ipfs.disk.conftest import Adder, Clock, path_of
 from tests.ipfs.stores import delete, multihashes
+from tests.lib.stand_ins import recorded_calls
 
+from dpip.ipfs.archive import StoredArchive
 from dpip.ipfs.cid import CID
 from dpip.ipfs.disk import check_archive, frames, size_limit
 from dpip.ipfs.disk.archives import Archives
@@ -117,6 +119,15 @@ def test_another_file_in_the_folder_of_an_archive_is_the_stray(
         os.utime(each, (clock.now - 7200, clock.now - 7200))
     assert kinds(archives, repair=True) == [("stray-file", True)]
     assert (path.exists(), path.with_name(name).exists()) == (True, False)
+
+
+def test_an_archive_beside_a_stray_is_hashed_once(add: Adder, archives: Archives) -> None:
+    path = path_of(archives, add(b"neither zip nor tar", "odd.bin"))
+    path.with_name("README").write_bytes(b"junk")
+    first = archives.files.find(path.parent.name)
+    with recorded_calls(StoredArchive, "hash") as calls:
+        assert archives.files.find(path.parent.name) == first
+    assert calls == []
 
 
 def test_repair_keeps_the_intact_blocks_of_a_damaged_frame(

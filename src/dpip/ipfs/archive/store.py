@@ -11,6 +11,7 @@ import hashlib
 import os
 import re
 import shutil
+import stat
 import tempfile
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
@@ -237,11 +238,11 @@ class LocalArchives:
         # Other programs leave files here too, such as .DS_Store or an unpacked copy.
         for path in _entries(Path(folder)):
             with suppress(OSError):
-                if _is_filename(path.name) and path.is_file():
-                    found.append(local_archive(path, sha256))
+                if _is_filename(path.name) and stat.S_ISREG((about := path.stat()).st_mode):
+                    found.append(local_archive(path, sha256, about))
         for archive in found if len(found) > 1 else ():
             with suppress(OSError):
-                if archive.hash() == sha256:
+                if _remembered_hash(archive, archive.modified) == sha256:
                     return archive
         return found[0] if found else None
 
@@ -309,6 +310,12 @@ def local_archive(path: Path, sha256: str, about: os.stat_result | None = None) 
         return open_shared(path)
 
     return StoredArchive(sha256, path.name, about.st_size, about.st_mtime, opened, path)
+
+
+@lru_cache(256)
+def _remembered_hash(archive: StoredArchive, _modified: float) -> str:
+    """Return the hash of a file, which is read again only if its size or its time has changed."""
+    return archive.hash()
 
 
 def check_names(sha256: str, filename: str) -> None:
