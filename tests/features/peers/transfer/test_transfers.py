@@ -364,7 +364,7 @@ def test_a_long_transfer_is_compared_with_upstream(
         assert local.nodes[url].core.traffic.total["SLOW"] > SIZE / 2
 
     for name in ("MIN_RATE", "USELESS_RATE"):
-        monkeypatch.setattr(f"dpip.cache.files.hedging.{name}", 0)
+        monkeypatch.setattr(f"dpip.features.peers.transfer.hedging.{name}", 0)
     run(scenario)
 
 

@@ -13,7 +13,7 @@ it tries a delta first (`deltas.py`). No claim of a peer is believed for long:
 - If a peer dies, its followers choose again. The one that is now first leaves the rest to the next
   source, which continues from the byte at which it stands.
 - If little arrives, the node goes to the start of the chain. If that is slow as well, it takes
-  another peer that is further. Without one, `cache/files/hedging.py` decides.
+  another peer that is further. Without one, `hedging.py` decides.
 - A lie shows at the end, and the last peer may only have passed it on. So the node starts again,
   and now reads only from peers that claim to have verified the content. A peer that sends wrong
   bytes with this claim is excluded.
@@ -30,12 +30,11 @@ from collections import Counter
 from functools import partial
 from typing import TYPE_CHECKING, BinaryIO, cast
 
-from dpip.cache.files import hedging
 from dpip.cache.files.sources import BlobReader
 from dpip.cache.files.traffic import MissReason
 from dpip.features.peers.peer import PeerFailed
 from dpip.features.peers.protocol import PeerHolding, Stage
-from dpip.features.peers.transfer import deltas
+from dpip.features.peers.transfer import deltas, hedging
 from dpip.features.peers.transfer.rules import ancestors, choose_source, ranked_before
 from dpip.home import disk_errors
 from dpip.ipfs import CID

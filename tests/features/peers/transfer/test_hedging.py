@@ -1,6 +1,6 @@
 from __future__ import annotations
 
-from dpip.cache.files.hedging import (
+from dpip.features.peers.transfer.hedging import (
     MAX_SAMPLE,
     MIN_RATE,
     MIN_SAMPLE,
