@@ -27,6 +27,7 @@ from dpip.simple.archive_metadata import (
     read_distribution,
 )
 from dpip.simple.model import File, Project
+from dpip.simple.repository import WheelMetadata
 from dpip.simple.server import LargeMetadata, large_metadata
 from dpip.simple.server.legacy_json import ANSWERS_PER_CLIENT, JsonResponses
 from dpip.simple.upload import (
@@ -176,11 +177,11 @@ def test_large_metadata_is_not_read_for_clients_that_have_gone(
         gone, large, reads = asyncio.Event(), LargeMetadata(), list[int]()
 
         async def request(key: str, size: int) -> bytes:
-            async def read() -> bytes:
+            async def read() -> WheelMetadata:
                 reads.append(size)
-                return bytes(size)
+                return WheelMetadata(bytes(size), is_verified=True)
 
-            return await large.read(connected_until(gone, "10.0.0.1"), key, read)
+            return (await large.read(connected_until(gone, "10.0.0.1"), key, read)).body
 
         flood = [asyncio.create_task(request("large", 2**24)) for _ in range(20)]
         assert await asyncio.create_task(request("small", 3)) == bytes(3)

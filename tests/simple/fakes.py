@@ -21,7 +21,13 @@ from dpip.node.access.policy import Access, Route
 from dpip.node.routing import router
 from dpip.simple.model import Project, ProjectEntry
 from dpip.simple.page import Page, PageRequest
-from dpip.simple.repository import ArrivingFile, FileNotFound, ProjectNotFound, WholeFile
+from dpip.simple.repository import (
+    ArrivingFile,
+    FileNotFound,
+    ProjectNotFound,
+    WheelMetadata,
+    WholeFile,
+)
 from dpip.simple.server.file_responses import RequestedFile
 from dpip.simple.server.file_server import FileServer
 from dpip.simple.server.page_responses import RenderedPages, redirect_to_root
@@ -93,13 +99,10 @@ class FakeFiles:
     async def unstored(self, sha256: str, filename: str, *, must_ask: bool) -> None:
         return None
 
-    def is_metadata_verified(self, sha256: str) -> bool:
-        return True
-
-    async def metadata(self, sha256: str, filename: str) -> bytes:
+    async def metadata(self, sha256: str, filename: str) -> WheelMetadata:
         if sha256 not in self.sidecars:
             raise FileNotFound(f"no metadata for {filename!r}")
-        return self.sidecars[sha256]
+        return WheelMetadata(self.sidecars[sha256], is_verified=True)
 
 
 async def _arrive(chunks: list[bytes], error: Exception | None) -> AsyncIterator[bytes]:

@@ -63,7 +63,7 @@ class PackageHandlers:
             files=self.core.files,
             offline=self.core.settings.offline,
             has_metadata=self.core.files.metadata_files.has_metadata,
-            is_withheld=lambda key, name: self.core.files.find_record(key, name) is not None,
+            is_in_catalog=lambda key, name: self.core.files.find_record(key, name) is not None,
         )
 
         async def answer(request: Request, file: RequestedFile) -> Response:

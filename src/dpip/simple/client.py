@@ -37,8 +37,8 @@ from dpip.base.http.credentials import HOW_TO_AUTHENTICATE
 from dpip.base.http.errors import BadAnswer, PrivateAddress, Unreachable
 from dpip.base.http.urls import (
     DENIES_UNKNOWN_NAMES,
-    ONLY_CACHED,
     MAX_REDIRECTS,
+    ONLY_CACHED,
     REDIRECTS,
     filename_in,
     index_root,
@@ -263,7 +263,12 @@ class IndexClient:
         raise UpstreamInvalid(f"{self._shown(name)}: more than {MAX_REDIRECTS} redirects")
 
     async def page_response(
-        self, url: str, known: Validators | None = None, *, follow: bool = True, only_stored: bool = False
+        self,
+        url: str,
+        known: Validators | None = None,
+        *,
+        follow: bool = True,
+        only_stored: bool = False,
     ) -> PageResponse:
         """Return the response for the page of a project, whatever its status.
 

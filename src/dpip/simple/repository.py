@@ -224,6 +224,15 @@ class UnstoredFile:
     read: Callable[[int, int], Awaitable[bytes]] | None
 
 
+@dataclass(frozen=True, slots=True)
+class WheelMetadata:
+    """The METADATA file of a wheel (PEP 658)."""
+
+    body: bytes
+    is_verified: bool
+    """Whether it is from the wheel itself, or has the hash on its page, so clients may keep it."""
+
+
 class FileSource(Protocol):
     """Source of distribution files, by SHA-256."""
 
@@ -264,21 +273,12 @@ class FileSource(Protocol):
         """
         ...
 
-    async def metadata(self, sha256: str, filename: str) -> bytes:
+    async def metadata(self, sha256: str, filename: str) -> WheelMetadata:
         """Return the METADATA file of a wheel (PEP 658) without downloading the wheel.
 
         Args:
             sha256: The key of the file in the node's URLs (`file_key`), usually its SHA-256 in
                 hexadecimal.
             filename: The name of a wheel, such as "lamp-1.0-py3-none-any.whl".
-        """
-        ...
-
-    def is_metadata_verified(self, sha256: str) -> bool:
-        """Return whether the metadata is from the wheel itself, or has the hash on its page.
-
-        Args:
-            sha256: The key of the file in the node's URLs (`file_key`), usually its SHA-256 in
-                hexadecimal.
         """
         ...

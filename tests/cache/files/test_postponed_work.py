@@ -12,7 +12,7 @@ from tests.cache.files.downloading import wait_idle
 from tests.cache.homes import Mirror
 
 from dpip.cache.files.downloads import Waiter
-from dpip.cache.files.files import Files
+from dpip.cache.files.files import FileOptions, Files
 from dpip.ipfs.unixfs import FileHasher
 from dpip.simple.repository import ArrivingFile, UpstreamInvalid, WholeFile
 from dpip.store.catalog.digest_paths import DigestPath
@@ -39,7 +39,7 @@ def locked(mirror: Mirror, digest: str = BLAKE2B) -> FileRecord:
 
 
 def files_for(mirror: Mirror, record: FileRecord, waiter: Waiter) -> Files:
-    return mirror.files().for_file(record, mirror.index, waiter=waiter)
+    return mirror.files().for_file(record, mirror.index, FileOptions(waiter=waiter))
 
 
 async def receive(files: Files) -> bytes:

@@ -10,11 +10,13 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
+from tests.features.team.office import Office, in_office
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.network import PUBLIC, PUBLIC_FILES, Certificates, Network, Request, Response
 from tests.lib.network_index import Index, public_index
 from tests.lib.nodes import AnyNode, dpip, node
 from tests.lib.programs import require
-from tests.lib.wheels import Wheel
+from tests.lib.wheels import Wheel, wheel
 
 from dpip.base.http.connection_settings import ConnectionSettings
 from dpip.ipc.owner import Owner
@@ -133,3 +135,15 @@ def test_no_answer_of_the_node_reads_as_no_vulnerabilities(world: NodeAndPyPI) -
     response, _ = world.relay(RELEASE, "python-requests/2")
     assert (response.status, response.headers[ROUTED]) == (403, "lamp")
     assert not world.network.requests
+
+
+@in_office()
+async def test_poetry_is_told_that_a_routed_index_gives_no_hashes(office: Office) -> None:
+    company = office.enter_context(FixtureIndex())
+    company.switches.hashes = False
+    company.add("acme", wheel("acme", "1.0"))
+    office.route("acme", company.url)
+    token = office.server.core.owner.token()
+    headers = {"User-Agent": "poetry/2", "Authorization": f"Bearer {token}"}
+    async with office.session.get(f"{office.url}/pypi/acme/1.0/json", headers=headers) as answer:
+        assert "gives no SHA-256" in await answer.text()

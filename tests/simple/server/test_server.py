@@ -19,7 +19,7 @@ from tests.simple.fakes import FakeFiles, FakePages, application
 
 from dpip.simple.codecs.rendering import render
 from dpip.simple.model import File, Project
-from dpip.simple.repository import UpstreamInvalid, UpstreamUnavailable
+from dpip.simple.repository import UpstreamInvalid, UpstreamUnavailable, WheelMetadata
 from dpip.simple.server.page_responses import STALE_MARK
 
 PIP = (
@@ -453,14 +453,26 @@ def test_file_without_hash_is_cached_briefly(client: Client, files: FakeFiles) -
     assert "immutable" not in answer.headers["cache-control"]
 
 
+@pytest.mark.parametrize("name", ["a.whl", "a.whl.metadata"])
+def test_a_replaced_file_without_hash_is_sent_again(
+    client: Client, files: FakeFiles, name: str
+) -> None:
+    key, headers = f"url-{SHA}", dict[str, str]()
+    for content in (b"old", b"new"):
+        files.arriving[key], files.sidecars[key] = ([content], len(content), None), content
+        answer = client.get(f"/files/{key}/{name}", headers)
+        assert (answer.status, answer.body) == (200, content)
+        headers = {"If-None-Match": answer.headers["etag"]}
+
+
 def test_the_metadata_of_another_wheel_is_marked_as_an_answer_in_an_outage(
     tmp_path: Path,
 ) -> None:
     class Unreachable(FakeFiles):
-        async def metadata(self, sha256: str, filename: str) -> bytes:
+        async def metadata(self, sha256: str, filename: str) -> WheelMetadata:
             if sha256 != SHA:
                 raise UpstreamUnavailable("no response")
-            return b"Name: demo"
+            return WheelMetadata(b"Name: demo", is_verified=True)
 
     pages = FakePages()
     pages.add(DEMO)

@@ -15,6 +15,7 @@ from dpip.base.system.names import UnsafePath
 from dpip.base.system.places import expand_home
 
 REDIRECTS = frozenset({301, 302, 303, 307, 308})
+NOT_FOUND = frozenset({404, 410})
 _LABEL = r"(?!-)[a-z0-9_-]{1,63}(?<!-)"
 _HOST_NAME = re.compile(rf"(?!.{{254}})(?:{_LABEL}\.)*(?!\d+$){_LABEL}")
 """One invalid name in the proxy's certificate would make tools reject it for all hosts."""

@@ -9,5 +9,5 @@
    catalog.
 
 `metadata_files.py` serves their metadata, `origin_backoff.py` spares a host whose file stays wrong,
-and `traffic.py` counts the savings.
+and `traffic.py` counts the savings. `restricted_files.py` knows which are not for everybody.
 """

@@ -307,8 +307,7 @@ class Downloader:
     async def _transfer(self, transfer: FileTransfer) -> StoredArchive:
         """Store a file; start again if it is wrong, as long as no client would notice."""
         record, download = transfer.record, transfer.download
-        download.resumed = transfer.path.exists()
-        if not record.is_verifiable and download.resumed:
+        if not record.is_verifiable and transfer.is_resumed:
             # Without a hash, nothing proves that the old part belongs to the same file.
             await self._drop_part(transfer)
         for attempt in range(1, MAX_ATTEMPTS + 1):
@@ -348,7 +347,7 @@ class Downloader:
         if transfer.download.has_readers:
             # They have a beginning that may be wrong, so their responses have to fail.
             return False
-        if transfer.download.resumed:
+        if transfer.is_resumed:
             # The fault may be in the part that was on disk, and not upstream's.
             return True
         # A wrong hash may be a flipped bit, but a file above the size limit stays too large. One
@@ -358,9 +357,9 @@ class Downloader:
     async def _drop_part(self, transfer: FileTransfer) -> None:
         """Delete a partial file that is wrong or unused; clients may have received bytes of it."""
         download = transfer.download
-        if download.resumed or download.has_readers:
+        if transfer.is_resumed or download.has_readers:
             await self.editions.increment(download.key)
-        download.resumed = False
+        transfer.is_resumed = False
         await asyncio.to_thread(delete_part, transfer.path)
 
     # Storing

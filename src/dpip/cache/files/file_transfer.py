@@ -119,6 +119,8 @@ class FileTransfer:
         """Whether clients have waited for untrusted bytes as long as they can."""
         self._is_discarding = False
         self._has_failed_before = False
+        self.is_resumed = self.path.exists()
+        """Whether the file continues an earlier download, whose bytes clients may have."""
         self.sizes: Counter[str] = Counter()
         """The bytes that each source has added to the file, by its name."""
 

@@ -56,6 +56,7 @@ if TYPE_CHECKING:
     from dpip.ipfs.archive import StoredArchive
     from dpip.ipfs.disk import Archives
     from dpip.simple.client import FileStream
+    from dpip.simple.repository import WheelMetadata
     from dpip.store.catalog.catalog import Catalog
     from dpip.store.catalog.file_records import FileRecord
 
@@ -75,6 +76,21 @@ class _Backoff:
     """Until when a store is not tried first. The copies that `Files.for_file` makes share it."""
 
     until: float = 0.0
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class FileOptions:
+    """How one request may get its file. The defaults are those of the node's own index."""
+
+    uses_store: bool = True
+    asks_peers: bool = True
+    relays_metadata: bool = False
+    """The client has the index's own page, so it gets that index's metadata file in any case."""
+    waiter: Waiter = Waiter.CLIENT
+    reason: str = "the node's own index lists it"
+    """Why it is so, for the log."""
+    is_for_stranger: bool = False
+    """Such a download never holds up one with another hash for a reader."""
 
 
 class Files:
@@ -108,12 +124,8 @@ class Files:
         self.fetcher_of = fetcher_of
         self._offline = offline
         self._requested: FileRecord | None = None
-        """Set by `for_file`, as are the next five."""
-        self._reason = "the node's own index lists it"
-        self._asks_peers = True
-        self._is_for_stranger = False
-        self._waiter = Waiter.CLIENT
-        self._must_download = False
+        """Set by `for_file`, as are the options."""
+        self._options = FileOptions()
         self._store_backoff = _Backoff()
         self._sizes: FIFOCache[str, int] = FIFOCache(MAX_CACHED)
         """What the catalog says, by SHA-256."""
@@ -127,34 +139,14 @@ class Files:
         files.metadata_files = self.metadata_files.for_index(files)
         return files
 
-    def for_file(
-        self,
-        record: FileRecord,
-        origin: FileFetcher,
-        *,
-        uses_store: bool = True,
-        asks_peers: bool = True,
-        relays_metadata: bool = False,
-        waiter: Waiter = Waiter.CLIENT,
-        reason: str = "",
-        is_for_stranger: bool = False,
-    ) -> Files:
-        """Return these files for one request: `record` comes from `origin`.
-
-        Unless `uses_store`, a stored copy is not used. Unless `asks_peers`, only the origin is
-        asked. With `relays_metadata`, the client has the page of the index itself, so it gets that
-        index's metadata file, even if the wheel differs. The `reason` for all this is for the log.
-        A download that `is_for_stranger` never holds up one with another hash for a reader.
-        """
+    def for_file(self, record: FileRecord, origin: FileFetcher, options: FileOptions) -> Files:
+        """Return these files for one request: `record` comes from `origin`."""
         files = copy.copy(self)
-        files._requested = record
-        files._must_download = not uses_store
-        files._asks_peers = asks_peers
-        files._reason = reason
-        files._is_for_stranger = is_for_stranger
+        files._requested, files._options = record, options
         files.fetcher_of = lambda _: origin
-        files._waiter = waiter
-        files.metadata_files = self.metadata_files.for_file(files, relays_metadata=relays_metadata)
+        files.metadata_files = self.metadata_files.for_file(
+            files, relays_metadata=options.relays_metadata
+        )
         return files
 
     def whole(self, key: str, filename: str) -> WholeFile | None:
@@ -200,7 +192,7 @@ class Files:
 
     def find_stored(self, key: str, filename: str) -> StoredArchive | None:
         """Return the stored copy of a file, unchecked; None also if this request may not use it."""
-        if self._must_download:
+        if not self._options.uses_store:
             return None
         archive = self._archives.find(key, filename)
         if archive is None and key.startswith("url-"):
@@ -224,7 +216,7 @@ class Files:
 
         Its hash decides, because the recorded size may be wrong instead, or the file be mended.
         """
-        if self._must_download:
+        if not self._options.uses_store:
             # This request does not see the stored file, and so cannot clear it.
             return
         archive = self.find_stored(key, filename)
@@ -429,13 +421,9 @@ class Files:
             if has_sent_unverified:
                 await self._downloader.editions.increment(record.key)
 
-    async def metadata(self, key: str, filename: str) -> bytes:
-        """Return the METADATA bytes of a wheel; concurrent requests share the work."""
+    async def metadata(self, key: str, filename: str) -> WheelMetadata:
+        """Return the metadata of a wheel; concurrent requests share the work."""
         return await self.metadata_files.metadata(key, filename)
-
-    def is_metadata_verified(self, key: str) -> bool:
-        """Return whether clients may keep the metadata that was just returned for a wheel."""
-        return self.metadata_files.is_metadata_verified(key)
 
     async def rebuild_or_download(self, record: FileRecord) -> StoredArchive:
         """Return a file that is not stored whole, once it is complete."""
@@ -443,7 +431,7 @@ class Files:
 
     async def _rebuild(self, record: FileRecord) -> StoredArchive | None:
         """Return an archive that is made from its recipe; None if it has to be downloaded."""
-        if record.sha256 is None or self._must_download:
+        if record.sha256 is None or not self._options.uses_store:
             return None
         try:
             # This spares a new file the thread.
@@ -461,10 +449,10 @@ class Files:
         return self._downloader.fetch(
             record,
             origin=self.fetcher_of(record.project),
-            shareable=self._asks_peers,
-            waiter=self._waiter,
-            reason=self._reason,
-            is_for_stranger=self._is_for_stranger,
+            shareable=self._options.asks_peers,
+            waiter=self._options.waiter,
+            reason=self._options.reason,
+            is_for_stranger=self._options.is_for_stranger,
         )
 
     def find_record(self, key: str, filename: str) -> FileRecord | None:

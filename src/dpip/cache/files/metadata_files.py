@@ -4,7 +4,7 @@ There are two versions of a wheel's metadata: the file that the index offers bes
 (PEP 658, the "sidecar"), and METADATA in the wheel. They should be equal, but need not be.
 
 - Clients of the node's own index get that of the wheel (`_own_metadata`). Until the wheel is here,
-  the sidecar stands in for it. Then the two are compared, and the wheel wins.
+  the sidecar stands in for it. Then the wheel wins, unless the page has the hash of the sidecar.
 - A tool behind the proxy has the page of the index itself, and gets the sidecar
   (`_relayed_metadata`): pip compares it with the hash on that page, and uv locks what it says.
 
@@ -42,6 +42,7 @@ from dpip.simple.repository import (
     FileUnreadable,
     UpstreamInvalid,
     UpstreamUnavailable,
+    WheelMetadata,
     WholeFile,
 )
 from dpip.store.catalog.file_records import OWN_INDEX
@@ -96,9 +97,7 @@ class MetadataFiles:
         self._offline = offline
         self._metadata_peers = metadata_peers
         self._relays_metadata = False
-        self._verified: set[str] = set()
-        """Keys of wheels whose metadata is verified: by the hash on their page, or by the wheel."""
-        self._metadata: dict[tuple[str, str], asyncio.Task[bytes]] = {}
+        self._metadata: dict[tuple[str, str], asyncio.Task[WheelMetadata]] = {}
         """The running searches for metadata, by the key and the URL of the wheel."""
         self._invalid_sdists: FIFOCache[tuple[str, str], str] = FIFOCache(MAX_CACHED)
         """Why an archive has no PKG-INFO, by its verified SHA-256 and its name."""
@@ -112,7 +111,7 @@ class MetadataFiles:
         files = copy.copy(self)
         files._archives = archives
         # Metadata is stored for each index apart: what one says about a hash may be a lie.
-        files._verified, files._metadata = set(), {}
+        files._metadata = {}
         return files
 
     def for_file(self, archives: ArchiveSource, *, relays_metadata: bool) -> MetadataFiles:
@@ -122,8 +121,8 @@ class MetadataFiles:
         files._relays_metadata = relays_metadata
         return files
 
-    async def metadata(self, key: str, filename: str) -> bytes:
-        """Return the METADATA bytes of a wheel; concurrent requests share the work."""
+    async def metadata(self, key: str, filename: str) -> WheelMetadata:
+        """Return the metadata of a wheel; concurrent requests share the work."""
         if not filename.endswith(".whl"):
             # As for unknown and private files: other words would tell which hashes are private.
             raise FileNotFound(f"no page lists a file {filename!r} with that hash")
@@ -137,7 +136,7 @@ class MetadataFiles:
         stored = self._catalog.metadata(record) if record else self._catalog.archive_metadata(key)
         return stored is not None
 
-    async def _relayed_metadata(self, record: FileRecord) -> bytes:
+    async def _relayed_metadata(self, record: FileRecord) -> WheelMetadata:
         """Return the metadata file of the index; in an outage, at least that of the wheel.
 
         If the index gives no hash for it, `record` may have the hash of the wheel's own metadata.
@@ -145,8 +144,7 @@ class MetadataFiles:
         key, filename, expected = record.key, record.filename, record.metadata_sha256
         stored_sidecar = self._catalog.sent_metadata(record)
         if expected and stored_sidecar is not None and _has_hash(stored_sidecar, expected):
-            self._note_hash_match(record)
-            return stored_sidecar
+            return self._with_pages_hash(record, stored_sidecar)
 
         # Whether `_own_metadata` is being read, is stored, or can be read from a stored wheel.
         has_own = bool(
@@ -157,20 +155,18 @@ class MetadataFiles:
         # The hash on the page may show that the two are the same.
         if expected and has_own and stored_sidecar is None:
             with contextlib.suppress(NotAWheel):
-                body = await self._own_metadata(key, filename)
-                if _has_hash(body, expected):
-                    return body
+                own = await self._own_metadata(key, filename)
+                if _has_hash(own.body, expected):
+                    return own
 
-        # Clients must not keep the following for ever. This object is a copy for one request
-        # (`for_file`), so a new set changes only this response.
-        self._verified = set()
         # Without a hash, the index may have changed the file, so it is asked each time.
         sent = await self._sent_metadata(record)
         if sent is not None and sent != stored_sidecar and _is_metadata(sent, expected):
             await wait_for_write(self._catalog.put_sent_metadata(record, sent))
         # Even a wrong file is passed on, so that the tool says what it would say without dpip.
         # The other two are for outages.
-        return sent or stored_sidecar or await self._own_metadata(key, filename)
+        body = sent or stored_sidecar or (await self._own_metadata(key, filename)).body
+        return WheelMetadata(body, is_verified=False)
 
     async def _sent_metadata(self, record: FileRecord) -> bytes | None:
         """Return the metadata file of the index, even a wrong one; None in an outage."""
@@ -185,36 +181,35 @@ class MetadataFiles:
         except UpstreamUnavailable:
             return None
 
-    async def _own_metadata(self, key: str, filename: str) -> bytes:
+    async def _own_metadata(self, key: str, filename: str) -> WheelMetadata:
         """Return the metadata of a wheel. If its page has a hash for that, tools will check it."""
         record = self._archives.find_record(key, filename)
-        body = await self._best_metadata(key, filename, record)
-        if record is None or not record.metadata_sha256:
-            return body
-        if hashlib.sha256(body).hexdigest() == record.metadata_sha256:
-            return body
+        best = await self._best_metadata(key, filename, record)
+        if not (record and record.metadata_sha256) or _has_hash(best.body, record.metadata_sha256):
+            return best
         # The index serves other bytes than the wheel contains.
         claimed = self._catalog.claimed_metadata(record)
         if claimed is None and not self._offline:
             claimed = await self._fetch_sidecar(record)
             if claimed is not None:
                 await wait_for_write(self._catalog.put_sent_metadata(record, claimed))
-        return claimed or body
+        if claimed is None:
+            return WheelMetadata(best.body, is_verified=False)
+        return self._with_pages_hash(record, claimed)
 
-    async def _best_metadata(self, key: str, filename: str, record: FileRecord | None) -> bytes:
+    async def _best_metadata(
+        self, key: str, filename: str, record: FileRecord | None
+    ) -> WheelMetadata:
         """Return the metadata of the wheel itself, or the sidecar until the wheel is stored."""
         sha256 = record.sha256 if record and record.sha256 else key
         if (of_wheel := self._catalog.archive_metadata(sha256)) is not None:
-            self._add_verified(key)
-            return of_wheel
+            return WheelMetadata(of_wheel, is_verified=True)
         if record and (claimed := self._catalog.claimed_metadata(record)) is not None:
             if record.metadata_sha256:
-                self._note_hash_match(record)
-                return claimed
+                return self._with_pages_hash(record, claimed)
             # Without a hash on the page, it is compared with the wheel as soon as that is stored.
             if self._archives.find_stored(key, filename) is None:
-                self._verified.discard(key)
-                return claimed
+                return WheelMetadata(claimed, is_verified=False)
         # A request for another URL may claim the same hash, and must not supply this one's answer.
         search = key, record.url if record else ""
         task = self._metadata.get(search)
@@ -224,23 +219,11 @@ class MetadataFiles:
         # A client that disconnects must not cancel the search for the others.
         return await asyncio.shield(task)
 
-    def is_metadata_verified(self, key: str) -> bool:
-        """Return whether clients may keep the metadata that was just returned for a wheel."""
-        return key in self._verified
-
-    def _note_hash_match(self, record: FileRecord) -> None:
-        """Note that metadata has the hash on its page, if the index itself has sent that page."""
+    def _with_pages_hash(self, record: FileRecord, body: bytes) -> WheelMetadata:
+        """Return metadata that has the hash on its page: verified, if the index has sent that."""
         page = self._catalog.page_record(record.project)
         # The word of a team server or a peer must not stay in a tool's cache after trust has ended.
-        if page is not None and page.sender:
-            self._verified.discard(record.key)
-        else:
-            self._add_verified(record.key)
-
-    def _add_verified(self, key: str) -> None:
-        if len(self._verified) >= MAX_CACHED:
-            self._verified.clear()
-        self._verified.add(key)
+        return WheelMetadata(body, is_verified=page is None or not page.sender)
 
     async def check_metadata(self, record: FileRecord) -> None:
         """Compare the metadata and hash of a downloaded file with its page."""
@@ -258,7 +241,7 @@ class MetadataFiles:
             except DpipError as error:
                 log.warning("metadata of %s: %s", record.filename, error.message)
 
-    async def _find_metadata(self, key: str, filename: str) -> bytes:
+    async def _find_metadata(self, key: str, filename: str) -> WheelMetadata:
         try:
             return await self._read_metadata(key, filename)
         except NotAWheel:
@@ -266,8 +249,7 @@ class MetadataFiles:
             # With a hash, the promise is that of the index, or it is withdrawn already.
             record = self._archives.find_record(key, filename)
             if record is not None and record.metadata_sha256 is None:
-                with contextlib.suppress(DiskFull, HomeNotWritable):
-                    await asyncio.wrap_future(self._catalog.correct_metadata(record, None))
+                await wait_for_write(self._catalog.correct_metadata(record, None))
             raise
 
     async def any_metadata(self, key: str, filename: str) -> bytes:
@@ -276,7 +258,7 @@ class MetadataFiles:
         A source distribution is downloaded for this. Raises FileNotFound, NotAWheel and NotAnSdist.
         """
         if filename.endswith(".whl"):
-            return await self.metadata(key, filename)
+            return (await self.metadata(key, filename)).body
 
         record = self._archives.listed_record(key, filename)
         whole = await self._archives.whole_or_upload(record.key, record.filename)
@@ -299,7 +281,7 @@ class MetadataFiles:
         await wait_for_write(self._catalog.put_archive_metadata(archive.sha256, body))
         return body
 
-    async def _read_metadata(self, key: str, filename: str) -> bytes:
+    async def _read_metadata(self, key: str, filename: str) -> WheelMetadata:
         """Return the metadata of a wheel, and store it. A stored wheel need not be on any page."""
         whole = await self._archives.whole_or_upload(key, filename)
         if whole is None:
@@ -316,28 +298,27 @@ class MetadataFiles:
             if "://" not in self._archives.listed_record(key, filename).url:
                 log.warning("%s", error.message)
                 raise store_unavailable(filename) from None
-            return claimed or await self._fetch_metadata(
-                self._archives.listed_record(key, filename)
-            )
+            if claimed:
+                return WheelMetadata(claimed, is_verified=False)
+            return await self._fetch_metadata(self._archives.listed_record(key, filename))
         except NotAWheel:
             # The page promises a metadata file, and installers fail if it is missing.
             if claimed is not None:
-                return claimed
+                return WheelMetadata(claimed, is_verified=False)
             record = self._archives.listed_record(key, filename)
             sidecar = await self._fetch_sidecar(record) if record.sidecar else None
             if sidecar is None:
                 raise
             await wait_for_write(self._catalog.put_sent_metadata(record, sidecar))
-            return sidecar
+            return WheelMetadata(sidecar, is_verified=False)
         await wait_for_write(self._catalog.put_archive_metadata(whole.archive.sha256, body))
         if record and claimed is not None and claimed != body:
             # Otherwise resolvers would go on choosing dependencies that the wheel does not have.
             log.warning("%s: the index serves other metadata than the wheel contains", filename)
-            await asyncio.wrap_future(self._catalog.correct_metadata(record, body))
-        self._add_verified(key)
-        return body
+            await wait_for_write(self._catalog.correct_metadata(record, body))
+        return WheelMetadata(body, is_verified=True)
 
-    async def _fetch_metadata(self, record: FileRecord) -> bytes:
+    async def _fetch_metadata(self, record: FileRecord) -> WheelMetadata:
         """Return and store the metadata from the sidecar, peers, ranges or the whole wheel."""
         body = None
         if record.sidecar and not self._offline:
@@ -350,14 +331,13 @@ class MetadataFiles:
             with contextlib.suppress(FileNotFound, UpstreamInvalid, UpstreamUnavailable):
                 body = await self._metadata_by_range(record)
         if body is not None:
-            self._verified.discard(record.key)
             await wait_for_write(self._catalog.put_sent_metadata(record, body))
-            return body
+            return WheelMetadata(body, is_verified=False)
         # Offline, or if its host has deleted it, a wheel may still come from chunks or a peer.
         whole = await self._archives.rebuild_or_download(record)
         body = await to_storage_thread(read_wheel_metadata, record.filename, whole)
         await wait_for_write(self._catalog.put_archive_metadata(whole.sha256, body))
-        return body
+        return WheelMetadata(body, is_verified=True)
 
     async def _fetch_sidecar(self, record: FileRecord) -> bytes | None:
         """Return upstream's metadata file, or None if it is unavailable or wrong twice."""

@@ -50,7 +50,8 @@ SEND_SIZE = 256 * 1024
 class PartialDownload:
     """State of one download. `size` is the total in bytes once upstream has sent it.
 
-    Clients get the first bytes `check_delay` seconds after the start, and this `edition`.
+    `FileTransfer` reports what arrives, and sets the `edition` and the `check_delay`: the seconds
+    after the start at which clients get the first bytes. `Downloader` reports the result.
     """
 
     def __init__(self, key: str) -> None:
@@ -63,8 +64,6 @@ class PartialDownload:
         self._preview_offset = 0
         self.edition = 0
         self.check_delay = 0.0
-        self.resumed = False
-        """Whether the file continues an earlier download, whose bytes clients may have."""
         self.has_readers = False
         """Whether clients may have bytes of the file, so that it cannot be restarted unnoticed."""
         self._started = 0.0
@@ -110,7 +109,7 @@ class PartialDownload:
 
     def release(self, part: Path, size: int) -> None:
         """Let clients read all of a verified file that is not stored yet."""
-        self.is_released, self.check_delay, self.written = True, 0.0, size
+        self.is_released, self.written = True, size
         self.start(part, size)
 
     def finish(self, outcome: StoredArchive | DpipError) -> None:
@@ -123,26 +122,26 @@ class PartialDownload:
     async def wait_started(self) -> StoredArchive | None:
         """Wait until clients may read (None) or the download has ended; raises its error."""
         while self._outcome is None:
-            changed, wait = self._changed, None
-            if self._may_be_read_unverified():
-                wait = self._started + self.check_delay - asyncio.get_running_loop().time()
-                if wait <= 0:
-                    self.has_readers = True
-                    return None
+            changed, seconds = self._changed, self._seconds_until_readable()
+            if seconds <= 0:
+                self.has_readers = True
+                return None
             with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(wait):
+                async with asyncio.timeout(seconds if seconds < inf else None):
                     await changed.wait()
         return await self.wait_finished()
 
-    def _may_be_read_unverified(self) -> bool:
-        """Return whether clients get bytes after `check_delay`, without waiting for the hash."""
+    def _seconds_until_readable(self) -> float:
+        """Return how long clients wait for their first byte, unless something changes."""
         if self._part is None:
             # No trusted source has begun to send, so the answer may still be an error.
-            return False
+            return inf
         if self.size == 0:
             # An empty file has no last byte that could be held back.
-            return False
-        return self.check_delay < inf
+            return inf
+        if self.is_released:
+            return 0.0
+        return self._started + self.check_delay - asyncio.get_running_loop().time()
 
     async def wait_finished(self) -> StoredArchive:
         """Wait for the verified file; raises the error of the download."""

@@ -6,13 +6,13 @@ unchanged after the first request: it is small, belongs to one file, and is sign
 
 from __future__ import annotations
 
-import asyncio
 import logging
 from typing import TYPE_CHECKING
 
 import msgspec
 
 from dpip.base.errors import DpipError
+from dpip.cache.files.metadata_files import wait_for_write
 from dpip.simple.provenance import Provenance
 from dpip.simple.repository import FileNotFound, NotStored, UpstreamInvalid
 
@@ -57,7 +57,7 @@ class ProvenanceStore:
             _decoder.decode(body)
         except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
             raise UpstreamInvalid(f"{url} is not a provenance object: {error}") from None
-        await asyncio.wrap_future(self._catalog.put_provenance(record, body))
+        await wait_for_write(self._catalog.put_provenance(record, body))
         return body
 
     async def prefetch(self, record: FileRecord) -> None:

@@ -1,4 +1,4 @@
-"""Project pages: from memory, the catalog, an index, or uploads.
+"""Project pages: from the catalog, an index, or uploads.
 
 `cache.py` returns a page. If `freshness.py` says that the stored one will not do, one request goes
 out for all waiting clients: to the team server or the index (`nearest.py`). A new page is stored as

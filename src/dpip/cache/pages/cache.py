@@ -43,6 +43,7 @@ from functools import cached_property, partial
 from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.base.errors import DpipError
+from dpip.base.http.urls import NOT_FOUND
 from dpip.cache.pages.clients import IndexRefusal
 from dpip.cache.pages.freshness import (
     FreshnessDecision,
@@ -83,8 +84,7 @@ if TYPE_CHECKING:
     from dpip.store.catalog.catalog import Catalog
 
 log = logging.getLogger(__name__)
-_NOT_FOUND = frozenset({404, 410})
-_STORABLE_REFUSALS = frozenset({*_NOT_FOUND, 401, 403, *range(301, 400)})
+_STORABLE_REFUSALS = frozenset({*NOT_FOUND, 401, 403, *range(301, 400)})
 """The statuses other than 200 that are stored, and are repeated to a tool during an outage."""
 
 
@@ -264,7 +264,7 @@ class PageCache:
             return None
         if record.absent:
             # A 401 or a redirect that a tool has got does not mean that the index lacks the name.
-            is_valid = client.is_tool or record.http_status in _NOT_FOUND
+            is_valid = client.is_tool or record.http_status in NOT_FOUND
             return StoredAnswer(record, None) if is_valid else None
         content = self.catalog.content(name)
         return None if content is None else StoredAnswer(record, content)
@@ -624,7 +624,7 @@ class PageCache:
                 return
             location = response.headers.get("location", "")
             absent = absent._replace(http_status=error.status, location=location)
-            if error.status not in _NOT_FOUND and self.catalog.index_url == OWN_INDEX:
+            if error.status not in NOT_FOUND and self.catalog.index_url == OWN_INDEX:
                 # This cache is also that of the node's own index. Its other clients would take a
                 # 401, a 403 or a redirect for a deleted project. So the refusal is stored in the
                 # first of `fallback_caches`, which is upstream's cache for tools with other
@@ -784,7 +784,7 @@ def _replaces_stored_answer(refusal: IndexRefusal, stored: StoredAnswer | None) 
     if stored.content is None:
         # The later of two refusals counts.
         return True
-    if refusal.status not in _NOT_FOUND:
+    if refusal.status not in NOT_FOUND:
         # An expired token gets 401 or 403, or a redirect to a login form. The project still exists.
         return False
     # Some registries hide a private project behind 404 from those who have not authenticated.

@@ -10,9 +10,8 @@ from typing import TYPE_CHECKING, Protocol
 from msgspec import structs
 
 from dpip.simple.client import Fetched, decoded, received
-from dpip.simple.codecs.json_codec import serial_of
 from dpip.simple.model import files_of_index
-from dpip.simple.repository import NoResponse, UpstreamUnavailable
+from dpip.simple.repository import NoResponse, UpstreamInvalid, UpstreamUnavailable
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
@@ -151,5 +150,8 @@ class NearestPages:
         stored = self._catalog.project(name)
         if stored is None or not files_of_index(stored):
             return True
-        serial = serial_of(copy.headers.get("x-pypi-last-serial"))
+        try:
+            serial = copy.decode(name).last_serial
+        except UpstreamInvalid:
+            return False
         return serial is not None and record.serial is not None and serial >= record.serial

@@ -191,7 +191,7 @@ class Views:
         # The page must also open on a damaged home.
         with suppress(DpipError):
             if any(rule.client_id for rule in trust_rules(self._core.stored.state)):
-                return self._core.settings.public_url.rstrip("/") or url
+                return url
         return ""
 
     async def network(self, visitor: Visitor) -> View:

@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING
 from cachetools import TTLCache
 from msgspec import structs
 
+from dpip.base.http.urls import NOT_FOUND
 from dpip.base.storage_threads import to_storage_thread
 from dpip.base.threads import in_parallel
 from dpip.ipfs.archive import RemoteStoreError, SharedArchiveStore
@@ -34,7 +35,7 @@ from dpip.store.catalog.tombstones import QUARANTINED, Reason
 from dpip.store.page_entries import DELETED, PageEntries, PageEntry
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Container, Iterable, Iterator, Mapping
 
     from dpip.node.index.index import Index
     from dpip.settings import Settings
@@ -110,27 +111,14 @@ class BucketPages:
         if stored.status == QUARANTINED:
             return None
         before = {file.filename: file for file in files_of_index(stored)}
-        files = dict(before)
         # This server may have seen more than the bucket knows, if it could not write there.
         gone = {
             each.key: each.since
             for each in self._catalog.tombstones(name)
             if each.reason is not Reason.YANKED
         }
-        confirmed_at = record.confirmed_at if record and not record.sender else 0.0
-        # A file that was replaced under its name has two entries with the same time.
-        for entry in sorted(entries, key=lambda entry: (entry.at, not entry.is_deleted)):
-            file, listed = entry.file, files.get(entry.file.filename)
-            if listed is None:
-                is_current = entry.at >= gone.get(entry.name.sha256, 0.0)
-                if is_current and entry.name.sha256 in available:
-                    files[file.filename] = file
-            elif listed.sha256 == file.sha256 and entry.at > confirmed_at:
-                if entry.is_deleted:
-                    del files[file.filename]
-                elif confirmed_at or file.yanked is not None:
-                    # Without the time of the stored page, its yank may be the later word.
-                    files[file.filename] = structs.replace(listed, yanked=file.yanked)
+        listed_at = record.confirmed_at if record and not record.sender else None
+        files = with_entries(before, listed_at, gone, entries, available)
         if record is not None and files == before:
             return None
         # Without any file, the page is still needed for pinned ones that upstream has deleted.
@@ -171,7 +159,7 @@ class BucketPages:
         # Only upstream's own word counts, and a closed index hides that.
         if record is None or record.sender or index.is_private(name) or index.is_closed(name):
             return
-        if record.absent and record.http_status not in {404, 410}:
+        if record.absent and record.http_status not in NOT_FOUND:
             return
         root, files = index.upstream.root, self._stored.contents.files
         in_bucket = self._entries.names(name, root)
@@ -214,6 +202,36 @@ class BucketPages:
                 # This server has never seen the file, so only the bucket has its name.
                 entry = self._entries.entry(name, latest)
                 yield from [(entry.file, True)] if entry else []
+
+
+def with_entries(
+    stored: Mapping[str, File],
+    listed_at: float | None,
+    gone: Mapping[str, float],
+    entries: Iterable[PageEntry],
+    available: Container[str],
+) -> dict[str, File]:
+    """Return the `stored` files of a page, by name, as the bucket's entries change them.
+
+    `listed_at` is when upstream has listed them, or None if somebody else has sent the page. `gone`
+    has the times at which hashes have left it. Only `available` hashes are added.
+    """
+    files = dict(stored)
+    # A file that was replaced under its name has two entries with the same time.
+    for entry in sorted(entries, key=lambda entry: (entry.at, not entry.is_deleted)):
+        file, sha256 = entry.file, entry.name.sha256
+        listed = files.get(file.filename)
+        if listed is None:
+            if sha256 in available and entry.at >= gone.get(sha256, 0.0):
+                files[file.filename] = file
+        elif listed.sha256 != sha256 or entry.at <= (listed_at or 0.0):
+            continue
+        elif entry.is_deleted:
+            del files[file.filename]
+        elif listed_at or file.yanked is not None:
+            # Without the time of the stored page, its yank may be the later word.
+            files[file.filename] = structs.replace(listed, yanked=file.yanked)
+    return files
 
 
 def _is_news(entry: EntryName, latest: EntryName) -> bool:

@@ -25,10 +25,11 @@ from typing import TYPE_CHECKING
 from msgspec import structs
 
 from dpip.base.errors import DpipError
+from dpip.base.http.urls import NOT_FOUND
 from dpip.base.url_secrets import bare_url
 from dpip.cache.pages.clients import IndexRefusal
 from dpip.ipfs.disk import PIN, Pins
-from dpip.node.index.unlisted_files import NOT_FOUND, UnlistedFiles, unlisted_hashes
+from dpip.node.index.unlisted_files import UnlistedFiles, unlisted_hashes
 from dpip.simple.model import Project, versions_of
 from dpip.simple.names import version_in
 from dpip.simple.page import Page, Purpose, StepReason

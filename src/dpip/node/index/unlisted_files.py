@@ -13,6 +13,7 @@ import asyncio
 import time
 from typing import TYPE_CHECKING, Protocol
 
+from dpip.base.http.urls import NOT_FOUND
 from dpip.cache.pages.quarantines import last_quarantine
 from dpip.simple.codecs import file_keys
 from dpip.simple.filenames import is_distribution_of
@@ -33,7 +34,6 @@ if TYPE_CHECKING:
 
 MAX_PAGE_AGE = 600.0
 """Seconds after which a page no longer shows that a file is gone: the file may be newer."""
-NOT_FOUND = frozenset({404, 410})
 
 
 class FileNames(Protocol):

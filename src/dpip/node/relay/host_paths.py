@@ -304,7 +304,7 @@ class HostPaths:
         if self.is_reader and key not in self._index.private_files.owner_files:
             return await self._files.metadata_files.any_metadata(key, filename)
         await self._access.require_visible(key, filename, is_reader=self.is_reader)
-        return await self._files.metadata(key, filename)
+        return (await self._files.metadata(key, filename)).body
 
     async def _load_hosts(self, request: HostRequest, page: Page) -> None:
         """Load what `_links_of` must know about the hosts. That may wait, so hold no turn."""

@@ -15,7 +15,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 from urllib.parse import unquote, urljoin, urlsplit
 
-from dpip.base.http.urls import DENIES_UNKNOWN_NAMES, REDIRECTS, index_root
+from dpip.base.http.urls import DENIES_UNKNOWN_NAMES, NOT_FOUND, REDIRECTS, index_root
 from dpip.cache.pages.clients import IndexFailure, IndexRefusal, PageClient
 from dpip.cache.pages.freshness import FreshnessPolicy
 from dpip.node.relay.errors import NotForPackages
@@ -272,7 +272,7 @@ class RelayedPages:
                 # Only the tool has the credentials for that index. In a closed network, where every
                 # public package comes from a snapshot, its refusal is no reason for doubt.
                 is_known = self._catalog.for_index(root).revision(page.name) is not None
-                is_hidden = refusal.status not in {404, 410} and not page.is_outage
+                is_hidden = refusal.status not in NOT_FOUND and not page.is_outage
                 if (is_known or is_hidden) and not refusal.is_stale:
                     return True
             except (ProjectNotFound, UpstreamInvalid, UpstreamUnavailable):

@@ -20,6 +20,7 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
+import secrets
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from functools import partial
@@ -55,7 +56,7 @@ from dpip.simple.server.user_agents import agent_of
 if TYPE_CHECKING:
     from collections.abc import AsyncGenerator, AsyncIterator
 
-    from dpip.simple.repository import ArrivingFile, FileSource, UnstoredFile
+    from dpip.simple.repository import ArrivingFile, FileSource, UnstoredFile, WheelMetadata
     from dpip.simple.server.large_metadata import LargeMetadata
 
 ServeFile = Callable[[Request, str, str], Awaitable[Response]]
@@ -116,7 +117,7 @@ class RequestedFile:
                 hexadecimal.
             filename: The name of the file without a folder, such as "lamp-1.0.tar.gz".
         """
-        only_stored = ONLY_STORED in (header(request, b"cache-control") or "")
+        only_stored = ONLY_STORED in (header(request, b"cache-control") or "").lower()
         return cls(key, filename, only_stored)
 
     @property
@@ -140,8 +141,8 @@ async def file_response(
     if not is_file_key(key):
         raise FileNotFound(f"invalid file key {key[:80]!r}")
     if wanted.is_metadata:
-        body = await large.read(request, key, partial(files.metadata, key, wanted.archive_name))
-        return _metadata_response(files, request, key, body)
+        read = partial(files.metadata, key, wanted.archive_name)
+        return _metadata_response(request, key, await large.read(request, key, read))
     whole = files.whole(key, filename)
     is_in_object_store = whole is not None and whole.archive.path is None
     if is_in_object_store and not wanted.only_stored:
@@ -178,12 +179,11 @@ async def _without_download(
         return None
 
 
-def _metadata_response(files: FileSource, request: Request, key: str, body: bytes) -> Response:
-    etag, caching = f'"{key}.metadata"', _cache_control(key)
-    if not files.is_metadata_verified(key):
-        # The wheel itself may have other metadata, which is not known yet. The ETag is that of
-        # these very bytes, so that a client gets the corrected ones when it asks again.
-        etag, caching = f'"{hashlib.sha256(body).hexdigest()}.metadata"', REVALIDATE
+def _metadata_response(request: Request, key: str, metadata: WheelMetadata) -> Response:
+    body, caching = metadata.body, _cache_control(key) if metadata.is_verified else REVALIDATE
+    # If the wheel has other metadata, or is replaced at its URL, a client that asks again must get
+    # the new bytes.
+    etag = f'"{key if caching is FOREVER else hashlib.sha256(body).hexdigest()}.metadata"'
     headers = {"etag": etag} | caching
     if is_not_modified(header(request, b"if-none-match"), etag):
         return Response(None, 304, headers)
@@ -282,7 +282,10 @@ def _resumable(
 ) -> Response:
     """Answer a request that may have conditions and a range. `read` yields the bytes of a range."""
     etag = f'"{file.sha256}"'
-    if file.edition:
+    if file.sha256.startswith("url-"):
+        # Its hash is not known yet, and the URL may have had another file before.
+        etag = f'"{secrets.token_hex(16)}"'
+    elif file.edition:
         # pip sends the ETag of its partial file as If-Range. That of an earlier edition no longer
         # matches, so it gets the complete file.
         etag = f'"{file.sha256}.{file.edition}"'

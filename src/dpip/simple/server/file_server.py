@@ -79,8 +79,8 @@ class FileServer:
     """Whether the node runs without asking its indexes."""
     has_metadata: Callable[[str, str], bool] = lambda _key, _filename: False
     """Returns whether the metadata of the file with a key and a name needs no download."""
-    is_withheld: Callable[[str, str], bool] = lambda _key, _filename: False
-    """Returns whether the index lists a file with a key and a name, although `get_page` does not.
+    is_in_catalog: Callable[[str, str], bool] = lambda _key, _filename: False
+    """Returns whether the catalog knows a file by its key and name, whatever `get_page` lists.
 
     A release in cooldown is left out of pages, but is served to a lock file that has its hash.
     """
@@ -180,7 +180,7 @@ class FileServer:
         except DpipError:
             # For example, the index has no such project.
             return _Listing.NOT_LISTED
-        if is_listed or self.is_withheld(key, filename.removesuffix(METADATA_SUFFIX)):
+        if is_listed or self.is_in_catalog(key, filename.removesuffix(METADATA_SUFFIX)):
             return _Listing.LISTED
         if page.is_stale:
             # This is an old copy, and the file may be newer.

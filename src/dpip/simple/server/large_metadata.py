@@ -17,6 +17,8 @@ if TYPE_CHECKING:
 
     from starlette.requests import Request
 
+    from dpip.simple.repository import WheelMetadata
+
 LARGE = 2**20
 """Bytes. Hardly any real package has more metadata."""
 SECONDS_PER_BYTE = 0.03 / 2**20
@@ -32,7 +34,9 @@ class LargeMetadata:
         """By the key of the wheel."""
         self._turns = Turns(total=1, per_client=1)
 
-    async def read(self, request: Request, key: str, read: Callable[[], Awaitable[bytes]]) -> bytes:
+    async def read(
+        self, request: Request, key: str, read: Callable[[], Awaitable[WheelMetadata]]
+    ) -> WheelMetadata:
         """Return what `read` returns for the wheel with this key, and raise what it raises.
 
         Args:
@@ -44,9 +48,9 @@ class LargeMetadata:
             turn = await self._turns.take_while_connected(request)
             # The turn ends by the clock, so that an index which hangs cannot keep it.
             asyncio.get_running_loop().call_later(size * SECONDS_PER_BYTE, turn.close)
-        body = await read()
-        if len(body) > LARGE:
+        metadata = await read()
+        if len(metadata.body) > LARGE:
             if len(self._sizes) >= MAX_REMEMBERED:
                 self._sizes.clear()
-            self._sizes[key] = len(body)
-        return body
+            self._sizes[key] = len(metadata.body)
+        return metadata

@@ -101,7 +101,7 @@ class Writer:
         self._connection.execute("SAVEPOINT one")
         try:
             write(self._connection)
-        except Exception as error:  # noqa: BLE001 - this thread must outlive any write
+        except Exception as error:  # This thread must outlive any write.
             if self._connection.in_transaction:
                 self._connection.execute("ROLLBACK TO one")
                 self._connection.execute("RELEASE one")

@@ -66,7 +66,7 @@ class WantedFile:
     is_at_default_host: bool
     """Whether upstream or the public index is known to have its files on the host."""
     may_revalidate: bool
-    """Whether the tool wants the content, and the host is not known to be down."""
+    """Whether the host is not known to be down."""
 
 
 def decide(claim: PageClaim, wanted: WantedFile) -> ClaimDecision:

@@ -191,7 +191,7 @@ class ToolListings:
             indexes=query.indexes,
             read_from=request.context.read_from,
             is_at_default_host=query.is_at_default_host,
-            may_revalidate=request.http.method == "GET" and not self.connections.is_down(request),
+            may_revalidate=not self.connections.is_down(request),
         )
 
     def _as_listed(self, file: FileRecord) -> FileRecord:

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 from dpip.base.errors import DpipError
 from dpip.base.handlers.requests import client_address
 from dpip.cache.files.downloads import Waiter
+from dpip.cache.files.files import FileOptions
 from dpip.cache.files.hits import counting_hits
 from dpip.node.relay.errors import NotForPackages
 from dpip.node.relay.files.decision import decide
@@ -185,11 +186,7 @@ class RelayedFiles:
             await self.rules.check_filename(
                 request.archive_name, request.archive_url, job.query.indexes, file.sha256 or ""
             )
-        files = self._files_of(download.index_url).for_file(
-            file,
-            self.index.files_of(file.project)
-            if download.as_node
-            else self.connections.client(request),
+        options = FileOptions(
             uses_store=SourceKind.STORE in download.sources,
             asks_peers=SourceKind.PEERS in download.sources,
             relays_metadata=download.relays_metadata,
@@ -197,6 +194,12 @@ class RelayedFiles:
             reason=str(job.plan),
             is_for_stranger=not job.own.is_reader,
         )
+        origin = (
+            self.index.files_of(file.project)
+            if download.as_node
+            else self.connections.client(request)
+        )
+        files = self._files_of(download.index_url).for_file(file, origin, options)
         server = FileServer(
             get_page=partial(self.pages.get, index_url=download.index_url),
             workers=self.pages.workers,
