@@ -12,12 +12,12 @@ from tests.cache.files.downloading import wait_idle
 from tests.cache.homes import Mirror
 
 from dpip.cache.files.downloads import Waiter
-from dpip.cache.files.files import Files
+from dpip.cache.files.files import FileOptions, Files
 from dpip.ipfs.unixfs import FileHasher
 from dpip.simple.repository import ArrivingFile, UpstreamInvalid, WholeFile
 from dpip.store.catalog.digest_paths import DigestPath
 from dpip.store.catalog.file_records import FileRecord
-from dpip.store.catalog.url_contents import record_at
+from dpip.store.catalog.url_contents import last_content, record_at
 from dpip.store.checks.rebuild import compute_missing_cids
 
 NAME = "lamp-1.0-py3-none-any.whl"
@@ -39,7 +39,7 @@ def locked(mirror: Mirror, digest: str = BLAKE2B) -> FileRecord:
 
 
 def files_for(mirror: Mirror, record: FileRecord, waiter: Waiter) -> Files:
-    return mirror.files().for_file(record, mirror.index, waiter=waiter)
+    return mirror.files().for_file(record, mirror.index, FileOptions(waiter=waiter))
 
 
 async def receive(files: Files) -> bytes:
@@ -154,6 +154,15 @@ def test_bytes_that_the_url_has_not_just_sent_need_its_digest(mirror: Mirror) ->
     asyncio.run(receive(files_for(mirror, record, Waiter.CLIENT)))
     # The resumed file was refused, so the URL had to send all of it.
     assert mirror.index.asked[record.url] == 2
+
+
+@pytest.mark.parametrize("left", [0, 1000])
+def test_a_resumed_download_does_not_show_what_its_url_has(mirror: Mirror, left: int) -> None:
+    record = locked(mirror)
+    if left:
+        mirror.downloader._part(record).write_bytes(DATA[:left])
+    asyncio.run(_fetched(mirror, record))
+    assert (last_content(mirror.catalog, record.url) is None) == bool(left)
 
 
 @pytest.mark.parametrize(("size", "delay"), [(1000, 0.05), (len(DATA), 0)])

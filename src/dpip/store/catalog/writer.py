@@ -101,10 +101,13 @@ class Writer:
         self._connection.execute("SAVEPOINT one")
         try:
             write(self._connection)
-        except Exception as error:  # noqa: BLE001 - this thread must outlive any write
+        except Exception as error:  # This thread must outlive any write.
             if self._connection.in_transaction:
                 self._connection.execute("ROLLBACK TO one")
                 self._connection.execute("RELEASE one")
+            elif isinstance(error, sqlite3.Error):
+                # SQLite has rolled back the earlier writes too, as it does on a full disk.
+                raise
             if isinstance(error, sqlite3.Error):
                 return handle_sqlite_error(error, self._path)
             # For example an integer from an index that is too large for SQLite.
