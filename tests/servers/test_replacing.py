@@ -475,7 +475,7 @@ def test_a_slow_import_does_not_undo_what_another_server_has_followed(
 
     with patch.object(team_pins.TeamPins, "share", meanwhile):
         root = team.run("one", "snapshot", "use", str(snapshot))
-    assert team.json("one", "config", "get", "followed_indexes") == [root, other]
+    assert team.json("one", "config", "get", "followed_indexes") == [other, root]
 
 
 def test_two_sets_of_rules_never_have_one_serial(team: PostgresTeam, snapshot: Path) -> None:
