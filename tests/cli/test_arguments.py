@@ -38,7 +38,12 @@ def test_a_date_includes_the_day_but_not_for_pip(monkeypatch: pytest.MonkeyPatch
     assert dates.pip_date("2026-11-20") == day
     assert dates.date("2026-11-20T08:00:00+01:00") == day + 7 * 3600
     assert dates.package_date("A_b=2026-11-20") == ("a-b", day + DAY)
-    assert dates.package_date("a=false") == ("a", NEVER)
+    assert dates.package_date("a=false") == dates.package_date("a=0 days") == ("a", NEVER)
+    monkeypatch.setenv("TZ", "PST8")
+    time.tzset()
+    assert dates.date("2026-11-20") == day + DAY + 8 * 3600
+    monkeypatch.undo()
+    time.tzset()
 
 
 @pytest.mark.parametrize("text", ["soon", "", "7", "days", "P", "P1M", "-7 days", "2026-13-01"])

@@ -31,7 +31,7 @@ OTHER_MEANINGS = {
     # Build backends.
     "features/prefetch/reading/build_needs.py": {"pdm", "poetry"},
     # Formats of files.
-    "features/prefetch/reading/lock_hashes.py": {"poetry", "pipenv"},
+    "features/prefetch/reading/lock_hashes.py": {"poetry", "pdm", "pipenv"},
     "resolver/formats/lock_parser.py": {"uv", "poetry", "pdm", "pipenv"},
 }
 NAMES = {

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 
 from dpip.base.errors import UsageError
-from dpip.base.quantities import parse_duration
+from dpip.base.quantities import OFF, parse_duration
 from dpip.base.times import parse_time
 from dpip.resolver.search.request import NEVER
 from dpip.simple.names import normalize
@@ -14,8 +14,8 @@ from dpip.simple.names import normalize
 def date(text: str) -> float:
     """Read a date, a time or an age such as `7 days`.
 
-    Returns seconds since the epoch. A date means the end of that day; without a time zone it is in
-    UTC. Raises UsageError.
+    Returns seconds since the epoch. As for uv, a date means the end of that day in this machine's
+    time zone. A time without a zone is in UTC. Raises UsageError.
 
     Args:
         text: A date or a time in ISO 8601, such as "2026-11-20", or an age.
@@ -24,7 +24,12 @@ def date(text: str) -> float:
         return moment
     if (moment := parse_time(text)) is None:
         raise _invalid(text)
-    return moment + (86400 if len(text) <= len("2026-11-20") else 0)
+    if len(text) > len("2026-11-20"):
+        return moment
+    try:
+        return (datetime.fromisoformat(text) + timedelta(days=1)).timestamp()
+    except (OSError, OverflowError, ValueError):
+        return moment  # The first and the last year are beyond the system's time zones.
 
 
 def pip_date(text: str) -> float:
@@ -33,8 +38,6 @@ def pip_date(text: str) -> float:
     Args:
         text: A date or a time in ISO 8601, such as "2026-11-20", or an age.
     """
-    if text == "P0D":
-        return NEVER  # pip's way to lift a limit in its settings for one command
     if (moment := _before_now(text)) is not None:
         return moment
     try:
@@ -53,8 +56,12 @@ def _before_now(text: str) -> float | None:
         age = parse_duration(text)
     except UsageError:
         return None
+    if text.strip().lower() in {"", *OFF}:
+        return None
+    if not age:
+        return NEVER  # This lifts a limit, for one command or one package.
     # Whole hours, so that a repeated command gets the same result from the cache.
-    return max(0.0, datetime.now(UTC).timestamp() - age) // 3600 * 3600 if age else None
+    return max(0.0, datetime.now(UTC).timestamp() - age) // 3600 * 3600
 
 
 def package_date(text: str) -> tuple[str, float]:

@@ -38,7 +38,6 @@ from dpip.base.http.errors import BadAnswer, PrivateAddress, Unreachable
 from dpip.base.http.urls import (
     DENIES_UNKNOWN_NAMES,
     MAX_REDIRECTS,
-    ONLY_CACHED,
     REDIRECTS,
     filename_in,
     index_root,
@@ -268,7 +267,6 @@ class IndexClient:
         known: Validators | None = None,
         *,
         follow: bool = True,
-        only_stored: bool = False,
     ) -> PageResponse:
         """Return the response for the page of a project, whatever its status.
 
@@ -278,7 +276,6 @@ class IndexClient:
             url: The absolute URL of the page.
             known: The ETag and Last-Modified of the copy that the caller has, if any.
             follow: Whether redirects are followed rather than returned.
-            only_stored: Whether a node is to list only the files that it has stored.
         """
         if known is None or known.sender:
             # A page with a sender is a copy from the team server or from a peer. An index's 304
@@ -286,8 +283,7 @@ class IndexClient:
             # with the same ETag. So the request has no condition.
             known = Validators()
         # The node is a cache itself, so caches on the way must ask the index.
-        caching = ONLY_CACHED if only_stored else "max-age=0"
-        headers = {"Accept": ACCEPT, "Cache-Control": caching, **_conditions(known)}
+        headers = {"Accept": ACCEPT, "Cache-Control": "max-age=0", **_conditions(known)}
         async with ask(self._transport, url, headers, follow=follow) as answer:
             page = await _gather(body(answer, url), self._max_page_size, url)
         response = self._response(answer, page)

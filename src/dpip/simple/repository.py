@@ -229,6 +229,7 @@ class WheelMetadata:
     """The METADATA file of a wheel (PEP 658)."""
 
     body: bytes
+    """The content of the file."""
     is_verified: bool
     """Whether it is from the wheel itself, or has the hash on its page, so clients may keep it."""
 

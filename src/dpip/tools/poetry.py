@@ -10,7 +10,7 @@ from dpip.tools.files import PROJECT_FILE, Table, read_toml, rows, table
 from dpip.tools.model import CommandLine, IndexChoice, Tool
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Iterator, Mapping
 
     from dpip.base.invitation import Invitation
 
@@ -83,20 +83,26 @@ class _Poetry(Tool):
 POETRY = _Poetry()
 
 
+def poetry_dependencies(settings: Table) -> Iterator[tuple[str, Table]]:
+    """Yield the name and the table of each dependency. One that is only a version has no keys.
+
+    Args:
+        settings: The table `[tool.poetry]`.
+    """
+    groups = (table(each, "dependencies") for each in table(settings, "group").values())
+    for each in (table(settings, "dependencies"), table(settings, "dev-dependencies"), *groups):
+        for name, entry in each.items():
+            yield from ((name, row) for row in rows(each, name) or [table(entry)])
+
+
 def names_from_pypi(settings: Table) -> list[str]:
     """Return the packages with `source = "pypi"`, which stands for the default index.
 
     Args:
         settings: The table `[tool.poetry]`.
     """
-    groups = (table(each, "dependencies") for each in table(settings, "group").values())
-    tables = (table(settings, "dependencies"), table(settings, "dev-dependencies"), *groups)
-    return [
-        name
-        for each in tables
-        for name, entry in each.items()
-        if any(str(table(x).get("source")).lower() == "pypi" for x in (entry, *rows(each, name)))
-    ]
+    entries = poetry_dependencies(settings)
+    return [name for name, entry in entries if str(entry.get("source")).lower() == "pypi"]
 
 
 def poetry_folder(environ: Mapping[str, str]) -> Path:

@@ -179,6 +179,26 @@ def test_offline_a_node_tells_an_unknown_project_from_a_missing_one(resolve: Res
             assert resolve(arguments).pins == resolve(f"{arguments} --offline").pins
 
 
+def test_a_node_that_was_started_offline_lets_no_namesake_in(resolve: Resolve) -> None:
+    resolve.index.add("lamp", NEW)
+    home = Path(os.environ["DPIP_HOME"])
+    with node(home, "--index-url", resolve.index.url):
+        resolve("lamp")
+    with FixtureIndex() as company, node(home, "--index-url", resolve.index.url, "--offline"):
+        company.add("lamp", wheel("lamp", "1.0"))
+        assert "offline" in resolve(f"lamp --extra-index-url {company.url}", code=1).err
+
+
+def test_offline_an_index_that_has_no_chosen_file_is_passed_over(resolve: Resolve) -> None:
+    resolve.index.add("lamp", NEW)
+    home = Path(os.environ["DPIP_HOME"])
+    with FixtureIndex() as company, node(home, "--index-url", resolve.index.url) as running:
+        company.add("lamp", wheel("lamp", "1.0"))
+        best_match = f"--extra-index-url {company.url} --index-strategy unsafe-best-match"
+        for options in (best_match, f"--extra-index-url {running.url}/private/"):
+            assert resolve(f"lamp {options}").pins == resolve(f"lamp {options} --offline").pins
+
+
 def test_a_download_never_deletes_the_file_that_it_copies(resolve: Resolve) -> None:
     resolve.add_to_folder("wheels", replace(NEW, content=b"no zip file"))
     resolve.add_to_folder("wheels", sdist("lamp", "2.0"))

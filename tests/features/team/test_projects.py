@@ -105,6 +105,7 @@ def test_an_earlier_token_is_replaced_although_poetry_is_not_on_path(
         (f"{NEEDS}{INDEX}explicit = true", "", True, "no index is named for the team's acme-tool"),
         ('[tool.uv]\ndev-dependencies = ["acme-tool"]', "", True, "no index is named"),
         ('[tool.poetry.group.test.dependencies]\nacme-tool = "*"', "", True, "no index is named"),
+        ('[tool.poetry.dependencies]\nacme-tool = [{path = "a"}, {path = "b"}]', "", True, ""),
         (NEEDS + INDEX, LOCK, True, "from another index"),
         (NEEDS + INDEX + OLD_INDEX, OLD_LOCK, True, f"replace it with {INVITATION.private_url}"),
         (NEEDS + INDEX, GIVEN_BACK, True, "uv lock --upgrade-package flask"),

@@ -23,12 +23,12 @@ HOST = "http://127.0.0.1:9"
 CLOSED: dict[str, Any] = {"index_url": "http://127.0.0.1:1/simple/", "public_hosts": (HOST,)}
 
 
-async def change_snapshot(office: Office, action: str) -> None:
+async def change_snapshot(office: Office, action: str, *options: str) -> None:
     """Have the team server `use` or `remove` a snapshot."""
     path = office.folder / "lamp.car"
     if not path.exists():
         await asyncio.to_thread(export, path, [LAMP])
-    code, said = await dpip(office, "server", "snapshot", action, str(path))
+    code, said = await dpip(office, "server", "snapshot", action, str(path), *options)
     assert code == 0, said
     followed = settings.load({"home": office.server.settings.home}).followed_indexes
     office.server.features.published.follow(
@@ -99,6 +99,13 @@ async def test_anybody_gets_only_its_public_files_in_place_of_a_listed_host(offi
         of_unknown = await ask(office, f"{HOST}/whl/{path.replace('acme', 'none')}")
         assert isinstance(of_unknown, int)
         assert await ask(office, f"{HOST}/whl/{path}") == of_unknown
+
+
+@in_office(**CLOSED)
+async def test_a_closed_snapshot_has_its_files_in_place_of_a_listed_host(office: Office) -> None:
+    await change_snapshot(office, "use", "--only")
+    await ask(office, f"{HOST}/whl/lamp/")
+    assert await ask(office, f"{HOST}/whl/{LAMP.filename}") == LAMP.content
 
 
 @in_office(**CLOSED)

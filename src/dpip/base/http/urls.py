@@ -21,8 +21,9 @@ _HOST_NAME = re.compile(rf"(?!.{{254}})(?:{_LABEL}\.)*(?!\d+$){_LABEL}")
 """One invalid name in the proxy's certificate would make tools reject it for all hosts."""
 USER_AGENT = f"dpip/{__version__} pip/compatible"
 """Some indexes, such as devpi, have pages only for clients that they know as installers."""
-OWN_ERROR = "dpip-error"
-"""Response header: the slug of an error that is the node's own, and not a host's response."""
+NOT_STORED = "dpip-not-stored"
+"""Header of a node's 404 that is not the index's word. It says what the node lacks: the "page", so
+that the index may have the project, or the "files" of a project that the index does list."""
 ONLY_CACHED = "only-if-cached"
 """With this `Cache-Control`, a cache answers by itself, or with 504 (RFC 9111, 5.2.1.7)."""
 FIRST_BYTE = "bytes=0-0"

@@ -89,7 +89,11 @@ def _finds_pip(python: Path, _modified: int) -> bool:
     The time of modification is only part of the key: an environment may be made anew at its path.
     """
     code = "import sys, importlib.util as u; sys.exit(u.find_spec('pip') is None)"
-    return subprocess.run(with_safe_path(python, "-c", code), check=False).returncode == 0
+    try:
+        run_python([python, "-c", code], os.environ)
+    except PipMissing:
+        return False
+    return True
 
 
 def run_pip(python: Path, *arguments: str, environ: Mapping[str, str] = os.environ) -> str:

@@ -383,7 +383,7 @@ async def wait_for_write(write: Future[None]) -> None:
     try:
         await asyncio.wrap_future(write)
     except (DiskFull, HomeNotWritable) as error:
-        log.warning("metadata is forwarded without storing it: %s", error.message)
+        log.warning("an answer is forwarded without storing it: %s", error.message)
 
 
 def _has_hash(body: bytes, sha256: str | None) -> bool:

@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from cachetools import TTLCache
 from msgspec import structs
 
+from dpip.base.http.urls import NOT_STORED
 from dpip.simple.codecs import file_key, file_keys
 from dpip.simple.filenames import release_of
 from dpip.simple.model import with_files
@@ -87,7 +88,8 @@ class AvailableFiles:
         if only_stored:
             selection = await self._select(page, request, only_stored=True)
             if not selection.available:
-                raise ProjectNotFound(f"no file of {page.name!r} is stored")
+                message = f"no file of {page.name!r} is stored"
+                raise ProjectNotFound(message).with_headers({NOT_STORED: "files"})
         elif (earlier := self._selections.get(page.content.version)) is not None:
             selection = earlier
         else:

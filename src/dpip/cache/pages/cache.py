@@ -43,8 +43,9 @@ from functools import cached_property, partial
 from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.base.errors import DpipError
-from dpip.base.http.urls import NOT_FOUND
+from dpip.base.http.urls import NOT_FOUND, NOT_STORED
 from dpip.cache.pages.clients import IndexRefusal
+from dpip.cache.pages.expiry import Expiry
 from dpip.cache.pages.freshness import (
     FreshnessDecision,
     PageState,
@@ -68,7 +69,7 @@ from dpip.simple.repository import (
 )
 from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store.catalog.file_records import OWN_INDEX, to_records
-from dpip.store.catalog.records import PageRecord, is_from_bucket
+from dpip.store.catalog.records import PageRecord
 from dpip.store.catalog.tombstones import QUARANTINED, Reason
 
 if TYPE_CHECKING:
@@ -132,7 +133,7 @@ class _Lookup:
     stored: StoredAnswer | None
     fallback_caches: Sequence[PageCache]
     expiry: object | None
-    """The page's mark in `PageCache._expired` at that moment."""
+    """The page's mark in the cache's `Expiry` at that moment."""
 
     @property
     def name(self) -> str:
@@ -180,10 +181,7 @@ class PageCache:
         """The requests that others can join, by project and `PageClient.key`."""
         self._tasks: set[asyncio.Task[Page]] = set()
         self._failures: dict[str, _Failures] = {}
-        self._expired: dict[str, object] = {}
-        """A unique mark for each project whose page is not fresh, however recent it is."""
-        self._expired_before = 0.0
-        """No page that was last confirmed before this time counts as fresh."""
+        self._expiry = Expiry()
         self.requests = 0
         """Requests to the source since the node started, for the metrics."""
 
@@ -237,6 +235,8 @@ class PageCache:
                     f"project {name!r} is not stored, and the node is offline",
                     hint="install or prefetch it once while you are connected",
                 )
+                if lookup.stored is None:
+                    not_stored = not_stored.with_headers({NOT_STORED: "page"})
                 return self._during_outage(lookup, otherwise=not_stored)
 
     # What is stored
@@ -245,7 +245,7 @@ class PageCache:
         self, request: PageRequest, client: PageClient, fallback_caches: Sequence[PageCache] = ()
     ) -> _Lookup:
         stored = self.last_answer(request.name, client)
-        return _Lookup(request, client, stored, fallback_caches, self._expired.get(request.name))
+        return _Lookup(request, client, stored, fallback_caches, self._expiry.mark_of(request.name))
 
     def last_answer(self, name: str, client: PageClient) -> StoredAnswer | None:
         """Return the index's last stored answer about a page, unless it is invalid for a client."""
@@ -282,7 +282,7 @@ class PageCache:
         if lookup.stored is None:
             return state
         record, content = lookup.stored
-        is_expired = self._is_expired(record)
+        is_expired = self._expiry.covers(record)
         if content is None:
             return replace(
                 state, absent=True, confirmed_at=None if is_expired else record.confirmed_at
@@ -295,20 +295,6 @@ class PageCache:
         head = content.head if client.policy.obeys_index else None
         max_age = head.max_age if head else 0.0
         return replace(state, stored=True, confirmed_at=record.confirmed_at, index_max_age=max_age)
-
-    def _is_expired(self, record: PageRecord) -> bool:
-        """Return whether the index has to be asked for a page, however recent the stored one is."""
-        # A page from the bucket (the object store of a team's servers) is only a stand-in that was
-        # built during an outage, which may be over.
-        if is_from_bucket(record.sender):
-            return True
-        return record.name in self._expired or record.confirmed_at < self._expired_before
-
-    def _end_expiry(self, lookup: _Lookup) -> None:
-        """Let a page be fresh again, now that the answer to a lookup is stored."""
-        # A later mark is about a change that the answer may lack, so it stays.
-        if self._expired.get(lookup.name) is lookup.expiry:
-            self._expired.pop(lookup.name, None)
 
     def _stored_page(self, stored: StoredAnswer | None) -> Page:
         assert stored is not None and stored.content is not None, "a page is stored"  # noqa: PT018
@@ -492,7 +478,7 @@ class PageCache:
         if answer.stale:
             # The index is another dpip node that cannot reach its own upstream. It may leave files
             # out meanwhile, so the next request asks again.
-            self._expired[name] = object()
+            self._expiry.expire(name)
         store = self._store_answer if answer.is_modified else self._confirm
         page = await store(lookup, answer)
         cookies = answer.response.cookies if answer.response else ()
@@ -513,8 +499,8 @@ class PageCache:
         head = stored.content.head if lookup.client.policy.obeys_index else None
         if is_uncacheable and head and head.max_age:
             # The stored page keeps its old headers, by which it would now be fresh again.
-            self._expired[lookup.name] = object()
-        self._end_expiry(lookup)
+            self._expiry.expire(lookup.name)
+        self._expiry.end(lookup.name, lookup.expiry)
         # A download may have added to the page meanwhile, or a peer may have sent a newer one.
         content = self.catalog.content(lookup.name) or stored.content
         if content.version != stored.content.version:
@@ -567,7 +553,7 @@ class PageCache:
         self._refuse_if_older(self.last_answer(name, client), fetched)
         with _ignoring_disk_errors(name):
             await self._store(name, fetched, now)
-        self._end_expiry(lookup)
+        self._expiry.end(lookup.name, lookup.expiry)
         # The page is read back, because storing it adds what the catalog already knew.
         content, response = self.catalog.content(name), fetched.response
         if response is not None and _was_overwritten(content, client, response):
@@ -637,7 +623,7 @@ class PageCache:
         with _ignoring_disk_errors(name):
             await asyncio.wrap_future(cache.catalog.put_absence(absent, reason=reason))
         if cache is self:
-            self._end_expiry(lookup)
+            self._expiry.end(lookup.name, lookup.expiry)
 
     # Changes that no request has caused
 
@@ -666,7 +652,7 @@ class PageCache:
         if stored is not None and _has_older_serial(stored.record, fetched.project):
             raise UpstreamUnavailable(f"the page of {name!r} is older than the stored one")
         await self._store(name, fetched, at)
-        self._expired.pop(name, None)
+        self._expiry.end(name, self._expiry.mark_of(name))
 
     async def mark_absent(self, name: str, at: float, sender: str) -> None:
         """Record that a trusted peer reports a project as deleted.
@@ -680,11 +666,11 @@ class PageCache:
         """Ask the source at the next request, even if the page is fresh."""
         # The record keeps its time, which is that of the source's last response.
         if self.catalog.page_record(name) is not None:
-            self._expired[name] = object()
+            self._expiry.expire(name)
 
     def expire_all(self) -> None:
         """Ask the source for each page at its next request."""
-        self._expired_before = self._now()
+        self._expiry.expire_all(self._now())
         self._failures.clear()
 
     async def projects(self) -> AsyncIterator[ProjectEntry]:

@@ -80,7 +80,9 @@ def installed() -> dict[Release, str | None]:
     """
     # The command is `PYTHON -m pip ARGUMENTS…`.
     python, _, _, *arguments = pip_command("inspect", ["inspect"], os.environ)
-    report = json.loads(run_pip(Path(python), *arguments))
+    output = run_pip(Path(python), *arguments)
+    # A .pth file may have printed something first. Only the report's own brace has a whole line.
+    report = json.loads("{" + f"\n{output}".rpartition("\n{\n")[2])
     releases: dict[Release, str | None] = {}
     for package in report["installed"]:
         metadata = package["metadata"]

@@ -225,7 +225,6 @@ def _create_car(config: Settings, args: argparse.Namespace) -> None:
         "covers": covers,
         **contents.details(),
     }
-    following.serve(config, args.serve, f"dpip snapshot use {snapshot.root}")
     if args.output is None:
         print_result(answer, str(snapshot.root), as_json=args.json)
     else:
@@ -233,6 +232,7 @@ def _create_car(config: Settings, args: argparse.Namespace) -> None:
         cids = format_cids(snapshot.root, snapshot.private_root)
         output.report(args.output, json.dumps(answer) if args.json else cids)
     contents.print_verdict(args)
+    following.serve(config, args.serve, f"dpip snapshot use {snapshot.root}")
 
 
 def _is_file_of(path: Path, snapshot: str) -> bool:

@@ -19,8 +19,10 @@ from dpip.simple.routing import TEAM
 from dpip.store.state.routing_table import routes_at
 from dpip.tools import tool_of_project
 from dpip.tools.files import read_toml, table
+from dpip.tools.poetry import poetry_dependencies
 from dpip.tools.uv import UV
 from dpip.tools.uv_settings import settings_of_uv
+from dpip.tools.uv_workspace import workspace_root
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
@@ -57,8 +59,12 @@ def problems_in(
     if not tool.project_file:
         return  # pip writes no lock file, so the node gives it the team's packages as they are.
     is_named = any(_is_of_team(index.url, team) for index in project_indexes(folder))
-    needed = sorted(name for name in _dependencies(pyproject) if routes.source_of(name) == TEAM)
-    if needed and not _asks_team_first(folder, team):
+    needed = sorted(
+        name for name in _dependencies(pyproject, folder) if routes.source_of(name) == TEAM
+    )
+    # pdm has no sources for single packages; `may_confuse_sources` judges its patterns.
+    is_asked = is_named if tool.reads_pdm_settings else _asks_team_first(folder, team)
+    if needed and not is_asked:
         yield f"no index is named for the team's {', '.join(needed)}: {_remedy(folder, team)}"
     for package in packages_in(LockText("uv.lock", read_text(folder / "uv.lock"))):
         name = package.name
@@ -111,7 +117,7 @@ def _is_of_team(url: str, team: Invitation) -> bool:
     return index_root(url) in {index_root(team.private_url), index_root(team.index_url)}
 
 
-def _dependencies(document: dict[str, Any]) -> set[str]:
+def _dependencies(document: dict[str, Any], folder: Path) -> set[str]:
     """Return the names that a pyproject.toml needs from an index, and gives no source."""
     groups = [
         table(document, "project").get("dependencies"),
@@ -124,9 +130,8 @@ def _dependencies(document: dict[str, Any]) -> set[str]:
     names = [each[1] for each in matches if each and not each[2]]
     # A path, a repository or a member of the workspace needs no index. Nor do its own extras.
     elsewhere = [*table(document, "tool", "uv", "sources"), table(document, "project").get("name")]
-    poetry = table(document, "tool", "poetry")
-    for group in (poetry, *(table(poetry, "group", name) for name in table(poetry, "group"))):
-        for name, entry in table(group, "dependencies").items():
-            has_source = isinstance(entry, dict) and entry.keys() & {"source", "path", "git", "url"}
-            (elsewhere if has_source else names).append(name)
+    if root := workspace_root(folder.absolute()):
+        elsewhere += table(read_toml(root / "pyproject.toml"), "tool", "uv", "sources")
+    for name, entry in poetry_dependencies(table(document, "tool", "poetry")):
+        (elsewhere if entry.keys() & {"source", "path", "git", "url"} else names).append(name)
     return set(map(normalize, names)) - {normalize(str(name)) for name in elsewhere}

@@ -99,6 +99,18 @@ class AskPage(msgspec.Struct, tag=True):
     etag: str | None = None
 
 
+class AskFiles(msgspec.Struct, tag=True):
+    """Gets a `FilesAnswer` for a public project, or `Nothing`. It is sent during an outage."""
+
+    name: str
+
+
+class FilesAnswer(msgspec.Struct, tag=True):
+    """The SHA-256 hashes of the files that the node can send without its upstream."""
+
+    hashes: list[str]
+
+
 class AskTicket(msgspec.Struct, tag=True):
     """Gets a `TicketAnswer`."""
 
@@ -153,13 +165,16 @@ class CannotAnswer(msgspec.Struct, tag=True):
     is_restored: bool = False
 
 
-Query = AskKey | AskRules | AwaitEvents | AskPage | CopiesReport | ReturnReceipt | AskTicket
+Query = (
+    AskKey | AskRules | AwaitEvents | AskPage | AskFiles | CopiesReport | ReturnReceipt | AskTicket
+)
 Answer = (
     Nothing
     | RulesAnswer
     | ReceiptWanted
     | CopiesWanted
     | PageAnswer
+    | FilesAnswer
     | TicketAnswer
     | TokenRefused
     | CannotAnswer

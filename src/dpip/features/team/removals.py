@@ -51,8 +51,10 @@ def remove_person(databases: Databases, name: str, user: str, issuer: str = "") 
     if issuer:
         removed, revoked = [_with_subject(known, rules, issuer, name)], []
     else:
-        removed = _people_meant(known, name)
         revoked = [token for token in tokens if _is_token_of(token.name, name)]
+        # At some providers, people can choose the name of an invitation as their subject.
+        others = [x for x in known if revoked and x.subject == name and x.name != name]
+        removed = _people_meant([x for x in known if x not in others], name)
 
     for person in removed:
         people.remove(person, user)
@@ -85,11 +87,14 @@ def remove_person(databases: Databases, name: str, user: str, issuer: str = "") 
 def readmit_person(databases: Databases, name: str, user: str, issuer: str = "") -> Readmission:
     """Let `NAME` sign in again; return the fields of the `readmitted`. Raises UsageError."""
     people = People(databases.state)
+    known = people.known()
     meant: Sequence[VerifiedIdentity]
     if issuer:
-        meant = [_with_subject(people.known(), trust_rules(databases.state), issuer, name)]
+        meant = [_with_subject(known, trust_rules(databases.state), issuer, name)]
     else:
-        meant = _people_meant(people.known(), name)
+        # Who has the name now is meant before anybody who was removed and has had it.
+        meant = [x for x in known if _fit(x, name) is _Fit.PRESENT_NAME]
+        meant = meant or _people_meant([x for x in known if people.removals(x).in_force], name)
     removed = [person for person in meant if people.removals(person).in_force]
     if not removed:
         hint = "`dpip team` lists the removed people. For a revoked invitation, make a new one"

@@ -125,6 +125,8 @@ class TeamServer:
             return TokenRefused()
         # The server of another office must not answer without the rules of its own team.
         await self._core.rule_checks.require()
+        if isinstance(query, protocol.AskFiles):
+            return await self._files(query.name)
         if isinstance(query, AskPage):
             return await self._page(request, query)
         if isinstance(query, protocol.AskTicket):
@@ -213,6 +215,11 @@ class TeamServer:
         if self._core.index.is_private(name):
             return Nothing() if query.index else await self._own_page(request, query)
         return await self._public_page(query) if query.index else Nothing()
+
+    async def _files(self, name: str) -> Answer:
+        if not is_valid_name(name) or name != normalize(name) or self._core.index.is_private(name):
+            return Nothing()
+        return protocol.FilesAnswer(sorted(await self._core.pages.files_in_outage(name)))
 
     async def _own_page(self, request: Request, query: AskPage) -> Answer | _WholePage:
         wanted = PageRequest(query.name, Freshness.CONFIRMED, Purpose.INSTALL)

@@ -14,14 +14,13 @@ from typing import TYPE_CHECKING
 from urllib.parse import quote
 
 import msgspec
-from cachetools import LRUCache
 
 from dpip.base.errors import DpipError
 from dpip.base.http.urls import location_of
 from dpip.cache.files.fetchers import FilesByUrl
 from dpip.cache.files.sources import BlobReader, OriginSource
 from dpip.features.team.client import InvitationRefused, TeamError
-from dpip.features.team.protocol import AskPage, PageAnswer
+from dpip.features.team.protocol import AskFiles, AskPage, FilesAnswer, PageAnswer
 from dpip.features.team.stored_rules import SETTING_LOST, SETTING_LOST_HINT
 from dpip.simple.client import Fetched, decoded
 from dpip.simple.page import HEADERS
@@ -57,8 +56,8 @@ class TeamIndex(FilesByUrl):
         self._is_private = is_private
         self.client = client
         self.url = client.invitation.index_url
-        self._stale: LRUCache[str, bool] = LRUCache(1000)
-        """The projects of which the team server has sent a stale copy."""
+        self._takes_copies = False
+        """Whether this node asks the team server for public pages, and so may tell it names."""
 
     async def fetch(self, name: str, known: Validators | None = None) -> Fetched:
         """Return the page of one of the team's names. Raises TeamError and ProjectNotFound."""
@@ -87,6 +86,7 @@ class TeamIndex(FilesByUrl):
 
     async def copy_of(self, index: str, name: str, known: Validators | None) -> PageResponse | None:
         """Return the response of a public index for a page, if the team server has it."""
+        self._takes_copies = True
         if not self.client.is_connected:
             return None
         sender = TEAM_SENDER + self.client.invitation.key
@@ -102,26 +102,18 @@ class TeamIndex(FilesByUrl):
         copy = answer.response
         if copy.status != 200 and not (copy.status == 304 and etag):
             return None
-        if copy.is_stale:
-            self._stale[name] = True
         # A tool takes these for the index's, and would keep them beyond the membership.
         headers = {key: value for key, value in copy.headers.items() if key in HEADERS}
         return msgspec.structs.replace(copy, headers=headers, cookies=(), sender=sender)
 
     async def stored_files(self, record: FileRecord) -> set[str]:
         """Return the hashes that the team server can send of a project during an outage."""
-        if record.project not in self._stale:
-            return set()
-        url = f"{self.url}{record.project}/"
-        with contextlib.suppress(DpipError, TimeoutError):
-            async with asyncio.timeout(self.client.settings.timeouts.team_response):
-                server = self.client.files(public_only=True)
-                # Its usual page also has the files of its bucket and its peers. But if it has
-                # none, that page lists all.
-                if (await server.page_response(url, only_stored=True)).status == 200:
-                    response = await server.page_response(url)
-                    page = await asyncio.to_thread(response.decode, record.project)
-                    return {file.sha256 for file in page.files if file.sha256}
+        if self._takes_copies and self.client.is_connected:
+            with contextlib.suppress(DpipError, TimeoutError):
+                async with asyncio.timeout(self.client.settings.timeouts.team_response):
+                    answer = await self.client.ask(AskFiles(record.project))
+                if isinstance(answer, FilesAnswer):
+                    return set(answer.hashes)
         return set()
 
     def fetcher_for_url(self, url: str) -> FileFetcher:

@@ -13,8 +13,8 @@ import msgspec
 
 from dpip.base.errors import DpipError
 from dpip.base.handlers.responses import NOT_CACHED, ErrorResponse
-from dpip.base.http.urls import OWN_ERROR
 from dpip.base.url_secrets import hide_urls
+from dpip.ipc.relay_protocol import OWN_ERROR
 from dpip.simple.repository import CredentialsRequired, status_of
 from dpip.simple.server import agent_of
 

@@ -9,6 +9,7 @@ the home can use it, and peers learn nothing about it.
 
 from __future__ import annotations
 
+import asyncio
 import time
 from typing import TYPE_CHECKING, Protocol
 
@@ -217,6 +218,16 @@ class Pages:
         for cache in (*self._of_sources.values(), *self._of_indexes.values()):
             await cache.close()
         await self.writes.finish_all()
+
+    async def files_in_outage(self, name: str) -> set[str]:
+        """Return the hashes of a public project's files that this node or others have."""
+        catalog = self._stored.catalog
+        files = await asyncio.to_thread(catalog.files, name)
+        listed = {file.sha256: file for file in files if file.sha256}
+        stored = await asyncio.to_thread(catalog.stored_keys, listed)
+        missing = [file for sha256, file in listed.items() if sha256 not in stored]
+        of_others = await self._remote_files(missing[0]) if missing else set()
+        return {*stored, *of_others}
 
     async def _remote_files(self, record: FileRecord) -> set[str]:
         """Return the hashes that others have of the project of a file."""

@@ -283,12 +283,18 @@ class HostPaths:
             self._defaults.is_at_public_index(location)
             # Snapshots answer for the host, and `named` has only their files.
             or request.fallback is not None
-            # Without a proxy, as for plain uv, the request cannot be left to upstream's host.
-            or (not request.may_ask_host and self._defaults.is_at_own_index(location))
+            # Without a proxy, as for plain uv, the request cannot be left to the host.
+            or (not request.may_ask_host and self._is_own_to_answer(location, name))
             # A private name has one source, whichever host the link names.
             or self._index.is_private(name)
         )
         return named[0] if named and is_name_enough else None
+
+    def _is_own_to_answer(self, location: str, name: str) -> bool:
+        """Return whether a location is on a host of upstream, or the project is closed."""
+        defaults = self._defaults
+        is_upstreams = defaults.is_at_own_index(location) or defaults.roots_with_files_at(location)
+        return bool(is_upstreams) or self._index.is_closed(name)
 
     def _pass_on(self, request: HostRequest, name: str) -> None:
         """Let the host answer a request for a public project, if that breaks no rule."""

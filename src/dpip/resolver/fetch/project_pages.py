@@ -15,7 +15,7 @@ import threading
 from functools import partial
 from hashlib import sha256
 from math import inf
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import quote
 
 from msgspec.structs import replace
@@ -27,7 +27,7 @@ from dpip.base.http.caching import max_age
 from dpip.base.http.credentials import HOW_TO_AUTHENTICATE
 from dpip.base.http.errors import HttpFailure, NotOffline
 from dpip.base.http.transport import Request
-from dpip.base.http.urls import DENIES_UNKNOWN_NAMES, OWN_ERROR, index_root, without_credentials
+from dpip.base.http.urls import DENIES_UNKNOWN_NAMES, NOT_STORED, index_root, without_credentials
 from dpip.base.pip.indexes import is_at_public_index, is_public_index
 from dpip.base.threads import in_parallel
 from dpip.base.url_secrets import bare_url
@@ -40,7 +40,7 @@ from dpip.resolver.search.facts import NOT_ON_INDEX, ProjectPage, UnavailableFac
 from dpip.simple.routing import DEFAULT_SOURCE
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping
+    from collections.abc import Callable
 
     from dpip.base.http.transport import Response, Transport
     from dpip.resolver.fetch.cache import ResolveCache
@@ -60,10 +60,23 @@ NOT_FOUND = b""
 """Digest and record of a page that does not exist, which is cached too."""
 _NOT_LISTED = UnavailableFact("not-found")
 """The answer of an index that has no such project."""
-_NOT_STORED = UnavailableFact("offline", "it is not in the cache, and dpip is offline")
+_NEVER_ASKED = UnavailableFact("offline", "it is not in the cache, and dpip is offline")
 """In place of an answer that would take a request. The index may have the project."""
+_WITHOUT_FILES = UnavailableFact("offline", "no file of it is stored, and dpip is offline")
+"""The index has the project, but the node can offer nothing of it."""
 MAX_CONFIRMED_AT_ONCE = 50
 PRIVATE = "it is private, or routed to another index"
+
+
+class _Answers(NamedTuple):
+    """What the indexes say about a project."""
+
+    records: dict[str, bytes]
+    """The pages, by index."""
+    stopped_by: UnavailableFact | None
+    """The answer of an index that may have the project, so that no other must take its place."""
+    passed_over: UnavailableFact | None
+    """The first reason why an index has no page for us, other than not having the project."""
 
 
 class ProjectPages:
@@ -102,7 +115,7 @@ class ProjectPages:
             return self._kept.get(key)
         name, source = split_page_key(key)
         answers = self._ask_in_order(name, source, self._from_cache)
-        if _NOT_STORED in answers.values():
+        if answers.stopped_by is _NEVER_ASKED:
             return None
         return self._note_seen(key, self._merged(name, source, answers))
 
@@ -144,24 +157,27 @@ class ProjectPages:
         """Return the index that has provided a project, and those that were not asked therefore."""
         return self._hidden.get(name)
 
-    def _ask_in_order(
-        self, name: str, source: str, ask: Callable[[str, str], Answer]
-    ) -> dict[str, Answer]:
-        """Return the answers of the indexes that the rule chooses, by index."""
-        answers: dict[str, Answer] = {}
-        provider, skipped = "", []
+    def _ask_in_order(self, name: str, source: str, ask: Callable[[str, str], Answer]) -> _Answers:
+        """Ask the indexes that the rule chooses."""
+        records: dict[str, bytes] = {}
+        provider, skipped, passed_over = "", [], None
         for index in self._indexes_for(name, source):
             if provider and not self._config.rule.also_asks(index, name):
                 skipped.append(without_credentials(index))
                 continue
-            answers[index] = answer = ask(index, name)
+            answer = ask(index, name)
             if isinstance(answer, bytes):
-                provider = provider or index
-            elif not self._is_passed_over(answer):
-                break  # It may have the project, so a later index must not take its place.
+                provider, records[index] = provider or index, answer
+            elif answer is _WITHOUT_FILES:
+                provider, passed_over = provider or index, passed_over or answer
+            elif answer.is_forbidden and self._config.rule.skips_forbidden:
+                # 401 is never passed over: the tool may have credentials that dpip lacks.
+                passed_over = passed_over or answer
+            elif answer is not _NOT_LISTED:
+                return _Answers(records, answer, passed_over)
         if skipped:
             self._hidden[name] = without_credentials(provider), skipped
-        return answers
+        return _Answers(records, None, passed_over)
 
     def _indexes_for(self, name: str, source: str) -> list[str]:
         if self._is_routed_elsewhere(name):
@@ -171,10 +187,6 @@ class ProjectPages:
             return [source.rstrip("/") + "/"]
         urls = self._config.rule.indexes_for(name, self._config.indexes)
         return list(dict.fromkeys(url.removesuffix("/") + "/" for url in urls))
-
-    def _is_passed_over(self, answer: UnavailableFact) -> bool:
-        # 401 never is: the tool may have credentials that dpip lacks.
-        return answer is _NOT_LISTED or (answer.is_forbidden and self._config.rule.skips_forbidden)
 
     def _refuse_public_index(self, name: str, index: str, url: str) -> None:
         """Raise UsageError if an index leads to a URL at PyPI, and the user has replaced that."""
@@ -188,19 +200,19 @@ class ProjectPages:
                 hint="name your own index; if a dependency names PyPI, run `dpip node start`",
             )
 
-    def _merged(
-        self, name: str, source: str, answers: Mapping[str, Answer]
-    ) -> ProjectPage | UnavailableFact:
-        records = {index: each for index, each in answers.items() if isinstance(each, bytes)}
-        reasons = (each for each in answers.values() if isinstance(each, UnavailableFact))
-        refusals = [each for each in reasons if each.cause == "refused"]
-        if refusals and not self._is_passed_over(refusals[-1]):
-            return refusals[-1]
-        if refusals and not records:
-            return refusals[0]
-        facts = {index: self._fact(name, source, record) for index, record in records.items()}
-        pages = {index: page for index, page in facts.items() if isinstance(page, ProjectPage)}
-        return self._config.rule.merge(pages) if pages else self._fact(name, source, NOT_FOUND)
+    def _merged(self, name: str, source: str, answers: _Answers) -> ProjectPage | UnavailableFact:
+        records, stopped_by, passed_over = answers
+        if stopped_by and (records or stopped_by.cause == "refused"):
+            return stopped_by
+        if not records and passed_over and passed_over.cause == "refused":
+            return passed_over
+        pages = {index: self._page(name, source, record) for index, record in records.items()}
+        if listed := {index: page for index, page in pages.items() if page is not None}:
+            return self._config.rule.merge(listed)
+        # Offline, --find-links is all that can be had.
+        if (linked := self._page(name, source, NOT_FOUND)) is not None:
+            return linked
+        return stopped_by or passed_over or self._why_missing(name, source)
 
     def _cache_key(self, index: str, name: str) -> str:
         url = without_credentials(page_url(index, name))
@@ -212,7 +224,8 @@ class ProjectPages:
         routes = self._config.routes
         return routes is not None and routes.source_of(name) != DEFAULT_SOURCE
 
-    def _fact(self, name: str, source: str, record: bytes) -> ProjectPage | UnavailableFact:
+    def _page(self, name: str, source: str, record: bytes) -> ProjectPage | None:
+        """Return the page in a record with the files of --find-links; None if neither has one."""
         page = page_parser.decode(record) if record != NOT_FOUND else None
         if page is not None and page.status == "quarantined":
             self.has_seen_quarantine = True
@@ -226,29 +239,30 @@ class ProjectPages:
             page = page_parser.group(kept, page.name, page.base, page.index, page.dropped)
         if not source:
             page = self.find_links.add_to(page, name)
-        if page is None:
-            if self._is_routed_elsewhere(name):
-                return UnavailableFact("refused", PRIVATE)
-            if self._config.offline:
-                return _NOT_STORED
-            if source:
-                return NOT_ON_INDEX
-            return UnavailableFact("not-found", f"no index has a project {name}")
-        return page_parser.project(page)
+        return None if page is None else page_parser.project(page)
+
+    def _why_missing(self, name: str, source: str) -> UnavailableFact:
+        if self._is_routed_elsewhere(name):
+            return UnavailableFact("refused", PRIVATE)
+        if self._config.offline:
+            return _NEVER_ASKED  # It may have been published since.
+        if source:
+            return NOT_ON_INDEX
+        return UnavailableFact("not-found", f"no index has a project {name}")
 
     def _from_cache(self, index: str, name: str) -> Answer:
         """Return the answer of one index if the cache has it, and it needs no confirmation."""
         config, cached = self._config, self._cache.page(self._cache_key(index, name))
         if cached is None:
-            return _NOT_STORED
+            return _NEVER_ASKED
         if not config.offline and (config.refresh or not is_fresh(cached.fresh_until, self._now)):
-            return _NOT_STORED
+            return _NEVER_ASKED
         debug_log.cache_lookup("page", name, is_hit=True)
         return self._use(cached)
 
     def _from_index(self, index: str, name: str) -> Answer:
         answer = self._from_cache(index, name)
-        if answer is not _NOT_STORED or self._config.offline:
+        if answer is not _NEVER_ASKED or self._config.offline:
             return answer
         key = self._cache_key(index, name)
         return self._request(index, name, key, self._cache.page(key))
@@ -261,12 +275,12 @@ class ProjectPages:
         try:
             answer = self._request(index, name, key, self._cache.page(key))
         except NotOffline:
-            answer = _NOT_STORED
-        has_none = answer in (_NOT_STORED, _NOT_LISTED)
+            answer = _NEVER_ASKED
+        has_none = answer in (_NEVER_ASKED, _WITHOUT_FILES, _NOT_LISTED)
         if has_none and self._config.offline and self._config.relay_kind is RelayKind.CACHE:
             # An earlier run may have read the index without the relay.
             earlier = self._from_cache(index, name)
-            return answer if earlier is _NOT_STORED else earlier
+            return answer if earlier is _NEVER_ASKED else earlier
         return answer
 
     def _request(self, index: str, name: str, key: str, cached: CachedPage | None) -> Answer:
@@ -287,8 +301,8 @@ class ProjectPages:
                     return self._request(index, name, key, None)
                 self._cache.refresh_page(key, until)
                 return self._use(cached._replace(fresh_until=until))
-            if response.status == 404 and self._config.offline and OWN_ERROR in response.headers:
-                return _NOT_STORED  # The node says so, and not the index.
+            if response.status == 404 and (lacking := response.headers.get(NOT_STORED)):
+                return _WITHOUT_FILES if lacking == "files" else _NEVER_ASKED
             is_denied = response.status == 403 and bare.startswith(DENIES_UNKNOWN_NAMES)
             if response.status in {404, 410} or is_denied:
                 fresh = CachedPage(

@@ -39,6 +39,7 @@ from dpip.base.handlers.conditions import (
 )
 from dpip.base.handlers.requests import BadRequest, header, resources
 from dpip.base.handlers.responses import StreamedResponse, closing, holding_back_last
+from dpip.base.http.urls import ONLY_CACHED
 from dpip.base.storage_threads import to_storage_thread
 from dpip.simple.codecs.rendering import is_file_key
 from dpip.simple.model import is_valid_filename
@@ -50,7 +51,6 @@ from dpip.simple.repository import (
     UpstreamUnavailable,
     WholeFile,
 )
-from dpip.simple.server.page_responses import ONLY_STORED
 from dpip.simple.server.user_agents import agent_of
 
 if TYPE_CHECKING:
@@ -117,7 +117,7 @@ class RequestedFile:
                 hexadecimal.
             filename: The name of the file without a folder, such as "lamp-1.0.tar.gz".
         """
-        only_stored = ONLY_STORED in (header(request, b"cache-control") or "").lower()
+        only_stored = ONLY_CACHED in (header(request, b"cache-control") or "").lower()
         return cls(key, filename, only_stored)
 
     @property

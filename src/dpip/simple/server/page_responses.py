@@ -21,6 +21,7 @@ from starlette.responses import Response
 from dpip.base.handlers.conditions import is_not_modified
 from dpip.base.handlers.requests import BadRequest, client_address, header, resources
 from dpip.base.handlers.responses import StreamedResponse, begun
+from dpip.base.http.urls import ONLY_CACHED
 from dpip.base.turns import Turns
 from dpip.simple.codecs import project_list
 from dpip.simple.codecs.rendering import add_html, add_json_gzip, render
@@ -48,7 +49,6 @@ if TYPE_CHECKING:
     from dpip.simple.server.page_workers import PageWorkers
     from dpip.tools import Tool
 
-ONLY_STORED = "only-if-cached"
 _REFRESH = frozenset({"max-age=0", "no-cache"})
 PAGE_MAX_AGE = 10
 """In seconds. Long enough for one install, short enough to see new releases."""
@@ -248,7 +248,7 @@ def freshness_of(request: Request) -> Freshness:
     """
     directives = (header(request, b"cache-control") or "").lower().split(",")
     wanted = set(map(str.strip, directives))
-    if ONLY_STORED in wanted:
+    if ONLY_CACHED in wanted:
         return Freshness.STORED
     return Freshness.CONFIRMED if wanted & _REFRESH else Freshness.RECENT
 

@@ -18,3 +18,8 @@ def is_foreign_pin(name: str) -> bool:
 def is_of_one_home(name: str) -> bool:
     """Return whether a home makes pins of this name by itself, so that no other needs them."""
     return name == PIN or name.startswith((PARTIAL, WHOLE, PUBLISHED))
+
+
+def is_reserved(name: str) -> bool:
+    """Return whether dpip would take a pin of this name for one that it has made itself."""
+    return is_foreign_pin(name) or is_of_one_home(name)

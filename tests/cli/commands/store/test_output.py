@@ -57,7 +57,8 @@ def test_pins_by_name_hash_and_cid(archive: Archive, capsys: pytest.CaptureFixtu
     assert main(["store", "unpin", NAME]) == 1
     assert "pinned as kept; add --name" in capsys.readouterr().err
     answer(capsys, "store", "unpin", NAME, "--name", "kept")
-    answer(capsys, "store", "unpin", NAME, "--name", "kept", code=1)
+    assert answer(capsys, "store", "unpin", NAME, "--name", "kept", code=1) == {"unpinned": []}
+    assert main(["store", "pin", NAME, "--name", "kept for audit"]) == 2
     answer(capsys, "store", "unpin", NAME, "--all-names", code=1)
     assert main(["store", "unpin", NAME, "--name", "archive"]) == 2
     assert answer(capsys, "store", "gc", "--grace", "0")["archives"] == 0

@@ -182,6 +182,18 @@ def test_a_user_name_is_only_suggested(server: Server) -> None:
     assert raised.value.hint == f"did you mean sam{ALICE.suffix}?"
 
 
+def test_a_subject_means_neither_an_invitation_nor_somebody_who_was_not_removed(
+    server: Server,
+) -> None:
+    server.issue(ALICE)
+    PrivatePackages(server.state).add_token(ALICE.subject, [], "")
+    assert remove_person(server, ALICE.subject, "owner")["removed"] == []
+    namesake = VerifiedIdentity("https://b.example", ALICE.subject, "al@b.example")
+    People(server.state).remove(namesake, "owner")
+    [readmitted] = readmit_person(server, ALICE.subject, "owner")["readmitted"]
+    assert readmitted["name"] == namesake.name
+
+
 def test_an_ambiguous_name_removes_and_readmits_nobody(server: Server) -> None:
     for person in (ALICE, BOB):
         server.issue(msgspec.structs.replace(person, name="sam@acme.example"))

@@ -206,6 +206,17 @@ def test_computed_dependencies_need_a_new_trial_when_an_included_file_changes() 
     assert tasks({"more/b.txt": "bee"})["uv.lock"].needs.digest != before.needs.digest
 
 
+@pytest.mark.parametrize("hook", ["hatch_build.py", "scripts/hook.py"])
+def test_a_changed_hook_of_hatch_needs_a_new_trial(hook: str) -> None:
+    project = APP.partition("[build-system]")[0] + (
+        "\n[build-system]\nrequires = ['hatchling']\nbuild-backend = 'hatchling.build'\n"
+        "[tool.hatch.build.hooks.custom]\n"
+    )
+    project += "" if hook == "hatch_build.py" else f"path = '{hook}'"
+    before = tasks(LOCKED | {"pyproject.toml": project, hook: "NEEDS = ['ant']"})["uv.lock"]
+    assert tasks({hook: "NEEDS = ['bee']"})["uv.lock"].needs.digest != before.needs.digest
+
+
 def test_a_workspace_needs_a_lock_file() -> None:
     [concern] = tasks(UNLOCKED)["pyproject.toml"].needs.concerns
     assert concern.remedy == "run `uv lock`"

@@ -27,6 +27,7 @@ from dpip.ipfs.errors import InvalidCid
 from dpip.simple.filenames import release_of
 from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store.archives.content_store import opened
+from dpip.store.archives.pin_names import is_foreign_pin, is_reserved
 from dpip.store.catalog.deletions import vouch_for
 from dpip.store.databases import Databases
 from dpip.store.kept_pages import KeptPages
@@ -67,7 +68,8 @@ def add_arguments_for(command: str, parser: argparse.ArgumentParser) -> None:
 def run(args: argparse.Namespace) -> int:
     """Run one command; returns the exit code."""
     command_table: CommandTable = args.command_table
-    if args.action != "pins" and _is_automatic(args.name):
+    is_refused = is_reserved if args.action == "pin" else _is_automatic
+    if args.action != "pins" and is_refused(args.name):
         raise UsageError(
             f"dpip itself manages the pins named {args.name!r}", hint="use another name"
         )
@@ -100,33 +102,42 @@ def run(args: argparse.Namespace) -> int:
             for root in roots:
                 pins.add(root, args.name)
             _keep_pages(loaded, archives, roots)
-            changed = len(roots)
+            changed = list(dict.fromkeys(roots))
         else:
             changed = _unpin(loaded, pins, roots, None if args.all_names else args.name)
             if not changed and not args.json:
                 _name_other_pins(pins, roots)
         noun = "file" if all(map(archives.published_as, roots)) else "CID"
     word = "pinned" if is_add else "unpinned"
-    result = f"{word} {counted(changed, noun)}" if changed else f"nothing was {word}"
+    result = f"{word} {counted(len(changed), noun)}" if changed else f"nothing was {word}"
     for notify in command_table.after_store_change():
         notify(loaded, f"{result} on this node")
-    answer = {word: [str(root) for root in roots]}
+    answer = {word: [str(root) for root in changed]}
     if installed is not None:
         answer |= {"taken": installed.from_pip_cache, "missing": installed.missing}
     print_result(answer, result[0].upper() + result[1:], as_json=args.json)
     return 0 if changed else 1
 
 
-def _unpin(loaded: Settings, pins: Pins, roots: list[CID], name: str | None) -> int:
-    """Remove the pins of a name, or with None of all; return how many roots had one."""
-    of_team = (pin for pin in team_pins.holding(loaded.home) if name in {None, pin.name})
+def _unpin(loaded: Settings, pins: Pins, roots: list[CID], name: str | None) -> list[CID]:
+    """Remove the pins of a name, or with None all of the user's; return the roots that had one."""
+
+    def is_meant(pin_name: str) -> bool:
+        return _is_users(pin_name) if name is None else pin_name == name
+
+    of_team = (pin for pin in team_pins.holding(loaded.home) if is_meant(pin.name))
     ended = team_pins.withdraw(loaded.home, [pin for pin in of_team if pin.cid in roots])
     unpinned = {pin.cid for pin in ended}
     for root in roots:
         for each in pins.names_of(root):
-            if name in {None, each} and not _is_automatic(each) and pins.remove(root, each):
+            if is_meant(each) and pins.remove(root, each):
                 unpinned.add(root)
-    return len(unpinned)
+    return [root for root in dict.fromkeys(roots) if root in unpinned]
+
+
+def _is_users(name: str) -> bool:
+    # The pins of a followed index or a snapshot end with `dpip index remove` and the like.
+    return name != PIN and not is_foreign_pin(name)
 
 
 def _is_automatic(name: str) -> bool:
@@ -171,7 +182,7 @@ def _vouch_for_single_files(loaded: Settings, arguments: list[str]) -> None:
 
 def _name_other_pins(pins: Pins, roots: list[CID]) -> None:
     wanted = set(roots)
-    if names := sorted({pin.name for pin in pins if pin.cid in wanted} - {PIN}):
+    if names := sorted({pin.name for pin in pins if pin.cid in wanted and _is_users(pin.name)}):
         sys.stderr.write(f"hint: pinned as {', '.join(map(shlex.quote, names))}; add --name NAME\n")
 
 

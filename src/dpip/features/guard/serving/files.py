@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING
 
 from starlette.responses import StreamingResponse
 
+from dpip.base.errors import DpipError
 from dpip.base.handlers.requests import client_address, client_label
 from dpip.base.handlers.responses import begun, checked_throughout, holding_back_last
 from dpip.features.guard.policy.policy import MAX_REMEMBERED
@@ -54,21 +55,14 @@ class GuardedFiles:
         check = partial(self._check, file.key, file.archive_name)
         # A block raises. A file in cooldown is served, because a lock file may pin it.
         warning = await check() or await self._guard.cooldown_of(file.archive_name)
-        awaits_hash = self._guard.depends_on_download(file.key)
 
-        async def check_again() -> None:
-            if awaits_hash or self._guard.policy.version != checked_version:
+        async def check_new_rules() -> None:
+            if self._guard.policy.version != checked_version:
                 await check()
 
-        if awaits_hash:
-            # This keeps a client from collecting the file in ranges straight from its host.
-            file = replace(file, needs_hash=True)
-        response = await checked_throughout(self._serve(request, file), check_again)
-        if awaits_hash and isinstance(response, StreamingResponse):
-            # The hash is known only at the end, so the last bytes wait for it. A small file is one
-            # chunk, and its block is still answered with a status and a reason.
-            chunks = holding_back_last(response.body_iterator, check)
-            response.body_iterator = await begun(request, chunks)
+        awaits_hash = self._guard.depends_on_download(file.key)
+        serving = self._serve_unhashed(request, file) if awaits_hash else self._serve(request, file)
+        response = await checked_throughout(serving, check_new_rules)
 
         # Resolvers read the metadata of releases that they never install, so that does not count
         # for `dpip rules who-has`. Neither does HEAD.
@@ -78,6 +72,23 @@ class GuardedFiles:
             if warning is not None:
                 text = warning.message.encode("ascii", "replace").decode()
                 response.headers.append("warning", f'299 dpip "{text}"')
+        return response
+
+    async def _serve_unhashed(self, request: Request, file: RequestedFile) -> Response:
+        """Serve a file, but check it before its last bytes, when its hash is known."""
+        check = partial(self._check, file.key, file.archive_name)
+        try:
+            # `needs_hash` keeps a client from collecting the file in ranges straight from its host.
+            response = await self._serve(request, replace(file, needs_hash=True))
+        except DpipError:
+            await check()  # The client should hear of a block, whatever else went wrong.
+            raise
+        if isinstance(response, StreamingResponse):
+            # A small file is one chunk, so its block is still answered with a status and a reason.
+            chunks = holding_back_last(response.body_iterator, check)
+            response.body_iterator = await begun(request, chunks)
+        else:
+            await check()
         return response
 
     def _record_download(

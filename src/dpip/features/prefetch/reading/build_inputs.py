@@ -29,7 +29,7 @@ _PROSE = frozenset({".md", ".rst"})
 
 def build_inputs(folder: Path) -> list[Path]:
     """Return the files in and below a project's folder that its build files name."""
-    code = [folder / name for name in (*BUILD_FILES, "hatch_build.py")]
+    code = [folder / name for name in BUILD_FILES]
     # A module beside setup.py may do the reading for it.
     code += [path for path in _named_in(code, folder) if path == folder / f"{path.stem}.py"]
     return _with_includes(_named_in(code, folder), folder)

@@ -29,7 +29,14 @@ if TYPE_CHECKING:
     from dpip.resolver.project_files import ProjectFiles
     from dpip.resolver.search.facts import Requirement
 
-BUILD_FILES = (PROJECT_FILE, "setup.py", "setup.cfg", "hatch.toml", "pdm_build.py")
+BUILD_FILES = (
+    PROJECT_FILE,
+    "setup.py",
+    "setup.cfg",
+    "hatch.toml",
+    "hatch_build.py",
+    "pdm_build.py",
+)
 KNOWN_BACKENDS = frozenset({"flit_core", "hatchling", "pdm", "poetry", "setuptools", "uv_build"})
 KNOWN_REQUIREMENTS = frozenset(
     {"flit-core", "hatchling", "pdm-backend", "poetry-core", "setuptools", "uv-build"}

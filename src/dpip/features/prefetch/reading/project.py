@@ -68,8 +68,11 @@ def needs_of(project: LocalProject, target: Target, remote: RemoteIncludes) -> N
 
     texts = {*files.texts.values(), *pip_files.texts.values(), *remote_texts.values()}
     texts.update(_texts_beside([project.folder, *(build.folder for build in needs.builds)]))
-    if needs.has_computed_dependencies or needs.has_concern(ConcernKind.HIDDEN_DEPENDENCIES):
-        for build in needs.builds:
+    is_computed = needs.has_computed_dependencies or needs.has_concern(
+        ConcernKind.HIDDEN_DEPENDENCIES
+    )
+    for build in needs.builds:
+        if is_computed or build.needs.doubt:
             texts.update(_digests_of_inputs(build.folder))
     settings = [indexes.default, *indexes.extra, indexes.of_tool.rule.strategy, str(ignored)]
     settings += sorted(str(each) for each in of_pip if each.effect != "no effect")

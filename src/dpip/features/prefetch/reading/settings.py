@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-from contextlib import suppress
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
@@ -38,9 +37,11 @@ def settings_for(path: Path, files: ProjectFiles, pip: Inputs) -> Inputs:
     """Return the settings with which a file is installed, without reading its requirements."""
     tool, settings = tool_of(path), Inputs()
     if path.name == PROJECT_FILE or (tool.reads_uv_settings and path.name == tool.lock_name):
-        # uv reports invalid settings itself.
-        with suppress(UsageError):
+        try:
             apply_settings(ProjectFolder(path.parent, files), settings, {}, for_uv_pip=False)
+        except UsageError as error:
+            # uv may well understand it, and the keys after it have not been read.
+            settings.warnings.append(error.message)
     if tool.reads_pdm_settings:
         apply_pdm_cutoff(path.parent, os.environ, settings)
     return with_pip_settings(settings, pip)

@@ -12,7 +12,7 @@ import os
 import re
 from collections import ChainMap
 from contextlib import suppress
-from datetime import datetime, timedelta
+from datetime import timedelta
 from functools import lru_cache
 from typing import TYPE_CHECKING
 from urllib.parse import parse_qsl, unquote, urlsplit
@@ -30,6 +30,7 @@ from dpip.resolver.inputs import (
     dependencies_of,
     dependency_group,
     group_names,
+    parse_date,
     parse_dependency,
     sources_of_project,
 )
@@ -111,37 +112,34 @@ def change_of_script(script: Path, lock: Path, files: ProjectFiles, target: Targ
 
 def _changed_options(path: Path) -> Iterator[str]:
     """Yield the settings of uv whose values are not those in a uv.lock."""
-    locked = table(read_toml(path), "options")
+    document = read_toml(path)
+    locked = table(document, "options")
     settings = settings_of_uv((), path.absolute().parent, os.environ)
     for key, defaults in _DEFAULT_MODES.items():
         modes = {str(settings.value(key) or ""), str(locked.get(f"{key}-mode", ""))}
         if len(modes) > 1 and not modes <= {"", *defaults}:
             yield key
-    then = {"timestamp": locked.get("exclude-newer"), "span": locked.get("exclude-newer-span")}
-    if _has_other_cutoff(settings.value("exclude-newer"), then):
+    of_lock = locked.get("exclude-newer-span") or locked.get("exclude-newer")
+    if _cutoff(settings.value("exclude-newer")) != _cutoff(of_lock):
         yield "exclude-newer"
     tables = (table(x.value) for x in settings.in_force if x.key == "exclude-newer-package")
     now = ChainMap(*({normalize(name): value for name, value in x.items()} for x in tables))
-    for name, value in table(locked, "exclude-newer-package").items():
-        if _has_other_cutoff(now.get(name), table(value) or {"timestamp": value}):
+    then = table(locked, "exclude-newer-package")
+    packages = {str(each.get("name")) for each in rows(document, "package")}
+    for name in sorted(then.keys() | (now.keys() & packages)):
+        of_lock = table(then, name).get("span") or then.get(name)
+        if _cutoff(now.get(name)) != _cutoff(of_lock):
             yield f"exclude-newer-package for {name}"
 
 
-def _has_other_cutoff(setting: object, locked: Table) -> bool:
-    """Return whether uv locks again for a date, a time or an age. For a later time it does not."""
-    now, time, age = str(setting or False), locked.get("timestamp"), locked.get("span")
-    is_set = now.lower() != "false"
-    if not (is_set and (time or age)):
-        return is_set != bool(time or age)
-    if not re.match(r"\d{4}-", now):
-        with suppress(UsageError):
-            return not age or parse_duration(now) != parse_duration(str(age))
-        return False
-    with suppress(ValueError, OverflowError, OSError):
-        # For uv, a date is the end of that day in this machine's time zone.
-        moment = datetime.fromisoformat(now) + timedelta(days=len(now) == len("2026-11-20"))
-        return bool(age) or moment.timestamp() < datetime.fromisoformat(str(time)).timestamp()
-    return False  # uv reports an invalid value itself.
+def _cutoff(value: object) -> object:
+    """Return a value of exclude-newer in a form that does not depend on how it is written."""
+    text = str(value or False).lower()
+    with suppress(UsageError):
+        if re.match(r"\d{4}-", text):
+            return parse_date(text.upper())
+        return timedelta(seconds=parse_duration(text))  # also zero for "false"
+    return text
 
 
 def new_own_versions(path: Path, files: ProjectFiles) -> Iterator[str]:

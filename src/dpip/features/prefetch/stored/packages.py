@@ -15,6 +15,7 @@ from dpip.base.pip.program import PipMissing
 from dpip.base.pip.variables import user_environment
 from dpip.client.command.project_indexes import MAX_INDEXES
 from dpip.client.node import control
+from dpip.client.node.options import index_url_and_offline
 from dpip.features.guard.policy.catalogs import GuardsByIndex
 from dpip.features.guard.policy.policy import Guard, GuardPolicy
 from dpip.features.prefetch.stored.index import MAX_PAGES, OWN, StoredIndex, StoredUrls
@@ -250,7 +251,7 @@ def relayed_indexes(
     """
     roots = (index_root(url) for task in tasks for url in task.index_urls() - {OWN})
     relayed = sorted({url for url in roots if url and not is_own(url)})
-    if not (settings.cache_extra_indexes or settings.offline):
+    if not (settings.cache_extra_indexes or index_url_and_offline(settings)[1]):
         if direct := [url for url in relayed if not (url in upstream or is_public_index(url))]:
             raise UsageError(
                 f"the packages of {direct[0]} cannot be kept, because `cache_extra_indexes` is off",

@@ -58,6 +58,7 @@ def add_serve(*parsers: argparse.ArgumentParser) -> None:
         parser.add_argument(
             "--serve",
             metavar="HOST[:PORT]",
+            type=_checked_address,
             help="Start the node as a gateway for others, who reach it at this address",
         )
 
@@ -158,6 +159,11 @@ def parse_address(text: str) -> tuple[str, int | None]:
         return settings.cluster_address(text)
     except UsageError:
         raise UsageError(f"invalid address: {text!r}", hint="use HOST or HOST:PORT") from None
+
+
+def _checked_address(text: str) -> str:
+    parse_address(text)
+    return text
 
 
 def serve(config: settings.Settings, address: str | None, command: str) -> None:
