@@ -139,7 +139,7 @@ def test_what_was_installed_by_url_is_known_by_its_hash(
             {"metadata": {"name": "old", "version": "not a version"}},
         ],
     }
-    monkeypatch.setattr(installed_archives, "run_pip", lambda *_: json.dumps(report))
+    monkeypatch.setattr(installed_archives, "run_pip", lambda *_: f"hi\n{json.dumps(report)}")
     release = canonicalize_name("demo-x"), Version("1.0")
     assert installed_archives.installed() == {release: "a" * 64}
 

@@ -81,8 +81,8 @@ def installed() -> dict[Release, str | None]:
     # The command is `PYTHON -m pip ARGUMENTS…`.
     python, _, _, *arguments = pip_command("inspect", ["inspect"], os.environ)
     output = run_pip(Path(python), *arguments)
-    # A .pth file may have printed something first. Only the report's own brace has a whole line.
-    report = json.loads("{" + f"\n{output}".rpartition("\n{\n")[2])
+    # A .pth file may have printed something before the report.
+    report = json.loads(output[max(f"\n{output}".find("\n{"), 0) :])
     releases: dict[Release, str | None] = {}
     for package in report["installed"]:
         metadata = package["metadata"]
