@@ -264,7 +264,11 @@ class _LocalPackages:
                     for_resolver.append(given)
                 continue
             source = self._source_of(given)
-            if source.problem:
+            if source is None and (source := self._linked_wheel(given)) is not None:
+                inputs.linked.append(wanted.name)
+            if source is None:
+                for_resolver.append(given)
+            elif source.problem:
                 inputs.not_on_index.append(f"{source.origin}: {wanted.name}: {source.problem}")
             elif self._is_for_resolver(source.url):
                 for_resolver.append(given)
@@ -320,8 +324,8 @@ class _LocalPackages:
             if isinstance(error, DynamicProject):
                 inputs.dynamic.append(error.message)
 
-    def _source_of(self, given: UserRequirement) -> PackageSource:
-        """Return where a requirement comes from. For the default indexes, it has no place."""
+    def _source_of(self, given: UserRequirement) -> PackageSource | None:
+        """Return the source that a requirement or a setting names for a package, if any."""
         name, inputs = given.requirement.name, self.inputs
         for each in (*inputs.overrides, *inputs.constraints):
             limit = each.requirement
@@ -336,7 +340,7 @@ class _LocalPackages:
                 return source
         if name in self.urls:
             return PackageSource(name, given.origin, self.urls[name])
-        return self._linked_wheel(given) or PackageSource(name, given.origin)
+        return None
 
     def _follow(self, url: str, written: str, given: UserRequirement) -> None:
         if folder := folder_of(url):
@@ -372,7 +376,6 @@ class _LocalPackages:
         ]
         if not fitting:
             return None
-        self.inputs.linked.append(wanted.name)
         names = filter(None, (wheel_name(wheel.name) for _, wheel in fitting))
         marker = algebra.text(algebra.any_of(map(wheel_tags.platforms, names)))
         return PackageSource(wanted.name, given.origin, file_url(max(fitting)[1]), marker=marker)
@@ -381,6 +384,7 @@ class _LocalPackages:
         record = records.from_text(wheel_metadata(path, path.name), path.name)
         self.inputs.excluded.append(record.name)
         self.inputs.local_wheels.append(str(path))
+        # Another requirement on a name in --find-links may want another of its wheels.
         if record.name not in self.inputs.linked:
             self._remember(record.name, file_url(path))
         for each in record.requires:
