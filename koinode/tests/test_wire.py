@@ -19,7 +19,7 @@ from koinode.protocol.api_models import (
     ManifestsPayload,
     PollEvents,
 )
-from koinode.signing import PrivateKey, replay_token, verifies
+from koinode.signing import PrivateKey, verified, verifies
 
 KEY = PrivateKey.generate()
 ME = KEY.node_rid("me")
@@ -141,7 +141,8 @@ def test_a_mirrored_signature_is_the_same_message_again() -> None:
     mirrored = raw[:32] + (order - int.from_bytes(raw[32:], "big")).to_bytes(32, "big")
     twin = base64.b64encode(mirrored).decode()
     assert verifies(KEY.public_text, b"x", twin)
-    assert replay_token(twin) == replay_token(signature) != replay_token(KEY.sign(b"x"))
+    tokens = [verified(KEY.public_text, [b"x"], one) for one in (twin, signature, KEY.sign(b"x"))]
+    assert tokens[0] == tokens[1] != tokens[2]
 
 
 @pytest.mark.parametrize("signature", ["", "x", "AAAA", "é", "A" * 88])

@@ -128,12 +128,6 @@ def verified(public_text: str, messages: Iterable[bytes], signature: str) -> byt
     return b""
 
 
-def replay_token(signature: str) -> bytes:
-    """Return a token that is the same for all equivalent forms of a signature."""
-    halves = _halves(signature)
-    return b"" if halves is None else _token(*halves)
-
-
 def _token(r: int, s: int) -> bytes:
     """Return the same token for (r, s) and (r, n - s): each can be computed from the other."""
     return sha256(b"%d,%d" % (r, min(s, _ORDER - s))).digest()[:16]

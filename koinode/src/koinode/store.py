@@ -16,9 +16,9 @@ from __future__ import annotations
 import sqlite3
 import threading
 import weakref
-from contextlib import closing
+from contextlib import closing, suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NoReturn
 
 from .errors import AlreadyRunning, UnreadableState
 from .schema import TABLES, VERSION
@@ -93,7 +93,7 @@ class Store:
         self.sync = sync
         self.lock = threading.RLock()
         self._depth = 0
-        self._due = False
+        self._must_commit = False
         self.rollbacks = 0
         """The number of times that uncommitted changes were rolled back."""
         self._reader_lock = threading.Lock()
@@ -141,7 +141,7 @@ class Store:
         """Enter a block; see `change`."""
         self.lock.acquire()
         self._depth += 1
-        self._due = self._due or not later
+        self._must_commit = self._must_commit or not later
         try:
             if not self._connection.in_transaction:
                 self._connection.execute("BEGIN IMMEDIATE")
@@ -155,34 +155,32 @@ class Store:
         """Leave a block; see `change`."""
         try:
             if isinstance(error, sqlite3.Error):
-                self._roll_back()
-            elif error is None and self._due and self._depth == 1:
-                self._due = False
-                self._connection.execute("COMMIT")
-        except sqlite3.Error as failed:
-            self._roll_back()
-            error = failed
+                self._fail(error)
+            if error is None and self._must_commit and self._depth == 1:
+                self._must_commit = False
+                self._commit()
         finally:
             self._depth -= 1
             self.lock.release()
-        if isinstance(error, sqlite3.Error):
-            raise UnreadableState(f"{self.path}: {error}") from None
-
-    def _roll_back(self) -> None:
-        self.rollbacks += 1
-        # If the disk is full, SQLite has already rolled back by itself.
-        if self._connection.in_transaction:
-            self._connection.execute("ROLLBACK")
 
     def commit(self) -> None:
         """Commit all changes that were left for later."""
         with self.lock:
             if self._connection.in_transaction:
-                try:
-                    self._connection.execute("COMMIT")
-                except sqlite3.Error as error:
-                    self._roll_back()
-                    raise UnreadableState(f"{self.path}: {error}") from None
+                self._commit()
+
+    def _commit(self) -> None:
+        try:
+            self._connection.execute("COMMIT")
+        except sqlite3.Error as error:
+            self._fail(error)
+
+    def _fail(self, error: sqlite3.Error) -> NoReturn:
+        self.rollbacks += 1
+        # If the disk is full, SQLite has already rolled back by itself, and this does nothing.
+        with suppress(sqlite3.Error):
+            self._connection.rollback()
+        raise UnreadableState(f"{self.path}: {error}") from None
 
     def rows(self, statement: str, values: Sequence[Any] = ()) -> list[Any]:
         """Return all rows of a query, including uncommitted changes."""
@@ -236,7 +234,7 @@ class Store:
     def abandon(self) -> None:
         """Close without a commit, to simulate a crash."""
         with self.lock:
-            self._roll_back()
+            self._connection.rollback()
             self._release()
 
     def close(self) -> None:

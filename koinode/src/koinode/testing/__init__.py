@@ -1,10 +1,10 @@
 """Test networks of nodes in one process and one thread.
 
 >>> from tempfile import mkdtemp
->>> from koinode import RID, Bundle
->>> with Ring(3, mkdtemp()) as ring:
-...     note = ring[0].cache.write(Bundle.generate(RID.from_string("orn:test.note:1"), {"n": 1}))
-...     ring[0].processor.handle(rid=note.rid)
+>>> from koinode import RID, Bundle, RIDType
+>>> with Ring(3, mkdtemp(), rid_types=[RIDType.from_string("orn:test.note")]) as ring:
+...     note = Bundle.generate(RID.from_string("orn:test.note:1"), {"n": 1}, now=ring.clock())
+...     ring[0].processor.handle(bundle=note)
 ...     ring.settle()
 """
 
