@@ -8,7 +8,9 @@ import msgspec
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from pydantic import BaseModel
 
+from koinode import RID, Bundle, Manifest
 from koinode.canonical import content_hash, jcs, matches, wire_form
 from koinode.errors import InvalidContents
 
@@ -100,3 +102,13 @@ def test_hash_of_the_sorted_form_is_verified() -> None:
         text = digest if isinstance(digest, str) else digest.hexdigest()
         assert matches(contents, text)
         assert not matches(contents | {"c": 1}, text)
+
+
+def test_a_manifest_takes_the_same_contents_as_a_bundle() -> None:
+    class Model(BaseModel):
+        n: int = 1
+
+    rid = RID.from_string("orn:a.b:1")
+    for contents in (Model(), {"pair": (1, 2), "none": None}):
+        expected = Bundle.generate(rid, contents).manifest.sha256_hash
+        assert Manifest.generate(rid, contents).sha256_hash == expected

@@ -172,3 +172,4 @@ def test_missing_key_is_an_error(tmp_path: Path) -> None:
     (tmp_path / "identity.pem").unlink()
     with pytest.raises(UnreadableKey, match="restore that key"):
         NodeInterface("keyed", profile, place, cache_directory_path=cache)
+    assert not (tmp_path / "identity.pem").exists()

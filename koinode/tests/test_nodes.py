@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
 import pytest
+from pydantic import SecretStr
 from tests.interop.child import free_port
 
 from koinode import RID, STOP_CHAIN, Bundle, Event, entrypoints
@@ -20,6 +21,7 @@ from koinode.components import (
     EventQueue,
     HandlerContext,
     KobjQueue,
+    NetworkResolver,
     NodeIdentity,
     NodeServer,
 )
@@ -30,6 +32,7 @@ from koinode.components.interfaces import (
     ThreadedComponent,
 )
 from koinode.config import (
+    CoordinatorConfig,
     FullNodeConfig,
     FullNodeProfile,
     KoiNetConfig,
@@ -41,7 +44,7 @@ from koinode.config import (
     ServerConfig,
 )
 from koinode.core import Coordinator, FullNode, PartialNode
-from koinode.errors import AlreadyRunning, InvalidConfig, InvalidNode
+from koinode.errors import AlreadyRunning, InvalidConfig, InvalidNode, UnreadableKey
 from koinode.infra import CompType, depends_on, provides
 from koinode.nodes import component
 from koinode.processor.default_handlers import coordinator_handlers
@@ -186,7 +189,6 @@ def test_an_attribute_replaces_or_removes_a_default_handler(
         node_contact_handler = None
 
     node = made(nodes, Node, tmp_path)
-    node.pipeline.install()
     names = [handler.func.__name__ for handler in node.processor.handlers]
     assert "basic_rid_handler" in names
     assert not {"basic_manifest_handler", "coordinator_contact"} & set(names)
@@ -314,6 +316,7 @@ def test_dereferencing_asks_cache_handler_and_network(nodes: ExitStack, tmp_path
     assert page is not None
     assert page.contents["manifest"]["rid"] == str(node.identity.rid)
     assert effector.deref(RID.from_string(f"{node.config.server.url}/none")) is None
+    assert effector.deref(RID.from_string(f"{node.config.server.url}/a b")) is None
 
 
 def test_custom_routes_are_served_with_the_protocol(nodes: ExitStack, tmp_path: Path) -> None:
@@ -461,6 +464,9 @@ def test_a_directory_runs_one_node_at_a_time(nodes: ExitStack, tmp_path: Path) -
     with pytest.raises(AlreadyRunning):
         second.start()
     assert (tmp_path / "config.yaml").read_text() == saved
+    first.cache.write(Bundle.generate(NOTE, {}))
+    journal = first.response_handler.journal
+    assert journal.page(journal.page("-").cursor).known
     first.stop()
     second.start()
 
@@ -500,3 +506,82 @@ def test_unknown_settings_stay_in_the_file(nodes: ExitStack, tmp_path: Path) -> 
 def test_an_invalid_port_is_reported_by_name(tmp_path: Path) -> None:
     with pytest.raises(InvalidConfig, match=r"config\.yaml: server\.port"):
         Coordinator(root_dir=configure(tmp_path, "server: {port: 99999}"))
+
+
+def test_handlers_count_wherever_and_whenever_they_register(
+    nodes: ExitStack, tmp_path: Path
+) -> None:
+    class Node(FullNode):
+        config_schema = Config
+
+    node = made(nodes, Node, tmp_path)
+    node.processor.register_handler(HandlerType.RID, [SlackUser])(lambda *_: STOP_CHAIN)
+    node.start()
+    late: Any = Filter(node.log, node.pipeline)
+    late.rid_types = (KoiNetEdge,)
+    rids = [SlackUser("T", "U"), KoiNetEdge("e"), NOTE]
+    for rid in rids:
+        node.kobj_queue.push(bundle=Bundle.generate(rid, {"secret": 1}))
+    node.kobj_queue.wait()
+    assert [rid for rid in rids if node.cache.exists(rid)] == [NOTE]
+
+
+def test_the_effector_uses_the_resolver_of_its_node(nodes: ExitStack, tmp_path: Path) -> None:
+    class Resolver(NetworkResolver):
+        def fetch_remote_bundle(self, rid: RID) -> tuple[Bundle, None]:
+            return Bundle.generate(rid, {}), None
+
+    class Node(FullNode):
+        config_schema = Config
+        resolver = component(Resolver)
+
+    assert made(nodes, Node, tmp_path).effector.deref(NOTE, use_network=True)
+
+
+def test_the_poller_waits_for_room_in_the_queue(
+    nodes: ExitStack, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    class Node(PartialNode):
+        config_schema = PollingConfig
+
+    node = made(nodes, Node, tmp_path)
+    notes = [Bundle.generate(HackMDNote(str(number)), {}) for number in range(3)]
+    answers = iter([[Event.from_bundle(EventType.NEW, note) for note in notes]])
+    monkeypatch.setattr(node.network, "poll_neighbors", lambda: next(answers))
+    monkeypatch.setattr("koinode.processor.inbox.MAX_QUEUED", 2)
+    for _ in range(2):
+        node.poller.poll()
+        node.kobj_queue.wait()
+    assert len(node.cache.list_rids([HackMDNote])) == 3
+
+
+def test_saving_keeps_secrets_links_and_unknown_keys_of_the_profile(tmp_path: Path) -> None:
+    class WithSecrets(CoordinatorConfig):
+        given: SecretStr
+        default: SecretStr = SecretStr("xyz")
+
+    link = tmp_path / "link.yaml"
+    text = "given: abc\nkoi_net: {node_name: a, node_profile: {node_type: FULL, mine: 2}}"
+    link.symlink_to(configure(tmp_path, text) / "config.yaml")
+    WithSecrets.load_from_yaml(link).save_to_yaml()
+    again = WithSecrets.load_from_yaml(link)
+    assert (again.given.get_secret_value(), again.default.get_secret_value()) == ("abc", "xyz")
+    assert link.is_symlink()
+    assert "mine: 2" in link.read_text()
+
+
+def test_a_file_that_cannot_be_written_is_reported(tmp_path: Path) -> None:
+    config = Config.load_from_yaml(tmp_path / "config.yaml")
+    (tmp_path / "config.yaml").mkdir()
+    with pytest.raises(InvalidConfig, match="cannot write"):
+        config.save_to_yaml()
+
+
+def test_the_remedy_for_another_key_names_the_setting(tmp_path: Path) -> None:
+    configure(tmp_path, "server: {port: 0}")
+    first = Coordinator(root_dir=tmp_path)
+    first.config.koi_net.node_rid = KoiNetNode("a", "0" * 64)
+    first.config.save_to_yaml()
+    first.close()
+    with pytest.raises(UnreadableKey, match=r"remove koi_net\.node_rid"):
+        Coordinator(root_dir=tmp_path)

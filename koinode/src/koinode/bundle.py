@@ -55,7 +55,8 @@ class Manifest(WireModel):
             contents: The object's data: a dict of JSON values, or a model.
             now: The time of this version, with a time zone.
         """
-        return cls(rid, now or datetime.now(UTC), content_hash(contents))
+        plain = plain_contents(contents) if hasattr(contents, "model_dump") else contents
+        return cls(rid, now or datetime.now(UTC), content_hash(plain))
 
 
 @dataclass(frozen=True, slots=True)

@@ -119,7 +119,7 @@ def _jcs(value: Any) -> list[str]:
         keys = sorted(value, key=lambda key: key.encode("utf-16-be"))
         parts = [f"{_text(key)}:{''.join(_jcs(value[key]))}" for key in keys]
         return ["{", ",".join(parts), "}"]
-    if isinstance(value, list):
+    if isinstance(value, list | tuple):
         return ["[", ",".join("".join(_jcs(item)) for item in value), "]"]
     if isinstance(value, str):
         return [_text(value)]

@@ -12,6 +12,7 @@ from .components import Effector, EventQueue, KnowledgePipeline, KobjQueue, Netw
 from .messages import Message, receive
 from .node import NodeInterface
 from .protocol.api_models import EventsPayload
+from .protocol.consts import PREFIX
 from .protocol.wire import plain_payload
 from .responder import REQUESTS
 from .server import serve
@@ -54,7 +55,7 @@ class ConfiguredNode(NodeInterface):
     @cached_property
     def effector(self) -> Effector:
         """Dereferences RIDs."""
-        return Effector(self)
+        return Effector(self, NetworkResolver(self), KobjQueue(self))
 
     @cached_property
     def pipeline(self) -> KnowledgePipeline:
@@ -77,7 +78,10 @@ class ConfiguredNode(NodeInterface):
     def server(self) -> Any:
         """`server.run()` serves the node until it is interrupted."""
         address = self.config.server
-        return SimpleNamespace(run=lambda: serve(self, host=address.host, port=address.port))
+        prefix = (address.path or PREFIX).rstrip("/")
+        return SimpleNamespace(
+            run=lambda: serve(self, host=address.host, port=address.port, prefix=prefix)
+        )
 
 
 __all__ = ["ConfiguredNode"]

@@ -10,11 +10,13 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from .bundle import Bundle, utc_now
+from .cache import Cache
 from .errors import KoiError, UnreadableKey, UnreadableState
 from .files import write_atomically
 from .model import decode, to_plain
 from .protocol.node import NodeProfile
 from .rid import KoiNetNode
+from .schema import IMPORTED
 from .signing import PrivateKey, key_id
 
 if TYPE_CHECKING:
@@ -67,9 +69,12 @@ class NodeIdentity:
         self.signs = not keyless if stored is None else stored.names_key
         if self.signs:
             place = Path(key_path or self.file_path.with_suffix(".pem"))
+            if stored is not None and not place.exists():
+                raise UnreadableKey(f"{place}, the key of {stored}, is missing: {self._remedy}")
             self.key = self._open_key(place, key_password)
             self.rid = stored or self._known_rid() or self.key.node_rid(name)
-            self._check_key(place)
+            if self.rid.id != key_id(self.key.public_text):
+                raise UnreadableKey(f"{place} is not the key of {self.rid}: {self._remedy}")
         else:
             self.key = PrivateKey.generate()  # in memory only; its signatures are never sent
             self.rid = stored or KoiNetNode.generate(name)
@@ -98,12 +103,12 @@ class NodeIdentity:
             raise UnreadableState(f"cannot write {path}: {error}") from None
         return key
 
-    def _check_key(self, place: Path) -> None:
-        if self.rid.id != key_id(self.key.public_text):
-            raise UnreadableKey(
-                f"{place} is not the key of {self.rid}: restore that key, or remove"
-                f" {self.file_path} to create a new identity"
-            )
+    @property
+    def _remedy(self) -> str:
+        return (
+            f"restore that key, or remove {self.file_path} to create a new identity; if there is a"
+            " config.yaml, also remove koi_net.node_rid from it"
+        )
 
     def _stored_rid(self) -> KoiNetNode | None:
         try:
@@ -115,8 +120,16 @@ class NodeIdentity:
 
     def _known_rid(self) -> KoiNetNode | None:
         """Return the RID of this key from the cache, for a node whose identity file is missing."""
-        known = (rid for rid in self.cache.list_rids([KoiNetNode]) if isinstance(rid, KoiNetNode))
-        return next((rid for rid in known if rid.id == key_id(self.key.public_text)), None)
+        own_id = key_id(self.key.public_text)
+        for rid in self.cache.list_rids([KoiNetNode]):
+            if isinstance(rid, KoiNetNode) and rid.id == own_id and self._is_own(rid):
+                return rid
+        return None
+
+    def _is_own(self, rid: KoiNetNode) -> bool:
+        # Anybody can send a profile with this node's key and another name.
+        record = self.cache.record(rid) if isinstance(self.cache, Cache) else None
+        return record is not None and record.source in {None, IMPORTED}
 
     def _save(self) -> None:
         text = msgspec.json.format(

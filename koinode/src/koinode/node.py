@@ -95,8 +95,10 @@ class NodeInterface:
     first_contact: str | None
     use_kobj_processor_thread: bool
 
-    def __new__(cls, *_: Any, config: Any = None, **__: Any) -> Self:
+    def __new__(cls, *args: Any, config: Any = None, **_: Any) -> Self:
         """Return the subclass that reads `config`, if it is given as in koi-net 1.0 and 1.1."""
+        if args and hasattr(args[0], "node_class"):
+            config = args[0]
         if config is None or cls is not NodeInterface:
             return super().__new__(cls)
         subclass: type[Self] = config.node_class()

@@ -31,7 +31,7 @@ from .config import CoordinatorConfig
 from .errors import InvalidNode
 from .infra import COMPONENT_TYPE, DEPENDS_ON, CompType
 from .node import NodeInterface
-from .processor.default_handlers import STANDARD_HANDLERS, coordinator_handlers, default_handlers
+from .processor.default_handlers import coordinator_handlers, default_handlers
 from .store import RunLock
 
 if TYPE_CHECKING:
@@ -68,7 +68,8 @@ class BaseNode:
     `root_dir` contains `config.yaml` and all other files; the default is the program's first
     argument, or else the working directory. Setting an attribute to None in a subclass removes
     the component; an attribute with the name of a default handler replaces that handler. Handlers
-    in `knowledge_handlers` may be functions `(ctx, kobj)`.
+    in `knowledge_handlers` may be functions `(ctx, kobj)`. As in koi-net, `.env` is always read
+    from the working directory.
     """
 
     config_schema: Any = None
@@ -110,7 +111,7 @@ class BaseNode:
         }
         cache = self._build("cache", factories, ()) if "cache" in factories else None
         node = NodeInterface(
-            **config.node_arguments(root), cache=cache, use_kobj_processor_thread=True
+            **config.node_arguments(root), cache=cache, handlers=[], use_kobj_processor_thread=True
         )
         config.adopt(node.identity)
         pipeline = KnowledgePipeline(node)
@@ -126,18 +127,15 @@ class BaseNode:
             "kobj_queue": KobjQueue(node),
             "event_queue": EventQueue(node),
             "resolver": NetworkResolver(node),
-            "effector": Effector(node),
             "pipeline": pipeline,
         }
         replaced = {REPLACED_BY.get(name, name) for name in self._declared(removed=True)}
-        pipeline.knowledge_handlers[:] = [
-            handler if handler in STANDARD_HANDLERS else pipeline.with_context(handler)
-            for handler in self.knowledge_handlers
-            if handler.func.__name__ not in replaced
-        ]
+        for handler in self.knowledge_handlers:
+            if handler.func.__name__ not in replaced:
+                pipeline.add_function(handler)
         self._parts |= {k: v for k, v in provided.items() if k == "cache" or k not in factories}
-        for name in factories:
-            self._build(name, factories, ())
+        for name in ("effector", *factories):
+            self._build(name, {"effector": Effector, **factories}, ())
         vars(self).update(self._parts)
         vars(pipeline.context).update(self._parts)
         # An object made by a function, such as a Slack client, may have an unrelated `start`.
@@ -207,7 +205,6 @@ class BaseNode:
             one.node, one.log = self.node, self.log
             one.shutdown_signal, one.exception_queue = self.shutdown_signal, self.exception_queue
         pollers = [one for one in inbound if one not in server]
-        self.pipeline.install()
         try:
             for part in (
                 RunLock(self.node.store.path),
@@ -219,10 +216,10 @@ class BaseNode:
             ):
                 self._started.append(part)
                 part.start()
+            self.config.save_to_yaml()
         except BaseException:
             self.stop()
             raise
-        self.config.save_to_yaml()
         self.log.info("%s", self.identity.rid)
         url = self.identity.profile.base_url
         address = self.config.server.url if server else url

@@ -263,7 +263,12 @@ async def running(node: NodeInterface) -> AsyncIterator[App]:
 
 
 def server(
-    node: NodeInterface, *, host: str = "127.0.0.1", port: int = 8000, **options: Any
+    node: NodeInterface,
+    *,
+    host: str = "127.0.0.1",
+    port: int = 8000,
+    prefix: str = PREFIX,
+    **options: Any,
 ) -> uvicorn.Server:
     """Return a uvicorn server for a full node, ready to `run`; accepts uvicorn's options."""
     import uvicorn  # noqa: PLC0415 (slow, and not needed by programs that only mount the app)
@@ -271,7 +276,7 @@ def server(
     given: dict[str, Any] = {"log_level": "warning", "access_log": False, "lifespan": "on"}
     given["timeout_graceful_shutdown"] = STOP_SECONDS
     given["proxy_headers"] = False  # the app must see that there is a proxy
-    config = uvicorn.Config(App(node), host=host, port=port, **{**given, **options})
+    config = uvicorn.Config(App(node, prefix=prefix), host=host, port=port, **{**given, **options})
 
     class Server(uvicorn.Server):
         async def startup(self, sockets: list[socket.socket] | None = None) -> None:
@@ -283,7 +288,9 @@ def server(
     return Server(config)
 
 
-def serve(node: NodeInterface, *, host: str = "127.0.0.1", port: int = 8000) -> None:
+def serve(
+    node: NodeInterface, *, host: str = "127.0.0.1", port: int = 8000, prefix: str = PREFIX
+) -> None:
     """Run a full node until it is interrupted, and log to the console.
 
     The first lines of the log show the node's RID and address.
@@ -291,7 +298,7 @@ def serve(node: NodeInterface, *, host: str = "127.0.0.1", port: int = 8000) -> 
     logging.basicConfig(
         level=logging.INFO, format="%(asctime)s %(levelname)s %(name)s: %(message)s"
     )
-    server(node, host=host, port=port).run()
+    server(node, host=host, port=port, prefix=prefix).run()
 
 
 async def _read(receive: Receive, size: DecodedSize, resize: Callable[[int], None]) -> bytes | None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 import urllib.request
 from dataclasses import dataclass, field
+from http.client import HTTPException
 from typing import TYPE_CHECKING, Any
 from urllib.error import HTTPError
 
@@ -13,10 +14,10 @@ import msgspec
 from ..bundle import Bundle
 from ..errors import KoiError
 from ..rid import HTTP, HTTPS, RID, KoiNetNode, RIDType
-from .queues import KobjQueue
 
 if TYPE_CHECKING:
     from ..node import NodeInterface
+    from .queues import KobjQueue
 
 logger = logging.getLogger(__name__)
 
@@ -68,10 +69,12 @@ class DerefHandler:
 class Effector:
     """Dereferences RIDs: from the cache, with a handler for the type, or from other nodes."""
 
-    def __init__(self, node: NodeInterface) -> None:
+    def __init__(
+        self, node: NodeInterface, resolver: NetworkResolver, kobj_queue: KobjQueue
+    ) -> None:
         self._cache = node.cache
-        self._resolver = NetworkResolver(node)
-        self._queue = KobjQueue(node)
+        self._resolver = resolver
+        self._queue = kobj_queue
         self.deref_handlers: list[DerefHandler] = []
 
     def register_handler(self, handler: DerefHandler) -> None:
@@ -120,7 +123,7 @@ class HTTPDerefHandler(DerefHandler):
         try:
             with urllib.request.urlopen(str(rid), timeout=FETCH_SECONDS) as page:
                 contents = msgspec.json.decode(page.read(MAX_PAGE_BYTES))
-        except (OSError, ValueError) as error:
+        except (OSError, ValueError, HTTPException) as error:
             if isinstance(error, HTTPError):
                 error.close()  # it is the open response
             self.log.info("cannot fetch %s: %s", rid, error)

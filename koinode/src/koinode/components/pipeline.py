@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
@@ -21,64 +21,74 @@ if TYPE_CHECKING:
 
     from ..knowledge import HandlerFunction, StopChain
     from ..node import NodeInterface
+    from ..rid import RIDType
+
+
+_AFTER_THE_CACHE = {HandlerType.Network, HandlerType.Final}
+
+
+@dataclass(frozen=True, eq=False)
+class _Component:
+    """A handler component for the processor. It may set its filters after it has registered."""
+
+    component: Any
+    handler_type: HandlerType
+    func: HandlerFunction
+
+    def wants_type(self, kind: RIDType) -> bool:
+        return not self.component.rid_types or kind in self.component.rid_types
+
+    def wants_event(self, kobj: ProcessedObject) -> bool:
+        return not self.component.event_types or kobj.event_type in self.component.event_types
 
 
 class KnowledgePipeline:
-    """The handlers of a node, in order: functions, and components with a `handle` method."""
+    """Adds handlers to those of the processor: functions, and components with a `handle` method."""
 
     def __init__(self, node: NodeInterface) -> None:
-        self._node = node
+        self._cache = node.cache
         self.context = HandlerContext(node=node)
-        self.knowledge_handlers: list[Any] = list(node.processor.handlers)
+        self.knowledge_handlers: list[Any] = node.processor.handlers
+        self._remembering = FunctionHandler(self._remember, HandlerType.Bundle)
         self._previous: Bundle | None = None
 
     def register_handler(self, handler: Any, rid_types: Any = None, event_types: Any = None) -> Any:
         """Add a handler component; or, with a `HandlerType`, decorate a function `(ctx, kobj)`."""
         if not isinstance(handler, HandlerType):
-            self.knowledge_handlers.append(handler)
+            func = self._adapt(handler.handle, handler.handler_type)
+            self.knowledge_handlers.append(_Component(handler, handler.handler_type, func))
             return None
 
         def decorator(func: Any) -> Any:
-            made = FunctionHandler(func, handler, rid_types, event_types=event_types)
-            self.knowledge_handlers.append(self.with_context(made))
-            self.install()
+            self.add_function(FunctionHandler(func, handler, rid_types, event_types=event_types))
             return func
 
         return decorator
 
-    def with_context(self, handler: FunctionHandler) -> FunctionHandler:
-        """Return the handler of a function `(ctx, kobj)` as one that the processor can run."""
-        return replace(handler, func=self._call(partial(handler.func, self.context)))
-
-    def install(self) -> None:
-        """Register the current list `knowledge_handlers` with the processor."""
-        handlers = [
-            handler
-            if isinstance(handler, FunctionHandler)
-            else FunctionHandler(
-                self._call(handler.handle),
-                handler.handler_type,
-                handler.rid_types,
-                event_types=handler.event_types,
-            )
-            for handler in self.knowledge_handlers
-        ]
-        late = {HandlerType.Network, HandlerType.Final}
-        if any(one.handler_type in late and one not in STANDARD_HANDLERS for one in handlers):
-            handlers.append(FunctionHandler(self._remember, HandlerType.Bundle))
-        self._node.processor.handlers[:] = handlers
+    def add_function(self, handler: FunctionHandler) -> None:
+        """Add a default handler, or that of a function `(ctx, kobj)`."""
+        if handler not in STANDARD_HANDLERS:
+            func = self._adapt(partial(handler.func, self.context), handler.handler_type)
+            handler = replace(handler, func=func)
+        self.knowledge_handlers.append(handler)
 
     def _remember(self, _: Any, kobj: ProcessedObject) -> None:
-        """Keep the bundle that an update is about to replace, for `prev_bundle`.
+        """Keep the bundle that is about to be replaced, for `prev_bundle`.
 
         The processor handles no other object between this call and the Final phase.
         """
-        update = kobj.normalized_event_type == EventType.UPDATE
-        self._previous = self._node.cache.read(kobj.rid) if update else None
+        self._previous = self._cache.read(kobj.rid)
 
-    def _call(self, handle: Callable[[KnowledgeObject], Any]) -> HandlerFunction:
+    def _adapt(
+        self, handle: Callable[[KnowledgeObject], Any], phase: HandlerType
+    ) -> HandlerFunction:
+        is_late = phase in _AFTER_THE_CACHE
+        if is_late and self._remembering not in self.knowledge_handlers:
+            self.knowledge_handlers.append(self._remembering)
+
         def run(_: Any, kobj: ProcessedObject) -> ProcessedObject | StopChain | None:
-            previous = self._previous
+            is_update = is_late and kobj.normalized_event_type == EventType.UPDATE
+            previous = self._previous if is_update else None
             if previous is not None and previous.rid != kobj.rid:
                 previous = None
             result = handle(for_handler(kobj, previous))

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import socket
 import time
+from collections import deque
+from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
-from ..errors import InvalidConfig, missing_extra
+from ..errors import InvalidConfig, QueueFull, missing_extra
 from ..knowledge import KnowledgeSource
 from ..protocol.consts import PREFIX
 from ..server import STOP_SECONDS
@@ -20,6 +22,7 @@ if TYPE_CHECKING:
     from fastapi import APIRouter, FastAPI
 
     from ..node import NodeInterface
+    from ..protocol.event import Event
 
 START_SECONDS = 10.0
 MAX_PORTS = 100
@@ -138,6 +141,9 @@ class NodePoller(ThreadedComponent):
     node: NodeInterface
     config: Any
 
+    _unqueued: deque[Event] | None = field(init=False, default=None)
+    """Received events for which the queue had no room. The next poll would confirm them."""
+
     def run(self) -> None:
         """Poll until the node stops."""
         while not self.shutdown_signal.is_set():
@@ -148,5 +154,8 @@ class NodePoller(ThreadedComponent):
 
     def poll(self) -> None:
         """Poll once, and queue the events received."""
-        for event in self.node.network.poll_neighbors():
-            self.node.processor.handle(event=event, source=KnowledgeSource.External)
+        events = self._unqueued = self._unqueued or deque(self.node.network.poll_neighbors())
+        with suppress(QueueFull):
+            while events:
+                self.node.processor.handle(event=events[0], source=KnowledgeSource.External)
+                events.popleft()

@@ -8,11 +8,12 @@ line that names the key. Needs the extra: `pip install './koinode[config]'`.
 
 from __future__ import annotations
 
+import errno
 import logging
 import os
 import re
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, is_dataclass
 from io import StringIO
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -58,6 +59,8 @@ if TYPE_CHECKING:
 logger = logging.getLogger(__name__)
 
 EXAMPLE_URL = "http://127.0.0.1:8080/koi-net"
+_MASKED = "**********"
+"""What pydantic dumps in place of a secret."""
 
 
 @dataclass(slots=True, kw_only=True)
@@ -288,23 +291,26 @@ class BaseNodeConfig(BaseModel):
         return config
 
     def save_to_yaml(self) -> None:
-        """Write the file, without the values of environment variables.
+        """Write the file, without the values of environment variables; raise InvalidConfig.
 
-        Comments in the file are kept.
+        Comments in the file are kept, and so are the values of `SecretStr` fields.
         """
         yaml = YAML()
         yaml.width = 4096
         data = self.model_dump(mode="json", exclude={"env"}, exclude_none=False)
-        path = self._file_path
-        document = yaml.load(path.read_text("utf-8")) if path.exists() else None
-        if isinstance(document, dict):
+        path = self._file_path.resolve()  # a link stays a link
+        try:
+            before = path.read_text("utf-8") if path.exists() else ""
+            document = yaml.load(before)
+            if not isinstance(document, dict):
+                document = {}
             _update(document, data, self)
-            data = document
-        text = StringIO()
-        yaml.dump(data, text)
-        path.parent.mkdir(parents=True, exist_ok=True)
-        if not path.exists() or path.read_text("utf-8") != text.getvalue():
-            write_atomically(path, text.getvalue().encode())
+            text = StringIO()
+            yaml.dump(document, text)
+            if text.getvalue() != before:
+                _write(path, text.getvalue().encode())
+        except OSError as error:
+            raise InvalidConfig(f"cannot write {self._file_path}: {error}") from None
 
     @contextmanager
     def mutate(self) -> Iterator[Self]:
@@ -423,19 +429,31 @@ def _write_identity(koi_net: KoiNetConfig, path: Path, key: Path) -> None:
     path.write_bytes(msgspec.json.encode(identity))
 
 
+def _write(path: Path, data: bytes) -> None:
+    path.parent.mkdir(parents=True, exist_ok=True)
+    try:
+        write_atomically(path, data)
+    except OSError as error:
+        if error.errno != errno.EBUSY:
+            raise
+        path.write_bytes(data)  # a file that is mounted into a container cannot be replaced
+
+
 def _update(document: dict[str, Any], data: dict[str, Any], section: object) -> None:
     """Copy values into a loaded document in place, which keeps its comments.
 
     `data` is the dump of `section`. A key that a model lacks is an unknown setting, and stays in
     the file; a key that a dict lacks was removed by the program.
     """
-    if not isinstance(section, BaseModel):
+    if not isinstance(section, BaseModel) and not is_dataclass(section):
         for key in [key for key in document if key not in data]:
             del document[key]
     for key, value in data.items():
-        if isinstance(value, dict) and isinstance(document.get(key), dict):
+        if isinstance(value, dict):
+            if not isinstance(document.get(key), dict):
+                document[key] = {}
             _update(document[key], value, getattr(section, key, None))
-        elif key not in document or document[key] != value:
+        elif _MASKED not in str(value) and (key not in document or document[key] != value):
             document[key] = value
 
 
