@@ -83,6 +83,44 @@ def test_a_node_subscribes_only_for_itself_and_to_what_is_provided(
     assert node.cache.exists(rid) == is_approved
 
 
+@pytest.mark.parametrize(("kind", "is_kept"), [("orn:koi-net.node", True), ("orn:a.secret", False)])
+def test_a_subscriber_cannot_approve_more_than_it_would_get(
+    node: NodeInterface, kind: str, is_kept: bool
+) -> None:
+    profile = {"node_type": "PARTIAL", "public_key": KEY.public_text}
+    node.processor.handle(bundle=Bundle.generate(PEER, profile))
+    ends = {"source": str(node.identity.rid), "target": str(PEER)}
+    edge = ends | {"edge_type": "POLL", "status": "APPROVED", "rid_types": [kind]}
+    rid = KoiNetEdge.generate(node.identity.rid, PEER)
+    node.processor.handle(kobj=received(rid, edge, PEER))
+    node.processor.flush_kobj_queue()
+    assert node.cache.exists(rid) == is_kept
+
+
+def test_a_stranger_cannot_choose_the_name_of_a_node_without_its_identity_file(
+    node: NodeInterface, tmp_path: Path
+) -> None:
+    node.processor.handle(bundle=node.identity.bundle)
+    twin = KoiNetNode("aaa", node.identity.rid.id)
+    node.processor.handle(kobj=received(twin, node.identity.bundle.contents, STRANGER))
+    node.processor.flush_kobj_queue()
+    assert node.cache.exists(twin)
+    node.identity.file_path.unlink()
+    again = make(tmp_path / "me")
+    again.store.close()
+    assert again.identity.rid == node.identity.rid
+
+
+def test_a_peer_cannot_change_what_the_node_has_written(node: NodeInterface) -> None:
+    rid = RID.from_string("orn:test.note:1")
+    node.processor.handle(kobj=received(rid, {"v": 1}, PEER))
+    node.processor.flush_kobj_queue()
+    own = node.cache.write(Bundle.generate(rid, {"v": 2}))
+    node.processor.handle(kobj=received(rid, {"v": 3}, PEER))
+    node.processor.flush_kobj_queue()
+    assert node.cache.read(rid) == own
+
+
 def test_a_copy_of_a_poll_gets_no_events(node: NodeInterface) -> None:
     poll = Opened(PollEvents(), sender=PEER, token=b"of its signature")
     assert polling_node(node, poll) == PEER

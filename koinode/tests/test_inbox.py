@@ -12,13 +12,23 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
-from koinode import RID, EventType, KnowledgeObject, KoiNetNode
+from koinode import (
+    RID,
+    Bundle,
+    Event,
+    EventType,
+    KnowledgeObject,
+    KnowledgeSource,
+    KoiNetNode,
+    RIDType,
+)
 from koinode.errors import QueueFull, UnreadableState
-from koinode.knowledge import KnowledgeSource
 from koinode.processor import inbox as module
 from koinode.processor.inbox import Inbox
 from koinode.protocol.wire import SequenceRange
+from koinode.responder import Responder
 from koinode.store import Store
+from koinode.testing import Ring
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -265,3 +275,18 @@ class Crashes(RuleBasedStateMachine):
 
 TestCrashes = Crashes.TestCase
 TestCrashes.settings = settings(max_examples=40, stateful_step_count=30, deadline=None)
+
+
+def test_an_unsigned_broadcast_cannot_mark_polled_events_as_received(tmp_path: Path) -> None:
+    kind = RIDType.from_string("orn:test.note")
+    with Ring(2, tmp_path, rid_types=[kind], keyless=True, allow_unsigned=True) as ring:
+        provider, poller = ring[0].network, ring[1].network
+        Responder(ring[1]).broadcast(b'{"events":[]}', f"{provider.outbox.epoch}:1-999999")
+        ring[0].network.delivery.is_webhook = lambda _: False  # type: ignore[method-assign,assignment]
+        note = Bundle.generate(RID.from_string("orn:test.note:1"), {}, now=ring.clock())
+        provider.outbox.push(
+            Event.from_bundle(EventType.NEW, note).signed_form(), [ring[1].identity.rid]
+        )
+        for event in poller.runner.call(poller._poll_one(ring[0].identity.rid, None))[1]:
+            ring[1].processor.handle(event=event, source=KnowledgeSource.External)
+        assert ring[1].processor.queue_size == 1

@@ -137,3 +137,20 @@ def test_a_long_hash_is_not_stored_and_loses_no_other_event(tmp_path: Path) -> N
     assert node.cache.exists(RID.from_string(honest.rid))
     assert node.store.size < 500_000
     node.close()
+
+
+def test_a_restored_lane_continues_after_what_its_poller_has_received(tmp_path: Path) -> None:
+    store = Store(tmp_path / "x.sqlite3")
+    outbox = outboxes.Outbox(store)
+    outbox.push(b"new", [PEER])
+    assert outbox.poll(PEER, received=5) == outboxes.Batch(6, 6, [b"new"])
+    assert outbox.poll(PEER, received=6) is None
+    store.close()
+
+
+def test_a_huge_number_in_a_poll_confirms_nothing(tmp_path: Path) -> None:
+    node = make(tmp_path / "node")
+    headers = {"koi-received": f"{node.network.outbox.epoch}:{'9' * 20}"}
+    body = raw.compact({"rid": str(PEER)})
+    assert Responder(node).answer("/events/poll", body, headers).status == 200
+    node.close()

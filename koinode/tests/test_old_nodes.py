@@ -10,7 +10,7 @@ import pytest
 import uvicorn
 from fastapi import APIRouter, FastAPI
 from tests import raw
-from tests.nodes import until
+from tests.nodes import served, until
 
 from koinode import RID, Bundle, NodeInterface
 from koinode.components import HandlerContext
@@ -194,3 +194,36 @@ def test_a_node_of_1_1_registers_handlers_with_a_context(
         assert isinstance(node.config, FullNodeConfig)
     finally:
         node.close()
+
+
+def test_a_copy_of_a_broadcast_to_a_route_with_models_has_no_effect(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    config: Any = Config.load_from_yaml("config.yaml")
+    node: Any = NodeInterface(config)  # type: ignore[call-arg]
+    peer = raw.Peer()
+    payload = {"type": "events_payload", "events": peer.introduction()}
+    body = raw.compact(peer.envelope(payload, str(node.identity.rid)))
+    for _ in range(2):
+        for event in node.read_signed(body, EventsPayload).request.events:
+            node.processor.handle(event=event, source=KnowledgeSource.External)
+    assert node.processor.queue_size == len(payload["events"])
+    node.close()
+
+
+def test_the_server_of_1_1_serves_the_configured_path(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    config = Config.load_from_yaml("config.yaml")
+    config.server.path = "/hub"
+    node: Any = NodeInterface(config=config)  # type: ignore[call-arg]
+    apps = []
+    with monkeypatch.context() as patch:
+        patch.setattr(uvicorn.Server, "run", lambda web: apps.append(web.config.app))
+        patch.setattr("logging.basicConfig", lambda **_: None)
+        node.server.run()
+    with served(apps[0]) as port:
+        assert raw.post(f"http://127.0.0.1:{port}/hub", FETCH_RIDS_PATH, {}).status == 200
+    node.close()

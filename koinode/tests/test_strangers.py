@@ -125,3 +125,13 @@ def test_the_event_of_a_friend_waits_for_no_queue_of_strangers(ring: Ring) -> No
     send(ring[FRIEND], ring[ME], [Event.from_bundle(EventType.NEW, Bundle.generate(BLOCK, {}))])
     assert (inbox.size, ring[ME].processor.queue_size_without_strangers) == (2001, 1)
     assert BLOCK in [item.kobj.rid for item in (inbox.take(), inbox.take()) if item]
+
+
+def test_a_stranger_cannot_bar_a_rid_for_its_author(ring: Ring) -> None:
+    events = [from_the_future(ring, BLOCK, {}), Event.from_rid(EventType.FORGET, BLOCK)]
+    send(ring[STRANGER], ring[ME], events)
+    ring[ME].processor.flush_kobj_queue()
+    true = Bundle.generate(BLOCK, {"v": 1}, now=ring.clock())
+    send(ring[FRIEND], ring[ME], [Event.from_bundle(EventType.NEW, true)])
+    ring[ME].processor.flush_kobj_queue()
+    assert ring[ME].cache.read(BLOCK) == true

@@ -165,7 +165,10 @@ class Cache:
             bundle: The manifest and the contents of an object, which are stored under the
                 manifest's RID.
         """
-        return self.put(bundle, source=None, verified=bundle.verified)
+        with self.store.change() as connection:
+            self.put(bundle, source=None, verified=bundle.verified)
+            connection.execute(_MAKE_OWN, (str(bundle.rid),))
+        return bundle
 
     def put(
         self, bundle: Bundle, *, source: str | None, verified: bool, later: bool = False
@@ -396,6 +399,7 @@ VALUES (?, ?, ?, ?, ?, ?, ?) ON CONFLICT (rid) DO UPDATE SET id=excluded.id,
 source=iif(source='{IMPORTED}', excluded.source, source),
 verified=excluded.verified, manifest=excluded.manifest, contents=excluded.contents, at=excluded.at
 """
+_MAKE_OWN = "UPDATE bundle SET source=NULL WHERE rid=? AND source IS NOT NULL"
 
 
 def _row(bundle: Bundle, source: str | None, verified: bool, at: int) -> tuple[Any, ...]:

@@ -41,6 +41,7 @@ ROWS = 500
 MAX_ERAS = 1000
 _LAST = "(SELECT seq FROM sqlite_sequence WHERE name='bundle')"
 _BEGIN = f"INSERT INTO era (name, first) VALUES (?, {_LAST} + 1)"
+_REWIND = "UPDATE cursor SET cursor=substr(cursor, 1, instr(cursor, ':')) || '0'"
 
 
 class JournalRid(ORN):
@@ -131,7 +132,8 @@ class Journal:
         if era is None:
             return None
         end = self._store.row("SELECT first FROM era WHERE id>? ORDER BY id LIMIT 1", era)
-        known = min(self._last, end[0] - 1) if end else self._last
+        # A second process that was refused as AlreadyRunning has begun an era, but not ended ours.
+        known = min(self._last, end[0] - 1) if end and name != self.era else self._last
         return int(digits) if int(digits) <= known else None
 
     @property
@@ -177,7 +179,20 @@ class Cursors:
 
         Unlike a comparison, a journal also shows the forgotten objects that other nodes introduced.
         """
-        self._reset("UPDATE cursor SET cursor=substr(cursor, 1, instr(cursor, ':')) || '0'")
+        self._reset(_REWIND)
+
+    def rewind_at_next_start(self, node: KoiNetNode) -> None:
+        """Note that a node's journal has to be read again, with the next commit."""
+        with self._store.change(later=True) as connection:
+            connection.execute("INSERT OR IGNORE INTO meta VALUES (?, 'rewind')", (str(node),))
+
+    def start(self) -> None:
+        """Rewind the cursors that were noted for it."""
+        noted = "FROM meta WHERE value='rewind'"
+        if self._store.row(f"SELECT 1 {noted}"):
+            with self._store.change() as connection:
+                connection.execute(f"{_REWIND} WHERE node IN (SELECT key {noted})")
+                connection.execute(f"DELETE {noted}")
 
     def remove(self, node: KoiNetNode) -> None:
         """Delete the cursor for a node, so that all its objects are compared again."""

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from .protocol import wire
 from .protocol.api_models import EventsPayload, PollEvents, ResponseModels
-from .protocol.event import ReceivedEvent
+from .protocol.event import Event, ReceivedEvent
 from .responder import polling_node, refusal
 
 if TYPE_CHECKING:
@@ -74,11 +74,10 @@ def receive(node: NodeInterface, body: bytes, kind: type[T]) -> Message[T]:
 def _events(node: NodeInterface, opened: Opened[Any]) -> EventsPayload:
     if opened.token and node.inbox.has_seen(opened.token):
         return EventsPayload([])
-    return EventsPayload(
-        [
-            ReceivedEvent(
-                event.rid, event.event_type, event.manifest, event.contents, opened.sender
-            )
-            for event in opened.payload.events
-        ]
-    )
+    # A route with models never calls `answer`, so each event also gets a token of its own.
+    events: list[Event] = []
+    for number, one in enumerate(opened.payload.events):
+        token = f"{opened.token.hex()}:{number}" if opened.token else ""
+        fields = one.rid, one.event_type, one.manifest, one.contents
+        events.append(ReceivedEvent(*fields, opened.sender, token=token))
+    return EventsPayload(events)

@@ -199,6 +199,8 @@ class Outbox:
         """
         max_events = min(limit, MAX_PER_LANE) if limit > 0 else MAX_PER_LANE
         with self._store.lock:
+            if received:
+                self._renumber_above(str(target), received)
             sent_up_to, _ = self._lane(target)
             confirmed = sent_up_to if received is None else received
             self._paused_until.pop(str(target), None)
@@ -207,6 +209,14 @@ class Outbox:
                 with self._store.change() as connection:
                     self._confirm(connection, str(target), confirmed, rows[-1][0] if rows else 0)
         return Batch(rows[0][0], rows[-1][0], [event for _, event in rows]) if rows else None
+
+    def _renumber_above(self, target: str, received: int) -> None:
+        """Skip the numbers that the target has seen before a backup of this node was restored."""
+        values = (received, target)
+        if self._store.row("SELECT 1 FROM lane WHERE last<? AND target=?", values):
+            with self._store.change() as connection:
+                connection.execute("UPDATE outbox SET seq=seq+? WHERE target=?", values)
+                connection.execute("UPDATE lane SET last=last+? WHERE target=?", values)
 
     def take_back_poll(self, target: RID) -> None:
         """Note that the answer to a poll was not sent. The next poll must not confirm it."""

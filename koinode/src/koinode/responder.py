@@ -123,7 +123,8 @@ class Responder:
         if received is None:
             return outbox.poll(who, limit)
         epoch, _, seq = received.rpartition(":")
-        known = int(seq) if epoch == outbox.epoch and seq.isdecimal() else 0
+        # 17 digits, so that the numbers of later events have at most 18.
+        known = int(seq) if epoch == outbox.epoch and seq.isdecimal() and len(seq) < 18 else 0
         return outbox.poll(who, limit, received=known)
 
     def _span(self, batch: Batch) -> str:

@@ -141,18 +141,13 @@ class Caller:
         url = url or (peer.url if peer else None)
         if not url:
             raise UnreachablePeer(f"{node} has no known URL")
-        signs = self._has_key(node) and not (peer and peer.is_plain)
-        return Endpoint(url.rstrip("/"), node, self._wire(signed=signs, what=str(node)))
+        signed = self._both_have_keys(node) and not (peer and peer.is_plain)
+        if not signed and not self.envelopes.allow_unsigned:
+            raise UnreachablePeer(f"{node} does not sign, and unsigned messages are not allowed")
+        return Endpoint(url.rstrip("/"), node, signed)
 
-    def _has_key(self, node: KoiNetNode) -> bool:
-        return self.envelopes.key_of(node) is not None or node.names_key
-
-    def _wire(self, *, signed: bool, what: str) -> bool:
-        if signed and self.identity.signs:
-            return True
-        if not self.envelopes.allow_unsigned:
-            raise UnreachablePeer(f"{what} does not sign, and unsigned messages are not allowed")
-        return False
+    def _both_have_keys(self, node: KoiNetNode) -> bool:
+        return self.identity.signs and (node.names_key or self.envelopes.key_of(node) is not None)
 
     async def discover(self, url: str) -> Endpoint:
         """Ask again which node is at a URL."""
@@ -167,8 +162,9 @@ class Caller:
         if known is not None and known.rid is not None and self.envelopes.key_of(known.rid):
             return await self._reintroduce(Endpoint(url, known.rid, self.identity.signs))
         answer = await self._send(Endpoint(url), NODE_PATH, None, self._credentials(url))
-        if answer.status == 403 and (reason := _reason(answer)):
-            raise UnreachablePeer(f"{url} answered 403: {reason}")
+        # Nodes of other libraries answer 404 or 405. These say nothing about the node there.
+        if answer.status in {401, 429, 502, 503, 504} or (answer.status == 403 and _reason(answer)):
+            raise UnreachablePeer(f"{url} answered {answer.status}{self._advice(url, answer)}")
         endpoint = Endpoint(url)
         if answer.status == 200:
             endpoint = self._identified(url, answer.body)
@@ -227,13 +223,7 @@ class Caller:
     async def _exchange(
         self, endpoint: Endpoint, path: str, payload: Any, kind: type[T], headers: Any
     ) -> Response[T]:
-        if endpoint.signed and endpoint.rid is not None:
-            body, _ = self.envelopes.seal(wire.signed_payload(payload), endpoint.rid)
-        else:
-            if isinstance(payload, PollEvents) and payload.rid is None:
-                payload = PollEvents(self.identity.rid, payload.limit)
-            body = wire.plain_payload(payload)
-        answer = await self.post(endpoint, path, body, headers)
+        answer = await self.post(endpoint, path, self._body(endpoint, payload), headers)
         try:
             opened = self.envelopes.open(
                 answer.body, kind, expected=endpoint.rid if endpoint.signed else None
@@ -249,6 +239,13 @@ class Caller:
         if peer.state is not PeerState.FORGOTTEN:
             peer.state = PeerState.KNOWN
         return Response(opened.payload, opened.sender if endpoint.signed else None, answer.headers)
+
+    def _body(self, endpoint: Endpoint, payload: Any) -> bytes:
+        if endpoint.signed and endpoint.rid is not None:
+            return self.envelopes.seal(wire.signed_payload(payload), endpoint.rid)[0]
+        if isinstance(payload, PollEvents) and payload.rid is None:
+            payload = PollEvents(self.identity.rid, payload.limit)
+        return wire.plain_payload(payload)
 
     def _is_plain(self, body: bytes, kind: type[Any]) -> bool:
         """Return True for a valid unsigned response, if unsigned messages are allowed."""
@@ -277,10 +274,7 @@ class Caller:
                 self._peer(endpoint).state = PeerState.REPLACED
                 self.on_replaced(endpoint.url)
                 text += f": the node there is not {endpoint.rid}"
-            if answer.status == 401 and "Authorization" in sent:
-                text += ": the token was refused; check FIRST_CONTACT_TOKEN"
-            if answer.status == 403 and (reason := _reason(answer)):
-                text += f": {reason}"
+            text += self._advice(endpoint.url, answer)
             raise UnusableAnswer(text, status=answer.status, code=code)
         if endpoint.rid is not None:
             peer = self._peer(endpoint)
@@ -288,6 +282,14 @@ class Caller:
             if peer.state is PeerState.REPLACED:
                 peer.state = PeerState.UNKNOWN
         return answer
+
+    def _advice(self, url: str, answer: Answer) -> str:
+        """Return what follows the status in the message about a failed request."""
+        if answer.status == 401 and self._credentials(url):
+            return ": the token was refused; check FIRST_CONTACT_TOKEN"
+        if answer.status == 403 and (reason := _reason(answer)):
+            return f": {reason}"
+        return ""
 
     async def _send(
         self, endpoint: Endpoint, path: str, body: bytes | None, headers: dict[str, str]
@@ -299,20 +301,14 @@ class Caller:
 
     async def broadcast(self, endpoint: Endpoint, events: list[Event]) -> None:
         """Deliver events immediately, without the queue."""
+        payload = EventsPayload(events)
         try:
-            await self._broadcast(endpoint, EventsPayload(events))
+            await self.post(endpoint, BROADCAST_EVENTS_PATH, self._body(endpoint, payload))
         except UnusableAnswer as error:
             other = self.other_format(endpoint, error)
             if other is None:
                 raise
-            await self._broadcast(other, EventsPayload(events))
-
-    async def _broadcast(self, endpoint: Endpoint, payload: EventsPayload) -> None:
-        if endpoint.signed and endpoint.rid is not None:
-            body, _ = self.envelopes.seal(wire.signed_payload(payload), endpoint.rid)
-        else:
-            body = wire.plain_payload(payload)
-        await self.post(endpoint, BROADCAST_EVENTS_PATH, body)
+            await self.post(other, BROADCAST_EVENTS_PATH, self._body(other, payload))
 
     def other_format(self, endpoint: Endpoint, error: UnusableAnswer) -> Endpoint | None:
         """Return the endpoint with the other format, signed or plain, if that is worth a try.
@@ -320,7 +316,7 @@ class Caller:
         A node of this library with custom routes has a key, but may only understand plain
         messages. `post` remembers the format that a peer has accepted last.
         """
-        can_sign = self.identity.signs and endpoint.rid is not None and self._has_key(endpoint.rid)
+        can_sign = endpoint.rid is not None and self._both_have_keys(endpoint.rid)
         is_misunderstood = error.status == 422 or error.code == UNSIGNED
         if can_sign and is_misunderstood and self.envelopes.allow_unsigned:
             return replace(endpoint, signed=not endpoint.signed)

@@ -25,7 +25,7 @@ from .backoff import next_delay
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterable, Sequence
 
-    from ..cache import Records, Tombstones
+    from ..cache import Record, Records, Tombstones
     from ..journal import Cursors, Forgotten
     from ..rid import RID, KoiNetNode, RIDType
     from .caller import Caller, Endpoint
@@ -122,7 +122,7 @@ class CatchUp:
                 if bundle.rid == rid:
                     return _Answered(Page.read(bundle.contents), answer.sender)
         except (UnusableAnswer, ValueError) as error:
-            if getattr(error, "code", "") == ErrorType.UnknownNode:
+            if isinstance(error, UnusableAnswer) and _is_passing(error, cursor):
                 raise
             logger.debug("%s has no journal: %s", peer.url, error)
         return None
@@ -167,11 +167,11 @@ class CatchUp:
     def _wanted(self, node: KoiNetNode, manifests: Iterable[Manifest]) -> list[RID]:
         wanted = []
         for manifest in manifests:
-            mine = self._cached(manifest.rid)
+            mine = self._records.record(manifest.rid)
             # A forwarded copy of the provider's own profile may be made up, whatever its time.
             needs_proof = manifest.rid == node and not self._caller.graph.is_first_hand(node)
             if manifest.rid != self._caller.identity.rid and (
-                mine is None or needs_proof or self._is_newer(manifest, mine)
+                mine is None or needs_proof or self._replaces(manifest, mine)
             ):
                 wanted.append(manifest.rid)
         return wanted
@@ -180,10 +180,13 @@ class CatchUp:
         record = self._records.record(rid)
         return None if record is None else record.manifest
 
-    def _is_newer(self, theirs: Manifest, mine: Manifest) -> bool:
+    def _replaces(self, theirs: Manifest, mine: Record) -> bool:
+        is_same = theirs.sha256_hash == mine.manifest.sha256_hash
+        if is_same and not mine.verified:
+            return True
         if type(theirs.rid) in self._undated:
-            return theirs.sha256_hash != mine.sha256_hash
-        return mine.timestamp < theirs.timestamp
+            return not is_same
+        return mine.manifest.timestamp < theirs.timestamp
 
     async def _fetch(self, peer: Endpoint, rids: list[RID]) -> None:
         for start in range(0, len(rids), BATCH_SIZE):
@@ -203,6 +206,14 @@ class CatchUp:
                     if bundle.rid in asked
                 ]
             )
+
+
+def _is_passing(error: UnusableAnswer, cursor: str) -> bool:
+    """Return whether a failed request for a journal says nothing about the node having one."""
+    if error.status == 500:
+        # The store of another library may fail at a RID type that it does not know.
+        return cursor != NO_CURSOR
+    return error.status in {429, 502, 503, 504} or error.code == ErrorType.UnknownNode
 
 
 def _forget(

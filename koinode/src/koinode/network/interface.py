@@ -161,6 +161,7 @@ class NetworkInterface:
 
     def start(self) -> None:
         """Deliver events of an earlier run, and call the first contact unless it is a neighbour."""
+        self.cursors.start()
         self.delivery.start()
         if self.contact is not None or self.graph.get_neighbors():
             self.runner.spawn(self._prepare())
@@ -427,6 +428,9 @@ class NetworkInterface:
         if lane:
             self._received[peer.url] = f"{lane}:{last}"
         sender = answer.sender
+        if lane and sender is None:
+            # No header can name this lane, so no other node can mark its events as received.
+            lane = f"{peer.url}\n{lane}"
         return [
             ReceivedEvent(
                 event.rid, event.event_type, event.manifest, event.contents, sender, lane, seq

@@ -12,6 +12,7 @@ from datetime import timedelta
 from typing import TYPE_CHECKING, Final
 
 from ..bundle import Bundle
+from ..canonical import matches
 from ..errors import InvalidContents
 from ..knowledge import (
     STOP_CHAIN,
@@ -59,10 +60,11 @@ def basic_manifest_handler(processor: Processor, kobj: KnowledgeObject) -> Outco
     if known is None:
         kobj.normalized_event_type = EventType.NEW
         return kobj
-    if known.sha256_hash == kobj.manifest.sha256_hash:
-        return STOP_CHAIN
     dated = type(kobj.rid) not in processor.network.undated
-    if dated and kobj.manifest.timestamp <= known.timestamp:
+    if known.sha256_hash == kobj.manifest.sha256_hash:
+        if not (processor.is_unverified(kobj.rid) and matches(kobj.contents, known.sha256_hash)):
+            return STOP_CHAIN
+    elif dated and kobj.manifest.timestamp <= known.timestamp:
         return STOP_CHAIN
     kobj.normalized_event_type = EventType.UPDATE
     return kobj
@@ -100,7 +102,7 @@ def edge_negotiation_handler(processor: Processor, kobj: KnowledgeObject) -> Out
         return STOP_CHAIN
     if edge.target == processor.identity.rid and edge.status == EdgeStatus.APPROVED:
         _approved(processor, edge)
-    if edge.source != processor.identity.rid or edge.status != EdgeStatus.PROPOSED:
+    if edge.source != processor.identity.rid:
         return None
     if kobj.sender is not None and kobj.sender != edge.target:
         return STOP_CHAIN
@@ -112,6 +114,8 @@ def edge_negotiation_handler(processor: Processor, kobj: KnowledgeObject) -> Out
         return _refuse(processor, kobj, edge)
     if not set(edge.rid_types) <= offered:
         return _refuse(processor, kobj, edge)
+    if edge.status == EdgeStatus.APPROVED:
+        return None  # a subscriber may have kept an approval that this node has lost
     approved = dataclasses.replace(edge, status=EdgeStatus.APPROVED)
     now = processor.now()
     if kobj.manifest is not None:  # the other node's clock may be ahead

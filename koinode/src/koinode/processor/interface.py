@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING, Any
 from msgspec.structs import replace
 
 from ..bundle import utc_now
-from ..cache import Record, Tombstones
+from ..cache import EVERYBODY, Record, Tombstones
 from ..errors import InvalidContents, UnreadableState
 from ..knowledge import (
     HandlerType,
@@ -128,42 +128,53 @@ class _Effects:
         self.known: tuple[RID | None, Record | None] = None, None
         """The RID and record of the current object, while they cannot have changed."""
 
-    def admits(self, kobj: KnowledgeObject) -> bool:
-        """Return whether the policy accepts an object; internal objects are always accepted."""
+    def admit(self, kobj: KnowledgeObject) -> bool:
+        """Ask the policy about an object, and act on its answer; return whether to go on."""
         if kobj.source == KnowledgeSource.Internal:
             return True
         record = self.record(kobj.rid)
         self.known = kobj.rid, record
         forgotten, latest = self._tombstones.stamps(kobj.rid, kobj.sender)
-        graph, me = self._network.graph, self._network.identity.rid
+        facts = self._facts(kobj, record, forgotten)
+        if not self.policy.admits(kobj, facts):
+            self._on_refusal(kobj, facts)
+            return False
+        if record is not None:
+            if _follows_forwarded_profile(kobj, record):
+                self._replace_forwarded_profile(kobj, record)
+            return True
+        if kobj.event_type == EventType.FORGET:
+            self._note_early_forget(kobj)
+            return True
+        if latest not in {None, forgotten} and kobj.manifest and kobj.manifest.timestamp <= latest:
+            # Another node has forgotten this version; the sender may not have received the FORGET.
+            self._ask_again(kobj.sender)
+        if self._is_full():
+            self._refuse_until_restart(kobj, "the database is full; raise max_bytes")
+            return False
+        return True
+
+    def _facts(
+        self, kobj: KnowledgeObject, record: Record | None, forgotten: datetime | None
+    ) -> Facts:
+        graph = self._network.graph
         edge = graph.get_edge_profile(rid=kobj.rid) if isinstance(kobj.rid, KoiNetEdge) else None
-        facts = Facts(
+        return Facts(
             now=self.clock(),
-            me=me,
+            me=self._network.identity.rid,
             record=self._handed_over(record, kobj.sender),
             forgotten=forgotten,
             edge=edge,
             keyed=self._keyed,
         )
-        if not self.policy.admits(kobj, facts):
-            self._on_refusal(kobj, facts)
-            return False
-        if record is not None and _follows_forwarded_profile(kobj, record):
-            self._replace_forwarded_profile(kobj, record)
-        elif record is None and kobj.event_type == EventType.FORGET:
-            self._note_early_forget(kobj)
-        elif (
-            record is None
-            and latest not in {None, forgotten}
-            and kobj.manifest
-            and kobj.manifest.timestamp <= latest
+
+    def _refuse_until_restart(self, kobj: KnowledgeObject, reason: str) -> None:
+        """Log a refusal that the operator can remedy. A journal lists the object only once."""
+        self.refusals.refuse(kobj, f"{reason}, and restart this node")
+        if kobj.sender and self._network.graph.edge_between(
+            kobj.sender, self._network.identity.rid
         ):
-            # Another node has forgotten this version; the sender may not have received the FORGET.
-            self._ask_again(kobj.sender)
-        if record is None and kobj.event_type != EventType.FORGET and self._is_full():
-            self.refusals.refuse(kobj, "the database is full; raise max_bytes")
-            return False
-        return True
+            self._network.cursors.rewind_at_next_start(kobj.sender)
 
     def _replace_forwarded_profile(self, kobj: KnowledgeObject, record: Record) -> None:
         """Make a node the source of its profile, which it has just sent itself.
@@ -207,7 +218,10 @@ class _Effects:
         if not isinstance(self.policy, SourcePolicy):
             self.refusals.refuse(kobj, "the policy does not admit it", logging.DEBUG)
         elif refusal is Refusal.FUTURE:
-            self.refusals.refuse(kobj, "its time is in the future; check the clocks of both nodes")
+            reason = "its time is in the future; check the clocks of both nodes"
+            self._refuse_until_restart(kobj, reason)
+        elif refusal is Refusal.OUTDATED and record is None:
+            self.refusals.refuse(kobj, "it was forgotten, and needs a later time", logging.INFO)
         elif refusal is Refusal.NOT_SOURCE and record is not None:
             self.refusals.conflict(kobj, record)
 
@@ -236,9 +250,8 @@ class _Effects:
 
     def _note_early_forget(self, kobj: KnowledgeObject) -> None:
         if kobj.manifest is not None and not isinstance(kobj.rid, KoiNetNode):
-            sender = ANONYMOUS if kobj.sender is None else str(kobj.sender)
             stamp = kobj.manifest.timestamp
-            self._tombstones.add(kobj.rid, stamp, sender=sender, later=True)
+            self._tombstones.add(kobj.rid, stamp, sender=_sender_of(kobj), later=True)
 
     def record(self, rid: RID) -> Record | None:
         """Return the cached metadata of an object, without its contents."""
@@ -283,14 +296,18 @@ class _Effects:
             self._network.envelopes.forget(kobj.rid)
 
     def _change(self, kobj: KnowledgeObject, bundle: Bundle) -> None:
-        if kobj.normalized_event_type == EventType.FORGET:
-            self._records.delete(bundle.rid, later=True)
-            self._tombstones.add(bundle.rid, bundle.manifest.timestamp, later=True)
+        is_external = kobj.source == KnowledgeSource.External
+        if kobj.normalized_event_type != EventType.FORGET:
+            source = _sender_of(kobj) if is_external else None
+            self._records.put(bundle, source=source, verified=kobj.verified, later=True)
             return
-        source = None
-        if kobj.source == KnowledgeSource.External:
-            source = ANONYMOUS if kobj.sender is None else str(kobj.sender)
-        self._records.put(bundle, source=source, verified=kobj.verified, later=True)
+        barred = EVERYBODY
+        # Or a stranger could bar any RID for its author, by introducing and forgetting it.
+        is_its_own = kobj.rid == kobj.sender or isinstance(kobj.rid, KoiNetEdge)
+        if is_external and not is_its_own and self._inbox.is_stranger(kobj.sender):
+            barred = _sender_of(kobj)
+        self._records.delete(bundle.rid, later=True)
+        self._tombstones.add(bundle.rid, bundle.manifest.timestamp, sender=barred, later=True)
 
     def broadcast(self, effect: Broadcast, kobj: KnowledgeObject) -> None:
         """Queue the event for its targets, unless its contents do not match their hash."""
@@ -305,6 +322,10 @@ class _Effects:
         if self._to_wake:
             targets, self._to_wake = self._to_wake, set()
             self._network.delivery.wake(targets)
+
+
+def _sender_of(kobj: KnowledgeObject) -> str:
+    return ANONYMOUS if kobj.sender is None else str(kobj.sender)
 
 
 def _follows_forwarded_profile(kobj: KnowledgeObject, record: Record) -> bool:
@@ -401,6 +422,11 @@ class ProcessorInterface:
         record = self._effects.record(rid)
         return None if record is None else record.manifest
 
+    def is_unverified(self, rid: RID) -> bool:
+        """Return whether the cached contents of an object do not match their hash."""
+        record = self._effects.record(rid)
+        return record is not None and not record.verified
+
     # The queue
 
     def handle(  # noqa: PLR0917 (the original signature)
@@ -431,10 +457,12 @@ class ProcessorInterface:
         if knowledge is None:
             raise InvalidContents("one of rid, manifest, bundle, event or kobj is needed")
         knowledge.sender = knowledge.sender or sender
-        if not (isinstance(event, ReceivedEvent) and event.lane):
-            self.accept([knowledge])
-        elif self._inbox.add([knowledge], batch=SequenceRange(event.lane, event.seq, event.seq)):
+        if isinstance(event, ReceivedEvent) and (event.lane or event.token):
+            batch = SequenceRange(event.lane, event.seq, event.seq) if event.lane else None
+            self._inbox.add([knowledge], token=event.token.encode(), batch=batch)
             self.wake()
+        else:
+            self.accept([knowledge])
 
     def accept(self, kobjs: Sequence[KnowledgeObject], *, later: bool = False) -> None:
         """Queue several objects with one commit; with `later`, the caller has to commit."""
@@ -579,7 +607,7 @@ class ProcessorInterface:
             self._by_type[kind.text] = _Handlers(self._indexed_handlers, kind)
         job = _Job(item, self._by_type[kind.text])
         chain = partial(self._chain, job)
-        job.run = run(item.kobj, chain, self._effects.admits, stored=item.stored)
+        job.run = run(item.kobj, chain, self._effects.admit, stored=item.stored)
         return job
 
     def _chain(

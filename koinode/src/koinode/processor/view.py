@@ -85,6 +85,10 @@ class Processor(Protocol):
         """Return the cached manifest of an object, or None."""
         ...
 
+    def is_unverified(self, rid: RID) -> bool:
+        """Return whether the cached contents of an object do not match their hash."""
+        ...
+
     def handle(
         self,
         rid: RID | None = None,

@@ -82,12 +82,14 @@ class Event(WireModel):
 class ReceivedEvent(Event):
     """An event from a poll, with the node that signed it and its place in the sender's queue.
 
-    With `lane` and `seq`, the pipeline recognises an event that is returned again.
+    With `lane` and `seq`, the pipeline recognises an event that is returned again; with `token`,
+    one from a copy of a signed broadcast.
     """
 
     sender: KoiNetNode | None = None
     lane: str = ""
     seq: int = 0
+    token: str = ""
 
 
 class _Sparse(msgspec.Struct, omit_defaults=True):
