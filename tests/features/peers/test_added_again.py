@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import urllib.request
 from typing import TYPE_CHECKING
 
 import pytest
@@ -16,6 +17,8 @@ from dpip.features.peers.blocked_nodes import BlockedNodes
 from dpip.features.peers.events.rids import KINDS
 from dpip.ipc.admin import RELOAD
 from koinode import KoiNetEdge, KoiNetNode, NodeInterface
+from koinode.protocol.api_models import FetchRids
+from koinode.protocol.wire import signed_payload
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -114,6 +117,7 @@ def test_its_pages_go_if_another_server_removes_the_peer(
     queries.admin(reader.home).post(RELOAD)
     assert not filenames(reader.url, "early")
     assert [one for one in reader.node.features.peers.report() if one.url] == []
+    until(lambda: rid(provider.url) not in stored_rids(reader.home))
 
 
 def test_a_failed_attempt_does_not_add_it_again(reader: LocalNode, provider: LocalNode) -> None:
@@ -134,6 +138,16 @@ def test_its_pages_are_not_passed_on(
         until(lambda: any(one.startswith("orn:pypi.file:") for one in stored_rids(third.home)))
         koi(third).processor.flush_kobj_queue()
         assert "orn:pypi.project:early" not in stored_rids(third.home)
+        token = dpip("private", "token", "add", "bot", "--read-only", DPIP_HOME=str(reader.home))
+        request = urllib.request.Request(
+            f"{reader.url}/koi-net/rids/fetch",
+            koi(third).envelopes.seal(signed_payload(FetchRids()), koi(reader).identity.rid)[0],
+            {"Authorization": f"Bearer {token.stdout.strip()}"},
+        )
+        with urllib.request.urlopen(request) as response:
+            listed = response.read()
+        assert b"orn:pypi.file:early" in listed
+        assert b"orn:pypi.project:early" not in listed
         peers(reader, "add", provider)
         koi(third).network.catch_up(koi(reader).identity.rid, [KoiNetNode, KoiNetEdge, *KINDS])
         until(lambda: filenames(third.url, "early"))

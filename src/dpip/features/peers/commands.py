@@ -17,13 +17,14 @@ from dpip.cli.arguments import add_json
 from dpip.cli.output import print_result
 from dpip.client.node import queries
 from dpip.features.peers.answers import ADD_PEER, REMOVE_PEER, PeerJson, peer_health, peer_json
-from dpip.features.peers.events.trust import key_hash, key_hashes
+from dpip.features.peers.events.trust import is_listed, key_hashes
 from dpip.features.peers.peer import PeerStatus
 from dpip.features.peers.status import PAGE, KoiState, NoNetworkState, PeerEvents
 from dpip.home import Home, check_format
 from dpip.ipc.process import read_record
 from dpip.ipc.starting import started_node
 from dpip.store.team_config import settings_in_force
+from koinode import RID
 
 if TYPE_CHECKING:
     import argparse
@@ -125,7 +126,8 @@ def _peers(config: Settings, inspection: KoiState) -> list[_PeerRow]:
     rows: list[_PeerRow] = []
     for koi_peer in inspection.peers():
         transfers = by_rid.get(koi_peer["rid"], peer_json(PeerStatus()))
-        is_trusted = key_hash(koi_peer["rid"] or "") in key_hashes(config.trusted_nodes)
+        rid = koi_peer["rid"]
+        is_trusted = bool(rid and is_listed(RID.from_string(rid), key_hashes(config.trusted_nodes)))
         rows.append({**transfers, **koi_peer, "trusted": is_trusted})
     no_events: PeerEvents = {"type": None, "tells_us": None, "we_tell": None, "waiting": 0}
     shown = {row["rid"] for row in rows}

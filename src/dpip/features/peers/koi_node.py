@@ -37,6 +37,7 @@ from dpip.features.peers.events.publisher import IDLE_INTERVAL, EventPublisher
 from dpip.features.peers.events.quota import UnlistedNodeQuota
 from dpip.features.peers.events.rids import KINDS, IpnsName, PrivateRelease, PypiSignedRule
 from dpip.features.peers.events.trust import (
+    ReaderAudience,
     Trust,
     TrustPolicy,
     TrustTerms,
@@ -162,7 +163,7 @@ class KoiNode:
         self._app: App | None = None
         """Answers other nodes, and hides private events."""
         self._app_for_readers: App | None = None
-        """Answers requests with a valid token, and hides nothing."""
+        """Answers requests with a valid token, and shows private events too."""
         self._connection = connection
         self._untrusted: Mapping[str, KoiNetNode] = {}
         """The peers that have reported projects without being trusted, by project."""
@@ -217,8 +218,9 @@ class KoiNode:
         self._connection.node = node
         self._untrusted = importer.untrusted
         self._app = App(node, lifespan=False)
-        everything = ResponseHandler(node.cache, node.network.response_handler.journal)
-        self._app_for_readers = App(node, lifespan=False, responses=everything)
+        for_readers = ResponseHandler(node.cache, node.network.response_handler.journal)
+        for_readers.audience = ReaderAudience(self.trust)
+        self._app_for_readers = App(node, lifespan=False, responses=for_readers)
         self._joined.set()
         should_publish = partial(self._should_publish, node)
         try:

@@ -78,11 +78,18 @@ def disconnect(own: NodeInterface, blocked: BlockedNodes, added: Iterable[str], 
             hint="remove them by their RIDs",
         )
     blocked.add(nodes[0])
-    for node in _find(own, (), nodes[0].id):
-        for edge in own.graph.edges_of(node):
-            own.processor.handle(rid=edge, event_type=EventType.FORGET)
-        own.processor.handle(rid=node, event_type=EventType.FORGET)
+    forget_blocked(own, blocked)
     return str(nodes[0])
+
+
+@_koi_errors()
+def forget_blocked(own: NodeInterface, blocked: BlockedNodes) -> None:
+    """Delete the profiles and subscriptions of the nodes that were removed, on any server."""
+    for node, _ in own.graph.profiles():
+        if node in blocked and node != own.identity.rid:
+            for edge in own.graph.edges_of(node):
+                own.processor.handle(rid=edge, event_type=EventType.FORGET)
+            own.processor.handle(rid=node, event_type=EventType.FORGET)
 
 
 def _find(own: NodeInterface, added: Iterable[str], text: str) -> list[KoiNetNode]:

@@ -14,7 +14,7 @@ from dpip.features.peers.answers import ADD_PEER, REMOVE_PEER, PeerHealth, peer_
 from dpip.features.peers.configuration import check_settings
 from dpip.features.peers.koi_node import KoiNode
 from dpip.features.peers.network import PeerNetwork
-from dpip.features.peers.operations import PeerCommandFailed, connect, disconnect
+from dpip.features.peers.operations import PeerCommandFailed, connect, disconnect, forget_blocked
 from dpip.features.peers.port import LIVE_SETTINGS, PeerPort
 from dpip.features.peers.transfer.deltas import Recipes
 from dpip.features.peers.transfer.exchange import PeerExchange
@@ -130,6 +130,7 @@ class PeersService(Service, Explainer):
     async def join_network(self, url: str) -> None:
         """Take part in the KOI network until cancelled; `url` is the address of this node."""
         async with self.koi_node.join(url) as work:
+            await self._forget_blocked()
             await self._core.supervisor.together(work)
 
     async def aclose(self) -> None:
@@ -155,6 +156,11 @@ class PeersService(Service, Explainer):
         """Ignore the peers that were removed on another server, and forget their pages."""
         if await asyncio.to_thread(self.koi_node.blocked.reload):
             await asyncio.wrap_future(self._forget_untrusted())
+            await self._forget_blocked()
+
+    async def _forget_blocked(self) -> None:
+        if (node := self.koi_node.node) is not None:
+            await asyncio.to_thread(forget_blocked, node, self.koi_node.blocked)
 
     async def add_peer(self, argument: str) -> str:
         """Connect to a peer."""

@@ -9,7 +9,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from dpip.features.peers.events.rids import IpnsName
-from dpip.features.peers.events.trust import key_hashes
+from dpip.features.peers.events.trust import is_listed, key_hashes
 from dpip.features.peers.operations import contact_url
 from dpip.features.peers.peer import PeerLocation
 from koinode import RID, KoiError, KoiNetNode
@@ -71,8 +71,7 @@ class PeerGraph:
                 with contextlib.suppress(KoiError):
                     addresses.check_url(url)
                     # Anybody can send a profile with a trusted key, and choose its name and URL.
-                    has_trusted_key = rid.names_key and rid.id in self._trusted
-                    is_trusted = has_trusted_key and node.graph.is_first_hand(rid)
+                    is_trusted = is_listed(rid, self._trusted) and node.graph.is_first_hand(rid)
                     locations.append(PeerLocation(url.removesuffix(PREFIX), str(rid), is_trusted))
         return locations
 

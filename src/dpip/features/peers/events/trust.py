@@ -98,7 +98,7 @@ class Trust:
 
     def trusts(self, sender: KoiNetNode | None) -> bool:
         """Return whether a node is trusted; unsigned messages never are."""
-        return sender is not None and sender.names_key and sender.id in self.nodes
+        return sender is not None and is_listed(sender, self.nodes)
 
     def still_trusts(self, key_hash: str) -> bool:
         """Return whether what the node with a key hash has said before still counts."""
@@ -121,13 +121,31 @@ class Trust:
     def hidden_from(self, asker: KoiNetNode | None) -> Callable[[str], bool]:
         """Return what koinode's responses leave out, which is the same for all nodes."""
         del asker
-        return self._is_withheld
+        return lambda rid: self.is_hidden(rid) or self.is_withheld(rid)
 
-    def _is_withheld(self, rid: str) -> bool:
+    def is_withheld(self, rid: str) -> bool:
+        """Return whether a RID, as text, is that of a project's record that nobody gets."""
         # Without the record of a project, no node makes a page of its files. It is not deleted,
         # because other nodes would take that for the deletion of the project.
         kind, _, name = rid.rpartition(":")
-        return self.is_hidden(rid) or (kind == PypiProject.text and self.is_disowned(name))
+        return kind == PypiProject.text and self.is_disowned(name)
+
+
+@dataclass(frozen=True, slots=True)
+class ReaderAudience:
+    """The nodes with a reader's token, which also get private events."""
+
+    trust: Trust
+
+    def hidden_from(self, asker: KoiNetNode | None) -> Callable[[str], bool]:
+        """Return what koinode's responses leave out."""
+        del asker
+        return self.trust.is_withheld
+
+
+def is_listed(node: RID, trusted: Container[str]) -> bool:
+    """Return whether a RID is that of a node whose key has one of the `trusted` hashes."""
+    return isinstance(node, KoiNetNode) and node.names_key and node.id in trusted
 
 
 def key_hash(text: str) -> str:

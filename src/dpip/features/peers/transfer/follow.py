@@ -27,6 +27,7 @@ import logging
 import tempfile
 import time
 from collections import Counter
+from enum import Enum, auto
 from functools import partial
 from typing import TYPE_CHECKING, BinaryIO, cast
 
@@ -74,6 +75,38 @@ _BEYOND_THE_END = 2**59
 UPSTREAM_ERRORS = (FileNotFound, UpstreamInvalid, UpstreamUnavailable)
 
 
+class _Verdict(Enum):
+    """Why a transfer does not ask a peer again. As a last resort, it asks all but liars."""
+
+    LOST = auto()
+    """It offers the file from its catalog, but has lost it."""
+    SLOW = auto()
+    LIAR = auto()
+
+
+class _Overflow(PeerFailed):
+    """A peer has sent more than the file has, so what it sent before is wrong too."""
+
+
+class _SizeLimit:
+    """What is known of the size of a file. `most` is the most bytes that it can have."""
+
+    def __init__(self, request: FileRequest) -> None:
+        size = request.record.size
+        self.most = min(size or request.max_size, request.max_size)
+        self.exact = self.most if size else 0
+        """The size, or 0 if it is unknown."""
+        self._has_asked = False
+
+    async def ask_if_due(self, sink: Sink) -> None:
+        """Ask upstream for a size that the page lacks, or a peer could fill `max_file_size`."""
+        if not self.exact and not self._has_asked and sink.position > UNCHECKED_SIZE:
+            self._has_asked = True
+            with contextlib.suppress(*UPSTREAM_ERRORS):
+                if (sample := await sink.sample(0, 1)) and sample.size:
+                    self.most = self.exact = min(self.most, sample.size)
+
+
 class Follower(BlobReader):
     """All peers together, as one source of a download. `on_end` gets what `close` is told."""
 
@@ -95,21 +128,15 @@ class Follower(BlobReader):
         self._own_id = network.local.id
         self._recipes = recipes
         self._on_end = on_end
-        size = request.record.size
-        self._limit = min(size or request.max_size, request.max_size)
-        """The most bytes that the file can have."""
-        self._has_asked_for_size = self._is_size_known = bool(size)
+        self._size = _SizeLimit(request)
         self._is_for_stranger = request.is_for_stranger
         self._asks_only_chosen = request.is_for_stranger and request.record.index_url in BY_URL
         """A stranger can make up a URL. As a peer, it could then send a "file" of any size."""
         self._period = network.timeouts.peer_progress
         self._patience = network.timeouts.peer_rebuild
         self._sink: Sink
-        self._is_last_resort = self._has_overflowed = False
-        self._skipped: set[Peer] = set()
-        """Peers that this transfer does not ask again, except as a last resort."""
-        self._liars: set[Peer] = set()
-        """The skipped peers that are not even asked then."""
+        self._is_last_resort = False
+        self._skipped: dict[Peer, _Verdict] = {}
         self._senders: set[tuple[Peer, Stage]] = set()
         """Who has sent the bytes in the sink, and what each claimed at the time."""
         self._suspect: Peer | None = None
@@ -157,7 +184,9 @@ class Follower(BlobReader):
             self._forget_bytes()
         if last_resort:
             # Slow peers get another chance, liars do not.
-            self._skipped &= self._liars
+            self._skipped = {
+                peer: why for peer, why in self._skipped.items() if why is _Verdict.LIAR
+            }
         elif self._table.is_cut_off:
             # Peers were found but none answers, as behind a firewall. So none will be asked.
             self.miss_reason = MissReason.UNREACHABLE
@@ -193,7 +222,7 @@ class Follower(BlobReader):
         """Note that the content was wrong, and that the bytes from peers are dropped."""
         self.mismatches += 1
         if self._suspect is not None:
-            self._skip(self._suspect, LIE_PENALTY, "wrong hash")
+            self._skip(self._suspect, _Verdict.LIAR, "wrong hash")
         self._forget_bytes()
 
     def _forget_bytes(self) -> None:
@@ -265,7 +294,7 @@ class Follower(BlobReader):
         if not source.recipe:
             # The peer keeps the file whole.
             return False
-        if not deltas.MIN_SIZE < size <= self._limit:
+        if not deltas.MIN_SIZE < size <= self._size.most:
             # A small file is not worth the round trips, and one above the limit is a lie.
             return False
         if self._sink.position:
@@ -335,13 +364,8 @@ class Follower(BlobReader):
         # sends nothing would be chosen again and again.
         self._broken_offers[peer] += 1
         if self._broken_offers[peer] > 1:
-            self._skip(peer, SLOW_PENALTY, "it does not send what it offers")
+            self._skip(peer, _Verdict.SLOW, "it does not send what it offers")
         return False
-
-    @property
-    def _size(self) -> int:
-        """The size of the content, or 0 if it is unknown."""
-        return self._limit if self._is_size_known else 0
 
     def _awaits_verification(self, source: PeerHolding) -> bool:
         """Return whether to take no bytes from a peer until it has verified all of them.
@@ -356,58 +380,47 @@ class Follower(BlobReader):
         # Nothing arrives here either while the peer is catching up with what this node has.
         if self._awaits_verification(source) or source.available < self._sink.position:
             # Only a claim, so it must not be able to grow for long.
-            return min(source.available, self._size or UNCHECKED_SIZE)
+            return min(source.available, self._size.exact or UNCHECKED_SIZE)
         return self._sink.position
 
     async def _read(self, source: PeerHolding) -> PeerHolding | None:
         """Request one piece; return how far the peer is, or None if it is no source any more."""
-        await self._find_size()
+        await self._size.ask_if_due(self._sink)
         position = self._sink.position
         offset = _BEYOND_THE_END if self._awaits_verification(source) else position
         try:
             holding = await self._client.read(source.peer, self.content.id, offset, self._receive)
+        except _Overflow:
+            self._forget_bytes()
+            await self._sink.discard()
+            return None
         except PeerFailed as error:
             self._unreachable(source.peer, error)
-            if self._has_overflowed:
-                # It has sent more than the file has, so what it sent before is wrong too.
-                self._has_overflowed = False
-                self._forget_bytes()
-                await self._sink.discard()
             return None
         if holding is None and source.stage is Stage.COMPLETE:
-            # It offers the file from its catalog, but may have lost it. That needs no penalty.
-            self._skipped.add(source.peer)
+            self._skipped.setdefault(source.peer, _Verdict.LOST)  # that needs no penalty
         if self._sink.position == position:
             # An honest peer waits before it sends nothing; another one must not keep us busy.
             await asyncio.sleep(0.01)
         return holding
 
-    async def _find_size(self) -> None:
-        """Ask upstream for a size that the page lacks, or a peer could fill `max_file_size`."""
-        if not self._has_asked_for_size and self._sink.position > UNCHECKED_SIZE:
-            self._has_asked_for_size = True
-            with contextlib.suppress(*UPSTREAM_ERRORS):
-                if (sample := await self._sink.sample(0, 1)) and sample.size:
-                    self._limit, self._is_size_known = min(self._limit, sample.size), True
-
     def _limit_for(self, peer: Peer) -> int:
         """Return the most bytes that the file may have if this peer sends it."""
-        if self._is_size_known or not self._is_for_stranger or self._network.only_chosen([peer]):
-            return self._limit
+        if self._size.exact or not self._is_for_stranger or self._network.only_chosen([peer]):
+            return self._size.most
         # Upstream cannot tell the size, and the peer may be the stranger who wants the file.
         # Twice, so that there is time to ask upstream after the first part.
-        return min(self._limit, 2 * UNCHECKED_SIZE)
+        return min(self._size.most, 2 * UNCHECKED_SIZE)
 
     async def _receive(self, source: PeerHolding, data: bytes) -> None:
         peer = source.peer
         self.received += len(data)
         if self._sink.position + len(data) > (limit := self._limit_for(peer)):
-            self._skip(peer, LIE_PENALTY, "too many bytes")
-            self._has_overflowed = True
-            raise PeerFailed(f"more than {limit} bytes")
+            self._skip(peer, _Verdict.LIAR, "too many bytes")
+            raise _Overflow(f"more than {limit} bytes")
         if self._awaits_verification(source):
             # Accepting them would let a liar blame its own source again and again.
-            self._skip(peer, LIE_PENALTY, "unverified bytes")
+            self._skip(peer, _Verdict.LIAR, "unverified bytes")
             raise PeerFailed("unverified bytes were not requested")
         self._senders.add((peer, source.stage))
         self._written += len(data)
@@ -415,7 +428,7 @@ class Follower(BlobReader):
 
     async def _gives_up(self, source: PeerHolding, meter: hedging.RateMeter, progress: int) -> bool:
         """Return whether to choose again, because too little arrives from a peer."""
-        if (rate := meter.low_rate(progress, self._size, time.monotonic())) is None:
+        if (rate := meter.low_rate(progress, self._size.exact, time.monotonic())) is None:
             return False
         # A peer that follows another may not be the cause: the next choice skips the chain.
         is_chain = source.stage is Stage.FOLLOWING and rate < hedging.MIN_RATE
@@ -426,7 +439,7 @@ class Follower(BlobReader):
         elif not await self._is_too_slow(source, rate, meter.slow_periods):
             return False
         self.miss_reason = MissReason.SLOW
-        self._skip(source.peer, SLOW_PENALTY, "too slow")
+        self._skip(source.peer, _Verdict.SLOW, "too slow")
         return True
 
     async def _is_too_slow(self, source: PeerHolding, rate: float, periods: int) -> bool:
@@ -467,7 +480,7 @@ class Follower(BlobReader):
         started = time.monotonic()
         try:
             async with asyncio.timeout(2 * self._client.timeout):
-                sample = await self._sink.sample(0, hedging.sample_size(self._size))
+                sample = await self._sink.sample(0, hedging.sample_size(self._size.exact))
         except UpstreamInvalid:
             # It does not support ranges, but it answers. So it is taken to be just fast enough.
             return hedging.MIN_RATE
@@ -475,12 +488,11 @@ class Follower(BlobReader):
             return 0.0
         return len(sample.data) / max(time.monotonic() - started, 1e-3) if sample else 0.0
 
-    def _skip(self, peer: Peer, seconds: float, why: str) -> None:
-        """Leave a peer out of this transfer, and of all others for at least `seconds`."""
-        self._skipped.add(peer)
-        if seconds == LIE_PENALTY:
-            self._liars.add(peer)
-        self._table.exclude(peer, why, seconds)
+    def _skip(self, peer: Peer, verdict: _Verdict, why: str) -> None:
+        """Leave a peer out of this transfer, and of all others for a while."""
+        if self._skipped.get(peer) is not _Verdict.LIAR:
+            self._skipped[peer] = verdict
+        self._table.exclude(peer, why, LIE_PENALTY if verdict is _Verdict.LIAR else SLOW_PENALTY)
 
     def _unreachable(self, peer: Peer, error: PeerFailed) -> None:
         # `_receive` raises the same error for a liar, which it has skipped, and which did answer.
