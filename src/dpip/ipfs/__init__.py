@@ -38,8 +38,8 @@ others are private, which an import contract enforces.
     remote        the client for other gateways
     kubo          the client for Kubo, the IPFS daemon
 
-Of dpip, the library imports only `base.system`, `base.backoff`, `base.debug_log`, `base.hashes`
-and `base.http.pool`, and through these `base.errors`.
+Of dpip, the library imports only `base.system`, `base.backoff`, `base.debug_log`, `base.hashes`,
+`base.turns` and `base.http.pool`, and through these `base.errors`.
 """
 
 from importlib import import_module

@@ -30,6 +30,7 @@ from dpip.ipc.admin import (
     LOSSES,
     MISSING,
     NODE_SETTINGS,
+    NODE_UPSTREAM,
     PREFETCHED,
     REFUSAL,
     REFUSED_HOSTS,
@@ -54,6 +55,7 @@ from dpip.node.endpoints import PackageHandlers
 from dpip.node.for_commands.pip_cache import store_from_pip_cache
 from dpip.node.for_commands.prefetched import PrefetchedProjects
 from dpip.node.for_commands.repositories import RepositoryArchives
+from dpip.node.for_commands.upstream import describe_upstream
 from dpip.node.monitoring.metrics import RequestStats, answer_metrics
 from dpip.node.monitoring.monitor import RequestMonitor
 from dpip.node.monitoring.refusals import Refusals
@@ -220,6 +222,7 @@ class NodeApplication:
         admin_handlers = [
             LAUNCH.handled_by(live_settings.launch),
             NODE_SETTINGS.handled_by(live_settings.in_force),
+            NODE_UPSTREAM.handled_by(partial(describe_upstream, core)),
             REPOSITORY.handled_by(repositories.find),
             PREFETCHED.handled_by(PrefetchedProjects(core).for_folder),
             REFUSAL.handled_by(refusals.latest),

@@ -286,6 +286,8 @@ def test_a_restart_gives_the_service_the_proxy_of_the_new_network(
     assert services.variables_in(unit)["NETRC"] == netrc
     assert pip("download", "demo").returncode == 0
     assert office not in unit.read_text()
+    assert dpip("setup", "--port", str(free_port()), NETRC=netrc).returncode == 0
+    assert pip("download", "demo").returncode == 0
 
 
 @pytest.mark.full

@@ -566,6 +566,14 @@ def settings_of_pip() -> dict[str, str]:
     return {f"{name}.{key}": value for name in parser for key, value in parser[name].items()}
 
 
+@pytest.mark.usefixtures("user")
+def test_a_team_server_keeps_its_port() -> None:
+    assert dpip("node", "start", "--port", "0").returncode == 0
+    assert dpip("invite").returncode == 0
+    url = json.loads(dpip("status", "--json").stdout)["url"]
+    assert json.loads(dpip("setup", "--json").stdout)["node"] == url
+
+
 def test_status_says_when_a_file_has_lost_the_setup(user: Path) -> None:
     profile, config = user / ".bash_profile", user / ".config/pip/pip.conf"
     profile.touch()

@@ -43,12 +43,12 @@ def apply(plan: SetupPlan, record: SetupRecord, *, as_service: bool) -> str | No
     config = plan.config
     with record.saved():
         _create_folders(plan.files, record)
+        _note_what_ran_before(config.home, record, as_service=as_service)
         record.node = without_credentials(plan.node_url)
         record.keep_network_of(os.environ)
         _change_settings(config.home, plan.own_settings, record)
         for_all_machines = Home(config.home).shared.root
         uv_caches.remember_caches(for_all_machines, uv_caches.caches_of_user(os.environ))
-        _note_what_ran_before(config.home, record, as_service=as_service)
         service_file = _start(config, as_service=as_service)
         record.port = config.port
         _write_files(plan, record)
@@ -58,7 +58,8 @@ def apply(plan: SetupPlan, record: SetupRecord, *, as_service: bool) -> str | No
 
 def _note_what_ran_before(home: Path, record: SetupRecord, *, as_service: bool) -> None:
     """Record whether the service and the node are the user's own, which an undo leaves alone."""
-    is_first_setup = not record.files
+    # A setup that has failed has written no file, but may have installed the service.
+    is_first_setup = not (record.files or record.node)
     if not service.is_installed(home):
         record.has_installed_service = as_service
     elif is_first_setup:
@@ -132,33 +133,34 @@ def _forget_restored_files(plan: SetupPlan, record: SetupRecord) -> None:
 
 def _start(config: Settings, *, as_service: bool) -> str | None:
     """Run the node on its port, if possible at each login; returns the file of the service."""
+    home = config.home
     # The node of an earlier dpip may not know the paths that the tools are about to get.
-    as_service = as_service or (_is_outdated(config.home) and service.is_installed(config.home))
-    if _has_other_upstream(config):
-        control.stop(config.home)
+    replaces_service = _is_outdated(home) and service.is_installed(home)
+    if _has_other_settings(config):
+        with contextlib.suppress(NotRunning):
+            control.stop(home)
     # A service has its own temporary files, where a secondary's commands would not find its node.
-    if as_service and not Home(config.home).is_secondary:
+    if (as_service or replaces_service) and not Home(home).is_secondary:
         with contextlib.suppress(service.NoServiceManager):
-            path = service.install(config.home, os.environ)
-            if control.wait_for(config.home) is None:
+            path = service.install(home, os.environ)
+            if control.wait_for(home) is None:
                 raise control.StartFailed("the service does not answer")
             return str(path)
-    if not runs_on_port(config):
-        with contextlib.suppress(NotRunning):
-            control.stop(config.home)
+    if read_record(home) is None:
         control.start(config, ["--port", str(config.port)], node_environment.for_setup(os.environ))
-    on_demand.restart_if_outdated(config.home)
-    if _is_outdated(config.home):
+    on_demand.restart_if_outdated(home)
+    if _is_outdated(home):
         raise control.NotRestartable("an outdated node cannot be set up", hint=RESTART_HINT)
     return None
 
 
-def _has_other_upstream(config: Settings) -> bool:
-    """Return whether a running node may offer other packages than the saved settings would."""
+def _has_other_settings(config: Settings) -> bool:
+    """Return whether a running node has another port, or may offer other packages."""
     if (node := read_record(config.home)) is None:
         return False
-    if node.is_automatic:
-        return True  # It may have the variables of one install.
+    # An automatic node may have the variables of one install.
+    if node.is_automatic or not runs_on_port(config):
+        return True
     with contextlib.suppress(DpipError):
         return Admin(config.home, node).get(NODE_UPSTREAM)["url"] != config.index_url
     return False

@@ -22,6 +22,7 @@ from dpip.base.invitation import Invitation
 from dpip.base.pip.config import is_on_node
 from dpip.base.pip.indexes import pip_index, public_index_url
 from dpip.base.pip.variables import user_environment
+from dpip.client.node.on_demand import serves_others
 from dpip.client.setup import setup, shell_files, team_credentials
 from dpip.client.setup.plain_tools import PROXY_VARIABLE
 from dpip.client.setup.setup import ConfigChange, UvConfigMethod, read
@@ -154,12 +155,21 @@ def own_settings(config: Settings, port: int | None, record: SetupRecord) -> dic
         if of_pip and not is_on_node(of_pip, record.node):
             index_url = of_pip
     return {
-        "port": port or configured.get("port") or _free_port(config.home),
+        "port": port or configured.get("port") or _first_port(config),
         "index_url": index_url
         or config.index_url
         or pip_index(config.url, os.environ, undo_setup=True)
         or public_index_url(),
     }
+
+
+def _first_port(config: Settings) -> int:
+    """Return the port for a home whose settings have none."""
+    if not serves_others(config.home):
+        return _free_port(config.home)
+    # Invitations and other machines name the port that it has now.
+    node = read_record(config.home)
+    return (node and urlsplit(node.url).port) or config.port or _free_port(config.home)
 
 
 def _free_port(home: Path) -> int:

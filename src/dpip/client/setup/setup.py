@@ -87,6 +87,10 @@ _NOTE_FOR_PIP = """\
 # `trusted-host` below. Then remove the words that mark your own lines as replaced, if any.
 # The rules of dpip and of your team, such as private names and blocks, then no longer apply.
 """
+_NOTE_FOR_UV = """\
+# TOML allows no table of indexes beside dpip's key below. To add an index to this file,
+# run `dpip setup --undo` first. A project can name indexes as always.
+"""
 SHELLS = "shells"
 """The `ConfigChange.tool` of the files that new shells run."""
 
@@ -232,7 +236,7 @@ def _uv_changes(
         # The proxy indexes go into variables (`uv_variables`). The key `index` has to stay in the
         # file, because variables cannot replace it. Unlike the other keys, an older uv can read it.
         values = {"index": values["index"]}
-    text = add(read(path), "", values)
+    text = prepend(add(read(path), "", values), _NOTE_FOR_UV.splitlines())
     yield toml_change(
         "uv", path, text, f"{path} names indexes itself, or preview features; use `dpip run -- uv`"
     )

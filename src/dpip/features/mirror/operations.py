@@ -7,17 +7,14 @@ import contextlib
 import time
 from typing import TYPE_CHECKING
 
-from dpip.base.pip.config import connection_settings
 from dpip.features.guard.rules import WITHHELD, ListedFile
 from dpip.features.mirror import mirror
 from dpip.features.mirror.answers import SYNC, WITHHELD_FILES, SyncReport
 from dpip.features.mirror.sync.sync import Sync, SyncLimits
-from dpip.ipc.admin import NODE_UPSTREAM
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
 
-    from dpip.cache.upstream_index import NodeUpstream
     from dpip.features.guard.policy.policy import Guard
     from dpip.features.published.following.layer import FollowedLayer
     from dpip.node.core import NodeCore
@@ -33,21 +30,9 @@ class NodeSync:
         self._followed = followed
         self._guard = guard
         self.admin_handlers = [
-            NODE_UPSTREAM.handled_by(self.upstream),
             WITHHELD_FILES.handled_by(self.withheld_files),
             SYNC.handled_by(self.sync),
         ]
-
-    async def upstream(self) -> NodeUpstream:
-        """Return the node's settings `offline` and `index_url`, and what it takes from pip."""
-        url = await self._core.index.upstream.url_with_credentials()
-        return {
-            "offline": self._core.settings.offline,
-            "index_url": self._core.settings.index_url,
-            "url": url,
-            "connection": await asyncio.to_thread(connection_settings),
-            "sources_digest": self._core.index.sources_digest(),
-        }
 
     async def withheld_files(
         self, name: str, files: list[tuple[str, str, str | None]]

@@ -1,1 +1,1 @@
-"""The catalog: one SQLite database of pages, files and routes."""
+"""The catalog: one SQLite database of pages and files."""
