@@ -144,6 +144,8 @@ def test_lost_names_and_quarantines_come_back_and_the_rest_is_listed(
         "the private name wick",
         "the quarantine of lamp",
     ]
+    [(body,)] = server.state.read("SELECT body FROM quarantines")
+    assert OLD.sha256 in body
     assert "the rule about oil" in str(pending.to_repeat)
     assert "revoking the token leaked" in str(pending.to_repeat)
 

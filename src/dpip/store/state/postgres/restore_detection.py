@@ -215,11 +215,8 @@ def summarize(database: SqlConnection, at: float) -> StateSummary:
         revoked=[token_id for (token_id,) in revoked],
         followed=[x.partition("@")[0] for (value,) in followed for x in json.loads(value)],
         pins={f"{cid} ({name})": float(at) for cid, name, at in pins},
-        # An active one covers all files, so it needs no list of them.
-        quarantines=[
-            msgspec.structs.replace(each, files=()) if each.is_active else each
-            for each in in_force[:MAX_QUARANTINES]
-        ],
+        # With their files: those that the index deletes stay covered after the end.
+        quarantines=in_force[:MAX_QUARANTINES],
     )
 
 
