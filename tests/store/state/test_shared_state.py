@@ -37,7 +37,7 @@ from dpip.store.archives.shared_packages import copy_pages
 from dpip.store.databases import Databases
 from dpip.store.quarantine import Quarantine
 from dpip.store.route_changes import remove_route, set_route
-from dpip.store.state import shared_state
+from dpip.store.state import prefetched, shared_state
 from dpip.store.state.prefetched import keep_prefetched, prefetched_names
 from dpip.store.state.state import StateLost
 
@@ -78,9 +78,25 @@ def test_a_secondary_keeps_its_prefetched_files_beside_those_of_the_primary(prim
     secondary = secondary_of(primary, "secondary")
     for home in (secondary, primary):
         with Databases(home) as databases:
-            keep_prefetched(databases.state, home.name, home, [f"{home.name}.whl"], replace=True)
+            keep_prefetched(databases.state, "same path", home, [f"{home.name}.whl"], replace=True)
     with Databases(secondary) as databases:
         assert prefetched_names(databases.state) == {"secondary.whl", "home.whl"}
+
+
+def test_a_secondary_has_the_recordings_of_the_primary_unless_it_has_its_own(primary: Path) -> None:
+    def recordings() -> list[str]:
+        with Databases(secondary) as databases:
+            return [recording for _, _, recording in prefetched.read_additions(databases.state)]
+
+    secondary = secondary_of(primary, "secondary")
+    one, two = (prefetched.ADDITION + name for name in ("one", "two"))
+    for home, key in ((secondary, one), (primary, one), (primary, two)):
+        with Databases(home) as databases:
+            prefetched.keep_addition(databases.state, key, primary, [], home.name)
+    assert recordings() == ["secondary", "home"]
+    with Databases(primary) as databases:
+        prefetched.drop_additions(databases.state, [one, two])
+    assert recordings() == ["secondary"]
 
 
 def test_a_secondary_opens_no_database_of_a_primary_with_an_older_format(tmp_path: Path) -> None:

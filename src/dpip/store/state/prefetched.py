@@ -15,6 +15,9 @@ import os
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from dpip.store.state.sql import upsert_into
+from dpip.store.state.tables import OF_PRIMARY
+
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
@@ -25,10 +28,7 @@ ADDITION = "addition "
 """The beginning of the keys of additions."""
 METADATA_SUFFIX = ".metadata"
 """After the name of a wheel of which only the metadata is needed."""
-_KEEP = (
-    "INSERT INTO prefetches (install, path, filenames) VALUES (?,?,?) ON CONFLICT (install)"
-    " DO UPDATE SET path=excluded.path, filenames=excluded.filenames"
-)
+_KEEP = upsert_into("prefetches", "install", "path", "filenames")
 
 
 def keep_prefetched(
@@ -61,25 +61,24 @@ def keep_addition(
     """Store or replace an addition. Its folder has no links in its path."""
     with state.local_transaction() as connection:
         connection.execute(_KEEP, (key, json.dumps(str(folder)), json.dumps(sorted(filenames))))
-        connection.execute(
-            "INSERT INTO prefetch_trials (install, result) VALUES (?,?)"
-            " ON CONFLICT (install) DO UPDATE SET result=excluded.result",
-            (key, recording),
-        )
+        connection.execute(upsert_into("prefetch_trials", "install", "result"), (key, recording))
 
 
 def read_additions(state: State) -> list[tuple[str, Path, str]]:
     """Return the key, the folder and the recording of each addition."""
     query = (
         "SELECT install, path, result FROM prefetches JOIN prefetch_trials USING (install)"
-        " WHERE install LIKE ? ORDER BY install"
+        # A secondary's own recording takes the place of the primary's.
+        " WHERE install LIKE ? AND install NOT IN (SELECT install || ? FROM prefetch_trials)"
+        " ORDER BY install"
     )
-    rows = state.read(query, f"{ADDITION}%")
+    rows = state.read(query, f"{ADDITION}%", OF_PRIMARY)
     return [(key, Path(json.loads(path)), recording) for key, path, recording in rows]
 
 
 def drop_additions(state: State, keys: Sequence[str]) -> None:
     """Delete additions. Their files stay in the store, but are no longer spared."""
+    keys = [key + suffix for key in keys for suffix in ("", OF_PRIMARY)]
     with state.local_transaction() as connection:
         connection.executemany("DELETE FROM prefetches WHERE install=?", zip(keys))
         connection.executemany("DELETE FROM prefetch_trials WHERE install=?", zip(keys))

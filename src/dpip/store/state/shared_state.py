@@ -33,7 +33,7 @@ from dpip.store.disk_reserve import with_room
 from dpip.store.sqlite import DatabaseTooNew, format_errors
 from dpip.store.state.schema import FORMAT
 from dpip.store.state.sql import insert_into, on_conflict_update
-from dpip.store.state.tables import OnSecondaries, StateTable, on_secondaries
+from dpip.store.state.tables import OF_PRIMARY, OnSecondaries, StateTable, on_secondaries
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
@@ -256,17 +256,21 @@ def _database_of_primary(home: Home) -> Iterator[sqlite3.Connection | None]:
 
 
 def _copy_rows(source: sqlite3.Connection, database: sqlite3.Connection) -> None:
-    def copy(table: StateTable, verb: str) -> None:
+    def copy(table: StateTable, key_suffix: str = "") -> None:
         names = columns(database, table.name)
-        rows = source.execute(f"SELECT {','.join(names)} FROM {table.name}")
-        database.executemany(insert_into(table.name, names).replace("INSERT", verb, 1), rows)
+        values = [f"{n} || '{key_suffix}'" if key_suffix and n in table.key else n for n in names]
+        rows = source.execute(f"SELECT {','.join(values)} FROM {table.name}")
+        statement = insert_into(table.name, names).replace("INSERT", "INSERT OR IGNORE", 1)
+        database.executemany(statement, rows)
 
     for table in _COPIED:
         if not table.is_append_only:
             database.execute(f"DELETE FROM {table.name}")
-        copy(table, "INSERT OR IGNORE")
+        copy(table)
     for table in on_secondaries(OnSecondaries.MERGED):
-        copy(table, "REPLACE")
+        # A project has the same path on all machines, and so the same key.
+        database.execute(f"DELETE FROM {table.name} WHERE {table.key[0]} GLOB '*{OF_PRIMARY}'")
+        copy(table, OF_PRIMARY)
     _copy_teams(source, database)
 
 

@@ -532,7 +532,7 @@ class State:
         return [name for (name,) in self.read("SELECT name FROM trust_rules ORDER BY name")]
 
     def has_decisions(self) -> bool:
-        """Return whether there is anything that people have made: tokens, uploads or rules."""
+        """Return whether there is anything that must not be lost: tokens, uploads or rules."""
         tables = (table.name for table in TABLES if table.has_decisions)
         return any(self.read(f"SELECT 1 FROM {table} LIMIT 1") for table in tables)
 

@@ -10,6 +10,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 from enum import Enum, auto
 
+OF_PRIMARY = " of the primary"
+
 
 class OnServers(Enum):
     """Where a table is for a team with several servers (`postgres/`)."""
@@ -30,7 +32,7 @@ class OnSecondaries(Enum):
     PASSED_ON = auto()
     """The same, but a secondary may change them too. Such rows have a key, and need no others."""
     MERGED = auto()
-    """The primary's rows beside its own."""
+    """Its own rows, and those of the primary with `OF_PRIMARY` after their key."""
     OWN = auto()
     """Only its own rows."""
 
@@ -63,7 +65,7 @@ class StateTable:
     has_secrets: bool = False
     """Whether `dpip node backup --packages-only` leaves its rows out."""
     has_decisions: bool = False
-    """Whether people make its rows, so that a home with any must not become a server's cache."""
+    """Whether nothing can bring its rows back, so a home with any must not become a cache."""
     only_numbers_rules: bool = False
     """Whether a server has nothing to apply when it changes."""
     is_append_only: bool = False
@@ -149,8 +151,13 @@ TABLES = (
         ),
         has_decisions=True,
     ),
-    StateTable("quarantines", key=("source", "project"), on_secondaries=OnSecondaries.PASSED_ON),
-    StateTable("blocked_nodes", key=("node",)),
+    StateTable(
+        "quarantines",
+        key=("source", "project"),
+        on_secondaries=OnSecondaries.PASSED_ON,
+        has_decisions=True,
+    ),
+    StateTable("blocked_nodes", key=("node",), has_decisions=True),
     StateTable(
         "owner_log",
         key=("step", "subject", "at"),
