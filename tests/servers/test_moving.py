@@ -94,6 +94,8 @@ def test_any_server_can_replace_a_lost_database(team: PostgresTeam, postgres: Po
     team.run("two", "block", "lamp==2.0", "--why", "steals keys")
     assert download(one, BAD_LAMP)[0] == 403
     assert download(team.start("three"), ACME) == (200, ACME.content)
+    team.run("two", "private", "delete", ACME.filename)
+    assert not connect(team.archive_url).list(f"uploads/{ACME.sha256}").collect()
 
 
 def test_verify_finds_damage_in_the_bucket_from_any_home(team: PostgresTeam) -> None:
@@ -128,6 +130,17 @@ def test_no_server_starts_on_a_wrong_database(
     assert "not empty" in team.attempt("used", "node", "migrate").stderr
     (team.folder / "first" / "config.toml").unlink()
     assert "database_url is not set" in refusal("first", **ALONE)
+
+
+@pytest.mark.parametrize(
+    "row", ["blocked_nodes VALUES ('peer')", "quarantines VALUES ('upstream', 'lamp', '{}')"]
+)
+def test_a_home_with_a_removed_peer_or_a_quarantine_becomes_no_server(
+    team: PostgresTeam, row: str
+) -> None:
+    with Databases(team.folder / "used") as databases:
+        databases.state.write(f"INSERT INTO {row}")
+    assert "rules of its own" in team.attempt("used", "private", "token", "list").stderr
 
 
 def test_the_database_of_another_application_is_left_alone(blank: PostgresTeam) -> None:
@@ -244,7 +257,10 @@ def test_common_mistakes_with_the_bucket_are_named(blank: PostgresTeam) -> None:
 def test_migrate_says_that_it_has_marked_a_replaced_bucket(team: PostgresTeam) -> None:
     bucket = connect(team.archive_url)
     bucket.delete([each["path"] for each in bucket.list().collect()])
+    config = team.folder / "first" / "config.toml"
+    config.write_text(f'followed_indexes = ["only:bafkqaaa"]\n{config.read_text()}')
     assert "Marked the bucket" in team.run("first", "node", "migrate")
+    assert "only:bafkqaaa" in config.read_text(), "the team has no list to take its place"
     assert "Nothing has changed" in team.run("first", "node", "migrate")
 
 

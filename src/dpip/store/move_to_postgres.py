@@ -117,6 +117,7 @@ def migrate(settings: Settings, progress: ShowProgress) -> Migrated:
                 " with `dpip node restore FILE`. A new team needs another prefix in archive_url",
             )
         lost = _copy_uploads(state, settings, bucket, database_id, progress)
+        replaced_id = state.database_id()
         _fill(state, settings, database_id, key)
         _finish(settings, bucket, team_id)
         # The bucket may know of later names. If this fails, the first server does the same.
@@ -126,6 +127,9 @@ def migrate(settings: Settings, progress: ShowProgress) -> Migrated:
         on_disk = LocalArchives(home.uploads)
         for sha256 in state.listed_upload_hashes() - {loss.sha256 for loss in lost}:
             on_disk.delete(sha256)
+            if replaced_id:
+                # With that claim, a deleted upload would stay in the bucket for ever.
+                bucket.drop_claim(sha256, replaced_id)
         return Migrated(is_new_team, len(state.listed_uploads()), len(state.valid_tokens()), lost)
 
 

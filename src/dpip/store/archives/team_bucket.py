@@ -64,6 +64,11 @@ class TeamBucket(BucketArchives):
         with self._errors(may_be_missing=False):
             self._bucket.put(f"{sha256}/homes/{owner}", b"")
 
+    def drop_claim(self, sha256: str, owner: str) -> None:
+        """Take back a claim, and leave the file."""
+        with self._errors(may_be_missing=False):
+            self._delete_object(f"{sha256}/homes/{owner}")
+
     def store(self, source: Path, sha256: str, filename: str, owner: str) -> None:
         """Upload a verified file, which stays where it is."""
         check_names(sha256, filename)
