@@ -27,7 +27,7 @@ from tests.servers.postgres import Postgres, sql
 from tests.servers.teams import ACME, BAD_LAMP, PostgresTeam, download, versions
 
 from dpip.node.shared_state.team_database import QUICK_ATTEMPTS, SLOW_ATTEMPT_ROUNDS
-from dpip.store.state.postgres import watermarks
+from dpip.store.state.postgres import servers, watermarks
 from dpip.store.state.postgres.database import POLL_INTERVAL, TeamDatabase
 from dpip.store.state.state import State
 
@@ -103,6 +103,24 @@ def test_a_silent_server_delays_one_change_and_counts_again_when_it_is_back(
 
 def test_no_change_waits_for_a_server_that_was_stopped(team: PostgresTeam) -> None:
     idle_server(team).stop()
+    with whenever_a_writer_waits(lambda: pytest.fail("the writer waits")):
+        team.run("admin", "block", "lamp", "--why", "steals keys", **PATIENT)
+
+
+def test_no_change_waits_for_the_earlier_run_of_a_server_that_was_killed(
+    team: PostgresTeam,
+) -> None:
+    def start_and_stop() -> None:
+        server = idle_server(team)
+        server.run_tasks("watermark")
+        server.stop()
+
+    with (
+        patch.object(watermarks, "remove", lambda *_: None),
+        patch.object(servers, "remove", lambda *_: None),
+    ):
+        start_and_stop()
+    start_and_stop()
     with whenever_a_writer_waits(lambda: pytest.fail("the writer waits")):
         team.run("admin", "block", "lamp", "--why", "steals keys", **PATIENT)
 

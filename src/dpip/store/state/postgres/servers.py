@@ -131,13 +131,18 @@ def remove(database: SqlConnection, server_id: str) -> None:
 def remove_earlier_runs(database: SqlConnection, server: ListedServer) -> None:
     """Take off the list the processes that a new one replaces, and those that are long gone."""
     database.execute(f"DELETE FROM notes WHERE kind=? AND at<{_NOW} - ?", (_KIND, MAX_AGE))
-    machine = server.name.partition(":")[0]
+    machine, _, port = server.name.partition(":")
+    if not port:
+        return  # It has no `home_id` yet either, and is described again when it listens.
     for other in read(database):
         has_same_home = other.home == server.home and other.name.partition(":")[0] == machine
-        has_same_port = other.name == server.name != machine
+        has_same_port = other.name == server.name
         has_same_volume = bool(server.home_id) and other.home_id == server.home_id
         if other.id != server.id and (has_same_home or has_same_port or has_same_volume):
             remove(database, other.id)
+            # Two running containers may have the same name and path, but not the same volume.
+            if has_same_volume:
+                watermarks.remove(database, other.id)
 
 
 def remove_all(database: SqlConnection) -> None:

@@ -38,10 +38,12 @@ def below(database: SqlConnection, change_number: int) -> dict[str, int]:
     return {server_id: int(number) for server_id, number in rows if int(number) < change_number}
 
 
-def remove(database: SqlConnection, server_id: str, change_number: int) -> None:
-    """Delete the watermark of a server, unless it has moved on from that number."""
-    statement = "DELETE FROM notes WHERE kind=? AND subject=? AND body=?"
-    database.execute(statement, (_KIND, server_id, str(change_number)))
+def remove(database: SqlConnection, server_id: str, change_number: int | None = None) -> None:
+    """Delete the watermark of a server, unless it has moved on from a given number."""
+    statement = "DELETE FROM notes WHERE kind=? AND subject=? AND body=coalesce(?, body)"
+    database.execute(
+        statement, (_KIND, server_id, None if change_number is None else str(change_number))
+    )
 
 
 def remove_all(database: SqlConnection) -> None:
