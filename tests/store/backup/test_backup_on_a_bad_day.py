@@ -106,7 +106,7 @@ def test_a_home_with_a_loss_is_backed_up_only_to_a_new_file(
 
 @pytest.mark.parametrize("accident", [Path.unlink, flip_a_bit])
 def test_the_last_copy_of_a_pinned_file_is_not_replaced(
-    home: Path, nightly: Path, accident: Callable[[Path], None]
+    home: Path, nightly: Path, accident: Callable[[Path], None], caplog: pytest.LogCaptureFixture
 ) -> None:
     with opened(home) as archives:
         root = archives.add(LAMP.sha256, split=False).root
@@ -117,6 +117,7 @@ def test_the_last_copy_of_a_pinned_file_is_not_replaced(
             backup(home, nightly)
         assert nightly.read_bytes() == good
         backup(home, nightly.with_name("new.tar"))
+        assert f"lacks 1 pinned file, such as {LAMP.filename}" in caplog.text
         archives.pins.remove(root, "mine")
     backup(home, nightly)
 

@@ -141,6 +141,9 @@ def test_a_pin_that_loses_blocks_in_a_repair_is_reported(home: Home, tmp_path: P
     flip_a_bit(next(tmp_path.rglob("*.pack")), 500)
     found = {one.kind: one.repaired for one in home.verify(repair=True).findings}
     assert found == {"damaged-blocks": True, "damaged-pin": False}
+    assert [one.kind for one in home.verify().findings] == ["damaged-pin"]
+    assert main(["ipfs", "add", str(tmp_path / "page"), "--home", str(tmp_path)]) == 0
+    assert not home.verify().findings
 
 
 @pytest.mark.parametrize(

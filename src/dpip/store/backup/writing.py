@@ -189,7 +189,7 @@ def _fetch_team_pins(home: Path, target: Path) -> list[StoredArchive]:
 
 
 def _check_pinned_files(home: Home, manifest: Manifest, target: Path) -> None:
-    """Raise BackupWouldLoseData if `target` has a pinned file that the new backup lacks."""
+    """Warn if the new backup lacks a pinned file. Raises BackupWouldLoseData if `target` has it."""
     if _BLOCK_INDEX not in manifest.files:
         return
     try:
@@ -199,19 +199,22 @@ def _check_pinned_files(home: Home, manifest: Manifest, target: Path) -> None:
         log.warning("cannot check that the backup has all pinned files: %s", error)
         return
     # A file with a recipe can be rebuilt from the packs.
-    lacking = {each.sha256 for each in pinned if each.recipe is None}
-    lacking.difference_update(map(hash_in_path, manifest.files))
-    if not (lacking and _is_earlier_backup(target)):
+    saved = set(map(hash_in_path, manifest.files))
+    lacking = {x.sha256: x.filename for x in pinned if x.recipe is None and x.sha256 not in saved}
+    if not lacking:
         return
-    with suppress(tarfile.TarError, EOFError, OSError), open_backup(target) as tar:
-        for name, _ in files_in(tar):
-            if hash_in_path(name) in lacking:
-                raise BackupWouldLoseData(
-                    f"{target} is not replaced, because it has the pinned {Path(name).name}, which"
-                    " the new backup would lack",
-                    hint="take the file from there, or unpin it; until then, write backups to new"
-                    " files",
-                )
+    if _is_earlier_backup(target):
+        with suppress(tarfile.TarError, EOFError, OSError), open_backup(target) as tar:
+            for name, _ in files_in(tar):
+                if hash_in_path(name) in lacking:
+                    raise BackupWouldLoseData(
+                        f"{target} is not replaced, because it has the pinned {Path(name).name},"
+                        " which the new backup would lack",
+                        hint="take the file from there, or unpin it; until then, write backups to"
+                        " new files",
+                    )
+    count = counted(len(lacking), "pinned file")
+    log.warning("the backup lacks %s, such as %s", count, min(lacking.values()))
 
 
 def _is_earlier_backup(target: Path) -> bool:

@@ -17,6 +17,7 @@ from dpip.ipfs.errors import IpfsError, Unavailable
 from dpip.ipfs.unixfs import walk
 from dpip.store.archives.content_store import owners_pins, pinned_archives
 from dpip.store.checks.damage import DAMAGED_CATALOG
+from dpip.store.state import findings
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Container, Iterable
@@ -27,6 +28,7 @@ if TYPE_CHECKING:
     from dpip.store.catalog.records import ArchiveRecord
     from dpip.store.databases import Databases
 
+_DAMAGED_PIN = "damaged-pin"
 _IF_PINNED = "download or import it again, take it from a backup, or unpin it"
 
 
@@ -75,6 +77,7 @@ class Scan:
         on_discard: Callable[[str], object],
     ) -> None:
         self._catalog = databases.catalog
+        self._state = databases.state
         self._home = databases.home
         self._skipped = skipped
         self._contents = contents
@@ -107,7 +110,11 @@ class Scan:
             for archive in stored:
                 if archive.sha256 not in recorded:
                     self._check(archive)
-        if any(each.kind == "damaged-blocks" and each.repaired for each in self._report.findings):
+        found = self._report.findings
+        has_lost_blocks = any(each.kind == "damaged-blocks" and each.repaired for each in found)
+        if has_lost_blocks or any(
+            each.kind == _DAMAGED_PIN for each in findings.recorded(self._state)
+        ):
             self._report.findings += self._check_pins()
 
     def projects(self, names: Iterable[str]) -> None:
@@ -136,7 +143,7 @@ class Scan:
                 for _ in walk(self._contents.store, pin.cid, set(roots)):
                     pass
             except IpfsError as error:
-                yield FileFinding("damaged-pin", str(pin.cid), f"{error}; {_IF_PINNED}")
+                yield FileFinding(_DAMAGED_PIN, str(pin.cid), f"{error}; {_IF_PINNED}")
 
     def _check(self, archive: ArchiveRecord | Archive | StoredArchive) -> None:
         deep, sha256 = self._deep, archive.sha256
