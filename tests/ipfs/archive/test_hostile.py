@@ -15,6 +15,7 @@ from tests.ipfs.archive import made
 
 from dpip.ipfs.archive import zips
 from dpip.ipfs.archive.inflate import Budget, inflate
+from dpip.ipfs.archive.tar_reader import read_tar
 from dpip.ipfs.errors import InvalidArchive
 from dpip.ipfs.recipes.importer import take_apart
 
@@ -175,6 +176,39 @@ def test_an_unknown_kind_of_member_is_refused() -> None:
     info = tarfile.TarInfo("sparse")
     info.type = b"S"
     refused(gzip.compress(info.tobuf() + bytes(1024), 9, mtime=0), "unknown type")
+
+
+def tar_member(kind: bytes, content: bytes = b"", name: str = "a") -> bytes:
+    info = tarfile.TarInfo(name)
+    info.type, info.size = kind, len(content)
+    return info.tobuf(tarfile.USTAR_FORMAT) + content + bytes(-len(content) % 512)
+
+
+def with_gnu_magic(head: bytes) -> bytes:
+    head = head[:148] + b" " * 8 + head[156:257] + b"ustar  \0" + head[265:]
+    return head[:148] + b"%06o\0" % sum(head) + head[155:]
+
+
+PAX_PATH = b"17 path=setup.py\n"
+
+
+@pytest.mark.parametrize(
+    "before",
+    [
+        pytest.param(tar_member(b"7", name="setup.py"), id="contiguous file"),
+        pytest.param(tar_member(b"Z", name="setup.py"), id="unknown type"),
+        pytest.param(tar_member(b"g", PAX_PATH), id="global path"),
+        pytest.param(tar_member(b"x", PAX_PATH) + tar_member(b"L", b"other"), id="two names"),
+        pytest.param(tar_member(b"L", b"setup.py\0other"), id="text after the name"),
+        pytest.param(with_gnu_magic(tar_member(b"0", name="x" * 99 + "/setup.py")), id="prefix"),
+    ],
+)
+def test_a_tar_in_which_python_sees_other_files_is_refused(before: bytes) -> None:
+    tar = gzip.compress(before + tar_member(b"0") + bytes(1024))
+    with tarfile.open(fileobj=io.BytesIO(tar)) as archive:
+        assert archive.getnames()[0].endswith("setup.py")
+    with pytest.raises(InvalidArchive, match=r"unknown type|ambiguous name"):
+        list(read_tar(io.BytesIO(tar), 10**6))
 
 
 def test_truncated_and_damaged_streams_are_rejected() -> None:

@@ -47,6 +47,7 @@ def read_tar(file: BinaryIO, max_unpacked: int) -> Iterator[TarContent]:
             if count == 0:
                 raise InvalidArchive("not a tar or zip file")
             return
+        tars.require_one_name(head)
         left = size = tars.content_size(head)
         if tars.is_file(head):
             yield TarContent(tars.head_name(head), size, read)

@@ -73,14 +73,19 @@ def _member(data: memoryview, at: int) -> TarMember:
         return bytes(data[at - count : at])
 
     head = read_head(take)
-    size, kind = _size(head[-BLOCK:]), head[-BLOCK:][_TYPE]
-    is_file = kind in _REGULAR
-    if not is_file and kind not in _EMPTY:
-        raise InvalidArchive(f"tar member has the unknown type {chr(kind)!r}")
+    size, is_file = _size(head[-BLOCK:]), _known_type(head) in _REGULAR
     stop = at + (size if is_file else 0)
     if stop > len(data):
         raise InvalidArchive("tar member is truncated")
     return TarMember(head_name(head), is_file, slice(start, at), slice(at, stop))
+
+
+def _known_type(head: bytes) -> int:
+    """Return the type of a member. Python unpacks an unknown one as a file, so that is refused."""
+    kind = head[-BLOCK:][_TYPE]
+    if kind not in _REGULAR + _EMPTY:
+        raise InvalidArchive(f"tar member has the unknown type {chr(kind)!r}")
+    return kind
 
 
 def read_head(read: Callable[[int], bytes]) -> bytes:
@@ -110,7 +115,7 @@ def content_size(head: bytes) -> int:
     no limit.
     """
     main, size = head[-BLOCK:], _octal(head[-BLOCK:][124:136])
-    kind = main[_TYPE]
+    kind = _known_type(head)
     is_old_folder = kind == 0 and main[NAME].rstrip(b"\0").endswith(b"/")
     for each, where in _extended_headers(head):
         records = _pax(head, where) if each in _PAX else {}
@@ -119,22 +124,32 @@ def content_size(head: bytes) -> int:
             size = int(text) if each != ord("g") and text.isdigit() else -1
         if any(key.startswith(b"GNU.sparse.") for key in records):
             size = -1
-    if size < 0 or kind == ord("S") or (is_old_folder and size):
+    if size < 0 or (is_old_folder and size):
         raise InvalidArchive("tar file has a sparse file, or a member of ambiguous size")
     return 0 if kind in _EMPTY else size
 
 
+def require_one_name(head: bytes) -> None:
+    """Raise InvalidArchive if programs could disagree about the path in a header."""
+    main, names = head[-BLOCK:], set[bytes]()
+    # Python reads this field even in formats that have no prefix.
+    is_ambiguous = main[PREFIX.start] != 0 and main[257:263] != b"ustar\0"
+    for kind, where in _extended_headers(head):
+        if kind == ord("L"):
+            names |= {head[where].rstrip(b"\0"), head[where].partition(b"\0")[0]}
+        elif kind in _PAX and (path := _pax(head, where).get(b"path")) is not None:
+            names.add(path)
+            is_ambiguous |= kind == ord("g")
+    if is_ambiguous or len(names) > 1:
+        raise InvalidArchive("tar file has a member of ambiguous name")
+
+
 def _pax(head: bytes, body: slice) -> dict[bytes, bytes]:
-    """Return the pax records in the body of a header block."""
-    fields, at = {}, body.start
-    while at < body.stop:
-        record = _RECORD.match(head, at, body.stop)
-        end = at + int(record[1]) if record else 0
-        if not record or not record.end() < end <= body.stop:
-            raise InvalidArchive("tar member has damaged pax records")
-        fields[record[2]] = head[record.end() : end - 1]
-        at = end
-    return fields
+    """Return the pax records in the body of a header block. Raises InvalidArchive."""
+    records = _records(head, body)
+    if (records[-1][1].stop + 1 if records else body.start) != body.stop:
+        raise InvalidArchive("tar member has damaged pax records")
+    return {key: head[value] for key, value in records}
 
 
 def _size(block: bytes) -> int:
@@ -231,12 +246,15 @@ def _pax_times(head: bytes) -> list[slice]:
 
 def _values(head: bytes, body: slice, key: bytes) -> list[slice]:
     """Return the positions of a key's values in the pax records of `body`."""
-    values, at = [], body.start
+    return [value for each, value in _records(head, body) if each == key]
+
+
+def _records(head: bytes, body: slice) -> list[tuple[bytes, slice]]:
+    """Return the key and the position of the value of each pax record, up to a damaged one."""
+    records, at = [], body.start
     while record := _RECORD.match(head, at, body.stop):
-        end = at + int(record[1])
-        if end > body.stop or end <= record.end():
+        at += int(record[1])
+        if not record.end() < at <= body.stop:
             break
-        if record[2] == key:
-            values.append(slice(record.end(), end - 1))
-        at = end
-    return values
+        records.append((record[2], slice(record.end(), at - 1)))
+    return records
