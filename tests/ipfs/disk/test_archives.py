@@ -1,16 +1,18 @@
 from __future__ import annotations
 
+import errno
 import random
 import threading
 
 import pytest
 from tests.ipfs.archive import made
 from tests.ipfs.disk.conftest import Adder, Clock, path_of
+from tests.lib.stand_ins import raising
 
 from dpip.ipfs.cid import CID
 from dpip.ipfs.disk import size_limit
 from dpip.ipfs.disk.archives import Archives
-from dpip.ipfs.errors import NotFound
+from dpip.ipfs.errors import NotFound, OutOfSpace
 from dpip.ipfs.recipes import encoders
 from dpip.ipfs.unixfs.importer import FileHasher
 
@@ -141,3 +143,31 @@ def test_many_archives_are_found_at_once(archives: Archives, add: Adder) -> None
     unknown = [f"{number:064x}" for number in range(1200)]
     found = archives.find_all([first.sha256, "not a hash", *unknown, last.sha256])
     assert {archive.sha256 for archive in found} == {first.sha256, last.sha256}
+
+
+def test_a_file_that_is_opened_during_a_trim_stays(
+    add: Adder, archives: Archives, clock: Clock
+) -> None:
+    archive = add(WHEEL)
+    clock.now += 1000
+    assert size_limit.trim(archives, 0, stop=lambda: not archives.open(archive.sha256)).dropped == 0
+
+
+def test_an_archive_is_not_recorded_without_its_pin(
+    add: Adder, archives: Archives, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(archives.pins, "add", raising(OutOfSpace("full")))
+    with pytest.raises(OutOfSpace):
+        add(WHEEL)
+    assert len(list(archives.new())) == 1, "maintenance adds it again"
+
+
+def test_a_disk_that_fills_during_a_rebuild_is_reported_as_full(
+    add: Adder, archives: Archives, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    sha256 = add(WHEEL).sha256
+    archives.files.delete(sha256)
+    full = raising(OSError(errno.ENOSPC, "full"))
+    monkeypatch.setattr("dpip.ipfs.recipes.exporter.rebuild", full)
+    with pytest.raises(OutOfSpace):
+        archives.open(sha256)

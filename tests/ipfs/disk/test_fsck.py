@@ -286,3 +286,12 @@ def test_incomplete_journal_line_is_skipped(disk: DiskBlockstore) -> None:
         file.write(b'{"is":"pin","cid":"ba')
     Pins(disk).add(two, "second")
     assert len(list(disk.journal.read())) == 2
+
+
+def test_a_recipe_with_an_outdated_encoder_is_repaired(add: Adder, archives: Archives) -> None:
+    archives.remove(add(made.wheel()).sha256)
+    with archives.store.index.write() as db:
+        db.execute("UPDATE proved SET encoder = 'zlib:1'")
+    add(made.wheel())
+    assert kinds(archives, repair=True) == [("damaged-recipe", True)]
+    assert kinds(archives) == []

@@ -43,7 +43,7 @@ from ..recipes.parallel import threads
 from .index import store_errors
 from .journal import Added, Removed
 from .pins import Pins
-from .proofs import Proved
+from .proofs import Proved, is_whole
 from .store import Batch
 
 if TYPE_CHECKING:
@@ -207,24 +207,22 @@ class Archives:
             search: Remembers compressor settings from one archive to the next.
             split: Whether the archive is split into chunks. Not splitting it is much faster.
         """
-        archive = self.find(sha256)
-        if archive is None:
-            file = self.files.find(sha256)
-            if file is None:
-                raise NotFound(f"no archive {sha256}")
-            # Chunks would bring the content of a remote store back to the local disk.
-            split = split and not isinstance(self.files, SharedArchiveStore)
-            # Beside a file that is never deleted, they would only take more space.
-            split = split and not file.is_permanent
-            split = split and not self._is_secret(sha256)
-            try:
-                archive = self._import(file, search, split=split, pins=True)
-            except FileNotFoundError as error:
-                # It was deleted after `find`, or a remote store finds out only now that it is gone.
-                raise NotFound(f"{file.filename} is gone: {error.strerror}") from None
-        # A known archive may have been unpinned.
-        self.pins.add(archive.root, PIN)
-        return archive
+        if (archive := self.find(sha256)) is not None:
+            self.pins.add(archive.root, PIN)  # It may have been unpinned.
+            return archive
+        file = self.files.find(sha256)
+        if file is None:
+            raise NotFound(f"no archive {sha256}")
+        # Chunks would bring the content of a remote store back to the local disk.
+        split = split and not isinstance(self.files, SharedArchiveStore)
+        # Beside a file that is never deleted, they would only take more space.
+        split = split and not file.is_permanent
+        split = split and not self._is_secret(sha256)
+        try:
+            return self._import(file, search, split=split, pins=True)
+        except FileNotFoundError as error:
+            # It was deleted after `find`, or a remote store finds out only now that it is gone.
+            raise NotFound(f"{file.filename} is gone: {error.strerror}") from None
 
     def open(self, sha256: str) -> StoredArchive:
         """Return the complete file, rebuilt if necessary. Raises NotFound for an unknown archive.
@@ -244,7 +242,7 @@ class Archives:
             whole = self.whole(archive)
             if whole is None:
                 # It goes on if this caller leaves, so that the next attempt finds the file.
-                with stopping_when(lambda: False):
+                with stopping_when(lambda: False), store_errors(self.files.scratch):
                     whole = self._rebuild(archive)
         now = int(self.store.clock())
         if now - archive.used >= NOTE:
@@ -287,18 +285,20 @@ class Archives:
         self.files.delete(sha256)
         return True
 
-    def restore_blocks(self, archive: Archive) -> bool:
-        """Split a complete archive again, to restore its missing blocks.
+    def restore_blocks(self, archive: Archive) -> Archive | None:
+        """Split a complete archive again, and return its new record; None if the file is gone.
 
         Args:
             archive: Its record, as `find` returns it.
         """
         whole = self.whole(archive)
         if whole is None:
-            return False
-        again = self._import(whole, None, split=archive.recipe is not None)
-        # The missing blocks are back only if the import has made the same ones as the first time.
-        return again.root == archive.root and again.recipe == archive.recipe
+            return None
+        if archive.recipe is not None and is_whole(self.store, archive.recipe):
+            # The recipe lacks no block, so an encoder may have changed since it was proved.
+            with self.store.index.write() as db:
+                db.execute("DELETE FROM proved")
+        return self._import(whole, None, split=archive.recipe is not None)
 
     def new(self) -> Iterator[StoredArchive]:
         """Yield whole files that were never added."""
@@ -317,8 +317,7 @@ class Archives:
             # says that this recipe belongs to this archive, so that is checked, too.
             if about.sha256 != archive.sha256:
                 raise ContentMismatch(f"the recipe of {archive.filename} is of another file")
-            with store_errors(part):
-                return self.files.put(part, archive.sha256, archive.filename)
+            return self.files.put(part, archive.sha256, archive.filename)
         finally:
             part.unlink(missing_ok=True)
 

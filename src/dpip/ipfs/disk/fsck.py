@@ -95,8 +95,8 @@ def check_archive(
     if is_intact:
         if archive is None or not fault:
             return None
-        fixed = repair and archives.restore_blocks(archive)
-        fixed = fixed and not _fault_of_blocks(archives.store, archive)
+        restored = archives.restore_blocks(archive) if repair else None
+        fixed = restored is not None and not _fault_of_blocks(archives.store, restored)
         return FileFinding("damaged-recipe", name, fault, {"index": sha256}, fixed)
     hashes = {"index": sha256, "store": actual if deep else None}
     detail = "the file is damaged" if is_damaged else fault or "the file is missing"
