@@ -145,3 +145,14 @@ def test_without_pubsub_or_another_router_a_name_stays_unknown(tmp_path: Path) -
         first.name_put(NAME, record(1))
         with pytest.raises((NotFound, RpcError, Unavailable)):
             second.name_resolve(NAME, cached=False)
+
+
+@pytest.mark.process
+def test_a_daemon_takes_a_renewed_record_and_no_older_one(tmp_path: Path) -> None:
+    with clients(tmp_path, pubsub=True) as (daemon, _):
+        daemon.name_put(NAME, first := record(2))
+        renewed = ipns.renew(KEY, ipns.verify(first, KEY.name), time.time_ns() + ipns.SECOND).raw
+        daemon.name_put(NAME, renewed)
+        with contextlib.suppress(RpcError):
+            daemon.name_put(NAME, record(1))
+        assert daemon.name_get(NAME) == renewed

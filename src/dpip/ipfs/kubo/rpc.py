@@ -179,7 +179,8 @@ class Kubo(RpcClient):
             name: An IPNS name as a string, such as "k51…".
             record: The record in its protobuf encoding.
         """
-        self.call("name/put", name, upload=lambda: [record], timeout=TRANSFER_TIMEOUT)
+        # Without `force` it refuses a renewal, which has the same sequence. It keeps the best.
+        self.call("name/put", name, force=True, upload=lambda: [record], timeout=TRANSFER_TIMEOUT)
 
     def name_get(self, name: str) -> bytes:
         """Return the best signed record that the daemon finds for a name.
