@@ -6,8 +6,8 @@ from dpip.ipfs.blockstore import Block, MemoryBlockstore
 from dpip.ipfs.car import ByteRange, Scope, select
 from dpip.ipfs.cid import CID, DAG_CBOR
 from dpip.ipfs.codecs import dagcbor
-from dpip.ipfs.errors import InvalidPath, LimitExceeded, NoLink, NotFound
-from dpip.ipfs.unixfs import dag
+from dpip.ipfs.errors import InvalidBlock, InvalidPath, LimitExceeded, NoLink, NotFound
+from dpip.ipfs.unixfs import Kind, Link, dag, files, nodes
 from dpip.ipfs.unixfs.directory import MAX_PLAIN, Directory
 
 HELLO = CID.of(b"hello")
@@ -45,7 +45,7 @@ def test_paths_go_through_cbor() -> None:
     store = MemoryBlockstore([Block(root, cbor), Block(HELLO, b"hello")])
     assert dag.resolve(store, root, ["a", "list", "0"]).cid == HELLO
     assert dag.resolve(store, root, ["a", "n"]).cid == root
-    for missing in (["b"], ["a", "list", "7"], ["a", "n", "x"]):
+    for missing in (["b"], ["a", "list", "7"], ["a", "list", "²"], ["a", "n", "x"]):
         with pytest.raises(NoLink):
             dag.resolve(store, root, missing)
     assert dag.children(root, cbor) == [HELLO]
@@ -90,3 +90,33 @@ def test_a_missing_block_ends_the_selection() -> None:
 )
 def test_byte_ranges(text: str, size: int, expected: tuple[int, int]) -> None:
     assert ByteRange.parse(text).within(size) == expected
+
+
+def node(store: MemoryBlockstore, data: nodes.Data, *links: Link) -> CID:
+    return nodes.write(nodes.encode(data), list(links), lambda block: store.put([block])).cid
+
+
+def test_a_node_of_the_kind_raw_must_have_the_sizes_that_it_states() -> None:
+    store = MemoryBlockstore([Block(HELLO, b"hello")])
+    short = node(store, nodes.Data(Kind.RAW, b"abc", 100))
+    without_sizes = node(store, nodes.Data(Kind.RAW, None, 1), Link(HELLO, "", 5))
+    for cid in (short, without_sizes):
+        with pytest.raises(InvalidBlock):
+            list(files.read(store, cid))
+
+
+def test_a_directory_is_no_part_of_a_file() -> None:
+    store, directory = tree()
+    root = node(store, nodes.Data(Kind.FILE, None, 5, (5,)), Link(directory, "", 5))
+    with pytest.raises(InvalidPath):
+        list(select(store, dag.resolve(store, root, []), "entity"))
+
+
+@pytest.mark.parametrize(("fanout", "slot"), [(16, "0"), (256, "00"), (1024, "000")])
+def test_the_entity_of_a_directory_has_its_shards(fanout: int, slot: str) -> None:
+    store = MemoryBlockstore()
+    shard = nodes.Data(Kind.HAMT, b"\1", hash_type=0x22, fanout=fanout)
+    below = node(store, shard, Link(HELLO, f"{slot}a", 5))
+    root = node(store, shard, Link(below, slot, 5))
+    blocks = select(store, dag.resolve(store, root, []), "entity")
+    assert [block.cid for block in blocks] == [root, below]

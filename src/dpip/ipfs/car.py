@@ -19,6 +19,7 @@ from .cid import CID, DAG_PB, RAW, inline, verify
 from .codecs import dagcbor
 from .errors import InvalidArgument, InvalidBlock, InvalidCar, InvalidCid, LimitExceeded
 from .unixfs import dag, hamt, nodes
+from .unixfs.files import load_file
 from .unixfs.nodes import Kind
 
 if TYPE_CHECKING:
@@ -360,7 +361,7 @@ def _entity(store: Blockstore, cid: CID, wanted: ByteRange, must_open: MustOpen)
                 # Of a node at an edge of the range, only a part is sent.
                 is_at_edge = at < start or at + size > stop
                 if link.cid.codec != RAW and (is_at_edge or must_open(link.cid)):
-                    yield from in_range(dag.load(store, link.cid), start - at, stop - at, path)
+                    yield from in_range(load_file(store, link.cid), start - at, stop - at, path)
             at += size
 
     yield cid
@@ -369,5 +370,5 @@ def _entity(store: Blockstore, cid: CID, wanted: ByteRange, must_open: MustOpen)
     root = dag.load(store, cid)
     if root.kind is Kind.HAMT:
         yield from shards(root, ())
-    elif root.kind is Kind.FILE:
+    elif root.is_file:
         yield from in_range(root, *wanted.within(root.size), ())

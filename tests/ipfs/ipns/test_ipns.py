@@ -85,6 +85,14 @@ def test_republishing_is_due_at_half_life() -> None:
     assert ipns.republish_due(signed(), NOW + ipns.DEFAULT_LIFETIME // 2 + 1)
 
 
+def test_the_signature_for_old_readers_covers_the_name_of_the_validity_type() -> None:
+    message = {field: value for field, _, value in fields(signed().raw)}
+    assert message[2] == KEY.sign(bytes(message[1]) + bytes(message[4]) + b"EOL")
+
+
+NESTED = b"\x81" * 200 + b"\0"
+
+
 def crafted(**changes: dagcbor.Value) -> bytes:
     values: dict[str, dagcbor.Value] = {
         "Value": b"/ipfs/bafkqaaa", "Validity": b"2100-01-01T00:00:00Z", "ValidityType": 0,
@@ -104,6 +112,8 @@ def crafted(**changes: dagcbor.Value) -> bytes:
         (crafted(TTL=-1), "negative"),
         (crafted(ValidityType=1), "validity type"),
         (crafted(Validity=b"tomorrow"), "time"),
+        (crafted(Validity=b"0001-01-01T00:00:00+01:00"), "time"),
+        (blob(8, KEY.sign(b"ipns-signature:" + NESTED)) + blob(9, NESTED), "data"),
         (crafted(Value=b"\xff"), "text"),
         (crafted() + blob(1, b"/ipfs/other") + blob(2, b"x"), "signed"),
         (crafted() + blob(7, b"nonsense"), "key"),

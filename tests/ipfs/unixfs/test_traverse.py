@@ -10,6 +10,7 @@ from dpip.ipfs.cid import CID
 from dpip.ipfs.errors import NotFound
 from dpip.ipfs.unixfs.directory import Directory
 from dpip.ipfs.unixfs.traverse import difference, walk
+from dpip.ipfs.wrappers import ObservedBlockstore
 
 
 def put(store: MemoryBlockstore, data: bytes) -> CID:
@@ -70,3 +71,10 @@ def test_difference_tells_a_directory_from_a_file_with_its_bytes() -> None:
     root = tree(store, {"b": b"1"})
     blocks = list(walk(store, root))
     assert set(difference(store, root, CID.of(blocks[0].data))) == set(blocks)
+
+
+def test_difference_yields_each_block_before_it_reads_the_next() -> None:
+    store, read = MemoryBlockstore(), list[Block]()
+    root = tree(store, {f"{letter}{n}": b"%d" % n for letter in "ab" for n in range(40)})
+    for block in difference(ObservedBlockstore(store, read.append), root, CID.of(b"")):
+        assert block == read[-1]

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 
 from ..codecs import dagcbor
 from ..codecs.protobuf import blob, fields, number
-from ..errors import InvalidBlock, InvalidKey, InvalidRecord
+from ..errors import InvalidBlock, InvalidKey, InvalidRecord, LimitExceeded
 from .keys import is_signed_by
 
 if TYPE_CHECKING:
@@ -188,7 +188,9 @@ def parse_time(text: str) -> int:
     zone = tail[len(digits) :] if dot else ""
     try:
         moment = datetime.fromisoformat(head + zone if dot else text)
-    except ValueError:
+        if moment.tzinfo is not None:
+            moment = moment.astimezone(UTC)  # which may be before the year 1
+    except (ValueError, OverflowError):
         raise InvalidRecord(f"not a time: {text[:40]!r}") from None
     if moment.tzinfo is None or len(digits) > 9:
         raise InvalidRecord(f"not a time: {text[:40]!r}")
@@ -199,7 +201,7 @@ def parse_time(text: str) -> int:
 def _record(message: dict[int, int | bytes], signature: bytes, data: bytes) -> Record:
     try:
         values: Any = dagcbor.decode(data)
-    except InvalidBlock as error:
+    except (InvalidBlock, LimitExceeded) as error:
         raise InvalidRecord(f"IPNS record data: {error}") from None
     names = {**_NUMBERS, **_BLOBS}
     if not isinstance(values, dict) or not values.keys() >= set(names.values()):

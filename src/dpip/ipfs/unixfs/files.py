@@ -9,12 +9,12 @@ from ..budget import BudgetedBlockstore, check_pending
 from ..cid import CID, RAW
 from ..errors import InvalidBlock, InvalidPath, LimitExceeded
 from . import dag
-from .nodes import Kind, UnixfsEntry
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from ..blockstore import Blockstore
+    from .nodes import UnixfsEntry
 
 MAX_DEPTH = 64
 """Maximum depth of a file's DAG. Balanced DAGs for 2**63 bytes have seven levels."""
@@ -39,7 +39,7 @@ def size(store: Blockstore, cid: CID) -> int:
         store: Needs to have only that block.
         cid: The root of a UnixFS file, or a raw block.
     """
-    return dag.block_size(store, cid) if cid.codec == RAW else _file(cid, dag.load(store, cid)).size
+    return dag.block_size(store, cid) if cid.codec == RAW else load_file(store, cid).size
 
 
 def read(store: Blockstore, cid: CID, start: int = 0, stop: int | None = None) -> Iterator[bytes]:
@@ -86,7 +86,7 @@ def extents(
         stop: The offset after the last byte. None, or a larger one than the file has, is its end.
     """
     store = BudgetedBlockstore(store)
-    entry = None if cid.codec == RAW else _file(cid, dag.load(store, cid))
+    entry = None if cid.codec == RAW else load_file(store, cid)
     total = dag.block_size(store, cid) if entry is None else entry.size
     stop = total if stop is None else min(stop, total)
     if start >= stop:
@@ -128,17 +128,19 @@ def _extents(
         elif low < high and link.cid.codec == RAW:
             yield Extent(link.cid, low, high - low, block_size=length)
         elif low < high:
-            child = _file(link.cid, dag.load(store, link.cid))
+            child = load_file(store, link.cid)
             if child.size != length:
                 raise InvalidBlock(f"{link.cid} does not have the size in its parent node")
             yield from _extents(store, link.cid, child, (low, high), path)
         at += length
 
 
-def _file(cid: CID, entry: UnixfsEntry) -> UnixfsEntry:
+def load_file(store: Blockstore, cid: CID) -> UnixfsEntry:
+    """Return a node of a file, whose sizes agree. Raises InvalidPath and InvalidBlock."""
+    entry = dag.load(store, cid)
     if not entry.is_file:
         raise InvalidPath(f"{cid} is a {entry.kind.name.lower()}, not a file")
-    if entry.kind is Kind.FILE and entry.data.filesize is not None:
+    if entry.data.filesize is not None:
         counted = len(entry.data.data or b"") + sum(entry.data.blocksizes)
         if counted != entry.data.filesize:
             raise InvalidBlock(f"{cid} says {entry.data.filesize} bytes and has {counted}")
