@@ -245,3 +245,12 @@ def test_a_damaged_table_of_the_state_is_noticed(tmp_path: Path) -> None:
         server.state.write("DROP TABLE routes")
         with pytest.raises(DpipError):
             server.state.check()
+
+
+def test_a_member_can_set_a_route_that_so_far_only_follows_from_others(tmp_path: Path) -> None:
+    with Databases(tmp_path) as databases:
+        Teams(databases.state).keep("key", 1, {"foo-bar": DEFAULT_SOURCE}, b"{}", 0.0)
+        set_route(databases, "foo-*", PRIVATE)
+        assert set_route(databases, "foo-bar", PRIVATE)
+        remove_route(databases, "foo-*")
+        assert databases.routes().source_of("foo-bar") == PRIVATE
