@@ -7,6 +7,9 @@ from tests.ipfs.kubo import daemon as scratch
 from tests.lib import programs
 
 from dpip.__main__ import main
+from dpip.ipfs import car
+from dpip.ipfs.blockstore import Block
+from dpip.ipfs.cid import CID
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -66,6 +69,14 @@ def test_cars_carry_content_to_another_home(
     assert run("cat", root) == big.read_text()
     (tmp_path / "bad.car").write_bytes((tmp_path / "all.car").read_bytes()[:-1])
     assert "CAR" in run("car", "import", tmp_path / "bad.car", code=1)
+
+
+@pytest.mark.parametrize("codec", [0x0129, 0x70], ids=["DAG-JSON", "invalid DAG-PB"])
+def test_a_root_whose_links_are_unknown_is_not_pinned(run: Run, tmp_path: Path, codec: int) -> None:
+    root = CID.of(b"{}", codec)
+    (tmp_path / "odd.car").write_bytes(b"".join(car.write([root], [Block(root, b"{}")])))
+    assert "cannot pin" in run("car", "import", tmp_path / "odd.car", code=1)
+    assert main(["store", "gc"]) == 0
 
 
 def test_keys(run: Run, tmp_path: Path) -> None:

@@ -17,13 +17,15 @@ from dpip.features.published.commands.ipfs.output import (
     resolve_path,
 )
 from dpip.features.published.following import reading
-from dpip.ipfs import car, unixfs
+from dpip.ipfs import CID, RAW, car, unixfs
 from dpip.ipfs.disk import ContentPin
+from dpip.ipfs.errors import InvalidBlock, LimitExceeded
 
 if TYPE_CHECKING:
     import argparse
 
     from dpip.features.published.commands.ipfs.output import Actions
+    from dpip.ipfs import Blockstore
 
 
 def declare(actions: Actions) -> None:
@@ -46,11 +48,25 @@ def import_(args: argparse.Namespace) -> None:
                 reader = car.read(file)
                 store.put(reader)
             for root in filter(store.has, reader.roots):
+                _require_known_links(store, root)
                 store.archives.pins.add(root)
                 team_pins.share(home_settings().home, [ContentPin(root, "")])
             roots = [str(root) for root in reader.roots]
             print_value(args, {"Roots": roots}, "\n".join(roots))
     kubo.update_daemon(home_settings(), "imported into this node")
+
+
+def _require_known_links(store: Blockstore, root: CID) -> None:
+    """Raise InvalidBlock unless `dpip store gc` can tell what a pin of `root` has to keep."""
+    stack, seen = [root], set()
+    while stack:
+        cid = stack.pop()
+        if cid.codec != RAW and cid not in seen and store.has(cid):
+            seen.add(cid)
+            try:
+                stack += unixfs.children(cid, store.get(cid))
+            except (InvalidBlock, LimitExceeded) as error:
+                raise InvalidBlock(f"cannot pin {root}: {error}") from None
 
 
 def export(args: argparse.Namespace) -> None:
