@@ -12,7 +12,7 @@ import threading
 import time
 from contextlib import contextmanager, suppress
 from math import inf
-from typing import IO, TYPE_CHECKING, Any
+from typing import IO, TYPE_CHECKING, Any, NamedTuple
 
 from msgspec.structs import replace
 from psycopg.errors import UndefinedTable
@@ -75,6 +75,17 @@ SELECT to_regproc('dpip_note_change')::oid, to_regclass('dpip_team')::oid,
 """Some of these change with each restore and each failover, even if no connection is lost."""
 
 
+class _Fetch(NamedTuple):
+    """What a cache needs from the database."""
+
+    tables: dict[str, int]
+    """Each with the change after which its rows are new; 0 for all rows."""
+    replaces_rows: bool = False
+    """Whether the cache may lose rows that the database has never had."""
+    makes_equal: bool = True
+    """False if earlier rows are neither fetched nor compared."""
+
+
 class TeamDatabase:
     """The database, and its cache in `state.db`. Thread-safe.
 
@@ -107,10 +118,9 @@ class TeamDatabase:
         self._watermark: Position | None = None
         markers = Markers(settings.archive_url, settings.timeouts.object_store)
         self.restore_detector = RestoreDetector(markers, self._snapshot, self._locked)
-        self._compared_with_bucket: object = None
-        """The instance of the database that was last compared with the bucket."""
-        self._compared_with_cache: object = None
-        """The same for the cache."""
+        self._instance: object = None
+        """The last value of `_read_instance`. The next two are about this one."""
+        self._is_bucket_compared = self._is_cache_compared = False
         self._kept_at: Position | None = None
         """Where the database was when `_keep_later_copy` last looked into it."""
         self.position = Position()
@@ -187,7 +197,7 @@ class TeamDatabase:
             with _missing_tables_as_incomplete():
                 yield
         except DatabaseIncomplete:
-            self._compared_with_bucket = None  # Each `update_cache` now looks again, and fails too.
+            self._is_bucket_compared = False  # Each `update_cache` now looks again, and fails too.
             raise
 
     def _wait_for_servers(self, position: Position) -> None:
@@ -315,7 +325,7 @@ class TeamDatabase:
             with self._snapshot() as (transaction, current):
                 differing = self._differing_tables(transaction, current)
         if differing:
-            self._compared_with_cache = object()  # No instance is equal to this.
+            self._is_cache_compared = False
             self.update_cache()
         return differing
 
@@ -350,18 +360,21 @@ class TeamDatabase:
         if current.format != FORMAT.version:
             self._upgrade()
             return False
-        if not self._for_node and self._compared_with_cache is None:
-            # Commands open the state often, so they rely on the checks of the servers.
-            self._compared_with_cache = instance
-            self._compared_with_bucket = instance if cached == current else None
-        if self._compared_with_bucket != instance:
+        if instance != self._instance:
+            # Commands open the state often, so at first they rely on the checks of the servers.
+            self._is_cache_compared = not self._for_node and self._instance is None
+            self._is_bucket_compared = self._is_cache_compared and cached == current
+            self._instance = instance
+        if not self._is_bucket_compared:
             # Before anything is fetched, so that no name is public even for a moment.
             self.restore_detector.update(is_thorough=True)
-            self._compared_with_bucket = instance
+            self._is_bucket_compared = True
             self._watermark = None  # A restore brings back the watermarks of its dump.
             return False
-        if cached != current or self._compared_with_cache != instance:
-            if (fetched := self._try_to_fetch(instance, cached, rules_number)) is None:
+        if cached != current or not self._is_cache_compared:
+            fetched = self._try_to_fetch(cached, rules_number)
+            # Rows can be compared only at the same position, so that may take another round.
+            if fetched is None or not self._is_cache_compared:
                 return False
             current = fetched
         if current != self.position:
@@ -370,41 +383,48 @@ class TeamDatabase:
         self.position = current
         return True
 
-    def _try_to_fetch(
-        self, instance: object, cached: Position, rules_number: int
-    ) -> Position | None:
+    def _try_to_fetch(self, cached: Position, rules_number: int) -> Position | None:
         """Fetch what the cache lacks or has wrong. Return its position, or None to try again."""
         with tempfile.SpooledTemporaryFile(2**24, dir=str(self._home.root)) as fetched:
             with self._snapshot() as (transaction, current):
-                if _read_instance(transaction) != instance:
+                if _read_instance(transaction) != self._instance:
                     return None
                 is_behind = _is_behind(transaction, current, cached, rules_number)
-                if cached == current:
-                    if (differing := self._differing_tables(transaction, current)) is None:
-                        return None
-                    changed, is_replaced = dict.fromkeys(differing, 0), bool(differing)
-                elif is_behind or cached.database_id != current.database_id:
-                    changed = dict.fromkeys(schema.CACHED_TABLES, 0)
-                    is_replaced = bool(cached.database_id)
-                else:
-                    changed, is_replaced = _changed_tables(transaction, cached, current), False
-                if is_replaced and not self._prepare_replacing(
+                if (plan := self._plan(transaction, cached, current, is_behind=is_behind)) is None:
+                    return None
+                if plan.replaces_rows and not self._prepare_replacing(
                     transaction, cached, is_behind=is_behind
                 ):
                     return None
                 # The cache is not locked meanwhile, because the event loop reads tokens from it.
-                for table, after in changed.items():
+                for table, after in plan.tables.items():
                     self._fetch(transaction, table, after, fetched)
-            if changed.keys() - _SERIALS:
+            if plan.tables.keys() - _SERIALS:
                 rules_number = current.change_number
-            if changed and not self._store(
-                fetched, cached, current, rules_number, is_replaced=is_replaced
+            if plan.tables and not self._store(
+                fetched, cached, current, rules_number, is_replaced=plan.replaces_rows
             ):
                 return None
-        if cached == current or changed == dict.fromkeys(schema.CACHED_TABLES, 0):
-            self._compared_with_cache = instance
-        # Rows can be compared only at the same position, so that takes another round.
-        return current if self._compared_with_cache == instance else None
+        if plan.makes_equal:
+            self._is_cache_compared = True
+        return current
+
+    def _plan(
+        self, database: SqlConnection, cached: Position, current: Position, *, is_behind: bool
+    ) -> _Fetch | None:
+        """Decide what to fetch. Returns None if another process has updated the cache since."""
+        everything = dict.fromkeys(schema.CACHED_TABLES, 0)
+        if cached == current:
+            if (differing := self._differing_tables(database, current)) is None:
+                return None
+            return _Fetch(dict.fromkeys(differing, 0), replaces_rows=bool(differing))
+        if not cached.database_id:
+            return _Fetch(everything)  # The cache is new.
+        if is_behind or cached.database_id != current.database_id:
+            return _Fetch(everything, replaces_rows=True)
+        if cached.format != current.format:
+            return _Fetch(everything)
+        return _Fetch(_changed_tables(database, cached), makes_equal=False)
 
     def _differing_tables(self, database: SqlConnection, current: Position) -> list[str] | None:
         """Return `checks.differing_tables`; None if the cache is at another position."""
@@ -588,10 +608,8 @@ def write_cached_position(cache: SqlConnection, position: Position, rules_number
     cache.execute(statement, (*position, rules_number))
 
 
-def _changed_tables(database: SqlConnection, cached: Position, current: Position) -> dict[str, int]:
-    """Return the tables to fetch, each with the change after which its rows are new; 0 for all."""
-    if cached.format != current.format:
-        return dict.fromkeys(schema.CACHED_TABLES, 0)
+def _changed_tables(database: SqlConnection, cached: Position) -> dict[str, int]:
+    """Return the `tables` of a `_Fetch` for a cache that only lacks the last changes."""
     rows = database.execute(
         "SELECT table_name, bool_or(is_deletion) FROM dpip_changes WHERE change_number>?"
         " GROUP BY table_name",
