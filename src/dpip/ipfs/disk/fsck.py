@@ -8,7 +8,7 @@ to nothing are deleted.
 from __future__ import annotations
 
 import errno
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Literal
 
 from ..archive import RemoteStoreError
 from ..cid import CID, RAW
@@ -23,6 +23,7 @@ from .proofs import is_whole
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
+    from ..archive import StoredArchive
     from .archives import Archive, Archives
     from .store import DiskBlockstore
 
@@ -74,35 +75,53 @@ def check_archive(
         OSError: The file cannot be read now, and may be intact.
     """
     whole, archive = archives.files.find(sha256, name), archives.find(sha256)
+    file, actual = _check_file(whole, sha256, size, deep=deep)
+    if file == "intact":
+        return _check_recipe(archives, archive, name, repair=repair) if archive and deep else None
+    if file == "damaged" and repair:
+        archives.files.delete(sha256)
+    # The blocks are now the only copy.
+    fault = ""
+    if archive is not None and (deep or file == "damaged"):
+        fault = _fault_of_blocks(archives.store, archive, are_only_copy=True)
+    is_lost = archive is None or archive.recipe is None or bool(fault)
+    hashes = {"index": sha256, "store": actual}
+    if file == "missing":
+        return FileFinding(LOST, name, fault or "the file is missing", hashes) if is_lost else None
+    kind = LOST if is_lost else "damaged-archive"
+    return FileFinding(kind, name, "the file is damaged", hashes, repair and not is_lost)
+
+
+def _check_file(
+    whole: StoredArchive | None, sha256: str, size: int, *, deep: bool
+) -> tuple[Literal["missing", "intact", "damaged"], str | None]:
+    """Return the state of a complete file, and its hash if it was read. Raises OSError."""
     try:
-        actual = None if whole is None else whole.hash_if_present() if deep else sha256
+        actual = whole.hash_if_present() if whole and deep else None
     except OSError as error:
         # Only a bad sector is damage. After any other error, a repair might delete an intact file.
         if error.errno != errno.EIO or isinstance(error, RemoteStoreError):
             raise
-        actual = ""
-    is_intact = whole is not None and (actual, whole.size) == (sha256, size)
-    is_damaged = actual is not None and not is_intact
-    if is_damaged and repair:
-        archives.files.delete(sha256)
-    fault = ""
-    if archive is not None and (deep or is_damaged):
-        try:
-            fault = _fault_of_blocks(archives.store, archive, are_only_copy=not is_intact)
-        except Unavailable:
-            if not is_intact:
-                raise
-    if is_intact:
-        if archive is None or not fault:
-            return None
-        restored = archives.restore_blocks(archive) if repair else None
-        fixed = restored is not None and not _fault_of_blocks(archives.store, restored)
-        return FileFinding("damaged-recipe", name, fault, {"index": sha256}, fixed)
-    hashes = {"index": sha256, "store": actual if deep else None}
-    detail = "the file is damaged" if is_damaged else fault or "the file is missing"
-    if archive is None or archive.recipe is None or fault:
-        return FileFinding(LOST, name, detail, hashes)
-    return FileFinding("damaged-archive", name, detail, hashes, repair) if is_damaged else None
+        return "damaged", ""
+    if whole is None or (deep and actual is None):
+        return "missing", None
+    is_intact = whole.size == size and actual in {None, sha256}
+    return "intact" if is_intact else "damaged", actual
+
+
+def _check_recipe(
+    archives: Archives, archive: Archive, name: str, *, repair: bool
+) -> FileFinding | None:
+    """Check the blocks of an archive whose complete file is intact."""
+    try:
+        fault = _fault_of_blocks(archives.store, archive)
+    except Unavailable:
+        return None
+    if not fault:
+        return None
+    restored = archives.restore_blocks(archive) if repair else None
+    is_fixed = restored is not None and not _fault_of_blocks(archives.store, restored)
+    return FileFinding("damaged-recipe", name, fault, {"index": archive.sha256}, is_fixed)
 
 
 def _frames(
