@@ -359,32 +359,39 @@ class _Writer:
 
         `pinned` are the files of a team's pins, which are in its bucket and not in the home.
         """
+        # The state comes first: it says which uploads there are, and which files are `_replaced`.
+        uploads = self._add_state() if self._home.has_state() else []
+        self._add_cache_databases()
+        self._manifest.lost_uploads.extend(lost)
+        lost_hashes = {loss.sha256 for loss in lost}
+        self._add_uploads([each for each in uploads if each.sha256 not in lost_hashes])
+        uploaded = {upload.sha256 for upload in uploads}
+        of_pins = {file.sha256: file for file in pinned if file.sha256 not in uploaded}
+        for file in of_pins.values():
+            self._total += file.size
+            self._add_archive(Home.whole_archives, file.filename, file)
+        self._add_other_files(except_archives={*uploaded, *of_pins})
+        content = self._manifest.encode()
+        self._archive.addfile(self._header(MANIFEST, len(content)), io.BytesIO(content))
+        return self._manifest
+
+    def _add_cache_databases(self) -> None:
+        """Add them with their packs, and estimate the size of all files for the progress."""
         names = self._names()
         for name in names:
             with suppress(OSError):
                 self._total += (self._home.root / name).stat().st_size
-        uploads = self._add_state() if self._home.has_state() else []
         for name in names:
-            if name.endswith(DATABASES) and not _is_below(name, self._replaced):
+            if name.endswith(DATABASES):
                 self._add_cache_database(name)
-        lost_hashes = {loss.sha256 for loss in lost}
-        self._manifest.lost_uploads.extend(lost)
-        self._add_uploads([each for each in uploads if each.sha256 not in lost_hashes])
-        # The cache may have a second copy of an upload.
-        uploaded = {upload.sha256 for upload in uploads}
-        for file in pinned:
-            if file.sha256 not in uploaded:
-                self._total += file.size
-                self._add_archive(Home.whole_archives, file.filename, file)
-                uploaded.add(file.sha256)
-        # Listed again, so that every file that the copied databases refer to is included.
+
+    def _add_other_files(self, except_archives: set[str]) -> None:
+        """List the home again, so that every file that the copied databases refer to is added."""
         handled = {*self._manifest.files, *self._manifest.left_out}
         for name in self._names():
-            if not (name in handled or name.endswith(DATABASES) or hash_in_path(name) in uploaded):
+            is_second_copy = hash_in_path(name) in except_archives
+            if not (name in handled or name.endswith(DATABASES) or is_second_copy):
                 self._add_file(name)
-        content = self._manifest.encode()
-        self._archive.addfile(self._header(MANIFEST, len(content)), io.BytesIO(content))
-        return self._manifest
 
     def _add_state(self) -> list[UploadRecord]:
         """Add `state.db`, and return the uploads that this copy of it lists."""
