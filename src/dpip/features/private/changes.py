@@ -14,7 +14,7 @@ from dpip.features.private.packages import (
     PrivatePackages,
     format_time,
 )
-from dpip.features.private.public_names import comes_from_team
+from dpip.features.private.public_names import NameStatus, status_of
 from dpip.features.private.uploads import storing
 from dpip.simple.archive_metadata import describe
 from dpip.simple.model import is_valid_name
@@ -98,7 +98,7 @@ def extend_project(
         return ""
     if not is_checked:
         raise UsageError(f"the extension of {name} was undone just now", hint="try again")
-    is_public = routes.source_of(name) == DEFAULT_SOURCE
+    is_public = status_of(routes, name).is_only_upstreams
     PrivatePackages(databases.state).extend(name, user, is_public=is_public)
     return uploads_of(name)
 
@@ -133,7 +133,7 @@ def give_back_project(databases: Databases, project: str, user: str, delete: boo
     """Let upstream alone have a name; return the page of its former uploads. Raises UsageError."""
     routes = databases.routes()
     name = own_name(routes, project)
-    if routes.source_of(name) == DEFAULT_SOURCE and not routes.extends(name):
+    if status_of(routes, name).is_only_upstreams:
         raise UsageError(f"{name} already comes from upstream alone", hint="check the name")
     with open_uploads(databases.home.root).deleting(databases.state):
         PrivatePackages(databases.state).give_back(name, user, delete=delete)
@@ -145,12 +145,12 @@ def own_name(routes: Routes, project: str) -> str:
     if not is_valid_name(project):
         raise UsageError(f"{project!r} is not the name of a project")
     name = normalize(project)
-    source = routes.source_of(name)
-    if comes_from_team(routes, name):
+    status = status_of(routes, name)
+    if status is NameStatus.OF_TEAM:
         raise UsageError(f"{name} comes from the team", hint="run this on the team server")
-    if source not in {DEFAULT_SOURCE, PRIVATE}:
+    if status is NameStatus.OF_OTHER_INDEX:
         raise UsageError(
-            f"{name} is routed to {source}",
+            f"{name} is routed to {routes.source_of(name)}",
             hint=f"run `dpip rules route set {name} upstream` first",
         )
     return name

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from enum import Enum, auto
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
@@ -74,9 +75,35 @@ def is_served(catalog: Catalog, name: str) -> bool:
     return page is not None and not page.absent and page.source != PRIVATE
 
 
-def comes_from_team(routes: Routes, name: str) -> bool:
-    """Return whether a project is the team's, or is one that the team has extended."""
-    return TEAM in map(routes.source_of, (name, uploads_of(name)))
+class NameStatus(Enum):
+    """What the routes say about the name of a project."""
+
+    PUBLIC = auto()
+    """It comes from upstream, and has no route of its own."""
+    ROUTED_TO_UPSTREAM = auto()
+    """The same by the owner's decision, as after `dpip private give-back`."""
+    EXTENDED = auto()
+    PRIVATE = auto()
+    OF_TEAM = auto()
+    """The team's project, or one that the team has extended."""
+    OF_OTHER_INDEX = auto()
+
+    @property
+    def is_only_upstreams(self) -> bool:
+        """Whether uploads would take the name from upstream."""
+        return self in {NameStatus.PUBLIC, NameStatus.ROUTED_TO_UPSTREAM}
+
+
+def status_of(routes: Routes, name: str) -> NameStatus:
+    """Return the status of a normalized name."""
+    source = routes.source_of(name)
+    if TEAM in {source, routes.source_of(uploads_of(name))}:
+        return NameStatus.OF_TEAM
+    if source != DEFAULT_SOURCE:
+        return NameStatus.PRIVATE if source == PRIVATE else NameStatus.OF_OTHER_INDEX
+    if routes.extends(name):
+        return NameStatus.EXTENDED
+    return NameStatus.ROUTED_TO_UPSTREAM if name in routes.names else NameStatus.PUBLIC
 
 
 def check_route(state: State, name: str) -> None:

@@ -170,19 +170,14 @@ class PrivateService(Service):
         if not secret or (token := await self._core.access.tokens.check_again(secret)) is None:
             raise CredentialsRequired("yanking needs a token that may upload the project")
         stored.home.require_primary("a yank")
-
-        async def yank() -> yanks.YankResult:
-            change = partial(yanks.yank, self.packages, wanted, token.owner, token)
-            result = await asyncio.to_thread(stored.state.even_if_full, change)
-            await self._apply_yank(result.release)
-            return result
-
+        change = partial(yanks.yank, self.packages, wanted, token.owner, token)
         try:
-            # If the client hangs up, what was stored must still be applied.
-            return uncached_json(msgspec.to_builtins(await asyncio.shield(yank())))
+            result = await asyncio.to_thread(stored.state.even_if_full, change)
         except YankRefused as error:
             log.warning("refused a yank by %s: %s", token.owner, error.message)
             raise
+        await self._apply_yank(result.release)
+        return uncached_json(msgspec.to_builtins(result))
 
     async def _apply_own_yank(self, fields: dict[str, object]) -> None:
         await self._apply_yank(msgspec.convert(fields, yanks.YankResult).release)

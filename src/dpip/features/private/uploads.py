@@ -22,10 +22,11 @@ from dpip.base.url_secrets import bare_url
 from dpip.features.private.packages import format_time
 from dpip.features.private.public_names import (
     NOT_CHECKED,
+    NameStatus,
     check_route,
-    comes_from_team,
     is_served,
     listed_by,
+    status_of,
     ways_on,
 )
 from dpip.home import disk_errors
@@ -178,7 +179,7 @@ class PrivateUploads:
             self._private.add_project(zip(files, uploads, strict=True), source, format_time(now))
 
     def _check_team(self, name: str) -> None:
-        if comes_from_team(self._routes(), name):
+        if status_of(self._routes(), name) is NameStatus.OF_TEAM:
             raise UploadForbidden(
                 f"{name!r} comes only from the team server", hint="publish it there"
             )

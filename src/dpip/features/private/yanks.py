@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Annotated
 import msgspec
 
 from dpip.features.private.packages import NoSuchFile, PrivatePackages, YankRefused
-from dpip.features.private.public_names import comes_from_team
+from dpip.features.private.public_names import NameStatus, status_of
 from dpip.features.private.selection import of_release
 from dpip.simple.names import normalize
 from dpip.simple.routing import PRIVATE
@@ -76,7 +76,7 @@ def yank_uploads(
     """Do `yank` for a command; return the fields of its result. See `client/node/changes.py`."""
     private, routes = PrivatePackages(databases.state), databases.routes()
     project = _project_of(private, subject)
-    if routes.source_of(project) != PRIVATE and comes_from_team(routes, project):
+    if routes.source_of(project) != PRIVATE and status_of(routes, project) is NameStatus.OF_TEAM:
         # Nobody sees the uploads of this name that the home has from before it joined.
         raise NoSuchFile(f"{subject!r} comes from the team server")
     return msgspec.structs.asdict(yank(private, YankRequest(subject, reason), user))

@@ -15,7 +15,13 @@ from dpip.base.errors import DpipError, UsageError
 from dpip.base.git_sources import is_repository_archive
 from dpip.cache.configured import ConfiguredIndex
 from dpip.features.private.packages import SNAPSHOT_UPLOADER, PrivatePackages
-from dpip.features.private.public_names import NOT_CHECKED, check_route, is_served, listed_by
+from dpip.features.private.public_names import (
+    NOT_CHECKED,
+    check_route,
+    is_served,
+    listed_by,
+    status_of,
+)
 from dpip.features.published.following.comparison import WORKERS, upstream_files
 from dpip.simple.repository import AccessDenied, UpstreamUnavailable
 from dpip.simple.routing import DEFAULT_SOURCE
@@ -123,11 +129,7 @@ async def check_private_names(
         return packages.has_project(name) or routes.extends(name)
 
     _refuse("add files to projects of this node", set(filter(is_own, names)))
-    new_names = {
-        name
-        for name in names
-        if routes.source_of(name) == DEFAULT_SOURCE and not routes.extends(name)
-    }
+    new_names = {name for name in names if status_of(routes, name).is_only_upstreams}
     if not new_names:
         return ""
     listed = None

@@ -20,9 +20,14 @@ from dpip.features.private.changes import extend_project
 from dpip.features.private.commands.extend import require_at_upstream
 from dpip.features.private.import_source import ImportSource
 from dpip.features.private.importing import PackageImporter, ProjectResult, choose_projects
-from dpip.features.private.public_names import NOT_CHECKED, listed_by, ways_on
+from dpip.features.private.public_names import (
+    NOT_CHECKED,
+    NameStatus,
+    listed_by,
+    status_of,
+    ways_on,
+)
 from dpip.ipc.admin import Admin, AdminStream
-from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store.databases import Databases
 
 if TYPE_CHECKING:
@@ -119,10 +124,8 @@ async def _import(
 async def _public_names(config: Settings, databases: Databases, names: list[str]) -> list[str]:
     """Return those names that an import would take from upstream. Warns if that is not known."""
     routes = databases.routes()
-    names = [n for n in names if routes.source_of(n) == DEFAULT_SOURCE and not routes.extends(n)]
-    # The owner has routed these to upstream, or has given them back.
-    public = {name for name in names if name in routes.names}
-    if not (unknown := [name for name in names if name not in public]):
+    public = {name for name in names if status_of(routes, name) is NameStatus.ROUTED_TO_UPSTREAM}
+    if not (unknown := [name for name in names if status_of(routes, name) is NameStatus.PUBLIC]):
         return sorted(public)
     listed: Collection[str] | None
     if Admin.find(config.home) is not None:
