@@ -137,7 +137,7 @@ def _changes(
 
 
 def renew(settings: Settings, blocks: WritableBlockstore, now: int) -> list[ipns.Record]:
-    """Renew and return the records that are due at `now`; keys with a password are skipped."""
+    """Renew and return the records that are due at `now`."""
     renewed, records = [], ipfs_content.records(settings)
     for _, key in ipfs_content.keys(settings):
         try:

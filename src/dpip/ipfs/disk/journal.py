@@ -1,8 +1,7 @@
 """Journal of archives and pins (JSON lines), from which a lost index can be rebuilt.
 
 Packs contain blocks but not archives and pins, so these are written here before they are committed
-to the index. A line without a commit is harmless: at worst, something is kept too long after a
-rebuild.
+to the index. A rebuild also applies a line whose commit has failed, and so completes that change.
 """
 
 from __future__ import annotations

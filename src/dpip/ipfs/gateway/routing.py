@@ -22,6 +22,7 @@ from .. import ipns
 from ..cid import CID, inline
 from ..errors import InvalidCid, InvalidRecord, NotFound
 from ..ipns.keys import parse_name
+from .formats import IPNS_RECORD
 from .workers import GatewayWorkers
 
 if TYPE_CHECKING:
@@ -32,7 +33,6 @@ if TYPE_CHECKING:
     from ..blockstore import Blockstore
     from ..ipns.record_stores import DiskRecords
 
-RECORD = "application/vnd.ipfs.ipns-record"
 NDJSON = "application/x-ndjson"
 PROTOCOL = "transport-ipfs-gateway-http"
 _CORS = {
@@ -127,8 +127,8 @@ class DelegatedRouter:
     async def _ipns(self, request: Request, name: CID) -> Response:
         if request.method != "PUT":
             return await self.workers.run(request, partial(self._get_record, request, name))
-        if _header(request, "content-type").partition(";")[0].strip() != RECORD:
-            return _problem(406, f"unsupported Content-Type, use {RECORD}")
+        if _header(request, "content-type").partition(";")[0].strip() != IPNS_RECORD:
+            return _problem(406, f"unsupported Content-Type, use {IPNS_RECORD}")
         body = await _body(request, ipns.MAX_RECORD)
         try:
             await self.workers.run(request, partial(self.keep, name, body, self.clock()))
@@ -138,8 +138,8 @@ class DelegatedRouter:
 
     def _get_record(self, request: Request, name: CID) -> Response:
         accept = _header(request, "accept")
-        if accept and RECORD not in accept and "*/*" not in accept:
-            return _problem(406, f"unsupported Accept header, use {RECORD}")
+        if accept and IPNS_RECORD not in accept and "*/*" not in accept:
+            return _problem(406, f"unsupported Accept header, use {IPNS_RECORD}")
         now = self.clock()
         try:
             record = ipns.verify(self.records.get(name).raw, name, now)
@@ -152,7 +152,7 @@ class DelegatedRouter:
             "cache-control": f"public, max-age={age}",
             "etag": f'"{hashlib.blake2b(record.raw, digest_size=8).hexdigest()}"',
         }
-        return Response(record.raw, 200, headers, RECORD)
+        return Response(record.raw, 200, headers, IPNS_RECORD)
 
 
 def _header(request: Request, name: str) -> str:

@@ -28,13 +28,13 @@ from ..errors import (
     RateLimited,
     Unavailable,
 )
+from ..ipns.records import MAX_RECORD
 from .connections import ConnectionPool, HttpRequest
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
 MAX_BLOCK = 4 * 2**20
-MAX_RECORD = 10 * 2**10
 MAX_REASON = 200
 """Characters of a gateway's error message that are repeated."""
 NOT_FOUND_STATUSES = {404, 410, 412, 451}

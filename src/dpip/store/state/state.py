@@ -44,6 +44,7 @@ from dpip.store.state.postgres.model import DatabaseUnavailable, WrongDatabase
 from dpip.store.state.roles import Role, role_of
 from dpip.store.state.route_rows import write_route
 from dpip.store.state.schema import FORMAT
+from dpip.store.state.sql import upsert_into
 from dpip.store.state.tables import TABLES
 
 if TYPE_CHECKING:
@@ -505,12 +506,7 @@ class State:
 
     def record_loss(self, sha256: str, problem: str) -> None:
         """Record that the bytes of an upload are lost."""
-        self.write_locally(
-            "INSERT INTO lost_uploads (sha256, problem) VALUES (?,?)"
-            " ON CONFLICT (sha256) DO UPDATE SET problem=excluded.problem",
-            sha256,
-            problem,
-        )
+        self.write_locally(upsert_into("lost_uploads", "sha256", "problem"), sha256, problem)
 
     def forget_loss(self, sha256: str) -> None:
         """Record that the bytes of an upload are intact."""
