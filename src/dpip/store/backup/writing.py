@@ -189,7 +189,7 @@ def _fetch_team_pins(home: Path, target: Path) -> list[StoredArchive]:
 
 
 def _check_pinned_files(home: Home, manifest: Manifest, target: Path) -> None:
-    """Raise BackupWouldLoseData if `target` has a pinned file that the new backup lacks."""
+    """Warn if the new backup lacks a pinned file. Raises BackupWouldLoseData if `target` has it."""
     if _BLOCK_INDEX not in manifest.files:
         return
     try:
@@ -199,19 +199,22 @@ def _check_pinned_files(home: Home, manifest: Manifest, target: Path) -> None:
         log.warning("cannot check that the backup has all pinned files: %s", error)
         return
     # A file with a recipe can be rebuilt from the packs.
-    lacking = {each.sha256 for each in pinned if each.recipe is None}
-    lacking.difference_update(map(hash_in_path, manifest.files))
-    if not (lacking and _is_earlier_backup(target)):
+    saved = set(map(hash_in_path, manifest.files))
+    lacking = {x.sha256: x.filename for x in pinned if x.recipe is None and x.sha256 not in saved}
+    if not lacking:
         return
-    with suppress(tarfile.TarError, EOFError, OSError), open_backup(target) as tar:
-        for name, _ in files_in(tar):
-            if hash_in_path(name) in lacking:
-                raise BackupWouldLoseData(
-                    f"{target} is not replaced, because it has the pinned {Path(name).name}, which"
-                    " the new backup would lack",
-                    hint="take the file from there, or unpin it; until then, write backups to new"
-                    " files",
-                )
+    if _is_earlier_backup(target):
+        with suppress(tarfile.TarError, EOFError, OSError), open_backup(target) as tar:
+            for name, _ in files_in(tar):
+                if hash_in_path(name) in lacking:
+                    raise BackupWouldLoseData(
+                        f"{target} is not replaced, because it has the pinned {Path(name).name},"
+                        " which the new backup would lack",
+                        hint="take the file from there, or unpin it; until then, write backups to"
+                        " new files",
+                    )
+    count = counted(len(lacking), "pinned file")
+    log.warning("the backup lacks %s, such as %s", count, min(lacking.values()))
 
 
 def _is_earlier_backup(target: Path) -> bool:
@@ -356,32 +359,39 @@ class _Writer:
 
         `pinned` are the files of a team's pins, which are in its bucket and not in the home.
         """
+        # The state comes first: it says which uploads there are, and which files are `_replaced`.
+        uploads = self._add_state() if self._home.has_state() else []
+        self._add_cache_databases()
+        self._manifest.lost_uploads.extend(lost)
+        lost_hashes = {loss.sha256 for loss in lost}
+        self._add_uploads([each for each in uploads if each.sha256 not in lost_hashes])
+        uploaded = {upload.sha256 for upload in uploads}
+        of_pins = {file.sha256: file for file in pinned if file.sha256 not in uploaded}
+        for file in of_pins.values():
+            self._total += file.size
+            self._add_archive(Home.whole_archives, file.filename, file)
+        self._add_other_files(except_archives={*uploaded, *of_pins})
+        content = self._manifest.encode()
+        self._archive.addfile(self._header(MANIFEST, len(content)), io.BytesIO(content))
+        return self._manifest
+
+    def _add_cache_databases(self) -> None:
+        """Add them with their packs, and estimate the size of all files for the progress."""
         names = self._names()
         for name in names:
             with suppress(OSError):
                 self._total += (self._home.root / name).stat().st_size
-        uploads = self._add_state() if self._home.has_state() else []
         for name in names:
-            if name.endswith(DATABASES) and not _is_below(name, self._replaced):
+            if name.endswith(DATABASES):
                 self._add_cache_database(name)
-        lost_hashes = {loss.sha256 for loss in lost}
-        self._manifest.lost_uploads.extend(lost)
-        self._add_uploads([each for each in uploads if each.sha256 not in lost_hashes])
-        # The cache may have a second copy of an upload.
-        uploaded = {upload.sha256 for upload in uploads}
-        for file in pinned:
-            if file.sha256 not in uploaded:
-                self._total += file.size
-                self._add_archive(Home.whole_archives, file.filename, file)
-                uploaded.add(file.sha256)
-        # Listed again, so that every file that the copied databases refer to is included.
+
+    def _add_other_files(self, except_archives: set[str]) -> None:
+        """List the home again, so that every file that the copied databases refer to is added."""
         handled = {*self._manifest.files, *self._manifest.left_out}
         for name in self._names():
-            if not (name in handled or name.endswith(DATABASES) or hash_in_path(name) in uploaded):
+            is_second_copy = hash_in_path(name) in except_archives
+            if not (name in handled or name.endswith(DATABASES) or is_second_copy):
                 self._add_file(name)
-        content = self._manifest.encode()
-        self._archive.addfile(self._header(MANIFEST, len(content)), io.BytesIO(content))
-        return self._manifest
 
     def _add_state(self) -> list[UploadRecord]:
         """Add `state.db`, and return the uploads that this copy of it lists."""

@@ -44,6 +44,7 @@ from dpip.store.state.postgres.model import DatabaseUnavailable, WrongDatabase
 from dpip.store.state.roles import Role, role_of
 from dpip.store.state.route_rows import write_route
 from dpip.store.state.schema import FORMAT
+from dpip.store.state.sql import upsert_into
 from dpip.store.state.tables import TABLES
 
 if TYPE_CHECKING:
@@ -505,12 +506,7 @@ class State:
 
     def record_loss(self, sha256: str, problem: str) -> None:
         """Record that the bytes of an upload are lost."""
-        self.write_locally(
-            "INSERT INTO lost_uploads (sha256, problem) VALUES (?,?)"
-            " ON CONFLICT (sha256) DO UPDATE SET problem=excluded.problem",
-            sha256,
-            problem,
-        )
+        self.write_locally(upsert_into("lost_uploads", "sha256", "problem"), sha256, problem)
 
     def forget_loss(self, sha256: str) -> None:
         """Record that the bytes of an upload are intact."""
@@ -532,7 +528,7 @@ class State:
         return [name for (name,) in self.read("SELECT name FROM trust_rules ORDER BY name")]
 
     def has_decisions(self) -> bool:
-        """Return whether there is anything that people have made: tokens, uploads or rules."""
+        """Return whether there is anything that must not be lost: tokens, uploads or rules."""
         tables = (table.name for table in TABLES if table.has_decisions)
         return any(self.read(f"SELECT 1 FROM {table} LIMIT 1") for table in tables)
 
