@@ -115,6 +115,14 @@ def added_lines(text: str) -> list[str]:
     return []
 
 
+def has_added_lines(text: str) -> bool:
+    """Return whether a text has a mark, and still has each line that its marks stand for."""
+    lines = re.findall(_LINE, text)
+    marks = [line.removeprefix(ADDED).split() for line in lines if line.startswith(ADDED)]
+    present = set(map(_digest, lines))
+    return bool(marks) and all(map(present.issuperset, marks))
+
+
 def without_marks(text: str) -> str:
     """Return the text without dpip's comments, but with the settings that it has added."""
     lines = re.findall(_LINE, text)

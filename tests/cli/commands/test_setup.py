@@ -439,6 +439,8 @@ def test_doctor_names_the_setting_that_overrides_the_setup(tmp_path: Path) -> No
     config = environment / "pip.conf"
     config.write_text("[global]\nindex-url = https://other.example/simple\n")
     assert f"remove index-url from {config}" in dpip("doctor", VIRTUAL_ENV=str(environment)).stdout
+    config.write_text("[wheel]\nindex-url = https://other.example/simple\n")
+    assert "remove wheel.index-url" in dpip("doctor", VIRTUAL_ENV=str(environment)).stdout
     config.write_text("[global]\n")
     assert "plain pip uses the node" in dpip("doctor", VIRTUAL_ENV=str(environment)).stdout
 
@@ -584,6 +586,13 @@ def test_status_says_when_a_file_has_lost_the_setup(user: Path) -> None:
     assert f"are gone from {config}, {profile}, so plain tools" in dpip("status").stdout
     assert dpip("setup", SHELL="/bin/bash").returncode == 0
     assert "status: ok" in dpip("status").stdout
+    bashrc = user / ".bashrc"
+    mark, line = bashrc.read_text().splitlines(keepends=True)
+    bashrc.write_text(f"{mark}# {line}")
+    assert f"are gone from {bashrc}, so" in dpip("status").stdout
+    bashrc.write_text(f"ls\n{line}")
+    assert dpip("setup", "--undo").returncode == 0
+    assert bashrc.read_text() == "ls\n"
 
 
 @pytest.mark.usefixtures("user")

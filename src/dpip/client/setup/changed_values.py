@@ -19,7 +19,7 @@ import io
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from dpip.base import toml
-from dpip.base.config_lines import restore, without_marks
+from dpip.base.config_lines import has_added_lines, restore, without_marks
 from dpip.base.pip.config import option_of
 
 if TYPE_CHECKING:
@@ -55,7 +55,7 @@ def changed_values(path: Path, text: str) -> list[ChangedValue]:
 def has_lost_changes(path: Path, text: str, changed: Sequence[ChangedValue]) -> bool:
     """Return whether somebody has removed or replaced something that dpip has written."""
     if not changed:
-        return restore(text) == text  # A shell script has only its marks.
+        return not has_added_lines(text)  # A shell script has no settings.
     try:
         current = _parse(path, text)
     except ValueError:

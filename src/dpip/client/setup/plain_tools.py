@@ -96,7 +96,13 @@ def plain_pip(pip: PipSettings, node_url: str, *, overridden_by: str = "") -> To
     `overridden_by` names a variable or a file with an index that wins over that of `dpip setup`.
     """
     index = pip.get("index-url")
-    extra_urls = (pip.get("extra-index-url") or "").split()
+    commands = ("install", "download", "wheel")
+    # The section of a command overrides [global], where `dpip setup` has its key.
+    of_commands = ((each, pip.values.get(each, {}).get("index-url")) for each in commands)
+    bypassing = [name for name, url in of_commands if url and not _is_url_of_node(node_url, url)]
+    extra_urls = dict.fromkeys(
+        url for each in commands for url in (pip.get("extra-index-url", each) or "").split()
+    )
     extra_indexes = " ".join(map(without_credentials, extra_urls))
     if (pip.get("no-index") or "0").lower() not in OFF:
         reason = "its setting no-index forbids all indexes"
@@ -104,6 +110,8 @@ def plain_pip(pip: PipSettings, node_url: str, *, overridden_by: str = "") -> To
         reason = f"it is not set up: {SETUP}"
     elif not _is_url_of_node(node_url, index) and overridden_by:
         reason = f"it uses {without_credentials(index)}: remove {overridden_by}"
+    elif bypassing and "index-url" not in pip.values.get(":env:", {}):
+        reason = f"it has another index: remove {bypassing[0]}.index-url, see `pip config debug`"
     elif not _is_url_of_node(node_url, index):
         reason = f"it uses {without_credentials(index)}, see `pip config debug`: {SETUP}"
     elif extra_indexes:

@@ -12,6 +12,7 @@ from dpip.base import output
 from dpip.base.pip.variables import network_variables, user_environment
 from dpip.client.setup.changed_values import ChangedValue, has_lost_changes, original_text
 from dpip.client.setup.setup import read
+from dpip.client.setup.shell_files import without_startup_line
 from dpip.home import Home, prepare
 
 if TYPE_CHECKING:
@@ -55,7 +56,7 @@ class SetupRecord:
 
     def original_text(self, path: Path) -> str:
         """Return the text that a file would have now without `dpip setup`."""
-        return original_text(path, read(path), self._changed_in(path))
+        return without_startup_line(original_text(path, read(path), self._changed_in(path)))
 
     def has_lost_changes(self, path: Path) -> bool:
         """Return whether one of the `files` lacks something of dpip's, or cannot be read."""

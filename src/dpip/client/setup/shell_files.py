@@ -17,6 +17,7 @@ the current user, or "global" for all users of the machine.
 from __future__ import annotations
 
 import os
+import re
 import shlex
 from typing import TYPE_CHECKING
 
@@ -78,6 +79,11 @@ def startup_line(startup_file: Path, script: Path) -> str:
     if startup_file.suffix == ".fish":
         return f"if test -f {quoted}; source {quoted}; end"
     return f"if test -f {quoted}; then . {quoted}; fi"
+
+
+def without_startup_line(text: str) -> str:
+    """Return a startup file without the result of `startup_line`, which may have lost its mark."""
+    return re.sub(rf"(?m)^if test -f .*/{re.escape(SCRIPT_NAME)}'?; (?:fi|end)\n", "", text)
 
 
 def command_for(script: Path) -> str:

@@ -12,7 +12,6 @@ import os
 import re
 from collections import ChainMap
 from contextlib import suppress
-from datetime import timedelta
 from functools import lru_cache
 from typing import TYPE_CHECKING
 from urllib.parse import parse_qsl, unquote, urlsplit
@@ -21,7 +20,6 @@ from packaging.specifiers import InvalidSpecifier, SpecifierSet
 
 from dpip.base.errors import UsageError
 from dpip.base.git_sources import GitSource
-from dpip.base.quantities import parse_duration
 from dpip.base.requires_python import RequiresPython
 from dpip.base.units import short_list
 from dpip.resolver.inputs import (
@@ -52,6 +50,8 @@ if TYPE_CHECKING:
 
 _FOLDERS = ("editable", "virtual", "directory")
 _PLACES = (*_FOLDERS, "git", "url", "path")
+_TIME = re.compile(r"\d{4}-")
+_AMOUNT = re.compile(r"(\d+) *([a-z-])")
 _DEFAULT_MODES = {
     "resolution": ("highest",),
     "prerelease": ("if-necessary", "if-necessary-or-explicit"),
@@ -120,7 +120,7 @@ def _changed_options(path: Path) -> Iterator[str]:
         if len(modes) > 1 and not modes <= {"", *defaults}:
             yield key
     of_lock = locked.get("exclude-newer-span") or locked.get("exclude-newer")
-    if _cutoff(settings.value("exclude-newer")) != _cutoff(of_lock):
+    if _has_other_cutoff(settings.value("exclude-newer"), of_lock):
         yield "exclude-newer"
     tables = (table(x.value) for x in settings.in_force if x.key == "exclude-newer-package")
     now = ChainMap(*({normalize(name): value for name, value in x.items()} for x in tables))
@@ -128,18 +128,21 @@ def _changed_options(path: Path) -> Iterator[str]:
     packages = {str(each.get("name")) for each in rows(document, "package")}
     for name in sorted(then.keys() | (now.keys() & packages)):
         of_lock = table(then, name).get("span") or then.get(name)
-        if _cutoff(now.get(name)) != _cutoff(of_lock):
+        # Without its entry, even one that was `false`, a package gets the general limit.
+        if name not in now or _has_other_cutoff(now[name], of_lock):
             yield f"exclude-newer-package for {name}"
 
 
-def _cutoff(value: object) -> object:
-    """Return a value of exclude-newer in a form that does not depend on how it is written."""
-    text = str(value or False).lower()
-    with suppress(UsageError):
-        if re.match(r"\d{4}-", text):
-            return parse_date(text.upper())
-        return timedelta(seconds=parse_duration(text))  # also zero for "false"
-    return text
+def _has_other_cutoff(setting: object, locked: object) -> bool:
+    """Return whether uv locks again for a value of exclude-newer: a time, an age or `false`."""
+    now, then = str(setting or False), str(locked or False)
+    if not (_TIME.match(now) and _TIME.match(then)):
+        # uv compares the units too: for it, "1 week" is P1W, and not P7D.
+        return _AMOUNT.findall(now.lower()) != _AMOUNT.findall(then.lower())
+    try:
+        return parse_date(now) < parse_date(then)  # For a later time, uv keeps the lock file.
+    except UsageError:
+        return True
 
 
 def new_own_versions(path: Path, files: ProjectFiles) -> Iterator[str]:
