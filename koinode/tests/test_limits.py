@@ -153,4 +153,9 @@ def test_a_huge_number_in_a_poll_confirms_nothing(tmp_path: Path) -> None:
     headers = {"koi-received": f"{node.network.outbox.epoch}:{'9' * 20}"}
     body = raw.compact({"rid": str(PEER)})
     assert Responder(node).answer("/events/poll", body, headers).status == 200
+    outbox = node.network.outbox
+    outbox.push(b"{}", [PEER])
+    batch = outbox.poll(PEER, 0, received=10**17 - 1)
+    assert batch is not None
+    assert batch.last == 1
     node.close()

@@ -7,8 +7,15 @@ from pathlib import Path
 
 import pytest
 
+from dpip.__main__ import main
 from dpip.base.git_sources import GitSource
-from dpip.store.archives.repositories import note_arrival, note_removal, repository_files
+from dpip.ipfs import CID
+from dpip.store.archives.repositories import (
+    best_first,
+    note_arrival,
+    note_removal,
+    repository_files,
+)
 from dpip.store.catalog.catalog import Catalog
 from dpip.store.catalog.file_records import record_on_disk
 from dpip.store.catalog.records import ArchiveRecord
@@ -51,3 +58,22 @@ def test_a_record_ends_with_the_last_snapshot_that_has_it(catalog: Catalog) -> N
     assert not repository_files(catalog, PROJECT)
     note_arrival(catalog, PROJECT, SHA256, "first")
     assert repository_files(catalog, PROJECT)
+
+
+def test_the_order_of_arrival_outlasts_the_removal_of_the_last_record(catalog: Catalog) -> None:
+    longer, forced = (FILENAME.replace("-1.1.", "-9.1."), "b" * 64), (FILENAME, SHA256)
+    for sha256 in (longer[1], SHA256, "c" * 64):
+        note_arrival(catalog, PROJECT, sha256, "snapshot")
+    assert best_first(catalog, PROJECT, [longer, forced]) == [forced, longer]
+
+
+def test_a_snapshot_that_is_removed_as_an_index_ends_its_records(
+    catalog: Catalog, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    root = str(CID.parse("f01701220" + "0" * 64))
+    monkeypatch.setenv("DPIP_HOME", str(tmp_path))
+    assert main(["index", "use", root]) == 0
+    store(catalog, "snapshot")
+    note_arrival(catalog, PROJECT, SHA256, root)
+    assert main(["index", "remove", root]) == 0
+    assert not repository_files(catalog, PROJECT)

@@ -19,10 +19,11 @@ from tests.lib.waiting import until
 from tests.lib.wheels import wheel
 from tests.servers.teams import ACME, ALONE, BAD_LAMP, LAMP, PostgresTeam, download, get, versions
 
-from dpip.features.guard.feeds.advisories import copy_of, last_fetch
+from dpip.features.guard.feeds.advisories import copy_of
 from dpip.features.private.packages import PrivatePackages
 from dpip.features.team.stored_rules import RulesOutdated, Teams
 from dpip.store.bucket import connect
+from dpip.store.feed_times import last_fetch
 from dpip.store.state.state import State
 
 pytestmark = pytest.mark.process

@@ -30,6 +30,7 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger(__name__)
 
+_MAX_SKIP = 10**15
 MAX_PER_LANE = 100_000
 BATCH_EVENTS = 200
 BATCH_BYTES = 1 << 20
@@ -199,8 +200,11 @@ class Outbox:
         """
         max_events = min(limit, MAX_PER_LANE) if limit > 0 else MAX_PER_LANE
         with self._store.lock:
-            if received:
-                self._renumber_above(str(target), received)
+            if received and self._is_ahead(str(target), received):
+                if received < _MAX_SKIP:
+                    self._renumber_above(str(target), received)
+                else:
+                    received = 0  # No lane has got so far, and its numbers must fit into 18 digits.
             sent_up_to, _ = self._lane(target)
             confirmed = sent_up_to if received is None else received
             self._paused_until.pop(str(target), None)
@@ -210,13 +214,15 @@ class Outbox:
                     self._confirm(connection, str(target), confirmed, rows[-1][0] if rows else 0)
         return Batch(rows[0][0], rows[-1][0], [event for _, event in rows]) if rows else None
 
+    def _is_ahead(self, target: str, received: int) -> bool:
+        query = "SELECT 1 FROM lane WHERE last<? AND target=?"
+        return self._store.row(query, (received, target)) is not None
+
     def _renumber_above(self, target: str, received: int) -> None:
         """Skip the numbers that the target has seen before a backup of this node was restored."""
-        values = (received, target)
-        if self._store.row("SELECT 1 FROM lane WHERE last<? AND target=?", values):
-            with self._store.change() as connection:
-                connection.execute("UPDATE outbox SET seq=seq+? WHERE target=?", values)
-                connection.execute("UPDATE lane SET last=last+? WHERE target=?", values)
+        with self._store.change() as connection:
+            connection.execute("UPDATE outbox SET seq=seq+? WHERE target=?", (received, target))
+            connection.execute("UPDATE lane SET last=last+? WHERE target=?", (received, target))
 
     def take_back_poll(self, target: RID) -> None:
         """Note that the answer to a poll was not sent. The next poll must not confirm it."""

@@ -123,8 +123,7 @@ class Responder:
         if received is None:
             return outbox.poll(who, limit)
         epoch, _, seq = received.rpartition(":")
-        # 17 digits, so that the numbers of later events have at most 18.
-        known = int(seq) if epoch == outbox.epoch and seq.isdecimal() and len(seq) < 18 else 0
+        known = int(seq) if epoch == outbox.epoch and seq.isdecimal() and len(seq) <= 18 else 0
         return outbox.poll(who, limit, received=known)
 
     def _span(self, batch: Batch) -> str:

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from dpip.store.catalog.catalog import Catalog
     from dpip.store.state.state import State
 
-_RESTORED = "kept pages restored"
+RESTORED = "kept pages restored"
 """The mark of a catalog that has had the excerpts.
 
 Its value is the catalog's epoch. A new catalog may have rescued the mark from a damaged one, but
@@ -43,7 +43,7 @@ UNION ALL SELECT key, sha256 FROM files WHERE project=? AND {_IN_INDEXES}
 def restore_kept_pages(state: State, catalog: Catalog) -> None:
     """Put the excerpts into a catalog, unless it has had them. Raises the errors of both."""
     epoch = str(catalog.epoch)
-    if catalog.get_mark(_RESTORED) != epoch:
+    if catalog.get_mark(RESTORED) != epoch:
         rows = state.read("SELECT project, excerpts FROM kept_pages")
         if rows:
             catalog.write(partial(_restore, rows, epoch)).result()
@@ -52,7 +52,7 @@ def restore_kept_pages(state: State, catalog: Catalog) -> None:
 def _restore(rows: list[tuple[str, bytes]], epoch: str, connection: sqlite3.Connection) -> None:
     for name, encoded in rows:
         write_excerpts(connection, name, encoded)
-    connection.execute("REPLACE INTO marks VALUES (?,?)", (_RESTORED, epoch))
+    connection.execute("REPLACE INTO marks VALUES (?,?)", (RESTORED, epoch))
 
 
 class KeptPages:
@@ -96,7 +96,7 @@ class KeptPages:
 
     def _write(self, outdated: set[str], changed: dict[str, bytes]) -> None:
         # These excerpts are from this very catalog, so they need not be put back into it.
-        self._catalog.set_mark(_RESTORED, str(self._catalog.epoch)).result()
+        self._catalog.set_mark(RESTORED, str(self._catalog.epoch)).result()
         with self._state.local_transaction() as connection:
             connection.executemany("DELETE FROM kept_pages WHERE project=?", zip(outdated))
             statement = "INSERT INTO kept_pages (project, excerpts) VALUES (?,?)"

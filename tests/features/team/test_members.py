@@ -122,6 +122,20 @@ async def test_in_an_outage_members_are_offered_what_they_or_the_team_have(offic
 
 
 @in_office()
+async def test_in_an_outage_members_still_get_a_pinned_release(office: Office) -> None:
+    alice = await office.member()
+    await alice.versions("demo")
+    await alice.download(GOOD)
+    await alice.download(BAD)
+    assert (await dpip(office, "server", "store", "pin", "demo==1.0"))[0] == 0
+    office.index.projects["demo"] = [BAD]
+    for status in (None, 503):
+        office.index.switches.status = status
+        office.server.pages.upstream.expire_all()
+        assert await (await office.member(f"at-{status}")).versions("demo") == ["1.0", "1.1"]
+
+
+@in_office()
 async def test_an_old_copy_of_the_team_does_not_replace_a_newer_page(office: Office) -> None:
     office.index.switches.serial = None
     alice, new = await office.member(page_max_age=0), wheel("demo", "1.2")

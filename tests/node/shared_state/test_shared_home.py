@@ -118,6 +118,17 @@ def test_machines_start_together_and_follow_each_others_rules(network: Network) 
 
 
 @pytest.mark.full
+def test_a_secondary_keeps_its_prefetch_when_the_primary_stores_more(network: Network) -> None:
+    login = network.machine("login")
+    job = network.machine("compute", home_of=login)
+    login.run("echo lamp > lamp.txt; dpip prefetch lamp.txt")
+    job.run("echo desk > desk.txt; dpip prefetch desk.txt")
+    login.run("dpip download -d $TMPDIR sofa")
+    job.plug(connected=False)
+    job.run("dpip download -d $TMPDIR desk; dpip prefetch --check desk.txt")
+
+
+@pytest.mark.full
 def test_a_job_gets_what_is_stored_and_writes_nothing(network: Network) -> None:
     login = network.machine("login")
     job = network.machine("compute", has_index=False, home_of=login)

@@ -35,6 +35,7 @@ from dpip.settings import Settings
 from dpip.store.archives.owner_files import OwnerFiles
 from dpip.store.archives.shared_packages import copy_pages
 from dpip.store.databases import Databases
+from dpip.store.feed_times import note_fetch
 from dpip.store.quarantine import Quarantine
 from dpip.store.route_changes import remove_route, set_route
 from dpip.store.state import prefetched, shared_state
@@ -178,6 +179,10 @@ def test_a_secondary_copies_the_pages_and_feeds_of_the_primary(primary: Path) ->
         assert secondary.advisories("key").read_text() == content
     with Databases(secondary.root) as databases:
         assert databases.catalog.get_mark("of") == "the primary"
+    note_fetch(secondary.advisories("key"), time.time())
+    feed.write_text("{}")
+    copy_pages(secondary)
+    assert secondary.advisories("key").read_text() == '{"records": 1}'
 
 
 def test_a_secondary_sweeps_the_caches_that_were_set_up_on_the_primary(primary: Path) -> None:

@@ -293,7 +293,7 @@ class BaseNodeConfig(BaseModel):
     def save_to_yaml(self) -> None:
         """Write the file, without the values of environment variables; raise InvalidConfig.
 
-        Comments in the file are kept, and so are the values of `SecretStr` fields.
+        Comments in the file are kept. A `SecretStr`, or a list that has one, is never written.
         """
         yaml = YAML()
         yaml.width = 4096

@@ -53,8 +53,8 @@ def remove_person(databases: Databases, name: str, user: str, issuer: str = "") 
     else:
         revoked = [token for token in tokens if _is_token_of(token.name, name)]
         # At some providers, people can choose the name of an invitation as their subject.
-        others = [x for x in known if revoked and x.subject == name and x.name != name]
-        removed = _people_meant([x for x in known if x not in others], name)
+        namesakes = [x for x in known if x.subject == name and _fit(x, name) is _Fit.SUBJECT]
+        removed = _people_meant([x for x in known if not (revoked and x in namesakes)], name)
 
     for person in removed:
         people.remove(person, user)

@@ -222,10 +222,13 @@ class Pages:
     async def files_in_outage(self, name: str) -> set[str]:
         """Return the hashes of a public project's files that this node or others have."""
         catalog = self._stored.catalog
-        files = await asyncio.to_thread(catalog.files, name)
-        listed = {file.sha256: file for file in files if file.sha256}
-        stored = await asyncio.to_thread(catalog.stored_keys, listed)
-        missing = [file for sha256, file in listed.items() if sha256 not in stored]
+
+        def read() -> tuple[set[str], list[FileRecord]]:
+            # Former files too: a pinned one is served after upstream has deleted it.
+            stored = catalog.stored_keys(x.sha256 for x in catalog.known_files(name) if x.sha256)
+            return set(stored), [x for x in catalog.files(name) if x.sha256 not in stored]
+
+        stored, missing = await asyncio.to_thread(read)
         of_others = await self._remote_files(missing[0]) if missing else set()
         return {*stored, *of_others}
 

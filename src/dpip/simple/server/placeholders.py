@@ -33,7 +33,7 @@ from dpip.simple.repository import FileNotFound
 from dpip.simple.server.user_agents import agent_of
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Collection, Sequence
 
     from packaging.version import Version
     from starlette.requests import Request
@@ -79,10 +79,8 @@ def render_with_placeholders(
         folder: The prefix for the links of placeholders; empty for links relative to the page.
     """
     project, placeholders = page.content.project, _placeholders(page)
-    # An extended project may have a release from two pages. uv would prefer the placeholder.
-    for file in project.files:
-        if version := parse_version(version_in(file.filename)):
-            placeholders.pop(version, None)
+    offered = set(filter(None, (parse_version(version_in(x.filename)) for x in project.files)))
+    placeholders = {x: file for x, file in placeholders.items() if _changes_no_choice(x, offered)}
     finals = [version for version in placeholders if not version.is_prerelease]
     if not tool.quotes_yank_reasons and finals and not project.files:
         # pip never says why a release is yanked, but it tries one that is not.
@@ -95,6 +93,17 @@ def render_with_placeholders(
     versions = (*project.versions, *map(str, placeholders))
     listed = replace(project, files=(*project.files, *files), versions=versions, status=status)
     return render(listed, links)
+
+
+def _changes_no_choice(withheld: Version, offered: Collection[Version]) -> bool:
+    """Return whether tools choose the same among the `offered` versions beside a placeholder."""
+    if withheld in offered:
+        return False  # An extended project may have a release from two pages.
+    if withheld.is_prerelease:
+        return True
+    # pip takes a pre-release only if no final version matches, and a yanked one counts for that.
+    newest = max(offered, default=None)
+    return newest is None or not newest.is_prerelease
 
 
 def project_of_placeholder(path: str) -> str | None:

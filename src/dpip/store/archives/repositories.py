@@ -63,10 +63,10 @@ def best_first(
     valid = [file for file in dict.fromkeys(files) if is_repository_archive(project, file[0])]
     if not project.endswith(REF_RECORD):
         return valid
-    last = catalog.get_mark(f"last {project}")
+    arrived = {sha256: at for at, sha256 in enumerate(_arrivals(catalog, project))}
 
-    def rank(file: tuple[str, str]) -> tuple[bool, int]:
-        return file[1] == last, int(file[0].rpartition("-")[2].partition(".")[0])
+    def rank(file: tuple[str, str]) -> tuple[int, int]:
+        return arrived.get(file[1], -1), int(file[0].rpartition("-")[2].partition(".")[0])
 
     return sorted(valid, key=rank, reverse=True)
 
@@ -82,7 +82,13 @@ def note_arrival(catalog: Catalog, project: str, sha256: str, source: str = MADE
     catalog.set_mark(f"sources {sha256}", " ".join(sorted(sources))).result()
     catalog.delete_mark(f"removed {source}").result()
     if project.endswith(REF_RECORD):
-        catalog.set_mark(f"last {project}", sha256).result()
+        earlier = [each for each in _arrivals(catalog, project) if each != sha256]
+        catalog.set_mark(f"last {project}", " ".join([*earlier[-100:], sha256])).result()
+
+
+def _arrivals(catalog: Catalog, project: str) -> list[str]:
+    """Return the hashes of a branch's records that were made or imported, the latest last."""
+    return (catalog.get_mark(f"last {project}") or "").split()
 
 
 def note_removal(catalog: Catalog, root: str) -> None:

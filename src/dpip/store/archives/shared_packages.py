@@ -15,6 +15,9 @@ from dpip.base.system.databases import copied, version_of
 from dpip.base.system.files import write_atomically
 from dpip.ipfs.archive import LocalArchives
 from dpip.store.archives.uploads import CacheAndUploads
+from dpip.store.catalog.schema import IS_NEW
+from dpip.store.feed_times import last_fetch, note_fetch
+from dpip.store.kept_pages import RESTORED
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -57,7 +60,7 @@ def copy_pages(home: Home) -> None:
             home.archives.mkdir(exist_ok=True)
             home.upstream_credentials_mark.touch()
         for feed in _feeds(home):
-            write_atomically(home.guard / feed.name, feed.read_bytes())
+            _copy_feed(feed, home.guard / feed.name)
         if home.shared.catalog.exists():
             # Through SQLite, because a command on this machine may have the target open.
             with (
@@ -65,10 +68,22 @@ def copy_pages(home: Home) -> None:
                 contextlib.closing(sqlite3.connect(home.catalog)) as database,
             ):
                 source.backup(database)
+                # It lacks what this machine has downloaded or prefetched, as after a loss.
+                database.execute("REPLACE INTO marks VALUES (?, '')", (IS_NEW,))
+                database.execute("DELETE FROM marks WHERE key=?", (RESTORED,))
+                database.commit()
         home.catalog_version.write_text(version)
     except (OSError, sqlite3.Error) as error:
         # With a network, the node works without them.
         log.warning("cannot copy the stored pages of %s: %s", home.shared.root, error)
+
+
+def _copy_feed(source: Path, target: Path) -> None:
+    """Copy a malware feed with the time of its last fetch, unless the target's is later."""
+    fetched = last_fetch(source)
+    if last_fetch(target) <= fetched:
+        write_atomically(target, source.read_bytes())
+        note_fetch(target, fetched)
 
 
 def _feeds(home: Home) -> list[Path]:

@@ -350,3 +350,16 @@ def test_a_command_fails_only_for_a_blocked_release_that_it_has_installed(
 
     assert (ask(guarded, judge_result) is not None) == fails
     assert ("warning: installed in" in capsys.readouterr().err) == is_named
+
+
+def test_a_misnamed_folder_does_not_hide_a_wheel_in_uvs_cache(
+    guarded: JudgedHome, tmp_path: Path
+) -> None:
+    info = tmp_path / "uv/archive-v0/odd/lampx-7.dist-info"
+    info.mkdir(parents=True)
+    (tmp_path / "uv/CACHEDIR.TAG").write_text("Signature")
+    (info / "METADATA").write_text(f"Summary: {'x' * 1005}\nName: lamp\nVersion: 1.0\n")
+    guarded.policy.add(entry("lamp==1.0"))
+    cache = UvCache(tmp_path / "uv")
+    cache.remove(ask(guarded, cache.forbidden))
+    assert not info.exists()

@@ -26,7 +26,7 @@ from tests.lib.wheels import wheel
 
 from dpip.base.http.transport import Transport
 from dpip.features.guard.feeds import feeds
-from dpip.features.guard.feeds.advisories import copy_of, last_fetch
+from dpip.features.guard.feeds.advisories import copy_of
 from dpip.features.guard.policy.first_seen import first_seen
 from dpip.features.guard.policy.in_force import rules_in_force
 from dpip.features.guard.policy.policy import GuardPolicy
@@ -37,6 +37,7 @@ from dpip.simple.model import Project
 from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE
 from dpip.store.catalog.quarantine_keys import location_digest
 from dpip.store.catalog.records import PageRecord
+from dpip.store.feed_times import last_fetch
 from dpip.store.quarantine import Quarantine, QuarantinedFile
 
 FRIEND, STRANGER = f"orn:koi-net.node:friend+{'a' * 64}", f"orn:koi-net.node:friend+{'b' * 64}"
@@ -258,7 +259,9 @@ def test_which_urls_a_quarantine_covers(
 ) -> None:
     guarded.quarantine(OLD, index=by)
     assert (
-        bool(guarded.guard.quarantines.of_url("lamp", OLD.filename, url_of(OLD, host), indexes))
+        bool(
+            guarded.guards.url_quarantines.of_url("lamp", OLD.filename, url_of(OLD, host), indexes)
+        )
         == is_refused
     )
 
@@ -372,7 +375,9 @@ def test_the_quarantine_of_an_extra_index_follows_its_links_but_not_its_name(
     files = (QuarantinedFile("lamp-3.zip", "", location_digest(url)),)
     quarantine = Quarantine(EXTRA, "lamp", "", 1, files=files)
     guarded.quarantines.update({(EXTRA, "lamp"): lambda _: quarantine})
-    scope = guarded.guard.quarantines
-    assert scope.of_url("lamp", "lamp-3.zip", url, [EXTRA, UPSTREAM]) == quarantine
-    assert not scope.of_url("lamp", "lamp-3.zip", url, [UPSTREAM])
+    assert (
+        guarded.guards.url_quarantines.of_url("lamp", "lamp-3.zip", url, [EXTRA, UPSTREAM])
+        == quarantine
+    )
+    assert not guarded.guards.url_quarantines.of_url("lamp", "lamp-3.zip", url, [UPSTREAM])
     assert not guarded.refuses(other)

@@ -150,6 +150,16 @@ def test_blocks_on_an_index_without_hashes(home: Path, index: FixtureIndex) -> N
             assert ask(f"{running.url}/files/{OLD.sha256}/{name}")[0] == 403
 
 
+def test_a_complete_download_that_is_blocked_sends_no_byte(home: Path, index: FixtureIndex) -> None:
+    index.switches.hashes = False
+    large = wheel("demo", "3.0", size=2**20)
+    index.add("demo", large)
+    command(home, "block", large.sha256, "--why", "bad")
+    with node(home) as running:
+        link = (page(running.url, "demo") or {})["files"][-1]["url"]
+        assert ask(running.url + link.removeprefix("../.."))[0] == 403
+
+
 def test_a_file_that_cannot_be_stored_is_not_forwarded_past_a_block_of_its_hash(
     home: Path, index: FixtureIndex
 ) -> None:

@@ -36,6 +36,7 @@ def running(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[LocalNo
         index.add("young", aged(wheel("young", "1.0"), 30), aged(wheel("young", "2.0"), 1))
         for version in ("1.0", "2.0"):
             index.add("desk", aged(wheel("desk", version, requires=[f"lamp=={version}"]), 30))
+        index.add("beta", aged(wheel("beta", "1.0b1"), 30), aged(wheel("beta", "1.0"), 1))
         index.add("busy", *(aged(wheel("busy", f"{number}.0"), 1) for number in range(1, 6)))
         for name, value in (index.variables | {"NO_PROXY": "127.0.0.1"}).items():
             monkeypatch.setenv(name, value)
@@ -85,10 +86,10 @@ def test_plain_tools_print_the_reason(running: LocalNode, tool: str) -> None:
 @pytest.mark.parametrize("tool", ["pip", "old-pip", "uv", "old-uv"])
 def test_plain_tools_still_fall_back(running: LocalNode, tool: str) -> None:
     block(running, "lamp==2.0")
-    code, output = install(tool, running, "desk", "young")
+    code, output = install(tool, running, "desk", "young", "beta")
     chosen = output.replace("==", "-").partition("Would install")[2]
     assert code == 0, output
-    assert all(f"{name}-1.0" in chosen for name in ("desk", "lamp", "young")), output
+    assert all(f"{name}-1.0" in chosen for name in ("desk", "lamp", "young", "beta")), output
 
 
 def test_a_lock_has_no_placeholder(running: LocalNode) -> None:

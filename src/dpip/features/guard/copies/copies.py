@@ -168,18 +168,29 @@ def installed_copy(project: str, version: str, info: Path, place: Path) -> Copy:
     Files that are missing or invalid are ignored, and leave their fields of the copy empty.
     """
     tags = re.findall(r"(?m)^Tag: *(\S+)", first_bytes(info / "WHEEL").decode("latin-1"))
-    # METADATA is preferred to the folder's name, because installers check only the former against
-    # the name of the wheel.
-    metadata = first_bytes(info / "METADATA")
-    metadata_name = re.search(rb"(?mi)^Name: *([!-~]+)", metadata)
-    metadata_version = re.search(rb"(?mi)^Version: *([!-~]+)", metadata)
-    copy = Copy(
-        project=normalize(metadata_name[1].decode()) if metadata_name else project,
-        version=metadata_version[1].decode() if metadata_version else version,
-        place=str(place),
-        tags=tags,
+    project, version = declared_release(project, version, info)
+    return _with_direct_url(Copy(project, version, str(place), tags), info)
+
+
+def declared_release(project: str, version: str, info: Path) -> tuple[str, str]:
+    """Return the name and the version in a `.dist-info` folder's METADATA, else the given ones.
+
+    The name of the folder is not enough: a wheel's author chooses it, and installers check only
+    METADATA against the name of the wheel.
+    """
+    # Both are almost always in the first lines, and a cache has thousands of these files.
+    for size in (1024, MAX_READ):
+        metadata = first_bytes(info / "METADATA", size)
+        if len(metadata) == size:
+            metadata = metadata.rpartition(b"\n")[0]  # The last line may be cut.
+        name = re.search(rb"(?mi)^Name: *([!-~]+)", metadata)
+        number = re.search(rb"(?mi)^Version: *([!-~]+)", metadata)
+        if name and number:
+            break
+    return (
+        normalize(name[1].decode()) if name else project,
+        number[1].decode() if number else version,
     )
-    return _with_direct_url(copy, info)
 
 
 def _with_direct_url(copy: Copy, info: Path) -> Copy:

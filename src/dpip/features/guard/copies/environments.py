@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.base.system.venv_file import venv_in
+from dpip.features.guard.copies.copies import declared_release
 from dpip.home import Home
 from dpip.simple.names import normalize
 from dpip.tools import TOOLS, command_line
@@ -81,8 +82,11 @@ def installations(home: Path, name: str) -> Iterator[tuple[str, str, float]]:
         with contextlib.suppress(OSError):
             folder = Path(os.fsdecode(record.read_bytes()))
             for project, version, info in installed(folder):
-                if project == name:
-                    yield str(folder), version, info.stat().st_mtime
+                # Installers demand only that the folder's name begins with that of the project.
+                if project.startswith(name) or name.startswith(project):
+                    declared_name, declared_version = declared_release(project, version, info)
+                    if declared_name == name:
+                        yield str(folder), declared_version, info.stat().st_mtime
 
 
 def installed(folder: Path) -> Iterator[tuple[str, str, Path]]:

@@ -223,7 +223,8 @@ class RulesJudge:
             return quarantine
         if copy.url:
             filename = filename_in(copy.url)
-            return scope.of_url(name, filename, copy.url, self._indexes_of_download(copy))
+            indexes = self._indexes_of_download(copy)
+            return self._guards.url_quarantines.of_url(name, filename, copy.url, indexes)
         if quarantine and self._covers_copy_without_url(quarantine, copy):
             return quarantine
         return None

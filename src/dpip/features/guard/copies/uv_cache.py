@@ -47,6 +47,7 @@ from dpip.features.guard.copies.copies import (
     Copy,
     Fault,
     Judgement,
+    declared_release,
     first_bytes,
     installed_copy,
 )
@@ -134,17 +135,16 @@ class UvCache:
 
     def _add_unpacked(self, folder: Path, names: Collection[str], *, is_environment: bool) -> None:
         """Add the packages of an environment or an unpacked wheel. `names` are its children."""
+        found: list[tuple[str, str, Path]] = []
         if is_environment:
             self.environments.add(folder)
-            for project, version, info in installed(folder):
-                self.entries.append(Entry(project=project, version=version, path=folder, info=info))
+            found += installed(folder)
         for name in names:
             if name.endswith(".dist-info"):
                 project, _, version = name.removesuffix(".dist-info").rpartition("-")
-                info = folder / name
-                self.entries.append(
-                    Entry(project=normalize(project), version=version, path=folder, info=info)
-                )
+                found.append((normalize(project), version, folder / name))
+        for project, version, info in found:
+            self.entries.append(Entry(*declared_release(project, version, info), folder, info))
 
     def _add_unpacked_sdist(self, folder: Path) -> None:
         text = first_bytes(folder / "PKG-INFO").decode("latin-1")

@@ -8,7 +8,6 @@ Several servers of a team each load the feeds, but all use the one copy in their
 
 from __future__ import annotations
 
-from contextlib import suppress
 from hashlib import blake2b
 from typing import TYPE_CHECKING
 
@@ -16,7 +15,6 @@ import msgspec
 
 from dpip.base.cache_directory import state
 from dpip.base.errors import DpipError
-from dpip.base.system.files import write_atomically
 from dpip.features.guard.feeds.osv import Advisory  # noqa: TC001 - msgspec reads the type
 from dpip.home import Home
 from dpip.store import team_config
@@ -50,21 +48,6 @@ class FeedCopy(msgspec.Struct):
 def copy_of(home: Path, feed: str) -> Path:
     """Return the path of the local copy of a feed."""
     return Home(home).advisories(blake2b(feed.encode(), digest_size=8).hexdigest())
-
-
-def note_fetch(path: Path, began: float) -> None:
-    """Record that the copy at a path was current at a time, in seconds since the epoch."""
-    # Not in the copy, which every node would then read again. Without it, the copy counts as old.
-    with suppress(OSError):
-        write_atomically(path.with_suffix(".fetched"), repr(began).encode())
-
-
-def last_fetch(path: Path) -> float:
-    """Return the time of the last `note_fetch`; 0 if there was none."""
-    try:
-        return float(path.with_suffix(".fetched").read_bytes())
-    except (OSError, ValueError):
-        return 0.0
 
 
 def in_database(path: Path) -> Path:

@@ -30,12 +30,12 @@ from dpip.features.guard.feeds.advisories import (
     NoOsvData,
     copy_of,
     in_database,
-    note_fetch,
     read_copy,
 )
 from dpip.features.guard.feeds.osv import decode_advisory
 from dpip.home import Home, prepare
 from dpip.store import team_config
+from dpip.store.feed_times import note_fetch
 from dpip.store.state.notes import Note, Notes
 
 if TYPE_CHECKING:

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 from dpip.base.archive_suffixes import ANY_INSTALLER_PATTERN
 from dpip.base.popular_names import PROJECTS
 from dpip.features.guard.policy.policy import Guard
+from dpip.features.guard.policy.quarantines import UrlQuarantines
 from dpip.features.guard.rules import NoticeKind, PackageBlocked
 from dpip.simple.names import normalize, version_in
 from dpip.store.catalog.file_records import OWN_INDEX
@@ -51,6 +52,9 @@ class GuardsByIndex:
 
     def __init__(self, main: Guard) -> None:
         self.main = main
+        self.url_quarantines = UrlQuarantines(
+            main.policy.quarantines, main.quarantines, main.catalog, main.upstream
+        )
         self._extra: dict[str, Guard] = {}
 
     def of(self, index_url: str) -> Guard:
@@ -86,7 +90,7 @@ class GuardsByIndex:
         for name in (
             normalize(filename[: at.start()]) for at in _BEFORE_VERSION.finditer(filename)
         ):
-            quarantine = self.main.quarantines.of_url(name, filename, url, indexes, sha256)
+            quarantine = self.url_quarantines.of_url(name, filename, url, indexes, sha256)
             rules = replace(self.main.rules(name), quarantine=quarantine)
             by_name = rules.block(version_in(filename, name), filename, sha256)
             # Only the URL says whose quarantine applies: any index can list a file of this name.

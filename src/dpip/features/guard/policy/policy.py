@@ -20,7 +20,7 @@ from dpip.base.quantities import parse_duration
 from dpip.base.times import moment
 from dpip.base.url_secrets import bare_url
 from dpip.features.guard import alarms
-from dpip.features.guard.feeds.advisories import Advisories, copy_of, last_fetch
+from dpip.features.guard.feeds.advisories import Advisories, copy_of
 from dpip.features.guard.feeds.overdue import OverdueFeeds
 from dpip.features.guard.policy.first_seen import first_seen
 from dpip.features.guard.policy.quarantines import QuarantineScope
@@ -49,6 +49,7 @@ from dpip.store.catalog import deletions
 from dpip.store.catalog.digest_paths import DIGEST_KEY
 from dpip.store.catalog.file_records import BY_URL
 from dpip.store.catalog.tombstones import Reason, Tombstone
+from dpip.store.feed_times import last_fetch
 from dpip.store.quarantine import with_report_of_team
 from dpip.store.state.quarantine_table import Quarantines
 from dpip.store.team_config import with_team_settings
@@ -294,8 +295,8 @@ class Guard:
         self.policy = policy
         self.catalog = catalog
         self.source_of = source_of
-        self._upstream = upstream
-        self.quarantines = QuarantineScope(policy.quarantines, catalog, source_of, upstream)
+        self.upstream = upstream
+        self.quarantines = QuarantineScope(policy.quarantines, catalog, source_of)
         self._checked: dict[tuple[str, str, bool], Notice | None] = {}
         self._checked_at = (0, 0.0)
         self._young: dict[str, tuple[object, dict[str, Notice]]] = {}
@@ -321,7 +322,7 @@ class Guard:
         name = project_of(name)
         is_public, cooldown = self.is_public(name), 0.0
         if policy.longest_cooldown and source not in _NO_INDEX:
-            cooldown = policy.cooldown_of(name, self._upstream() if is_public else source)
+            cooldown = policy.cooldown_of(name, self.upstream() if is_public else source)
         rule_entries = [
             r for r in policy.by_name.get(name, ()) if self.applies(r, is_public=is_public)
         ]

@@ -13,8 +13,9 @@ For example, PyPI and a company's index both have a project `lamp`. If PyPI quar
 company's files still install, except for one that has the hash of a file of PyPI. If the company's
 index quarantines it, all of PyPI's files still install.
 
-A request for a URL is checked in two steps: `of_url` asks whose URL it is, and `of_file_at_url`
-then looks at the hash. A request for a hash has no URL, and is checked by `of_file`.
+A request for a URL is checked in two steps: `UrlQuarantines` asks whose URL it is, and
+`of_file_at_url` then looks at the hash. A request for a hash has no URL, and is checked by
+`of_file`.
 """
 
 from __future__ import annotations
@@ -47,12 +48,10 @@ class QuarantineScope:
         quarantines: Quarantines,
         catalog: Catalog,
         source_of: Callable[[str], str],
-        upstream: Callable[[], str],
     ) -> None:
         self._quarantines = quarantines
         self._catalog = catalog
         self._source_of = source_of
-        self._upstream = upstream
 
     def of_project(self, name: str) -> Quarantine | None:
         """Return what this index has said about a project, if that blocks anything."""
@@ -62,7 +61,7 @@ class QuarantineScope:
         return None
 
     def of_file_at_url(self, name: str, filename: str, sha256: str) -> Quarantine | None:
-        """Return the quarantine of a file whose URL has passed `of_url`."""
+        """Return the quarantine of a file whose URL has passed `UrlQuarantines`."""
         upstream = self._of_upstream(name)
         if upstream and upstream.has_listed(sha256=sha256):
             return upstream
@@ -74,36 +73,19 @@ class QuarantineScope:
         own = self.of_file_at_url(name, filename, sha256) or self.of_project(name)
         if own and own.covers(filename, sha256):
             return own
-        if self._catalog.index_url not in {OWN_INDEX, *BY_URL}:
+        # All indexes share one store, so the file of an extra index can be requested by its hash.
+        is_by_hash = self._catalog.index_url in {OWN_INDEX, *BY_URL}
+        return self._of_only_index_with(name, sha256) if is_by_hash else None
+
+    def _of_only_index_with(self, name: str, sha256: str) -> Quarantine | None:
+        """Return the quarantine of an extra index for a stored file that no other index has."""
+        if self._source_of(name) != DEFAULT_SOURCE:
             return None
-        # All indexes share one store, so the file of an extra index can be requested here by its
-        # hash. That index's quarantine applies unless another index has the same file.
-        for quarantine in self._quarantines.of_project(name):
-            is_listed = quarantine.host and quarantine.has_listed(sha256=sha256)
-            if (
-                is_listed
-                and self._source_of(name) == DEFAULT_SOURCE
-                and self._catalog.is_stored(sha256)
-            ):
+        for quarantine in filter(_is_by_extra_index, self._quarantines.of_project(name)):
+            if quarantine.has_listed(sha256=sha256) and self._catalog.is_stored(sha256):
                 others = self.files_of_others(quarantine)
                 if not any(file.sha256 == sha256 for file in others):
                     return quarantine
-        return None
-
-    def of_url(
-        self, name: str, filename: str, url: str, indexes: Collection[str] = (), sha256: str = ""
-    ) -> Quarantine | None:
-        """Return the quarantine of the file at a URL. Call it on the scope of the node's own index.
-
-        `indexes` are those that the command uses on the host of the URL.
-        """
-        for quarantine in self._quarantines.of_project(name):
-            if not quarantine.covers(filename, sha256):
-                continue
-            if quarantine is self.of_project(name) and self._may_be_of(quarantine, url, indexes):
-                return quarantine
-            if quarantine.host and self._is_of_extra_index(quarantine, url, indexes):
-                return quarantine
         return None
 
     def files_of_others(self, quarantine: Quarantine) -> list[FileRecord]:
@@ -125,7 +107,40 @@ class QuarantineScope:
         quarantine = self._quarantines.get(DEFAULT_SOURCE, name)
         return quarantine if quarantine and self._source_of(name) == DEFAULT_SOURCE else None
 
-    def _may_be_of(self, quarantine: Quarantine, url: str, indexes: Collection[str]) -> bool:
+
+class UrlQuarantines:
+    """Finds the quarantine of the file at a URL, which may be that of any index.
+
+    `own` is the scope of the node's own index. `upstream` returns the URL of upstream.
+    """
+
+    def __init__(
+        self,
+        quarantines: Quarantines,
+        own: QuarantineScope,
+        catalog: Catalog,
+        upstream: Callable[[], str],
+    ) -> None:
+        self._quarantines = quarantines
+        self._own = own
+        self._catalog = catalog
+        self._upstream = upstream
+
+    def of_url(
+        self, name: str, filename: str, url: str, indexes: Collection[str] = (), sha256: str = ""
+    ) -> Quarantine | None:
+        """Return it, or None. `indexes` are those that the command uses on the host of the URL."""
+        of_source = self._own.of_project(name)
+        for quarantine in self._quarantines.of_project(name):
+            if not quarantine.covers(filename, sha256):
+                continue
+            if quarantine is of_source and self._may_be_of_source(quarantine, url, indexes):
+                return quarantine
+            if _is_by_extra_index(quarantine) and self._is_of_extra_index(quarantine, url, indexes):
+                return quarantine
+        return None
+
+    def _may_be_of_source(self, quarantine: Quarantine, url: str, indexes: Collection[str]) -> bool:
         """Return whether a URL may have a file of the source that the owner has chosen.
 
         Upstream may keep its files on any host. So every URL may, except those of extra indexes.
@@ -149,9 +164,14 @@ class QuarantineScope:
         # One server may have both this index and upstream.
         return not any(
             location_digest(file.url) == digest
-            for file in self.files_of_others(quarantine)
+            for file in self._own.files_of_others(quarantine)
             if file.index_url == OWN_INDEX or file.index_url in indexes
         )
+
+
+def _is_by_extra_index(quarantine: Quarantine) -> bool:
+    """Return whether its index is neither upstream nor the team server."""
+    return bool(quarantine.host)
 
 
 def _has_files_at(index: str, url: str, indexes: Collection[str]) -> bool:

@@ -83,12 +83,11 @@ class GuardedFiles:
         except DpipError:
             await check()  # The client should hear of a block, whatever else went wrong.
             raise
+        await check()  # The download may be complete already.
         if isinstance(response, StreamingResponse):
             # A small file is one chunk, so its block is still answered with a status and a reason.
             chunks = holding_back_last(response.body_iterator, check)
             response.body_iterator = await begun(request, chunks)
-        else:
-            await check()
         return response
 
     def _record_download(

@@ -36,6 +36,7 @@ from dpip.ipfs.disk import ContentPin
 from dpip.node.access.public_services import PublicService
 from dpip.store.archives.content_store import opened
 from dpip.store.archives.pin_names import IMPORTED
+from dpip.store.archives.repositories import note_removal
 from dpip.store.databases import Databases
 from dpip.store.team_config import change_followed_indexes, is_server_of_team, settings_in_force
 
@@ -144,6 +145,9 @@ def _save(config: settings.Settings, strings: list[str]) -> list[str]:
     now = {one.label: one for one in map(Subscription.parse, strings)}
     roots = [one.root for one in followed(config) if one.root and one.label not in now]
     team_pins.withdraw(home, [ContentPin(CID.parse(root), IMPORTED + root) for root in roots])
+    for root in roots:
+        with Databases(home) as databases:
+            note_removal(databases.catalog, str(CID.parse(root)))
     ended = False
     if config.followed_indexes:
         with opened(home) as archives:
