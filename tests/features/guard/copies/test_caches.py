@@ -62,10 +62,12 @@ def test_a_block_takes_only_its_own_from_the_cache(
     index.add("other", wheel("other", "1.0"))
     for name in ("demo", "other"):
         Path(f"{name}_job.py").write_text(SCRIPT.format(name))
-    url = f"{index.origin}/packages/{NEW.filename}"
+    source = built_sdist(NEW, home.with_name("builds"))
+    index.add("demo", source)
+    urls = [f"{index.origin}/packages/{each.filename}" for each in (NEW, source)]
     blocked = [
         ("run", "demo_job.py"),
-        *(("tool", "run", "--from", each, "python", "-V") for each in ("demo", url)),
+        *(("tool", "run", "--from", each, "python", "-V") for each in ("demo", *urls)),
     ]
     unrelated = [
         ("run", "other_job.py"),

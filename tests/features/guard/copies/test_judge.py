@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import shutil
 from collections.abc import Callable, Iterator
 from dataclasses import replace
 from pathlib import Path
@@ -32,16 +33,20 @@ from dpip.client.proxy.report import ProxyReport
 from dpip.client.run.tool_additions import ToolRun
 from dpip.compose import CompleteNode
 from dpip.features.guard.copies import checked_run, pip_cache, uv_cache
+from dpip.features.guard.copies.built_copies import was_built_by_pip
 from dpip.features.guard.copies.copies import Copy, Fault
+from dpip.features.guard.copies.installs import copies_in
 from dpip.features.guard.copies.judge import RulesJudge
 from dpip.features.guard.copies.uv_cache import UvCache
 from dpip.features.guard.rules import DAY
 from dpip.ipc.admin import Admin
 from dpip.ipc.process import RunningNode
 from dpip.node.core import NodeCore
+from dpip.simple.names import project_from_filename
 from dpip.simple.page import Freshness, Page, PageRequest, Validators
 from dpip.simple.routing import PRIVATE
 from dpip.store.catalog.page_values import DecodedPage
+from dpip.store.catalog.records import ArchiveRecord
 from dpip.store.catalog.url_contents import UrlContent, note_content, record_at
 
 UNKNOWN = "0" * 64
@@ -303,11 +308,8 @@ def test_uvs_cache_loses_what_the_rules_forbid_and_nothing_else(
         "simple-v1/pypi/acme.rkyv": "public.example",
     }
     folder = tmp_path / "uv"
-    for name, text in (allowed | forbidden).items():
-        (folder / name).parent.mkdir(parents=True, exist_ok=True)
-        (folder / name).write_text(text)
     guarded.policy.add(entry(subject))
-    cache = UvCache(folder)
+    cache = cache_with(folder, allowed | forbidden)
     cache.remove(ask(guarded, cache.forbidden))
     assert [name for name in allowed | forbidden if (folder / name).exists()] == list(allowed)
 
@@ -352,14 +354,102 @@ def test_a_command_fails_only_for_a_blocked_release_that_it_has_installed(
     assert ("warning: installed in" in capsys.readouterr().err) == is_named
 
 
+def cache_with(folder: Path, files: dict[str, str]) -> UvCache:
+    for name, text in {"CACHEDIR.TAG": "Signature", **files}.items():
+        (folder / name).parent.mkdir(parents=True, exist_ok=True)
+        (folder / name).write_bytes(text.encode())
+    return UvCache(folder)
+
+
+@pytest.mark.parametrize(
+    "metadata",
+    [
+        f"Summary: {'x' * 1005}\nName: lamp\nVersion: 1.0\n",
+        f"Summary: {'x' * 70_000}\nName: lamp\nVersion: 1.0\n",
+        "Name:\tlamp\nVersion:\t1.0\n\nName: other\nVersion: 7\n",
+        "Name:\n lamp\nVersion: 1.0\n",
+        "Summary: x\rName: lamp\rVersion: 1.0\nName: other\nVersion: 7\n",
+    ],
+    ids=["long", "very long", "tabs", "folded", "carriage returns"],
+)
 def test_a_misnamed_folder_does_not_hide_a_wheel_in_uvs_cache(
+    guarded: JudgedHome, tmp_path: Path, metadata: str
+) -> None:
+    cache = cache_with(tmp_path / "uv", {"archive-v0/odd/lampx-7.dist-info/METADATA": metadata})
+    guarded.policy.add(entry("lamp==1.0"))
+    cache.remove(ask(guarded, cache.forbidden))
+    assert not (cache.folder / "archive-v0/odd").exists()
+
+
+@pytest.mark.parametrize("url", ['"file://["', "[]", '"https://["', r'"\ud800"', '"file:///%00"'])
+def test_a_wheel_cannot_stop_the_check_with_its_own_direct_url(
+    guarded: JudgedHome, tmp_path: Path, url: str
+) -> None:
+    files = {
+        "environments-v2/job/pyvenv.cfg": "",
+        "environments-v2/job/lamp-1.0.dist-info/direct_url.json": f'{{"url": {url}}}',
+    }
+    cache = cache_with(tmp_path / "uv", files)
+    guarded.policy.add(entry("lamp==1.0"))
+    cache.remove(ask(guarded, cache.forbidden))
+    assert not (cache.folder / "environments-v2/job").exists()
+
+
+@pytest.mark.parametrize(
+    ("folder", "filename", "is_built", "block"),
+    [
+        ("pypi/lamp/1.0", "lamp-1.0.tar.gz", False, "name"),
+        ("url/0123", "lamp-1.0.tar.gz", False, "name"),
+        ("url/0123", "lamp-1.0.tar.gz", True, "name"),
+        ("url/0123", "v1.0.tar.gz", True, "name"),
+        ("url/0123", "lamp-main.tar.gz", True, "hash"),
+        ("url/0123", "release-3.tar.gz", True, "hash"),
+    ],
+)
+def test_uv_keeps_nothing_from_which_it_could_build_a_blocked_source_archive(
+    guarded: JudgedHome, tmp_path: Path, *, folder: str, filename: str, is_built: bool, block: str
+) -> None:
+    """The archive has no PKG-INFO, as one from `git archive`, and uv has recorded no hash."""
+    source, url = sdist("lamp", "1.0"), f"https://git.example/{filename}"
+    files = {f"sdists-v9/{folder}/revision.http": f"{url} "}
+    if is_built:
+        files[f"sdists-v9/{folder}/abc/lamp-1.0-py3-none-any.whl"] = ""
+        files["environments-v2/job/pyvenv.cfg"] = ""
+        files["environments-v2/job/lamp-1.0.dist-info/METADATA"] = ""
+    cache = cache_with(tmp_path / "uv", files)
+    record = record_at(url, project_from_filename(filename) or "", filename, source.sha256)
+    stored = ArchiveRecord(source.sha256, filename, 1, None, "upstream", 1.0)
+    guarded.catalog.put_archive(stored, record).result()
+    guarded.policy.add(entry("lamp==1.0" if block == "name" else source.sha256))
+    cache.remove(ask(guarded, cache.forbidden))
+    assert [name for name in files if (cache.folder / name).exists()] == []
+
+
+def test_a_wheel_without_a_version_in_its_folder_or_tags_is_still_judged(
     guarded: JudgedHome, tmp_path: Path
 ) -> None:
-    info = tmp_path / "uv/archive-v0/odd/lampx-7.dist-info"
-    info.mkdir(parents=True)
-    (tmp_path / "uv/CACHEDIR.TAG").write_text("Signature")
-    (info / "METADATA").write_text(f"Summary: {'x' * 1005}\nName: lamp\nVersion: 1.0\n")
-    guarded.policy.add(entry("lamp==1.0"))
-    cache = UvCache(tmp_path / "uv")
-    cache.remove(ask(guarded, cache.forbidden))
-    assert not info.exists()
+    guarded.put_page(OLD, sdist("lamp", "1.0"))
+    guarded.policy.add(entry(OLD.sha256))
+    for name in ("lamp.dist-info", "source.egg-info"):
+        (tmp_path / "site" / name).mkdir(parents=True)
+    (tmp_path / "site/lamp.dist-info/METADATA").write_text("Name: lamp\nVersion: 1.0\n")
+    copies = copies_in([tmp_path / "site"])
+    assert [each.copy for each in ask(guarded, lambda judge: judge.forbidden(copies))] == copies
+    assert len(copies) == 1
+
+
+@pytest.mark.parametrize(
+    ("added", "is_the_build"),
+    [("lamp-1.0.dist-info/INSTALLER", True), ("../../../bin/lamp", True), ("evil.pth", False)],
+)
+def test_a_copy_with_one_more_file_is_not_the_wheel_that_pip_has_built(
+    tmp_path: Path, added: str, is_the_build: bool
+) -> None:
+    built = tmp_path / "cache/wheels/aa/bb/cc/dd" / OLD.filename
+    built.parent.mkdir(parents=True)
+    built.write_bytes(OLD.content)
+    shutil.unpack_archive(built, tmp_path / "site", "zip")
+    with (tmp_path / "site/lamp-1.0.dist-info/RECORD").open("a") as record:
+        record.write(f"{added},sha256=abc,1\n")
+    command = ToolCommand(["pip", "install"], tmp_path, {"PIP_CACHE_DIR": str(tmp_path / "cache")})
+    assert was_built_by_pip(Copy("lamp", "1.0", str(tmp_path / "site")), command) == is_the_build

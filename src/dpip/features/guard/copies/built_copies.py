@@ -29,6 +29,10 @@ if TYPE_CHECKING:
 
 MAX_RECORD = 2**24
 """Bytes that are read of a package's list of files."""
+_ADDED_BY_INSTALLER = re.compile(
+    rb"(?m)^(?:(?:\.\./)*(?:bin|Scripts)/[^/\n]+|[^/\n]+\.dist-info/[^/\n]+),sha.*$"
+)
+"""The lines of an installed RECORD for scripts, and for notes such as INSTALLER."""
 
 
 def may_be_built(copy: Copy, judge: Judge) -> bool:
@@ -50,14 +54,16 @@ def was_built_by_pip(copy: Copy, command: ToolCommand) -> bool:
     dist_infos = [info for name, _, info in installed(Path(copy.place)) if name == copy.project]
     if len(dist_infos) != 1:
         return False
-    installed_hashes = _hashes_in(first_bytes(dist_infos[0] / "RECORD", MAX_RECORD))
+    record = first_bytes(dist_infos[0] / "RECORD", MAX_RECORD)
+    installed_hashes = _hashes_in(record)
+    unpacked_hashes = _hashes_in(_ADDED_BY_INSTALLER.sub(b"", record))
     cache_dir = settings_on(["cache-dir"], command.environ).get("cache-dir")
     for path in built_wheels(command, cache_dir):
         if not _is_of_release(path.name, copy):
             continue
         wheel_hashes = _hashes_of_wheel(path)
-        # An installer adds files of its own to RECORD, so the two need not be equal.
-        if wheel_hashes and wheel_hashes <= installed_hashes:
+        # One more file, such as a `.pth` file, is enough to make a harmless wheel a harmful one.
+        if wheel_hashes and unpacked_hashes <= wheel_hashes <= installed_hashes:
             return True
     return False
 

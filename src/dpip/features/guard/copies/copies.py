@@ -18,6 +18,7 @@ import hashlib
 import json
 import os
 import re
+from itertools import takewhile
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 from urllib.parse import urlsplit
@@ -35,6 +36,10 @@ if TYPE_CHECKING:
 
 MAX_READ = 2**16
 """Bytes that are read of a file that describes a copy."""
+MAX_HEADER = 2**24
+"""Bytes of a package's metadata in which its name and version are looked for."""
+UNKNOWN_TAG = "unknown"
+"""Stands for the tags of a wheel that names none. No file has it, so any file may be the one."""
 SOURCE_TREE_MARKERS = frozenset({"PKG-INFO", "pyproject.toml", "setup.py"})
 """A folder with one of these files is a project."""
 SHA256 = re.compile(r"[0-9a-f]{64}")
@@ -168,24 +173,29 @@ def installed_copy(project: str, version: str, info: Path, place: Path) -> Copy:
     Files that are missing or invalid are ignored, and leave their fields of the copy empty.
     """
     tags = re.findall(r"(?m)^Tag: *(\S+)", first_bytes(info / "WHEEL").decode("latin-1"))
-    project, version = declared_release(project, version, info)
+    if not tags and info.suffix == ".dist-info":
+        tags = [UNKNOWN_TAG]
+    project, version = declared_release(project, version, info / "METADATA")
     return _with_direct_url(Copy(project, version, str(place), tags), info)
 
 
-def declared_release(project: str, version: str, info: Path) -> tuple[str, str]:
-    """Return the name and the version in a `.dist-info` folder's METADATA, else the given ones.
+def declared_release(project: str, version: str, metadata: Path) -> tuple[str, str]:
+    """Return the name and the version in a METADATA or PKG-INFO file, else the given ones.
 
-    The name of the folder is not enough: a wheel's author chooses it, and installers check only
-    METADATA against the name of the wheel.
+    The name of a `.dist-info` folder is not enough: a wheel's author chooses it, and installers
+    check only METADATA against the name of the wheel. So this must read what they read: the first
+    such field of the header, never a line of the description.
     """
     # Both are almost always in the first lines, and a cache has thousands of these files.
-    for size in (1024, MAX_READ):
-        metadata = first_bytes(info / "METADATA", size)
-        if len(metadata) == size:
-            metadata = metadata.rpartition(b"\n")[0]  # The last line may be cut.
-        name = re.search(rb"(?mi)^Name: *([!-~]+)", metadata)
-        number = re.search(rb"(?mi)^Version: *([!-~]+)", metadata)
-        if name and number:
+    for size in (1024, MAX_HEADER):
+        data = first_bytes(metadata, size)
+        lines = data.splitlines()
+        if len(data) == size:
+            lines.pop()  # The last line may be cut.
+        header = b"\n".join(takewhile(bool, lines))
+        name = re.search(rb"(?mi)^Name:\s*([!-~]+)", header)
+        number = re.search(rb"(?mi)^Version:\s*([!-~]+)", header)
+        if (name and number) or len(data) < size:
             break
     return (
         normalize(name[1].decode()) if name else project,
@@ -195,19 +205,26 @@ def declared_release(project: str, version: str, info: Path) -> tuple[str, str]:
 
 def _with_direct_url(copy: Copy, info: Path) -> Copy:
     """Add what `direct_url.json` says. Installers write it for a package from a URL or a path."""
+    # A wheel can bring this file along, with any content. That must not stop a check.
     try:
-        direct_url = json.loads(first_bytes(info / "direct_url.json"))
-        url = without_credentials(direct_url["url"])
-        archive_info = json.dumps(direct_url.get("archive_info"))
-    except (ValueError, LookupError, TypeError, AttributeError, RecursionError):
+        return _from_direct_url(copy, json.loads(first_bytes(info / "direct_url.json")))
+    except (ValueError, LookupError, TypeError, AttributeError, RecursionError, OSError):
         return copy
+
+
+def _from_direct_url(copy: Copy, direct_url: Any) -> Copy:
+    url = without_credentials(direct_url["url"])
+    # Both raise an error here for a URL on which the node would fail later.
+    url.encode()
+    url_path = urlsplit(url).path
+    archive_info = json.dumps(direct_url.get("archive_info"))
     # The URL is searched too, because a node's links contain the hash: /files/<sha256>/….
     hashes = SHA256.findall(f"{archive_info} {url}") if "archive_info" in direct_url else []
     if not url.startswith("file:"):
         return copy._replace(url=url, hashes=hashes)
     from urllib.request import url2pathname  # noqa: PLC0415 - slow, rarely needed
 
-    path = url2pathname(urlsplit(url).path)
+    path = url2pathname(url_path)
     # The key "dir_info" would say that the package was built from a folder. But a wheel can bring
     # its own `direct_url.json`, so the folder itself is examined.
     source_folder = Path(path, str(direct_url.get("subdirectory", "")))

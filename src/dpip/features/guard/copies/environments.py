@@ -84,7 +84,9 @@ def installations(home: Path, name: str) -> Iterator[tuple[str, str, float]]:
             for project, version, info in installed(folder):
                 # Installers demand only that the folder's name begins with that of the project.
                 if project.startswith(name) or name.startswith(project):
-                    declared_name, declared_version = declared_release(project, version, info)
+                    declared_name, declared_version = declared_release(
+                        project, version, info / "METADATA"
+                    )
                     if declared_name == name:
                         yield str(folder), declared_version, info.stat().st_mtime
 
@@ -95,7 +97,11 @@ def installed(folder: Path) -> Iterator[tuple[str, str, Path]]:
     found = (info for site in _SITES for info in folder.glob(f"{site}*.*-info"))
     # `lib64` is often a link to `lib`.
     for info in {os.path.realpath(info): info for info in found}.values():
-        # The stem is NAME-VERSION or NAME-VERSION-pyX.Y. In a source tree, it is only NAME.
-        project, _, rest = info.stem.partition("-")
-        version = rest.partition("-")[0]
-        yield normalize(project), version, info
+        yield *release_in_name(info), info
+
+
+def release_in_name(info: Path) -> tuple[str, str]:
+    """Return the project and the version that the name of a metadata folder says."""
+    # The stem is NAME-VERSION or NAME-VERSION-pyX.Y. In a source tree, it is only NAME.
+    project, _, rest = info.stem.partition("-")
+    return normalize(project), rest.partition("-")[0]

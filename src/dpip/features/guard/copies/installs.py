@@ -106,8 +106,7 @@ class PackageInventory:
                         self._add(_Package(project=name, version="", path=path, environment=None))
 
     def _add(self, package: _Package) -> None:
-        if package.environment is not None and not package.version:
-            # A source tree's own `NAME.egg-info` has no version, and is no installed package.
+        if _is_of_source_tree(package.path, package.version):
             return
         with contextlib.suppress(OSError):
             status = package.path.stat()
@@ -138,8 +137,13 @@ def copies_in(environments: Iterable[Path]) -> list[Copy]:
         installed_copy(project, version, info, environment)
         for environment in environments
         for project, version, info in installed(environment)
-        if version
+        if not _is_of_source_tree(info, version)
     ]
+
+
+def _is_of_source_tree(info: Path, version: str) -> bool:
+    """Return whether this is a source tree's own `NAME.egg-info`, and no installed package."""
+    return info.suffix == ".egg-info" and not version
 
 
 def reused_environments(

@@ -40,6 +40,7 @@ from dpip.features.guard.copies.copies import Fault, Judgement, Suspects
 from dpip.features.guard.rules import NoticeKind, Subject, short_line
 from dpip.simple.names import wheel_name
 from dpip.simple.page import Freshness, PageRequest
+from dpip.simple.routing import project_of
 from dpip.store.catalog.digest_paths import DigestPath
 from dpip.store.catalog.file_records import BY_URL, UNVERIFIED
 from dpip.store.catalog.quarantine_keys import location_digest
@@ -157,10 +158,12 @@ class RulesJudge:
         """Look up each hash that the rules block on the stored pages of all indexes."""
         projects, unlisted = set[str](), []
         for sha256 in self._guard.policy.by_hash:
-            names = {name for guard in self._guards.all() for name, _ in guard.listings(sha256)}
-            projects |= names
-            # The name is empty for a file that the catalog knows without its project.
-            if not any(names):
+            guards = self._guards.all()
+            files = [file for guard in guards for file in guard.catalog.files_with_hash(sha256)]
+            projects.update(project_of(file.project) for file in files)
+            # For a file that is known only by its URL, the project is a guess from its name. That
+            # is reliable for a wheel, but `release-1.0.tar.gz` can build anything.
+            if not (_on_pages(files) or any(wheel_name(file.filename) for file in files)):
                 unlisted.append(sha256)
         return _BlockedHashes(projects, unlisted)
 
@@ -174,11 +177,12 @@ class RulesJudge:
             with_same_tags = [file for file in files if _has_tags(file.filename, copy.tags)]
             return with_same_tags or files
 
+        # The release does not matter here, because `lamp-main.zip` may build any version.
         filename = filename_in(copy.url)
-        with_same_name = [file for file in files if file.filename == filename]
+        with_same_name = [file for file in project_files if file.filename == filename]
         if not copy.hashes:
             return with_same_name
-        with_same_hash = [file for file in files if file.sha256 in copy.hashes]
+        with_same_hash = [file for file in project_files if file.sha256 in copy.hashes]
         # Some indexes give no hashes, and their files can only be matched by name.
         return with_same_hash + [file for file in with_same_name if not file.sha256]
 

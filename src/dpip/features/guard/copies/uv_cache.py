@@ -51,9 +51,9 @@ from dpip.features.guard.copies.copies import (
     first_bytes,
     installed_copy,
 )
-from dpip.features.guard.copies.environments import installed
+from dpip.features.guard.copies.environments import installed, release_in_name
 from dpip.features.guard.rules import Subject, short_line
-from dpip.simple.names import normalize, project_from_filename, version_in
+from dpip.simple.names import project_from_filename, version_in
 from dpip.simple.routing import DEFAULT_SOURCE, Routes
 
 if TYPE_CHECKING:
@@ -66,6 +66,8 @@ MAX_RECORD_SIZE = 2**12
 """Bytes in a record about one download. Larger records are pages and metadata."""
 MAX_PAGE = 2**20
 """Bytes of a page that are searched for a host."""
+_SOURCE_RECORD = "revision.http"
+"""The record of a downloaded source archive. What uv has made of that lies in the same folder."""
 _BUCKETS = "*-v[0-9]*"
 """Glob for the cache's top folders, such as `wheels-v5`. uv calls them buckets."""
 # Finds the URL of an archive, but not that of its `.metadata` file. Records are binary, so any byte
@@ -103,6 +105,8 @@ class UvCache:
         self.environments: set[Path] = set()
         self.record_files: list[str] = []
         """The paths of the records, as strings: tens of thousands of `Path`s would be slow."""
+        self._made_from_source: dict[str, list[Entry]] = {}
+        """By the path of a source archive's record: what uv has unpacked and built from it."""
         # A folder without the marker of a cache is ignored, and so are links.
         if first_bytes(folder / "CACHEDIR.TAG"):
             for bucket in folder.glob(_BUCKETS):
@@ -121,6 +125,7 @@ class UvCache:
         elif not SOURCE_TREE_MARKERS.isdisjoint(children):
             self._add_unpacked_sdist(Path(folder))
         else:
+            earlier_entries = len(self.entries)
             for name, child in children.items():
                 if child.is_dir(follow_symlinks=False):
                     if depth:
@@ -132,6 +137,8 @@ class UvCache:
                     )
                 elif child.is_file(follow_symlinks=False):
                     self.record_files.append(child.path)
+            if (record := children.get(_SOURCE_RECORD)) and record.is_file(follow_symlinks=False):
+                self._made_from_source[record.path] = self.entries[earlier_entries:]
 
     def _add_unpacked(self, folder: Path, names: Collection[str], *, is_environment: bool) -> None:
         """Add the packages of an environment or an unpacked wheel. `names` are its children."""
@@ -141,16 +148,15 @@ class UvCache:
             found += installed(folder)
         for name in names:
             if name.endswith(".dist-info"):
-                project, _, version = name.removesuffix(".dist-info").rpartition("-")
-                found.append((normalize(project), version, folder / name))
+                found.append((*release_in_name(folder / name), folder / name))
         for project, version, info in found:
-            self.entries.append(Entry(*declared_release(project, version, info), folder, info))
+            release = declared_release(project, version, info / "METADATA")
+            self.entries.append(Entry(*release, folder, info))
 
     def _add_unpacked_sdist(self, folder: Path) -> None:
-        text = first_bytes(folder / "PKG-INFO").decode("latin-1")
-        name, version = (re.search(rf"(?m)^{key}: *(\S+)", text) for key in ("Name", "Version"))
-        if name and version:
-            self.entries.append(Entry(project=normalize(name[1]), version=version[1], path=folder))
+        project, version = declared_release("", "", folder / "PKG-INFO")
+        if project and version:
+            self.entries.append(Entry(project=project, version=version, path=folder))
 
     def downloads(
         self, is_wanted: Callable[[str], bool], hashes: Collection[str] = ()
@@ -158,35 +164,43 @@ class UvCache:
         """Yield each download in uv's records whose project `is_wanted` or whose hash is given."""
         for path in self.record_files:
             # Reading every record is slow. uv keeps a project's records in a folder named after the
-            # project, so check the names of the two enclosing folders first.
-            parent_names = path.rsplit(os.sep, 3)[1:3]
-            may_be_wanted = any(map(is_wanted, parent_names))
-            if not (may_be_wanted or hashes):
-                continue
-            text = first_bytes(Path(path), MAX_RECORD_SIZE).decode("latin-1")
-            urls, recorded_hashes = set(_ARCHIVE_URL.findall(text)), SHA256.findall(text)
-            if len(text) == MAX_RECORD_SIZE or len(urls) != 1:
-                # The record of a download is short, and has the URL of exactly one archive.
-                continue
-            url = without_credentials(urls.pop())
-            filename = filename_in(url)
-            project = project_from_filename(filename)
-            has_wanted_hash = any(sha256 in hashes for sha256 in recorded_hashes)
-            if project and (has_wanted_hash or is_wanted(project)):
-                releases = [(project, version_in(filename, project))]
-            elif has_wanted_hash:
-                # A file name such as v1.0.tar.gz has no project name. Take the name and version
-                # from the packages that uv built from it, which are stored beside this record.
-                built = (x for x in self.entries if x.path.is_relative_to(Path(path).parent))
-                releases = [(entry.project, entry.version) for entry in built]
-            else:
-                continue
-            for name, version in releases:
-                yield Copy(name, version, path, url=url, hashes=recorded_hashes, is_download=True)
+            # project, except those of source archives from a URL.
+            if hashes or path in self._made_from_source or any(map(is_wanted, _folder_names(path))):
+                for copy in self._downloads_in(path):
+                    if is_wanted(copy.project) or any(each in hashes for each in copy.hashes):
+                        yield copy
+
+    def _downloads_in(self, record: str) -> Iterator[Copy]:
+        """Yield the download that a record describes, once for each release that it may be."""
+        text = first_bytes(Path(record), MAX_RECORD_SIZE).decode("latin-1")
+        urls = set(_ARCHIVE_URL.findall(text))
+        if len(text) == MAX_RECORD_SIZE or len(urls) != 1:
+            # The record of a download is short, and has the URL of exactly one archive.
+            return
+        url = without_credentials(urls.pop())
+        download = Copy("", "", record, url=url, hashes=SHA256.findall(text), is_download=True)
+        filename = filename_in(url)
+        if project := project_from_filename(filename):
+            yield download._replace(project=project, version=version_in(filename, project))
+        # A name such as v1.0.tar.gz or lamp-main.zip does not say what the archive builds. It may
+        # be the user's own repository, which no index lists.
+        for entry in self._made_from_source.get(record, ()):
+            yield download._replace(
+                project=entry.project, version=entry.version, may_be_own_build=True
+            )
+
+    def _projects(self) -> set[str]:
+        """Return the names of all projects that may be in the cache, and some other words."""
+        # A package may lie about its name, or give none. So uv's own names for it count too.
+        names = {entry.project for entry in self.entries}
+        names.update(name for path in self.record_files for name in _folder_names(path))
+        for record in self._made_from_source:
+            names.update(copy.project for copy in self._downloads_in(record))
+        return names
 
     def forbidden(self, judge: Judge) -> list[Judgement]:
         """Return what uv could install or run from this cache against the rules."""
-        cached_projects = {entry.project for entry in self.entries}
+        cached_projects = self._projects()
         # Describing a copy is slow, so only two kinds of project are judged: those that have any
         # block, and those with a private name, which the routing table ties to one source.
         suspects = judge.suspects(cached_projects)
@@ -261,9 +275,12 @@ class UvCache:
         """Delete the judged copies, and others of the same releases. Raises UvCacheNotCleaned."""
         # A judged project page has no version, and is no release. Only its own file is deleted.
         copies = [judgement.copy for judgement in forbidden if judgement.copy.version]
+        paths = {Path(judgement.copy.place) for judgement in forbidden}
+        # What was built from a forbidden source archive is forbidden too, whatever its name.
+        built = [each for copy in copies for each in self._made_from_source.get(copy.place, ())]
+        copies += [Copy(entry.project, entry.version, str(entry.path)) for entry in built]
         releases = {copy.release for copy in copies}
         names = {copy.project for copy in copies}
-        paths = {Path(judgement.copy.place) for judgement in forbidden}
         for entry in self.entries:
             if entry.project in names and Subject(entry.project, entry.version).key in releases:
                 paths.add(entry.path)
@@ -287,6 +304,11 @@ class UvCache:
                 short_line(f"uv could use its cached copy of {projects}, which your rules forbid"),
                 hint=short_line(hint),
             )
+
+
+def _folder_names(record: str) -> list[str]:
+    """Return the names of the two folders around a record. One is usually that of its project."""
+    return record.rsplit(os.sep, 3)[1:3]
 
 
 def urls_in(caches: Sequence[UvCache], copies: Sequence[Copy]) -> dict[str, str]:
