@@ -403,6 +403,7 @@ def test_a_wheel_cannot_stop_the_check_with_its_own_direct_url(
         ("url/0123", "lamp-1.0.tar.gz", True, "name"),
         ("url/0123", "v1.0.tar.gz", True, "name"),
         ("url/0123", "lamp-main.tar.gz", True, "hash"),
+        ("url/0123", "python-lamp-main.tar.gz", True, "hash"),
         ("url/0123", "release-3.tar.gz", True, "hash"),
     ],
 )
@@ -423,6 +424,17 @@ def test_uv_keeps_nothing_from_which_it_could_build_a_blocked_source_archive(
     guarded.policy.add(entry("lamp==1.0" if block == "name" else source.sha256))
     cache.remove(ask(guarded, cache.forbidden))
     assert [name for name in files if (cache.folder / name).exists()] == []
+    if block == "hash":
+        fork = Copy("lamp", "1.0", "", url=f"https://fork.example/{filename}")
+        assert ask(guarded, lambda judge: judge.forbidden([fork])) == []
+
+
+@pytest.mark.parametrize(("folder", "is_foreign"), [("pypi/acme/9", True), ("url/0123", False)])
+def test_a_source_archive_that_the_user_has_named_may_have_a_private_name(
+    guarded: JudgedHome, tmp_path: Path, folder: str, *, is_foreign: bool
+) -> None:
+    record = {f"sdists-v9/{folder}/revision.http": "https://git.example/acme-9.tar.gz "}
+    assert bool(ask(guarded, cache_with(tmp_path / "uv", record).forbidden)) == is_foreign
 
 
 def test_a_wheel_without_a_version_in_its_folder_or_tags_is_still_judged(

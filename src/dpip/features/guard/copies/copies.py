@@ -102,7 +102,7 @@ class Suspects(NamedTuple):
     names: Sequence[str]
     """Projects of which some release or file is blocked."""
     hashes: Sequence[str]
-    """Blocked hashes whose project the node does not know."""
+    """Blocked hashes whose project the node does not know for certain."""
     routes: Mapping[str, str]
     """The routing table: patterns of project names, each with the one source of those names."""
 

@@ -44,7 +44,7 @@ from dpip.simple.routing import project_of
 from dpip.store.catalog.digest_paths import DigestPath
 from dpip.store.catalog.file_records import BY_URL, UNVERIFIED
 from dpip.store.catalog.quarantine_keys import location_digest
-from dpip.store.catalog.url_contents import last_content
+from dpip.store.catalog.url_contents import last_content, storable_url
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Coroutine, Iterable, Mapping, Sequence
@@ -66,7 +66,7 @@ class _BlockedHashes(NamedTuple):
     projects: set[str]
     """The projects that have a file with a blocked hash."""
     unlisted: list[str]
-    """The blocked hashes that belong to no known project."""
+    """The blocked hashes whose project is unknown, or only guessed from a source archive's name."""
 
 
 class RulesJudge:
@@ -177,11 +177,13 @@ class RulesJudge:
             with_same_tags = [file for file in files if _has_tags(file.filename, copy.tags)]
             return with_same_tags or files
 
-        # The release does not matter here, because `lamp-main.zip` may build any version.
         filename = filename_in(copy.url)
-        with_same_name = [file for file in project_files if file.filename == filename]
+        with_same_name = [file for file in files if file.filename == filename]
         if not copy.hashes:
-            return with_same_name
+            # The URL counts whatever the release, because `lamp-main.zip` may build any version.
+            url = storable_url(copy.url)
+            at_url = [file for file in project_files if file.url == url]
+            return at_url + [file for file in with_same_name if file.url != url]
         with_same_hash = [file for file in project_files if file.sha256 in copy.hashes]
         # Some indexes give no hashes, and their files can only be matched by name.
         return with_same_hash + [file for file in with_same_name if not file.sha256]

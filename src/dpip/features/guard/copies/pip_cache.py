@@ -47,8 +47,8 @@ def _names_blocked_file(command: ToolCommand, judge: NodeJudge) -> bool:
         return False
     # A lock may have thousands of files. So the node is first asked which projects have any block.
     suspects = judge.suspects({copy.project for copy in copies if copy.project})
-    # `suspects.hashes` are blocked hashes of no known project. Any URL for which the command gives
-    # no hash may have one of them.
+    # `suspects.hashes` are blocked hashes of no certain project. Any URL for which the command
+    # gives no hash may have one of them.
     if suspects.hashes and any(not sha256 or sha256 in suspects.hashes for _, sha256 in downloads):
         return True
     judgements = judge.forbidden([copy for copy in copies if copy.project in suspects.names])

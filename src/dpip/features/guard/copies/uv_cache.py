@@ -4,7 +4,7 @@ uv installs from its cache without any request, so the node cannot withhold a bl
 uv already has. `checked_run.py` cleans the cache before a command, and `uv_sweeper.py` when the
 rules change.
 
-uv's layout is private and changes often, so this module does not rely on it. It walks the whole
+uv's layout is private and changes often, so this module hardly relies on it. It walks the whole
 cache, and recognizes packages by the standard files of packaging, wherever they are:
 
     pyvenv.cfg           an environment, as uv keeps them for scripts and tools
@@ -14,7 +14,9 @@ cache, and recognizes packages by the standard files of packaging, wherever they
 
 Any other file is one of uv's own *records*, such as a cached project page or the URL and hash of a
 download. Records are not parsed, but only searched for URLs and hashes. A match can cause more to
-be deleted, but never saves a package from deletion.
+be deleted, but never saves a package from deletion. One record is known by its name: that of a
+source archive, `revision.http`. If uv renames it, a blocked source archive from a URL loses the
+wheel that was built from it, but uv can build that again.
 
 `UvCache.forbidden` describes each suspect package as a `Copy` (`copies.py`), and asks a `Judge`,
 which has the node's rules. `UvCache.remove` then deletes the packages that the judge has named.
@@ -181,9 +183,12 @@ class UvCache:
         download = Copy("", "", record, url=url, hashes=SHA256.findall(text), is_download=True)
         filename = filename_in(url)
         if project := project_from_filename(filename):
-            yield download._replace(project=project, version=version_in(filename, project))
-        # A name such as v1.0.tar.gz or lamp-main.zip does not say what the archive builds. It may
-        # be the user's own repository, which no index lists.
+            # A source archive outside its project's folder is one that the user has named by URL.
+            # It may be from their own repository, which no index lists.
+            is_by_url = record in self._made_from_source and project not in _folder_names(record)
+            version = version_in(filename, project)
+            yield download._replace(project=project, version=version, may_be_own_build=is_by_url)
+        # A name such as v1.0.tar.gz or lamp-main.zip does not say what the archive builds.
         for entry in self._made_from_source.get(record, ()):
             yield download._replace(
                 project=entry.project, version=entry.version, may_be_own_build=True
@@ -277,7 +282,7 @@ class UvCache:
         copies = [judgement.copy for judgement in forbidden if judgement.copy.version]
         paths = {Path(judgement.copy.place) for judgement in forbidden}
         # What was built from a forbidden source archive is forbidden too, whatever its name.
-        built = [each for copy in copies for each in self._made_from_source.get(copy.place, ())]
+        built = [entry for path in paths for entry in self._made_from_source.get(str(path), ())]
         copies += [Copy(entry.project, entry.version, str(entry.path)) for entry in built]
         releases = {copy.release for copy in copies}
         names = {copy.project for copy in copies}
