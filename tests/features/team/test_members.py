@@ -23,6 +23,7 @@ from tests.node.operations import operation
 from dpip.base.errors import DiskFull
 from dpip.cli.output import lines_of
 from dpip.compose import build
+from dpip.features.guard.copies.environments import remember_environments
 from dpip.features.guard.rules import Action, Subject
 from dpip.features.private.packages import ImportedFile, PrivatePackages
 from dpip.features.team.client import TeamError
@@ -35,6 +36,8 @@ from dpip.settings import Settings
 from dpip.simple.routing import TEAM, Routes, add_team_routes
 from dpip.simple.upload import UploadForbidden
 from dpip.store.catalog.file_records import OWN_INDEX
+from dpip.store.catalog.records import ArchiveRecord
+from dpip.store.catalog.url_contents import record_at
 
 
 def age(members: Members, member: str, seconds: float) -> None:
@@ -283,6 +286,29 @@ async def test_a_member_reports_the_copies_that_concern_the_team(office: Office)
         while not asking.done():
             assert await alice.problem() is None
         assert any(copy["url"] for copy in asking.result()["copies"]), subject
+
+
+@in_office()
+async def test_a_member_reports_a_package_of_an_extra_index_once_it_is_blocked(
+    office: Office,
+) -> None:
+    alice, odd = await office.member(), wheel("odd", "1.0")
+    file = record_at(f"https://extra.example/{odd.filename}", "odd", odd.filename, odd.sha256)
+    stored = ArchiveRecord(odd.sha256, odd.filename, 1, None, "upstream", 1.0)
+    alice.node.stored.catalog.put_archive(stored, file).result()
+    (office.folder / "venv/odd-1.0.dist-info").mkdir(parents=True)
+    remember_environments(alice.node.core.settings.home, [office.folder / "venv"])
+
+    async def is_reported() -> bool:
+        assert await alice.problem() is None
+        asking = asyncio.create_task(office.server.features.team.as_server.who_has("odd"))
+        while not asking.done():
+            assert await alice.problem() is None
+        return any(copy["url"] for copy in asking.result()["copies"])
+
+    assert not await is_reported()
+    await office.rule(Action.BLOCK, "odd")
+    assert await is_reported()
 
 
 @in_office()

@@ -13,7 +13,7 @@ from dpip.base.errors import DiskFull, DpipError
 from dpip.base.invitation import Invitation
 from dpip.cache.files.fetchers import PlainHttpFiles
 from dpip.cache.pages.freshness import FreshnessPolicy
-from dpip.features.guard.rules import Subject, short_line
+from dpip.features.guard.rules import TEAM_ISSUER, Subject, short_line
 from dpip.features.identity.client.renewal import CHECK_INTERVAL
 from dpip.features.identity.protocol import is_from_sign_in
 from dpip.features.private.packages import file_row
@@ -159,13 +159,20 @@ class MemberRole:
     async def _holdings_for_team(self, subject: Subject) -> list[Holding]:
         """Return the copies that the team may know of: not those of this home's own names."""
         holdings = await self._guard.holdings(subject)
-        return await asyncio.to_thread(lambda: list(filter(self._concerns_team, holdings)))
+        return await asyncio.to_thread(
+            lambda: [holding for holding in holdings if self._concerns_team(holding, subject)]
+        )
 
-    def _concerns_team(self, holding: Holding) -> bool:
-        release = Subject(holding.release.partition("==")[0], holding.version)
-        if self._guard.guard.source_of(release.name) == TEAM:
+    def _concerns_team(self, holding: Holding, asked: Subject) -> bool:
+        name, guard = holding.release.partition("==")[0], self._guard.guard
+        if guard.source_of(name) == TEAM:
             return True
-        return not self._guard.is_private_release(release)
+        if guard.is_public(name) and self._guard.guards.is_only_on_extra_index(name):
+            # This may be the member's own package. But malware comes this way too, and the team
+            # must be able to find what it has blocked.
+            blocked = (each.subject for each in guard.policy.blocks if each.issuer == TEAM_ISSUER)
+            return any(each.name == name or each == asked for each in blocked)
+        return not self._guard.is_private_release(Subject(name, holding.version))
 
 
 async def list_team_packages(core: NodeCore) -> TeamPackages:

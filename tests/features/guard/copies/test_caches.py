@@ -343,12 +343,17 @@ def test_each_python_of_a_prefix_has_its_own_copy(tmp_path: Path) -> None:
     assert len(list(installed(tmp_path))) == 2
 
 
-def test_an_archive_whose_name_says_no_project_is_found_by_its_hash(tmp_path: Path) -> None:
+@pytest.mark.parametrize(
+    "query", ["", "?from=https://a.example/a.zip", "?" + "x" * 5000], ids=["plain", "two", "long"]
+)
+def test_an_archive_whose_name_says_no_project_is_found_by_its_hash(
+    tmp_path: Path, query: str
+) -> None:
     kept_environment(tmp_path, "other", {})
     folder, sha256 = tmp_path / "sdists-v9/url/0123", "a" * 64
     (folder / "built").mkdir(parents=True)
     (folder / "built/tool-1.0-py3-none-any.whl").touch()
-    (folder / "revision.http").write_text(f"{sha256} https://host.example/v1.0.tar.gz ")
+    (folder / "revision.http").write_text(f"{sha256} https://host.example/v1.0.tar.gz{query} ")
     [copy] = UvCache(tmp_path).downloads(lambda _: False, [sha256])
     assert (copy.project, copy.version, copy.hashes) == ("tool", "1.0", [sha256])
 

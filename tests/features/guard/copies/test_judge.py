@@ -159,6 +159,14 @@ def test_a_private_copy_passes_only_with_a_page_that_can_be_read(
     assert bool(found) == (readable is None)
 
 
+def test_a_source_that_cannot_be_reached_is_not_said_to_lack_a_file(
+    guarded: JudgedHome, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(PageCache, "get", raising(DpipError("no route to the host")))
+    [found] = ask(guarded, lambda judge: judge.forbidden([Copy("acme", "1.0", "")]))
+    assert found.message.endswith("or cannot be reached")
+
+
 def test_only_a_name_that_is_known_to_be_public_is_looked_up(guarded: JudgedHome) -> None:
     guarded.join_team(cooldown=DAY)
     urls = {

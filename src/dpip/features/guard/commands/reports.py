@@ -39,7 +39,8 @@ Result = tuple[object, list[str]]
 """What `--json` prints, and the lines for people."""
 NOT_SEEN = (
     "environments that only plain pip, uv or other tools have used, those of scripts in uv's cache,"
-    " those of CI jobs that have not answered at once, and containers;"
+    " those of CI jobs that have not answered at once, containers, a member's own private names,"
+    " and what a member has only from a URL or an extra index, unless the team blocks it;"
     " `dpip doctor` in a project adds its environment"
 )
 

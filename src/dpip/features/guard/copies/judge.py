@@ -295,11 +295,13 @@ class RulesJudge:
             unconfirmed = [
                 copy for copy in unconfirmed if not self._is_listed(copy, pages.get(copy.project))
             ]
-        text = "may be a stranger's: the name is private or routed, and its source has no such file"
-        return [
-            Judgement(copy, Fault.FOREIGN, f"{_release_for_message(copy)} {text}")
-            for copy in unconfirmed
-        ]
+        judgements = []
+        for copy in unconfirmed:
+            why = "has no such file" if copy.project in pages else "lacks it or cannot be reached"
+            text = f"may be a stranger's: the name is private or routed, and its source {why}"
+            message = f"{_release_for_message(copy)} {text}"
+            judgements.append(Judgement(copy, Fault.FOREIGN, message))
+        return judgements
 
     def _is_listed(self, copy: Copy, page: Page | None) -> bool:
         """Return whether a page lists the copy's file, or its version if the copy has no URL."""

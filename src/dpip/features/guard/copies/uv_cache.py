@@ -174,12 +174,15 @@ class UvCache:
 
     def _downloads_in(self, record: str) -> Iterator[Copy]:
         """Yield the download that a record describes, once for each release that it may be."""
-        text = first_bytes(Path(record), MAX_RECORD_SIZE).decode("latin-1")
-        urls = set(_ARCHIVE_URL.findall(text))
-        if len(text) == MAX_RECORD_SIZE or len(urls) != 1:
-            # The record of a download is short, and has the URL of exactly one archive.
+        # A record with this suffix is about one download, however long its URL is.
+        is_download = record.endswith(".http")
+        size = MAX_PAGE if is_download else MAX_RECORD_SIZE
+        text = first_bytes(Path(record), size).decode("latin-1")
+        urls = _ARCHIVE_URL.findall(text)
+        # Any other one counts if it is short, and has the URL of exactly one archive.
+        if not urls or not (is_download or (len(text) < size and len(set(urls)) == 1)):
             return
-        url = without_credentials(urls.pop())
+        url = without_credentials(urls[0])
         download = Copy("", "", record, url=url, hashes=SHA256.findall(text), is_download=True)
         filename = filename_in(url)
         if project := project_from_filename(filename):
