@@ -102,8 +102,8 @@ def test_homes_share_public_archives(
 
         # Without the server there are errors, but no reason to discard archives.
         server.stop()
-        output = run(mirror, "store", "verify", "--repair", "--json", code=1)
-        assert "object-store-unavailable" in output + capsys.readouterr().err
+        output = run(mirror, "store", "verify", "--repair", "--json", code=9)
+        assert "cannot be read: s3://shared" in output + capsys.readouterr().err
         assert ask(mirror, "mirror", "status")["stored"] == 1
     for folder in (mirror / "archives", mirror / "blocks", home / "archives"):
         assert sum(path.stat().st_size for path in folder.rglob("*")) < len(demo.content) / 2

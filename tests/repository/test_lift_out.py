@@ -22,7 +22,12 @@ LEAN = [
     "gateway/test_trustless.py",
 ]
 NAME = "lifted"
-BASE = r"\bdpip\.base\.(system|backoff|debug_log|errors|hashes|turns|http\.pool)\b"
+BASE_MODULES = [
+    *("backoff", "debug_log", "errors", "hashes", "http.pool", "turns"),
+    # Errors hide the secrets of URLs with these.
+    *("archive_suffixes", "token_shapes", "url_secrets"),
+]
+BASE = rf"\bdpip\.base\.(system|{'|'.join(map(re.escape, BASE_MODULES))})\b"
 
 
 def lift(into: Path) -> None:
@@ -32,7 +37,7 @@ def lift(into: Path) -> None:
     copy(ROOT / "src/dpip/ipfs", into / NAME)
     copy(ROOT / "src/dpip/base/system", into / f"{NAME}_base/system")
     (into / f"{NAME}_base/http").mkdir()
-    for name in ("backoff", "debug_log", "errors", "hashes", "http/pool", "turns"):
+    for name in (module.replace(".", "/") for module in BASE_MODULES):
         shutil.copy(ROOT / f"src/dpip/base/{name}.py", into / f"{NAME}_base/{name}.py")
     copy(ROOT / "tests/ipfs", into / "tests/ipfs")
     shutil.copy(ROOT / "tests/conftest.py", into / "tests")

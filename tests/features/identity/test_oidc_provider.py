@@ -87,7 +87,7 @@ def test_a_person_joins_uploads_and_is_renewed(
     company.run(*add, "release", "--claim=roles=publisher", "--project=acme-tool")
     with (
         patch("webbrowser.open", browse),
-        patch("dpip.features.identity.client.flows._say", enter_code),
+        patch("dpip.features.identity.client.flows._show_link", enter_code),
     ):
         variables = company.variables("laptop") | {"BROWSER": "any"}
         done = dpip("join", company.url, "--no-setup", *options, **variables)
