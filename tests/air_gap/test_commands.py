@@ -10,6 +10,7 @@ from tests.air_gap import pytorch
 from tests.air_gap.world import STOOL_URL, VASE, AirGap, AirGapMachine, sources_of, stool_commit
 from tests.lib import programs
 from tests.lib.network import COMPANY, FORGE, PUBLIC_FILES, Request, Response
+from tests.lib.timeouts import expiring
 from tests.lib.wheels import Wheel
 from tests.parity.tools import program_of
 
@@ -153,6 +154,8 @@ def with_a_newer_lamp(world: AirGap) -> AirGapMachine:
     world.network.hosts[PUBLIC_FILES] = cacheable
     world.pypi.wheels.append(Wheel("lamp", "2.0", "PyPI"))
     laptop = world.connected("laptop")
+    # An outage may follow the last one within the seconds for which the node reuses its answer.
+    laptop.environ |= expiring(available_files=0)
     laptop.run("dpip install lamp==1.0")
     return laptop
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 from tests.air_gap.projects import SOURCES, project
 from tests.air_gap.world import DESK, VASE, AirGap
+from tests.lib.timeouts import expiring
 from tests.lib.wheels import Wheel
 
 pytestmark = [pytest.mark.process, pytest.mark.full, pytest.mark.timeout(600)]
@@ -17,6 +18,8 @@ def test_poetry_installs_a_deleted_release_unless_it_is_blocked(
     world: AirGap, remaining: list[Wheel]
 ) -> None:
     machine = world.connected("laptop")
+    # Otherwise the node would reuse for two seconds the page that still has the release.
+    machine.environ |= expiring(confirmed_page=0)
     machine.write(project("poetry", SOURCES["PyPI"]))
     machine.run("dpip run -- poetry install")
     world.pypi.wheels.remove(DESK)
