@@ -240,7 +240,9 @@ def test_a_program_that_outlives_dpip_keeps_its_network(index: FixtureIndex, kno
 def test_dpip_waits_for_the_process_of_its_proxy(index: FixtureIndex) -> None:
     """In a container without an init process, nobody else would: each run would leave a zombie."""
     on_demand.ensure_running(settings.load())
-    code = "import os; from dpip.__main__ import main; main(['run', 'true']); os.wait()"
+    # On a busy machine, the command ends before the forked proxy has begun to run.
+    code = "import os, time; os.register_at_fork(after_in_child=lambda: time.sleep(0.3));"
+    code += "from dpip.__main__ import main; main(['run', 'true']); os.wait()"
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=False)
     assert "No child processes" in done.stderr
 

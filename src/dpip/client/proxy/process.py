@@ -104,6 +104,12 @@ def serving(
                 # dpip searches for remaining programs itself. In the proxy's process, the search
                 # would be slowed down by a thread that may still be loading libraries.
                 stays = _is_used(proxy, read_end)
+                if stays:
+                    # After a very short command, the proxy's process may itself still have the
+                    # pipe's write end. It has closed that by the time it sends its report.
+                    with contextlib.suppress(OSError):
+                        channel.recv(1, socket.MSG_PEEK)
+                    stays = _is_used(proxy, read_end)
                 os.close(read_end)
                 if report := _read_report(channel, _STAYS if stays else _ENDS):
                     proxy.routing.report.add_encoded(report)

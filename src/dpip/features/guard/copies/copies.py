@@ -24,7 +24,6 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 from urllib.parse import urlsplit
 
 from dpip.base.http.urls import without_credentials
-from dpip.features.guard.rules import Subject
 from dpip.ipc.admin import AdminCommand, AdminQuery
 from dpip.simple.names import normalize, project_from_filename, version_in
 from dpip.tools.files import read_toml, table
@@ -67,11 +66,13 @@ class Copy(NamedTuple):
     @property
     def release(self) -> str:
         """A key for its project and version, however that is spelled."""
+        from dpip.features.guard.rules import Subject  # noqa: PLC0415 - slow, only with rules
+
         return Subject(self.project, self.version).key
 
     def is_from_release_of(self, filename: str) -> bool:
         """Return whether a file of its project has its version."""
-        return Subject(self.project, version_in(filename, self.project)).key == self.release
+        return self._replace(version=version_in(filename, self.project)).release == self.release
 
 
 class Fault(enum.StrEnum):
