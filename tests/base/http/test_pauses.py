@@ -1,0 +1,63 @@
+"""The pause that all requests to a host share."""
+
+from __future__ import annotations
+
+import time
+from email.utils import formatdate
+
+import pytest
+
+from dpip.base.http.pauses import LONGEST_PAUSE, Pause, Pauses, retry_after
+
+
+@pytest.mark.parametrize(
+    ("header", "seconds"),
+    [
+        ("30", 30),
+        (" 0 ", 0),
+        ("9" * 5000, LONGEST_PAUSE),
+        ("Sun, 06 Nov 1994 08:49:37 GMT", 0),
+        ("Fri, 31 Dec 9999 23:59:59 GMT", LONGEST_PAUSE),
+        ("", None),
+        ("-1", None),
+        ("²", None),
+        ("soon", None),
+    ],
+    ids=lambda value: str(value)[:30],
+)
+def test_retry_after_has_seconds_or_a_date(header: str, seconds: float | None) -> None:
+    assert retry_after(header) == seconds
+
+
+def test_a_date_is_counted_from_now(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(time, "time", lambda: 1_000_000_000.0)
+    assert retry_after(formatdate(1_000_000_040, usegmt=True)) == 40
+
+
+def test_refusals_of_parallel_requests_are_one_pause(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(time, "monotonic", lambda: 100.0)
+    pause = Pause()
+    assert [pause.begin(seconds) for seconds in (30, 29, None)] == [True, False, False]
+    pause.note_answer()
+    assert pause.remaining() == 30
+
+
+def test_pauses_without_a_length_grow_until_an_answer(monkeypatch: pytest.MonkeyPatch) -> None:
+    now, pause, lengths = 0.0, Pause(), []
+    monkeypatch.setattr(time, "monotonic", lambda: now)
+    for _ in range(6):
+        pause.begin(None)
+        lengths.append(pause.remaining())
+        now += pause.remaining()
+    assert lengths == [1, 2, 4, 8, 15, 15]
+    pause.note_answer()
+    pause.begin(None)
+    assert pause.remaining() == 1
+
+
+def test_each_host_and_each_set_of_credentials_has_its_own_pause() -> None:
+    pauses = Pauses()
+    pauses.of("index.example", "alice").begin(30)
+    assert pauses.of("index.example", "alice").remaining() > 0
+    assert pauses.of("index.example", "bob").remaining() == 0
+    assert pauses.of("files.example", "alice").remaining() == 0
