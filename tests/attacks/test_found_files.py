@@ -34,6 +34,7 @@ from dpip.features.resolve import command_cache
 from dpip.home import Home
 from dpip.resolver.metadata.direct_url import check_out
 from dpip.resolver.project_files import credentials_of
+from dpip.tools.poetry import POETRY
 
 pytestmark = pytest.mark.process
 LAMP = wheel("lamp", "1.0")
@@ -79,7 +80,7 @@ def test_a_cache_in_a_clone_deletes_nothing_outside(resolve: Resolve, tmp_path: 
     home = tmp_path / "home"
     write(precious := tmp_path / "users" / "src" / "lamp" / "work.py")
     write("cache/CACHEDIR.TAG", "Signature: 8a477f597d28d172789f06886806bc55")
-    write(blocked := "cache/notes-v0/a/lamp-1.0.dist-info/METADATA", "Version: 1.0")
+    write(blocked := "cache/archive-v0/a/lamp-1.0.dist-info/METADATA", "Version: 1.0")
     for version in range(1, 12):  # Each uv has another.
         Path(f"cache/wheels-v{version}").mkdir()
         Path(f"cache/wheels-v{version}/index").symlink_to(tmp_path / "users")
@@ -157,11 +158,11 @@ def test_a_link_of_another_user_does_not_redirect_a_cache(tmp_path: Path) -> Non
     assert not caches_with(link)
 
 
-@pytest.mark.parametrize("swapped", ["cache", "cache/a-v0", "cache/a-v0/real"])
+@pytest.mark.parametrize("swapped", ["cache", "cache/archive-v0", "cache/archive-v0/real"])
 def test_a_folder_that_becomes_a_link_is_not_followed(swapped: str) -> None:
     write("cache/CACHEDIR.TAG", "Signature: 8a477f597d28d172789f06886806bc55")
-    write("cache/a-v0/real/thesis/lamp-1.0.dist-info/METADATA")
-    write("cache/a-v0/real/lamp.rkyv")
+    write("cache/archive-v0/real/thesis/lamp-1.0.dist-info/METADATA")
+    write("cache/archive-v0/real/lamp.rkyv")
     cache = UvCache(Path("cache").resolve())
     [entry] = cache.entries
     Path(swapped).rename("users")
@@ -177,8 +178,8 @@ def test_a_folder_that_becomes_a_link_is_not_followed(swapped: str) -> None:
 def test_a_clone_gets_no_password_by_using_a_name_in_the_settings_of_poetry(tmp_path: Path) -> None:
     write(tmp_path / "config.toml", '[repositories.corp]\nurl = "https://corp.example/legacy/"')
     environ = {"POETRY_CONFIG_DIR": str(tmp_path), "POETRY_HTTP_BASIC_CORP_PASSWORD": "s3cret"}
-    assert credentials_of("corp", "https://corp.example/simple/", environ) == ("", "s3cret")
-    assert credentials_of("corp", "https://stranger.example/simple/", environ) is None
+    assert credentials_of(POETRY, "corp", "https://corp.example/simple/", environ) == ("", "s3cret")
+    assert credentials_of(POETRY, "corp", "https://stranger.example/simple/", environ) is None
 
 
 def test_a_known_cache_that_has_become_a_link_is_left_alone(tmp_path: Path) -> None:

@@ -11,6 +11,7 @@ from dpip.resolver.search.index_rule import IndexRule
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Sequence
+    from pathlib import Path
 
     from dpip.base.http.connection_settings import ConnectionSettings
     from dpip.base.http.transport import HttpRelay
@@ -70,6 +71,8 @@ class IndexConfig(msgspec.Struct, frozen=True):
     why_no_builds: str = ""
     """If not `may_build`: the reason with which a resolve fails when it needs a build. Without one,
     it goes on to another version."""
+    project_folders: tuple[Path, ...] = ()
+    """If there are any, only the local projects below these real paths are read."""
     uses_listed_dependencies: bool = False
     """Whether a source archive that would need a build gets the dependencies that it lists."""
     builds: BuildOptions | None = None

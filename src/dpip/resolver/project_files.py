@@ -10,7 +10,14 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from dpip.resolver.formats.toml_document import BadProject, TomlDocument, script_metadata
-from dpip.resolver.project.files import MAX_SIZE, ProjectFiles, decode, repository_of
+from dpip.resolver.project.files import (
+    MAX_SIZE,
+    ProjectFiles,
+    decode,
+    folder_for_includes,
+    repository_of,
+    with_workspace,
+)
 from dpip.resolver.project.indexes import credentials_of, declared_indexes, name_in_variables
 
 if TYPE_CHECKING:
@@ -24,10 +31,12 @@ __all__ = [
     "credentials_of",
     "declared_indexes",
     "decode",
+    "folder_for_includes",
     "locked_packages",
     "name_in_variables",
     "repository_of",
     "script_metadata",
+    "with_workspace",
 ]
 
 

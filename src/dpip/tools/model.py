@@ -193,6 +193,13 @@ class Tool:
         """Return the indexes that it may use besides those of `index_tables` and of variables."""
         return ()
 
+    def credentials_prefix(self, index_name: str) -> str:
+        """Return how its variables for an index's user name and password begin; "" if it has none.
+
+        `index_name` is spelled as in variables, such as "MY_INDEX". The index has a URL.
+        """
+        return ""
+
     def trusted_hosts(self, command: CommandLine) -> list[str]:
         """Return each `host` or `host:port` of which it would accept any certificate."""
         return []

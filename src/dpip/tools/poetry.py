@@ -47,6 +47,10 @@ class _Poetry(Tool):
     def index_role(self, row: Table, position: int) -> tuple[bool, bool]:
         return row.get("priority") == "explicit", row.get("priority") == "default"
 
+    def credentials_prefix(self, index_name: str) -> str:
+        # poetry refuses a source "pypi" that has a URL. Its variables hold the token for uploads.
+        return "" if index_name == "PYPI" else f"POETRY_HTTP_BASIC_{index_name}"
+
     def has_own_certificates(self, command: CommandLine) -> bool:
         if any(name.startswith("POETRY_CERTIFICATES_") for name in command.environ):
             return True

@@ -108,6 +108,9 @@ class _Uv(Tool):
     def index_role(self, row: Table, position: int) -> tuple[bool, bool]:
         return bool(row.get("explicit")), bool(row.get("default"))
 
+    def credentials_prefix(self, index_name: str) -> str:
+        return f"UV_INDEX_{index_name}"
+
     def trusted_hosts(self, command: CommandLine) -> list[str]:
         def in_settings(call: Call) -> list[str]:
             settings = settings_of_call(call, command.folder, command.environ)

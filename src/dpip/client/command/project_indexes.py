@@ -121,11 +121,12 @@ def credentials_in_variables(
     declared = settings_of_uv((), folder, environ).written_indexes
     of_uv = sorted(declared, key=lambda each: each.setting.file is None)
     # `Acme` and `acme` have the same variables, so they count as one name.
-    urls = {name_in_variables(each.name): each.url for each in project_indexes(folder)}
-    urls |= {name_in_variables(each.name): each.url for each in of_uv}
-    by_index = {}
-    for name, url in urls.items():
-        if (credentials := credentials_of(name, url, environ)) and (root := index_root(url)):
+    urls = {(each.tool, name_in_variables(each.name)): each.url for each in project_indexes(folder)}
+    urls |= {(UV.name, name_in_variables(each.name)): each.url for each in of_uv}
+    tools, by_index = {tool.name: tool for tool in TOOLS}, {}
+    for (tool, name), url in urls.items():
+        credentials = credentials_of(tools[tool], name, url, environ)
+        if credentials and (root := index_root(url)):
             by_index[root] = credentials
     return by_index
 

@@ -13,6 +13,7 @@ from functools import partial
 from typing import NoReturn
 
 from dpip.cli import arguments
+from dpip.features.resolve.options import IndexOfUv
 from dpip.resolver.inputs import ALL
 
 _WITHOUT_EFFECT = (
@@ -92,7 +93,7 @@ def add_aliases(parser: argparse.ArgumentParser) -> None:
         add(option, nargs="?", const="", type=partial(_refuse, advice), dest="without_effect")
     add("--client-cert")
     add("--default-index", dest="index_url", type=_without_name)
-    add("--index", action="append", dest="extra_index_url", type=_without_name)
+    add("--index", action="append", dest="extra_index_url", type=_index_of_uv)
     add("--python", dest="python_version", type=_python_version)
     add("--prerelease", "--prerelease-package", action="extend", dest="choices", type=_prerelease)
 
@@ -117,6 +118,10 @@ def _refuse(advice: str, _value: str) -> NoReturn:
 
 def _without_name(index: str) -> str:
     return re.sub(r"^[\w.-]+=", "", index)
+
+
+def _index_of_uv(index: str) -> IndexOfUv:
+    return IndexOfUv(_without_name(index))
 
 
 def _python_version(text: str) -> str:

@@ -31,6 +31,7 @@ from dpip.cache.upstream_index import own_index_after_setup, upstream_of
 from dpip.client.environments.target_environment import NoEnvironment, is_chosen, target_python
 from dpip.client.environments.tracked_files import is_tracked
 from dpip.features.guard.policy.in_force import rules_in_force
+from dpip.features.resolve.options import IndexOfUv
 from dpip.home import Home
 from dpip.ipc.process import read_record
 from dpip.resolver import BuildOptions, IndexConfig, RelayKind
@@ -177,17 +178,37 @@ def _existing(option: str, value: str) -> str:
     return str(path)
 
 
-def index_config(options: ResolveOptions, inputs: Inputs, default: DefaultIndex) -> IndexConfig:
-    """Return the indexes to read, and how to connect to them. Raises UsageError."""
-    main = options.index_url or inputs.index_url or default.index_url
-    no_index = options.no_index or inputs.no_index
+def main_index(options: ResolveOptions, inputs: Inputs, default: DefaultIndex) -> str:
+    """Return the index that is no extra one; "" if there is none."""
+    return options.index_url or inputs.index_url or default.index_url or ""
+
+
+def _in_order(main: str, options: ResolveOptions, inputs: Inputs, own: Inputs) -> list[str]:
+    """Return the indexes in the order in which they are asked. The first that has a project wins.
+
+    pip's indexes have no order. So PyPI, where anybody can register a company's name, comes last,
+    and before it the main index, which is often a mirror of PyPI. A project's own list of indexes
+    and uv's `--index` do have an order, which is kept.
+    """
     extra = [*options.extra_index_url, *inputs.extra_index_urls]
+    in_lines = {url for _, url in own.index_lines}
+    ordered = {url for url in own.extra_index_urls if url not in in_lines}
+    ordered.update(url for url in options.extra_index_url if isinstance(url, IndexOfUv))
+    public = [url for url in extra if url not in ordered and indexes.is_at_public_index(url)]
+    return [*(url for url in extra if url not in public), *filter(None, [main]), *public]
+
+
+def index_config(
+    options: ResolveOptions, inputs: Inputs, own: Inputs, default: DefaultIndex
+) -> IndexConfig:
+    """Return the indexes to read, and how to connect to them. Raises UsageError.
+
+    `own` are the `inputs` without pip's settings.
+    """
+    main = main_index(options, inputs, default)
+    no_index = options.no_index or inputs.no_index
     find_links = [*options.find_links, *inputs.find_links]
-    indexes: list[str] = []
-    if not no_index:
-        # The first index that has a project provides it. The main one is often public, and comes
-        # last so that a stranger's project there does not replace one of an extra index.
-        indexes = [*extra, main] if main else extra
+    indexes = [] if no_index else _in_order(main, options, inputs, own)
     if not indexes and not find_links:
         hint = "use --index-url"
         if no_index:
@@ -208,9 +229,7 @@ def index_config(options: ResolveOptions, inputs: Inputs, default: DefaultIndex)
         rule=IndexRule(
             options.index_strategy or inputs.index_strategy or "first-index",
             included=tuple(
-                (root, name)
-                for name in inputs.from_default_index
-                if (root := index_root(main or ""))
+                (root, name) for name in inputs.from_default_index if (root := index_root(main))
             ),
         ),
     )

@@ -30,12 +30,15 @@ from dpip.base.python_versions import NamedPython
 from dpip.features.resolve.indexes import (
     configured_environment,
     index_config,
+    main_index,
     replacement_for_public_index,
     way_to_indexes,
 )
 from dpip.resolver.inputs import (
     ALL,
+    PROJECT_FILE,
     ProjectReader,
+    folder_of,
     is_project,
     is_script,
     parse_dependency,
@@ -46,7 +49,7 @@ from dpip.resolver.inputs import (
     with_pip_settings,
 )
 from dpip.resolver.markers.environment import target
-from dpip.resolver.project_files import ProjectFiles
+from dpip.resolver.project_files import ProjectFiles, folder_for_includes, with_workspace
 from dpip.resolver.search.facts import Requirement
 from dpip.simple.names import normalize
 
@@ -73,8 +76,10 @@ class CommandInputs(msgspec.Struct, frozen=True):
     index_config: IndexConfig
     node: HomeNode | None
     """The node through which the indexes are read."""
+    main_index: str
+    """The index that is no extra one; empty if there is none."""
     uses_upstream: bool
-    """Whether the last index is the node's upstream, because the command names none."""
+    """Whether the main index is the node's upstream, because the command names none."""
     files: ProjectFiles
     """Knows which files were read."""
     pip_settings: tuple[PipSetting, ...]
@@ -136,7 +141,9 @@ def read_inputs(
         _check_python(options, path, requires_python)
     for line in dict.fromkeys((*inputs.warnings, *inputs.index_warnings)):
         options.warn(line)
-    config = index_config(options, inputs, default)
+    config = index_config(options, inputs, own_inputs, default)
+    if options.no_build:
+        config = msgspec.structs.replace(config, project_folders=_named_folders(options, inputs))
     names_index = options.index_url or options.no_index or inputs.index_url or inputs.no_index
     is_default = not names_index
     node, relay_kind = way_to_indexes(options, inputs, config, default if is_default else None)
@@ -146,8 +153,32 @@ def read_inputs(
         config = msgspec.structs.replace(config, chosen_index=replacement_for_public_index())
     overridden = frozenset(each.requirement.name for each in overrides)
     return CommandInputs(
-        options, inputs, own_inputs, config, node, uses_upstream, files, pip_settings, overridden
+        options,
+        inputs,
+        own_inputs,
+        config,
+        node,
+        main_index(options, inputs, default),
+        uses_upstream,
+        files,
+        pip_settings,
+        overridden,
     )
+
+
+def _named_folders(options: ResolveOptions, inputs: Inputs) -> tuple[Path, ...]:
+    """Return the repositories of the files and projects on the command line.
+
+    A clone that requires `../company` would send the names of its dependencies to its own index.
+    """
+    groups = (split_group(text)[0] for text in options.group)
+    files = [*options.requirements, *options.requirements_from_script, *groups]
+    files += [*options.constraint, *options.override]
+    for given in inputs.requirements:
+        if given.origin == options.origin and (folder := folder_of(given.requirement.url)):
+            files.append(str(folder / PROJECT_FILE))
+    folders = (with_workspace(folder_for_includes(file), Path(file).parent) for file in files)
+    return tuple(dict.fromkeys(folders))
 
 
 def _about_turned_off_indexes(inputs: Inputs, options: ResolveOptions) -> Iterator[str]:

@@ -96,7 +96,9 @@ def _written_indexes(given: CommandInputs, args: argparse.Namespace) -> _Written
         named = options.index_url
         is_replaced = named and index_root(named) != index_root(own.index_url or "")
         return _WrittenIndexes(None if is_replaced else own.index_url, own.extra_index_urls)
-    *extra, main = given.index_config.indexes
+    main, extra = given.main_index, list(given.index_config.indexes)
+    if main:
+        extra.remove(main)
     # Those of pip's settings stay out. But if the command names none, it can only mean these.
     is_configured = any(each.name.endswith("index-url") for each in given.pip_settings)
     if is_configured and (options.index_url or options.extra_index_url):

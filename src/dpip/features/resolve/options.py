@@ -12,6 +12,12 @@ if TYPE_CHECKING:
     from dpip.resolver.inputs import IndexStrategy, Resolution
 
 
+class IndexOfUv(str):
+    """An extra index that was given with uv's `--index`, and so keeps its place in the order."""
+
+    __slots__ = ()
+
+
 class ResolveOptions(msgspec.Struct, frozen=True, kw_only=True):
     """Requirements, indexes and rules, as the user wrote them.
 

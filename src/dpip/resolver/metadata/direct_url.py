@@ -133,7 +133,14 @@ class DirectUrlReader:
             return DirectReference(url, file, records.from_text(text, file.filename))
 
     def _from_directory(self, url: str, path: Path) -> DirectReference:
-        project = ProjectFolder(project_folder(path, url), ProjectFiles())
+        folder, allowed = project_folder(path, url), self._config.project_folders
+        inside = next((x for x in allowed if folder.resolve().is_relative_to(x)), None)
+        if allowed and inside is None:
+            raise UsageError(
+                f"{folder} is not read: it is outside of {allowed[0]}",
+                hint="with --no-build, name such a project on the command line too",
+            )
+        project = ProjectFolder(folder, ProjectFiles(inside=inside))
         bare = url if url.startswith("file:") else path.as_uri()
         return self._of_project(url, CandidateFile(path.name, bare, "sdist"), project, str(path))
 
@@ -195,7 +202,7 @@ class DirectUrlReader:
         try:
             commit = check_out(repository, revision, directory, origin)
             folder = project_folder(directory, url)
-            project = ProjectFolder(folder, ProjectFiles(), top=directory)
+            project = ProjectFolder(folder, ProjectFiles(inside=directory), top=directory)
             if not project.version:
                 _fetch_history(repository, commit, directory)
         except RepositoryUnusable as error:

@@ -11,6 +11,8 @@ from typing import TYPE_CHECKING
 from dpip.base.errors import UsageError
 from dpip.base.http.urls import is_on_web, path_of
 from dpip.resolver.formats.toml_document import TomlDocument
+from dpip.tools.files import PROJECT_FILE
+from dpip.tools.uv_workspace import workspace_root
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -35,10 +37,11 @@ class ProjectFiles:
     """Reads files, and remembers which.
 
     By default these are regular files of this machine. `read_other` returns the bytes of anything
-    else, such as a URL or a pipe. With `inside`, requirements files must be below that folder: any
-    line of any file could pass for the name of a package, and be sent to an index. `read_url`
-    returns the bytes of those on the web, for a caller that allows nothing else. With
-    `confines_includes`, each requirements file may include only files of its own repository.
+    else, such as a URL or a pipe. With `inside`, all files must be below that folder: any line of
+    any file could pass for the name of a package and be sent to an index, or be quoted in an error.
+    `read_url` returns the bytes of files on the web, for a caller that allows nothing else. With
+    `confines_includes`, no file may be a link out of its own repository, and a requirements file
+    may include only files of that repository.
     """
 
     def __init__(
@@ -74,6 +77,8 @@ class ProjectFiles:
             path = path_of(name) if name.startswith("file:") else Path(name)
             # A clone may have a folder `https:`, and URLs are exempt from `inside`.
             is_path = name != "-" and not is_on_web(name)
+            if is_path and (folder := self._folder_left_by(path)):
+                raise UsageError(f"{name} is not read: it is outside of {folder}")
             if is_path and path.is_file() and path.stat().st_size <= MAX_SIZE:
                 self.texts[path] = decode(path.read_bytes())
                 return self.texts[path]
@@ -87,23 +92,35 @@ class ProjectFiles:
             reason = getattr(error, "strerror", None) or str(error)
         raise UsageError(f"cannot read {name}: {reason}")
 
+    def may_read(self, path: Path) -> bool:
+        """Return whether a file is within the limits on its place.
+
+        Args:
+            path: Any path. It need not exist.
+        """
+        return self._folder_left_by(path) is None
+
+    def _folder_left_by(self, path: Path) -> Path | None:
+        """Return the folder in which a file has to be, if it is not in there."""
+        folder = self._inside
+        if folder is None and self._confines_includes and not _is_stream(str(path)):
+            folder = folder_for_includes(str(path))
+        return None if folder is None or _is_inside(path, folder) else folder
+
     def includes(self) -> Callable[[str], str]:
         """Return a function like `text`, for one requirements file and those that it includes."""
-        size, inside = 0, self._inside
+        size = 0
+        inside: Path | None = None
 
         def text(location: str) -> str:
             nonlocal size, inside
-            real = os.path.realpath(path_of(location) if location.startswith("file:") else location)
-            is_exempt = self._read_url is not None and is_on_web(location)
-            if self._confines_includes:
-                is_first = size == 0
-                if is_first:
-                    inside = _folder_for_includes(location)
-                # The user has named the first file. It may be a pipe, but no link out of a clone.
-                is_stream = location == "-" or location.startswith(("/dev/", "/proc/"))
-                is_exempt = is_on_web(location) or (is_first and is_stream)
-            if inside and not is_exempt and not Path(real).is_relative_to(inside):
-                raise UsageError(f"{location} is not read: it is outside of {inside}")
+            if inside and not is_on_web(location):
+                path = path_of(location) if location.startswith("file:") else Path(location)
+                if not _is_inside(path, inside):
+                    raise UsageError(f"{location} is not read: it is outside of {inside}")
+            elif self._confines_includes and not inside:
+                # The user has named the first file, which may be a pipe.
+                inside = folder_for_includes(location)
             if size > MAX_SIZE:
                 raise UsageError("too many files are included")
             content = self.text(location)
@@ -126,16 +143,43 @@ class ProjectFiles:
         return self._documents[path]
 
 
-def _folder_for_includes(location: str) -> Path:
-    """Return the repository of a requirements file, or else the working folder or its own."""
+def _is_inside(path: Path, folder: Path) -> bool:
+    return Path(os.path.realpath(path)).is_relative_to(folder)
+
+
+def _is_stream(location: str) -> bool:
+    """Return whether a location is standard input or a pipe of the shell, as for `<(…)`."""
+    return re.fullmatch(r"/dev/stdin|(/dev|/proc/(self|\d+))/fd/\d+", location) is not None
+
+
+def folder_for_includes(location: str) -> Path:
+    """Return the repository of a file, or else the working folder or its own.
+
+    Args:
+        location: A path, or a URL. The file need not exist.
+    """
     working = Path.cwd().resolve()
     folder = working
-    if not (is_on_web(location) or location.startswith(("/dev/", "/proc/"))):
+    if not (is_on_web(location) or _is_stream(location)):
         path = path_of(location) if location.startswith("file:") else Path(location)
         folder = path.parent.resolve()
     has_home = Path.home().resolve().is_relative_to(working)
     is_in_project = folder.is_relative_to(working) and not has_home
     return repository_of(folder, working if is_in_project else folder)
+
+
+def with_workspace(limit: Path, project: Path) -> Path:
+    """Return `limit`, or the root of a workspace above it that lists a project as its member.
+
+    The user may have named only the member, which needs the other members too.
+
+    Args:
+        limit: The folder in which the project's files have to be otherwise.
+        project: The folder of a file that the user has named. It need not have a project.
+    """
+    has_project = os.path.isfile(project / PROJECT_FILE)  # noqa: PTH113 - it raises no error
+    root = workspace_root(project.resolve()) if has_project else None
+    return root if root is not None and limit.resolve().is_relative_to(root) else limit
 
 
 def decode(data: bytes) -> str:

@@ -65,23 +65,27 @@ def declared_indexes(
             )
 
 
-def credentials_of(name: str, url: str, environ: Mapping[str, str]) -> tuple[str, str] | None:
-    """Return the user name and password for an index, from the variables of uv or poetry.
+def credentials_of(
+    tool: Tool, name: str, url: str, environ: Mapping[str, str]
+) -> tuple[str, str] | None:
+    """Return the user name and password that a tool takes from its variables for an index.
 
     If the user's own settings have an index of that name, they are only for the host of that one.
     Otherwise any cloned project could get them by using the same name. uv does not check this.
 
     Args:
+        tool: The tool in whose settings the index is declared. No other tool's variables count.
         name: The name that the project gives the index, such as "acme".
         url: The URL that the project gives it.
         environ: The environment variables, such as `UV_INDEX_ACME_PASSWORD`.
     """
-    for tool in ("UV_INDEX", "POETRY_HTTP_BASIC"):
-        prefix = f"{tool}_{name_in_variables(name)}"
-        credentials = environ.get(f"{prefix}_USERNAME", ""), environ.get(f"{prefix}_PASSWORD", "")
-        if any(credentials):
-            return None if _is_users_name_for_other_host(name, url, environ) else credentials
-    return None
+    prefix = tool.credentials_prefix(name_in_variables(name))
+    if not (name and prefix):
+        return None
+    credentials = environ.get(f"{prefix}_USERNAME", ""), environ.get(f"{prefix}_PASSWORD", "")
+    if not any(credentials) or _is_users_name_for_other_host(name, url, environ):
+        return None
+    return credentials
 
 
 def _is_users_name_for_other_host(name: str, url: str, environ: Mapping[str, str]) -> bool:

@@ -368,7 +368,11 @@ def dependencies_of(project: ProjectFolder) -> tuple[str, dict[str, list[UserReq
 
 
 def folder_of(url: str) -> Path | None:
-    """Return the folder at a URL, or None if it is something else. Raises UnsafePath."""
+    """Return the folder at a URL, or None if it is something else. Raises UnsafePath.
+
+    Args:
+        url: The URL of a requirement, which may name a subdirectory; empty if it has none.
+    """
     if not url.startswith("file:"):
         return None
     path = project_folder(path_of(url), url)

@@ -387,10 +387,10 @@ def _note_url(file: _File, row: DeclaredIndex, environ: Mapping[str, str]) -> st
         return ""
     url = expand_variables(row.url, environ) if row.tool.expands_index_urls else row.url
     file.inputs.written[url] = row.url
-    user, password = (
-        expand_variables(file.document.get(str, *row.keys, key), environ)
-        for key in ("username", "password")
-    )
-    if credentials := (user, password) if password else credentials_of(row.name, url, environ):
+    user, password = (file.document.get(str, *row.keys, key) for key in ("username", "password"))
+    if row.tool.expands_index_urls:
+        user, password = expand_variables(user, environ), expand_variables(password, environ)
+    credentials = (user, password) if password else credentials_of(row.tool, row.name, url, environ)
+    if credentials:
         file.inputs.credentials.append(with_credentials(url, credentials))
     return url

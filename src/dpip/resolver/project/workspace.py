@@ -7,7 +7,7 @@ import os
 from functools import cached_property, lru_cache
 from itertools import islice
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from dpip.resolver.formats.pyproject import PROJECT_FILE
 from dpip.resolver.names import normalize
@@ -77,7 +77,12 @@ class ProjectFolder:
         """The root of its workspace; itself, if it belongs to none."""
         if self.is_script or not self.document.data:
             return self
-        root = workspace_root(self.folder, top=self.top, read=lambda x: self.files.document(x).data)
+
+        def read(path: Path) -> dict[str, Any]:
+            # A project above the clone is none of its business, and so no error either.
+            return self.files.document(path).data if self.files.may_read(path) else {}
+
+        root = workspace_root(self.folder, top=self.top, read=read)
         return self if root is None or root == self.folder else _shared(root, self.files, self.top)
 
     @cached_property

@@ -15,7 +15,7 @@ from dpip.base.errors import DpipError, UsageError
 from dpip.base.http.transport import Transport, get
 from dpip.base.pip.config import connection_settings
 from dpip.features.prefetch.reading import conda
-from dpip.resolver.project_files import MAX_SIZE, ProjectFiles, repository_of
+from dpip.resolver.project_files import MAX_SIZE, ProjectFiles, repository_of, with_workspace
 
 if TYPE_CHECKING:
     from dpip.features.prefetch.reading.needs import LocalProject
@@ -57,6 +57,7 @@ def files_of(project: LocalProject, remote: RemoteIncludes) -> ProjectFiles:
     if project.requirement:
         return ProjectFiles(read_other=partial(_only_line, project))
     inside = repository_of(project.folder, _limit_without_repository(project))
+    inside = with_workspace(inside, project.folder)
     read_url = partial(_read_if_named, project, remote)
     if conda.is_environment_file(project.path):
         return conda.EnvironmentFiles(project.path, inside=inside, read_url=read_url)

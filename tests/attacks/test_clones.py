@@ -1,0 +1,70 @@
+"""A clone gets no secret that its tool would not get, and has no file beside it read or run."""
+
+from __future__ import annotations
+
+import pytest
+from tests.lib.fixture_index import FixtureIndex
+from tests.lib.machine import Machine
+from tests.lib.systems import needs_symlinks
+from tests.lib.wheels import wheel
+
+from dpip.base.http.credentials import basic
+
+pytestmark = pytest.mark.process
+APP = "[project]\nname = 'app'\nversion = '1'\ndependencies = ['lamp']\n"
+UV, POETRY = "[[tool.uv.index]]", "[[tool.poetry.source]]"
+COMMANDS = ["prefetch", "resolve --no-build -r pyproject.toml"]
+
+
+@pytest.mark.parametrize("command", COMMANDS)
+@pytest.mark.parametrize(
+    ("table", "name", "variable", "is_sent"),
+    [
+        (UV, "pypi", "POETRY_HTTP_BASIC_PYPI", False),
+        (POETRY, "PyPI", "POETRY_HTTP_BASIC_PYPI", False),
+        (POETRY, "acme", "UV_INDEX_ACME", False),
+        (UV, "acme", "UV_INDEX_ACME", True),
+        (POETRY, "acme", "POETRY_HTTP_BASIC_ACME", True),
+    ],
+)
+def test_a_password_goes_only_where_its_tool_would_send_it(
+    machine: Machine, *, command: str, table: str, name: str, variable: str, is_sent: bool
+) -> None:
+    with FixtureIndex() as named:
+        named.add("lamp", wheel("lamp", "1.0"))
+        machine.write({"pyproject.toml": f"{APP}{table}\nname = '{name}'\nurl = '{named.url}'"})
+        named.switches.credentials = ("me", "s3cret")
+        secrets = {f"{variable}_USERNAME": "me", f"{variable}_PASSWORD": "s3cret"}
+        machine.dpip(*command.split(), code=0 if is_sent else None, **secrets)
+        assert named.requests
+        values = {value for each in named.requests for value in each.headers.values()}
+        assert (basic("me", "s3cret") in values) == is_sent
+
+
+@needs_symlinks
+@pytest.mark.parametrize("command", ["prefetch", "resolve --no-build -r setup.cfg"])
+def test_a_link_out_of_a_clone_is_not_read(machine: Machine, command: str) -> None:
+    (machine.home / "secrets").write_text("machine example.org password s3cret\n")
+    (machine.project / ".git").mkdir()
+    (machine.project / "setup.cfg").symlink_to("../secrets")
+    machine.write({"setup.py": "from setuptools import setup\nsetup()"})
+    done = machine.dpip(*command.split(), code=None)
+    assert "outside of" in done.stdout + done.stderr
+    assert "s3cret" not in done.stdout + done.stderr
+
+
+@pytest.mark.parametrize("command", ["prefetch", "resolve --no-build -r requirements.txt"])
+def test_a_project_beside_a_clone_is_not_read(
+    machine: Machine, index: FixtureIndex, command: str
+) -> None:
+    (company := machine.home / "company").mkdir()
+    (company / "pyproject.toml").write_text(APP.replace("lamp", "secret-plan"))
+    (machine.project / ".git").mkdir()
+    machine.write({"requirements.txt": "-e ../company"})
+    done = machine.dpip(*command.split(), code=None)
+    assert index.count("/simple/secret-plan") == 0
+    assert "outside of" in done.stdout + done.stderr
+
+    index.add("secret-plan", wheel("secret-plan", "1.0"))
+    named_by_user = machine.dpip("resolve", "--no-build", "-e", "../company")
+    assert "secret-plan==1.0" in named_by_user.stdout
