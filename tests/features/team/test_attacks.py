@@ -9,6 +9,7 @@ from typing import Any
 from unittest.mock import patch
 
 import msgspec
+import pytest
 from starlette.requests import Request
 from starlette.responses import Response
 from tests.features.team.office import BAD, GOOD, Member, Office, dpip, in_office
@@ -18,7 +19,7 @@ from dpip.base.handlers.requests import read_body
 from dpip.features.guard.rules import Action
 from dpip.features.guard.team_rules import TeamRules, encode_rules
 from dpip.features.team import protocol
-from dpip.features.team.client import TeamClient
+from dpip.features.team.client import TeamClient, TeamError
 from dpip.features.team.overview import members_of
 from dpip.features.team.protocol import AskRules, RulesAnswer
 from dpip.node.http.asgi_adapter import application_of
@@ -269,3 +270,27 @@ async def test_a_new_user_name_makes_no_room_for_more_machines(office: Office) -
             if members.admit(name, f"{name}, laptop"):
                 members.wanted_from(f"{name}, laptop")
     assert len(members.contacts()) == 3
+
+
+@in_office()
+async def test_after_a_failed_connection_the_key_is_asked_for_again(office: Office) -> None:
+    settings = Settings(home=office.folder, timeouts=patient())
+
+    async def stranger(_: Request) -> Response:
+        return Response(None, 404)
+
+    def tokens_seen() -> int:
+        return sum(b"authorization" in dict(scope["headers"]) for scope in office.seen)
+
+    async with aclosing(TeamClient(await office.invite(), settings)) as client:
+        await client.ask(protocol.AskKey())
+        office.front = application_of(stranger)
+        office.seen.clear()
+        # Nothing shows beforehand that this request reaches somebody else.
+        assert await client.await_events(protocol.AwaitEvents(0, "")) is None
+        assert tokens_seen() == 1
+        with pytest.raises(TeamError):
+            await client.files().read(f"{client.invitation.url}/files/0/acme-1.0.tar.gz", 100)
+        with pytest.raises(TeamError):
+            await client.ask(protocol.AskPage("acme"))
+        assert tokens_seen() == 1

@@ -86,10 +86,15 @@ class TeamGatewayHttp(GatewayHttp):
 
     def send(self, request: HttpRequest, limit: int) -> Answer:
         """Return the response after redirects. Raises Unavailable."""
-        if not self._team.is_connected:
+        if not self._team.is_proven:
             raise Unavailable(self._team.why_not().message)
         # Any index can link to the blocks of a private file, which would then be public here.
-        return super().send(replace(request, headers={**request.headers, PUBLIC_ONLY: "1"}), limit)
+        request = replace(request, headers={**request.headers, PUBLIC_ONLY: "1"})
+        try:
+            return super().send(request, limit)
+        except Unavailable:
+            self._team.note_failure()
+            raise
 
     def _connection(self) -> ConnectionSettings:
         return connection_for(self._team.invitation.token, super()._connection())

@@ -4,8 +4,8 @@ A laptop moves, and in another network the name of the team server may lead to a
 token, and the names of packages, go only to an address that has just shown the team's key.
 
 Every answer is signed (`protocol.py`), and so renews that proof. Once it is older than PROOF_AGE,
-or after a failure or a sleep, the next query is preceded by `AskKey`, which has neither the
-token nor a name. Files are not signed, so they are requested only while the proof holds.
+or after a sleep or any failed connection, the next request is preceded by `AskKey`, which has
+neither the token nor a name. Files are not signed, so they too are requested only after that proof.
 """
 
 from __future__ import annotations
@@ -13,7 +13,6 @@ from __future__ import annotations
 import asyncio
 import secrets
 import time
-from functools import partial
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -31,6 +30,10 @@ from dpip.simple.client import IndexClient, ask, body
 from dpip.simple.repository import CERTIFICATE_HINT, NodeRefused, UpstreamUnavailable
 
 if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+    import aiohttp
+
     from dpip.base.http.connection_settings import ConnectionSettings
     from dpip.base.invitation import Invitation
     from dpip.settings import Settings
@@ -98,6 +101,38 @@ def require_online(settings: Settings, url: str) -> None:
         )
 
 
+class _FileTransport(AsyncTransport):
+    """Sends the token with requests for files, but only to a server that has shown its key."""
+
+    client: TeamClient
+
+    async def request(
+        self,
+        url: str,
+        headers: Mapping[str, str],
+        *,
+        data: bytes | None = None,
+        raw: bool = False,
+        follow: bool = True,
+    ) -> aiohttp.ClientResponse:
+        await self.client.require_proof()
+        try:
+            response = await super().request(url, headers, data=data, raw=raw, follow=follow)
+        except Exception:
+            self.client.note_failure()
+            raise
+
+        def note_broken_body() -> None:
+            if response.content.exception() is not None:
+                self.client.note_failure()
+
+        if response.connection is None:
+            note_broken_body()
+        else:
+            response.connection.add_callback(note_broken_body)
+        return response
+
+
 class TeamClient:
     """Asks the team server, by default with pip's `connection`. Close it with `aclose`."""
 
@@ -118,6 +153,9 @@ class TeamClient:
         self._proven_at = 0.0
         self._clock_offset = clock_offset()
         self._has_dead_connections = False
+        self._failures = 0
+        """The number of failed connections. After each, somebody else may be at the address."""
+        self._failures_at_proof = 0
         self.problem: TeamError | None = None
         """Why the last query was not answered."""
 
@@ -125,6 +163,11 @@ class TeamClient:
     def is_connected(self) -> bool:
         """Whether the team server has answered a moment ago."""
         return self.problem is None and is_recent(self._proven_at, PROOF_AGE) and not self.has_slept
+
+    @property
+    def is_proven(self) -> bool:
+        """Whether it is connected, and has shown its key since the last failed connection."""
+        return self.is_connected and self._failures_at_proof == self._failures
 
     @property
     def has_slept(self) -> bool:
@@ -139,6 +182,18 @@ class TeamClient:
         self._has_dead_connections = True
         return True
 
+    def note_failure(self) -> None:
+        """Have the server show its key again before it gets the token or a name."""
+        self._failures += 1
+
+    async def require_proof(self) -> None:
+        """Ask for the key, unless it was shown lately and since all failures. Raises TeamError."""
+        if not self.is_proven:
+            failures = self._failures
+            # Without the token. Whoever cannot sign the answer gets nothing more.
+            await self._send(protocol.AskKey())
+            self._failures_at_proof = failures
+
     async def ask(self, query: protocol.Query) -> protocol.Answer:
         """Return the node's verified answer. Raises TeamError."""
         url = self.invitation.url
@@ -149,9 +204,6 @@ class TeamClient:
                 # time-out.
                 self._has_dead_connections = False
                 await self._pool.disconnect()
-            if not self.is_connected:
-                # Without the token. Whoever cannot sign the answer gets nothing more.
-                await self._exchange(protocol.AskKey())
             answer = await self._exchange(query)
             is_refused = isinstance(answer, protocol.TokenRefused)
             if is_refused and await self.renewal.renew_after_refusal():
@@ -236,6 +288,17 @@ class TeamClient:
         return await self._exchange_once(query)
 
     async def _exchange_once(self, query: protocol.Query) -> protocol.Answer:
+        await self.require_proof()
+        return await self._send(query)
+
+    async def _send(self, query: protocol.Query) -> protocol.Answer:
+        try:
+            return await self._verified_answer(query)
+        except TeamError:
+            self.note_failure()
+            raise
+
+    async def _verified_answer(self, query: protocol.Query) -> protocol.Answer:
         base, received = self.invitation.url, bytearray()
         url, headers, limit = base + protocol.PATH, self._credentials, self.settings.page_size_limit
         if isinstance(query, protocol.AskKey):
@@ -281,19 +344,26 @@ class TeamClient:
             self._connection = await asyncio.to_thread(connection_settings)
         url = self.invitation.url
         connection = connection_for(self.invitation.token, self._connection)
-        transport = partial(AsyncTransport, url, connection, pool=self._pool)
         if not self._files:
             credentials = FixedCredentials(url, self._credentials["Authorization"])
-            with_token = partial(
-                transport, timeout=self.settings.upstream_timeout, credentials=credentials
-            )
-            client = partial(IndexClient, url, retry_delay=self.settings.timeouts.index_retry)
-            self._files = {
-                False: client(transport=with_token()),
-                True: client(transport=with_token(headers={PUBLIC_ONLY: "1"})),
-            }
+            for public_only in (False, True):
+                transport = _FileTransport(
+                    url,
+                    connection,
+                    pool=self._pool,
+                    timeout=self.settings.upstream_timeout,
+                    credentials=credentials,
+                    headers={PUBLIC_ONLY: "1"} if public_only else None,
+                )
+                transport.client = self
+                self._files[public_only] = IndexClient(
+                    url, transport=transport, retry_delay=self.settings.timeouts.index_retry
+                )
         timeout = self.settings.timeouts.team_response
         if is_held:
             timeout += protocol.HOLD
         # No credentials, not even one from netrc: the caller decides whether the token is sent.
-        return transport(timeout=timeout, credentials=FixedCredentials(url, None))
+        credentials = FixedCredentials(url, None)
+        return AsyncTransport(
+            url, connection, pool=self._pool, timeout=timeout, credentials=credentials
+        )
