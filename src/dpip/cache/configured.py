@@ -16,6 +16,7 @@ import contextlib
 import logging
 import os
 import time
+from dataclasses import replace
 from functools import cached_property
 from typing import TYPE_CHECKING
 
@@ -39,6 +40,8 @@ from dpip.simple.repository import (
     NotStored,
     UpstreamUnavailable,
 )
+from dpip.store.catalog.records import UNVERIFIED_SENDER
+from dpip.store.catalog.senders import joint_sender
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
@@ -140,7 +143,8 @@ class ConfiguredIndex:
             client = await self.client()
             await self.health.fail_if_absent()
             try:
-                return await client.fetch(name, known, insist=insist)
+                fetched = await client.fetch(name, self.as_condition(known), insist=insist)
+                return self.with_sender(fetched)
             except AccessDenied as error:
                 # Indexes on object stores answer 403 for the names that they lack.
                 if known is not None or error.status != 403:
@@ -174,6 +178,19 @@ class ConfiguredIndex:
     def is_unverified(self) -> bool:
         """Whether the node is known to accept any TLS certificate of the index."""
         return (identity := self.identity()) is not None and not identity.verify_tls
+
+    def with_sender(self, fetched: Fetched) -> Fetched:
+        """Return an answer of the index, with a note that outlasts `is_unverified`."""
+        if not self.is_unverified:
+            return fetched
+        sender = joint_sender(fetched.validators.sender, UNVERIFIED_SENDER)
+        return replace(fetched, validators=replace(fetched.validators, sender=sender))
+
+    def as_condition(self, known: Validators | None) -> Validators | None:
+        """Return stored validators without that note, if a 304 would be no less verified."""
+        if known is not None and known.sender == UNVERIFIED_SENDER and self.is_unverified:
+            return replace(known, sender="")
+        return known
 
     async def projects(self) -> AsyncIterator[ProjectEntry]:
         """Stream the root list."""

@@ -8,21 +8,29 @@ packages of the same names in place of those.
 from __future__ import annotations
 
 import os
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypedDict
 
 from dpip.base.http.connection_settings import ConnectionSettings, Identity
-from dpip.base.http.urls import index_root, split_credentials
+from dpip.base.http.urls import index_root, origin_of, split_credentials
 from dpip.base.pip.config import connection_settings, is_on_node
 from dpip.base.pip.indexes import PipIndexes, is_public_index, pip_index, pip_indexes
 from dpip.base.pip.program import PipMissing
 from dpip.base.pip.variables import user_environment
 from dpip.home import Home
+from dpip.tools import command_line
+from dpip.tools.uv import UV
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
-    from pathlib import Path
 
     from dpip.settings import Settings
+
+UNVERIFIED_HINT = (
+    "remove that host from trusted-host, give pip its certificate with `cert` if necessary, and run"
+    " `dpip node restart`. For uv, you can also list the host as allow-insecure-host in your own"
+    " uv.toml"
+)
 
 
 class NodeUpstream(TypedDict):
@@ -43,6 +51,23 @@ def upstream_of(settings: Settings) -> PipIndexes:
     if settings.index_url:
         return PipIndexes(settings.index_url, connection_settings())
     return pip_indexes(settings.url)
+
+
+def why_unverified(url: str, tool: str) -> str:
+    """Return why a tool that checks certificates gets nothing from the index at a URL."""
+    return (
+        f"pip's trusted-host keeps dpip's node from checking the certificate of"
+        f" {origin_of(url).host}, which {tool} would check"
+    )
+
+
+def is_trusted_by_uv(url: str) -> bool:
+    """Return whether the user's own uv.toml turns off uv's check of the certificate of a URL."""
+    # A variable such as UV_INSECURE_HOST may have been meant for a single command.
+    environ = {name: value for name, value in os.environ.items() if not name.startswith("UV_")}
+    # At the root of the file system, uv finds no project.
+    hosts = UV.trusted_hosts(command_line(["uv"], Path(os.path.abspath(os.sep)), environ))  # noqa: PTH100
+    return ConnectionSettings().trusting(hosts).is_trusted(url)
 
 
 def is_of_one_command(own_url: str) -> bool:

@@ -44,7 +44,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.base.errors import DpipError
 from dpip.base.http.urls import NOT_FOUND, NOT_STORED
-from dpip.cache.pages.clients import IndexRefusal
+from dpip.cache.pages.clients import IndexRefusal, UnverifiedIndex, was_overwritten
 from dpip.cache.pages.expiry import Expiry
 from dpip.cache.pages.freshness import (
     FreshnessDecision,
@@ -213,6 +213,10 @@ class PageCache:
             with contextlib.suppress(DpipError):
                 await self._fetch_and_store(self._look_up(request, client))
         lookup = self._look_up(request, client, fallback_caches)
+        if lookup.stored is None and self._has_unverified_page(name):
+            # Whether that page counts depends on pip's settings, which may not have been read yet.
+            await self.client.prepare()
+            lookup = self._look_up(request, client, fallback_caches)
         state = self._state(lookup)
         match decide(request, state, self._now(), client.policy):
             case FreshnessDecision.FRESH:
@@ -262,12 +266,20 @@ class PageCache:
             # The page is older than the user's decision to follow a closed index. That index may
             # own this project, so the page must not be served, even in an outage.
             return None
+        if record.came_unverified and not (self.client.index and self.client.index.is_unverified):
+            # The user has since removed the index from pip's `trusted-host`.
+            return None
         if record.absent:
             # A 401 or a redirect that a tool has got does not mean that the index lacks the name.
             is_valid = client.is_tool or record.http_status in NOT_FOUND
             return StoredAnswer(record, None) if is_valid else None
         content = self.catalog.content(name)
         return None if content is None else StoredAnswer(record, content)
+
+    def _has_unverified_page(self, name: str) -> bool:
+        """Return whether the stored page came while the index's certificate was not checked."""
+        record = self.catalog.page_record(name)
+        return record is not None and record.came_unverified
 
     def _state(self, lookup: _Lookup) -> PageState:
         """Collect the facts from which `freshness.decide` tells whether to ask the index."""
@@ -418,6 +430,12 @@ class PageCache:
     def _during_outage(self, lookup: _Lookup, *, otherwise: DpipError) -> Page:
         """Return the last page of an index that cannot be asked, or repeat its last refusal."""
         if (fallback := self._fallback(lookup)) is None:
+            if not lookup.client.is_tool and self._has_unverified_page(lookup.name):
+                raise UnverifiedIndex(
+                    f"the stored page of {lookup.name!r} came while pip's trusted-host named its"
+                    " index, and the index cannot be asked again; check the network and the"
+                    " index's certificate"
+                )
             raise otherwise
         cache, (record, content) = fallback
         if content is None:
@@ -461,6 +479,8 @@ class PageCache:
                 # The stored page disagrees with the node's record of a quarantine (PEP 792). Only
                 # a whole page can begin or end one, so a 304 would not help.
                 validators = None
+        if client.is_tool and self.client.index is not None:
+            validators = self.client.index.as_condition(validators)
         self.requests += 1
         source_at_start = self.client.source
         answer: Fetched | ProjectNotFound
@@ -506,7 +526,7 @@ class PageCache:
         if content.version != stored.content.version:
             # If another tool's answer has replaced the page, this tool still gets its own.
             confirmed = stored.content.response
-            if confirmed is not None and _was_overwritten(content, lookup.client, confirmed):
+            if confirmed is not None and was_overwritten(content, lookup.client, confirmed):
                 content = stored.content
         return Page(lookup.name, content, self.catalog.index_url)
 
@@ -552,11 +572,11 @@ class PageCache:
         name, client = lookup.name, lookup.client
         self._refuse_if_older(self.last_answer(name, client), fetched)
         with _ignoring_disk_errors(name):
-            await self._store(name, fetched, now)
+            await self._store(name, fetched, now, is_of_tool=client.is_tool)
         self._expiry.end(lookup.name, lookup.expiry)
         # The page is read back, because storing it adds what the catalog already knew.
         content, response = self.catalog.content(name), fetched.response
-        if response is not None and _was_overwritten(content, client, response):
+        if response is not None and was_overwritten(content, client, response):
             content = _ReceivedContent(name, response, self.catalog)
         if content is None:
             raise ProjectNotFound(f"the index has no project {name!r}", project=name)
@@ -574,7 +594,7 @@ class PageCache:
         """Store a page in the background, unless somebody has brought a newer one meanwhile."""
         fetched = await decoded(response, lookup.name, lookup.client.index_url)
         if lookup.client.is_page(fetched) and self.catalog.page_record(lookup.name) is None:
-            await self._store(lookup.name, fetched, now)
+            await self._store(lookup.name, fetched, now, is_of_tool=lookup.client.is_tool)
 
     def _refuse_if_older(self, stored: StoredAnswer | None, fetched: Fetched) -> None:
         """Raise OlderPage if a cache in front of the index has sent an old copy of a page."""
@@ -591,7 +611,10 @@ class PageCache:
                 f"the index's page of {name!r} is older than the stored one", retry_after=0
             )
 
-    async def _store(self, name: str, fetched: Fetched, now: float) -> None:
+    async def _store(self, name: str, fetched: Fetched, now: float, *, is_of_tool: bool) -> None:
+        if is_of_tool and self.client.index is not None:
+            # A tool shares this cache only if it connects as the node does.
+            fetched = self.client.index.with_sender(fetched)
         if self._private_files is not None and fetched.project is not None:
             project = self.catalog.with_known_facts(replace(fetched.project, name=name))
             self._private_files.add_page(list(to_records(project)))
@@ -651,7 +674,7 @@ class PageCache:
         stored = self.last_answer(name, self.client)
         if stored is not None and _has_older_serial(stored.record, fetched.project):
             raise UpstreamUnavailable(f"the page of {name!r} is older than the stored one")
-        await self._store(name, fetched, at)
+        await self._store(name, fetched, at, is_of_tool=False)
         self._expiry.end(name, self._expiry.mark_of(name))
 
     async def mark_absent(self, name: str, at: float, sender: str) -> None:
@@ -729,24 +752,6 @@ def _is_definite_refusal(lookup: _Lookup, error: DpipError) -> bool:
         is_stored = lookup.stored is not None and lookup.stored.content is not None
         return error.status == 403 and not is_stored
     return isinstance(error, ProjectNotFound)
-
-
-def _was_overwritten(
-    stored: PageContent | None, client: PageClient, response: PageResponse
-) -> bool:
-    """Return whether another tool's answer has replaced this tool's `response` in the catalog.
-
-    The catalog has one page for each project of an index. But two tools may ask at the same moment
-    and get different answers: one JSON and one HTML, or each what its credentials may see.
-    """
-    if not client.is_tool:
-        return False
-    if stored is None:
-        # The other tool has got 404.
-        return True
-    # `stored.response` is None if the node has edited the page, to add yanks that a peer has
-    # reported. That does not count as overwritten, because every tool should see those yanks.
-    return stored.response is not None and stored.response.body != response.body
 
 
 def _yanked_filenames(project: Project) -> set[str]:

@@ -49,6 +49,15 @@ class IndexFailure(UpstreamUnavailable):
         self.response = response
 
 
+class UnverifiedIndex(UpstreamUnavailable):
+    """An index's certificate was not checked, and the client that asks would have checked it."""
+
+    slug = "unverified-index"
+    # For 403 and 404, uv shows its own message in place of ours.
+    http_status = 409
+    default_hint = "see docs/how-to/company-network.md"
+
+
 class PageClient:
     """Asks one source for pages. `index_url` is empty for a source that is no index."""
 
@@ -97,6 +106,22 @@ class PageClient:
         return True
 
 
+def was_overwritten(stored: PageContent | None, client: PageClient, response: PageResponse) -> bool:
+    """Return whether another tool's answer has replaced this tool's `response` in the catalog.
+
+    The catalog has one page for each project of an index. But two tools may ask at the same moment
+    and get different answers: one JSON and one HTML, or each what its credentials may see.
+    """
+    if not client.is_tool:
+        return False
+    if stored is None:
+        # The other tool has got 404.
+        return True
+    # `stored.response` is None if the node has edited the page, to add yanks that a peer has
+    # reported. That does not count as overwritten, because every tool should see those yanks.
+    return stored.response is not None and stored.response.body != response.body
+
+
 class NodeClient(PageClient):
     """Asks a source in the node's own name, such as the uploads or the team server."""
 
@@ -109,6 +134,8 @@ class NodeClient(PageClient):
         """Pages that were last confirmed before this time are ignored, even during an outage."""
         self.is_readable_offline = False
         """Whether the source has followed indexes, whose pages may be in the home."""
+        self.index: ConfiguredIndex | None = None
+        """The index behind the source, if the node connects to that with pip's settings."""
 
     async def fetch(self, name: str, known: Validators | None) -> Fetched:
         """Return a page, or that it has not changed."""
@@ -136,7 +163,7 @@ class ConfiguredClient(NodeClient):
         takes_any_index: bool = False,
     ) -> None:
         super().__init__(source, policy, index.health)
-        self._index = index
+        self.index = self._index = index
         self._takes_any_index = takes_any_index
 
     @property

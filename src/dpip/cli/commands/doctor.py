@@ -10,6 +10,7 @@ from urllib.parse import urlsplit
 
 from dpip import settings
 from dpip.base.errors import DpipError, NotRunning
+from dpip.cache.upstream_index import UNVERIFIED_HINT, upstream_of
 from dpip.cli.additions import CommandTable, DoctorReport
 from dpip.cli.arguments import add_json
 from dpip.cli.output import print_result
@@ -19,7 +20,7 @@ from dpip.client.node import control, queries
 from dpip.client.node.outdated import outdated_warning
 from dpip.client.node.problems import known_problems
 from dpip.client.setup import network, service
-from dpip.client.setup.inspection import plain_tools
+from dpip.client.setup.inspection import plain_tools, unverified_upstream
 from dpip.client.setup.plan import port_problem
 from dpip.client.setup.record import SetupRecord
 from dpip.client.setup.setup import LOST_TEAM, LOST_TEAM_HINT, has_lost_team
@@ -104,7 +105,13 @@ def _examine(config: Settings, command_table: CommandTable) -> _Findings:
         default_index=list(settings.default_index()),
         tools=tools,
         tools_set_up=tools_set_up,
-        of_home=[known, _lost_team(config), _saved_network(config.home), *of_features],
+        of_home=[
+            known,
+            _lost_team(config),
+            _saved_network(config.home),
+            _unverified(config, record),
+            *of_features,
+        ],
         of_folder=[examine(config) for examine in command_table.doctor_of_folder()],
         versions=find_versions(Path(python) if python else None, os.environ),
     )
@@ -174,6 +181,21 @@ def _lost_team(config: Settings) -> DoctorReport:
         return DoctorReport({}, [])
     lines = [f"problem: {LOST_TEAM}", f"    hint: {LOST_TEAM_HINT}"]
     return DoctorReport({"lost_team": True}, lines, failed=True)
+
+
+def _unverified(config: Settings, record: SetupRecord) -> DoctorReport:
+    """Report a `trusted-host` for upstream. Before `dpip setup`, it does no harm yet."""
+    try:
+        problem = unverified_upstream(upstream_of(config).index_url, os.environ)
+    except DpipError:
+        problem = ""  # Without pip, there are no settings of pip.
+    if not problem:
+        return DoctorReport({}, [])
+    lines = [
+        f"{'problem' if record.node else 'warning'}: {problem}",
+        f"    hint: {UNVERIFIED_HINT}",
+    ]
+    return DoctorReport({"unverified_upstream": True}, lines, failed=bool(record.node))
 
 
 def _saved_network(home: Path) -> DoctorReport:

@@ -20,12 +20,13 @@ from dpip.base.errors import (
 from dpip.base.http.urls import without_credentials
 from dpip.base.system import users
 from dpip.base.system.programs import find_program
+from dpip.cache.upstream_index import UNVERIFIED_HINT
 from dpip.cli.arguments import add_json
 from dpip.cli.output import print_result
 from dpip.client.node import control
 from dpip.client.setup import setup, shell_files
 from dpip.client.setup.applying import apply, with_marks_repaired
-from dpip.client.setup.inspection import plain_tools
+from dpip.client.setup.inspection import plain_tools, unverified_upstream
 from dpip.client.setup.plain_tools import FIRST_UV_TEXT, PROXY_VARIABLE
 from dpip.client.setup.plan import SetupPlan, make_plan, own_settings, port_problem
 from dpip.client.setup.record import SetupRecord
@@ -133,6 +134,8 @@ def set_up(
         raise PortTaken(problem, hint=control.SETUP_HINT)
     if uv_method is None:
         uv_method = _default_uv_method(scope, may_ask=not dry_run)
+    if problem := unverified_upstream(own["index_url"], os.environ):
+        sys.stderr.write(f"warning: {problem}\nhint: {UNVERIFIED_HINT}\n")
     if dry_run:
         return _summary(make_plan(config, own, scope, uv_method))
     with with_marks_repaired(record, scope):

@@ -9,11 +9,12 @@ import contextlib
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from dpip.base.pip.config import in_file, pip_settings
+from dpip.base.pip.config import connection_settings, in_file, pip_settings
 from dpip.base.pip.program import pip_of
 from dpip.base.system.places import PIP_FILE, environment_program
 from dpip.base.system.programs import find_program
 from dpip.base.system.venv_file import venv_in
+from dpip.cache.upstream_index import is_trusted_by_uv, why_unverified
 from dpip.client.environments.target_environment import is_ours
 from dpip.client.setup import shell_files
 from dpip.client.setup.plain_tools import (
@@ -53,6 +54,22 @@ def plain_tools(folder: Path, environ: Mapping[str, str], node_url: str) -> Iter
     for tool in TOOLS:
         if tool.needs_dpip_run and find_program(tool.name, path=environ.get("PATH")):
             yield ToolVerdict(tool.name, uses_node=False, reason=f"use `dpip run -- {tool.name}`")
+
+
+def unverified_upstream(url: str, environ: Mapping[str, str]) -> str:
+    """Return why a node with this upstream refuses plain uv or poetry; "" if it refuses neither."""
+    if not (url.startswith("https:") and connection_settings(environ).is_trusted(url)):
+        return ""
+    refused = []
+    if find_program("uv", path=environ.get("PATH")) and not is_trusted_by_uv(url):
+        refused.append("uv")
+    poetry = find_program("poetry", path=environ.get("PATH"))
+    if poetry and has_mirror_plugin(Path(poetry)):
+        refused.append("poetry")
+    if not refused:
+        return ""
+    tools = " or ".join(refused)
+    return f"{why_unverified(url, tools)}, so after `dpip setup` plain {tools} gets no packages"
 
 
 def _project_environment(folder: Path, environ: Mapping[str, str]) -> Path | None:

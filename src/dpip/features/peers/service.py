@@ -25,7 +25,7 @@ from dpip.node.access.public_services import PublicService
 from dpip.node.interfaces.explainer import Explainer, Refusal
 from dpip.node.interfaces.service import Service
 from dpip.node.routing import AND_BELOW
-from dpip.store.catalog.records import BUCKET_SENDER
+from dpip.store.catalog.records import BUCKET_SENDER, UNVERIFIED_SENDER
 from dpip.store.catalog.senders import PEER_SENDER, TEAM_SENDER, forget_senders
 
 if TYPE_CHECKING:
@@ -146,7 +146,7 @@ class PeersService(Service, Explainer):
             if sender.startswith(PEER_SENDER):
                 return self.koi_node.trust.still_trusts(sender.removeprefix(PEER_SENDER))
             # The team decides about the pages from its node.
-            return sender == BUCKET_SENDER or sender.startswith(TEAM_SENDER)
+            return sender in {BUCKET_SENDER, UNVERIFIED_SENDER} or sender.startswith(TEAM_SENDER)
 
         return forget_senders(self._core.stored.catalog, is_trusted)
 

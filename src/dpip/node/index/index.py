@@ -242,6 +242,11 @@ class Index:
         urls = self._stored.catalog.file_urls(name).values() if self.closed_since else ()
         return any(url.startswith("ipfs://") for url in urls)
 
+    def has_unverified_page(self, name: str) -> bool:
+        """Return whether a stored page came while its index's certificate was not checked."""
+        record = self._stored.catalog.page_record(name)
+        return record is not None and record.came_unverified
+
     async def aclose(self) -> None:
         """Close every connection."""
         for index in (self.upstream, *self._routed.values()):

@@ -27,9 +27,10 @@ from dpip.node.index.extended_pages import ExtendedPages
 from dpip.node.relay.errors import NotFollowed, NotForPackages
 from dpip.node.relay.host_links import HostLinks, HostRequest, relative_prefix
 from dpip.node.relay.responses import with_notes
+from dpip.node.relay.verification import require_verified
 from dpip.simple.codecs import render
 from dpip.simple.model import with_files
-from dpip.simple.names import possible_projects
+from dpip.simple.names import normalize, possible_projects
 from dpip.simple.page import Freshness, PageRequest, StepReason
 from dpip.simple.repository import FileNotFound, ProjectNotFound
 from dpip.simple.routing import uploads_of
@@ -121,6 +122,7 @@ class HostPaths:
             if (redirect := redirect_to_normalized(http, written)) is not None:
                 return redirect
             request, name = self.request(http, location, fallback), written.removesuffix("/")
+            await self._require_verified(request, name)
             pages = self._pages
             if self.has_uploads_for(http, location, name):
                 # For `six==1.0` with hashes, uv would choose 1.0+acme1 and then refuse its hash.
@@ -138,6 +140,7 @@ class HostPaths:
         return await self.serve_file(http, key, location.rpartition("/")[2])
 
     async def _answer_json(self, request: HostRequest, name: str, version: str) -> Response:
+        await self._require_verified(request, normalize(name))
         page = await self.json.read(request.http, name, version)
         await self._load_hosts(request, page)
 
@@ -152,6 +155,12 @@ class HostPaths:
         """Return a request with what its caller may see."""
         is_owner = has_token(self._owner, http)
         return HostRequest(http, location, is_owner, self.is_reader, fallback)
+
+    async def _require_verified(self, request: HostRequest, name: str) -> None:
+        # If snapshots answer for the host, they list the files, with their hashes.
+        if request.fallback is None:
+            http, context = request.http, request.context
+            await require_verified(self._index, name, http, context, is_reader=self.is_reader)
 
     def location_of_page(self, name: str) -> str:
         """Return where upstream has the page of a project."""
@@ -193,6 +202,7 @@ class HostPaths:
         name = await self._project_of(request, filename.removesuffix(METADATA_SUFFIX))
         if name is None:
             raise NotForPackages(f"{location[:200]!r} is no package")
+        await self._require_verified(request, name)
         if self.is_reader and self._index.routes().extends(name):
             # Plain uv gets links on the host of the public index, which end with the file's key.
             archive = filename.removesuffix(METADATA_SUFFIX)

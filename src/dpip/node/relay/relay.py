@@ -44,6 +44,7 @@ from dpip.node.relay.errors import NotForPackages, OtherSource, UnreadableComman
 from dpip.node.relay.files.model import RequestKind
 from dpip.node.relay.responses import relayed_page, unchanged_response, with_routed_header
 from dpip.node.relay.tool_request import ToolRequest
+from dpip.node.relay.verification import require_verified
 from dpip.simple.names import normalize
 from dpip.simple.page import LOCKED_FILES
 from dpip.simple.repository import ProjectNotFound, UpstreamUnavailable
@@ -316,6 +317,7 @@ class Relay:
             # The host's bytes cannot be passed on for another spelling of the URL, a private
             # project, or a project with uploads. So the own index renders the page.
             return await self.own_index.answer(http, request.location)
+        await require_verified(self.index, address.name, http, request.context, is_reader=True)
         page = await self.own_pages.get(page_request(http, address.name, request.context.started))
         is_listed_elsewhere = partial(self.pages.is_on_extra_index, request, page)
         if request.context.extra_indexes:

@@ -9,6 +9,8 @@ from dpip.simple.routing import DEFAULT_SOURCE
 
 BUCKET_SENDER = "bucket"
 """The sender of a page with entries that other servers of the team have left in its bucket."""
+UNVERIFIED_SENDER = "unverified"
+"""The sender of a page from a host whose certificate was not checked, which may be anybody."""
 
 
 def is_from_bucket(sender: str) -> bool:
@@ -42,6 +44,11 @@ class PageRecord(NamedTuple):
         """What a conditional request for the page needs; None if nothing identifies it."""
         has_any = self.etag or self.last_modified
         return Validators(self.etag, self.last_modified, self.sender) if has_any else None
+
+    @property
+    def came_unverified(self) -> bool:
+        """Whether pip's `trusted-host` had turned off the check of the index's certificate."""
+        return UNVERIFIED_SENDER in self.sender.split()
 
     def is_from(self, index_url: str) -> bool:
         """Return whether the page is from the index at a URL, as far as both are known."""

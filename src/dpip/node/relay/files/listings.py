@@ -166,6 +166,8 @@ class ToolListings:
         is_own = file.index_url == OWN_INDEX
         url = self.upstream.root if is_own else file.index_url.removesuffix(UNVERIFIED)
         is_unverified = self.upstream.is_unverified if is_own else url != file.index_url
+        if is_own and (page := catalog.page_record(file.project)) and page.came_unverified:
+            is_unverified = True
         is_stored = catalog.is_stored(file.sha256)
         listed = self._as_listed(file) if is_stored else file
         if listed != file and any(
