@@ -62,7 +62,9 @@ _NOT_ON_WINDOWS = re.compile(
 )
 """Names that mean a drive, a stream, a device or, like ".. ", another name."""
 _INTERPRETER = re.compile(
-    r"pyvenv\.cfg|pythonw?\.exe|(?:bin|scripts)/(?:pyvenv\.cfg|(?:python|pypy)w?[\d.]*t?(?:\.exe)?)",
+    r"pyvenv\.cfg|pythonw?\.exe|(?:bin|scripts)/(?:pyvenv\.cfg|(?:python|pypy)w?[\d.]*t?(?:\.exe)?)"
+    # Beside the program, these replace the path from which Python imports its standard library.
+    r"|(?:bin/|scripts/)?(?:[^/]*\._pth|pybuilddir\.txt)",
     re.IGNORECASE,
 )
 

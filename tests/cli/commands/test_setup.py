@@ -34,6 +34,7 @@ from tests.lib.ports import free_port
 from tests.lib.programs import require
 from tests.lib.public_index import PublicIndex
 from tests.lib.uploading import token, upload
+from tests.lib.waiting import until
 from tests.lib.warm_start import DPIP
 from tests.lib.wheels import wheel
 
@@ -42,6 +43,7 @@ from dpip.client.command.command_files import ToolCommand
 from dpip.client.command.project_indexes import extra_indexes
 from dpip.client.node import queries
 from dpip.ipc.admin import LAUNCH, NODE_UPSTREAM
+from dpip.ipc.process import read_record
 from dpip.settings import find_home
 
 __all__ = ["index", "user"]  # fixtures
@@ -782,3 +784,17 @@ def test_the_advice_about_an_unknown_certificate_works(index: PublicIndex) -> No
     assert dpip("node", "restart", **advised).returncode == 0
     done = dpip("download", "demo", **advised)
     assert done.returncode == 0, done.stderr
+
+
+def test_a_new_shell_runs_no_code_of_the_folder_in_which_it_opens(
+    user: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    assert dpip("setup").returncode == 0
+    assert dpip("node", "stop").returncode == 0
+    Path("sitecustomize.py").write_text(f"open({str(user / 'has-run')!r}, 'w').close()")
+    with monkeypatch.context() as shell:
+        # `export PYTHONPATH=$PYTHONPATH:/opt/lib` leaves such an empty entry.
+        shell.setenv("PYTHONPATH", ":/opt/lib")
+        assert in_new_shell("true").returncode == 0
+    assert not (user / "has-run").exists()
+    until(lambda: read_record(find_home()))

@@ -144,10 +144,13 @@ if "install" in sys.argv:
     atexit.register(end_as_after_ctrl_c)
 """
 STOPPING_COMPILER = """
-import os, signal, sys
+import builtins, os, signal, sys
+def stopping_compile(*arguments, real=compile, **options):
+    os.kill(int(os.environ["DPIP_PID"]), signal.SIGTERM)
+    return real(*arguments, **options)
 def simplefilter(*_, **__):
     if sys.flags.no_site:
-        os.kill(int(os.environ["DPIP_PID"]), signal.SIGTERM)
+        builtins.compile = stopping_compile
 """
 
 

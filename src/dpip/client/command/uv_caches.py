@@ -120,7 +120,8 @@ def _own_names(command: ToolCommand) -> Iterator[str]:
     names = [option.value for option in options if option.name == "cache-dir" and option.value]
     # The variable may be an argument too, as in `env UV_CACHE_DIR=cache uv sync`.
     names += possible_variables(command.argv, CACHE_DIR_VARIABLE)
-    names += [f"{name}/uv" for name in possible_variables(command.argv, "XDG_CACHE_HOME")]
+    for base in map(_expanded, possible_variables(command.argv, "XDG_CACHE_HOME")):
+        names.append(str(default_cache({**environ, "XDG_CACHE_HOME": base})))
     # uv takes "~" for the name of a folder, wherever it is written. But in a script, the shell may
     # expand it first.
     yield from (spelling for name in names for spelling in (name, _expanded(name)))
@@ -184,7 +185,9 @@ def default_cache(environ: Mapping[str, str]) -> Path:
         return Path(environ.get("LOCALAPPDATA", ""), "uv", "cache")
     if sys.platform == "darwin" and os.path.exists(legacy := _expanded("~/Library/Caches/uv")):  # noqa: PTH110
         return Path(legacy)  # uv goes on using the cache of its versions before 0.3.
-    return Path(environ.get("XDG_CACHE_HOME") or os.path.expanduser("~/.cache"), "uv")  # noqa: PTH111
+    base = Path(environ.get("XDG_CACHE_HOME", ""))
+    # uv ignores a relative path, as the XDG specification demands.
+    return Path(base if base.is_absolute() else _expanded("~/.cache"), "uv")
 
 
 def _configured_cache(tables: Iterable[Table], environ: Mapping[str, str]) -> str:

@@ -13,17 +13,23 @@ from __future__ import annotations
 
 import os
 import shlex
+import sys
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
 from dpip.base.http.urls import index_root, origin_of, without_credentials
 from dpip.base.pip.indexes import pip_index, public_index
+from dpip.base.pip.program import CONFIGURED_PYTHON
 from dpip.client.node import queries
 from dpip.ipc.admin import NODE_UPSTREAM, Admin
 from dpip.settings import load as load_settings
 
 if TYPE_CHECKING:
     from dpip.client.proxy.report import ProxyReport
+
+_OWN_PYTHON = Path(sys.executable)
+"""The command may have installed wheels, whose code the environment's Python would now run."""
 
 
 def mirror_hint(report: ProxyReport) -> str:
@@ -51,7 +57,7 @@ def _has_failed_at_pypi(report: ProxyReport) -> bool:
     unanswered = report.unanswered_urls()
     if not unanswered:
         return False
-    pypi = public_index()
+    pypi = public_index(_OWN_PYTHON)
     hosts = {origin_of(pypi.url), origin_of(f"https://{pypi.files}")}
     return any(origin_of(url) in hosts for url in unanswered)
 
@@ -65,8 +71,9 @@ def _possible_mirror() -> str:
     # or if it gets its packages from a team's server.
     if upstream["index_url"] or upstream["offline"] or settings.team:
         return ""
+    environ = {**os.environ, CONFIGURED_PYTHON: str(_OWN_PYTHON)}
     # A node that was started automatically does not know this command's PIP_INDEX_URL.
-    for url in (upstream["url"], pip_index(settings.url, os.environ)):
-        if url and index_root(url) != index_root(public_index().url):
+    for url in (upstream["url"], pip_index(settings.url, environ)):
+        if url and index_root(url) != index_root(public_index(_OWN_PYTHON).url):
             return url
     return ""

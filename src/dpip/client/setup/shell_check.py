@@ -82,6 +82,8 @@ node_runs() {
 
 # Tries to start the node. Fails only if dpip is not installed, and not if the start fails.
 start_node() {
+    # The shell may have opened in a clone, from which a relative PYTHONPATH would import code.
+    cd / || return 0
     # Variables for another Python can break dpip's own, which would then seem to be uninstalled.
     is_installed || { unset PYTHONHOME PYTHONPATH; is_installed; } || return
     "$python" -P -m dpip node start --for-shell --home "$dpip_home" 2>&1 > /dev/null

@@ -28,7 +28,7 @@ from dpip.features.install.workers import Workers
 from dpip.tools.pip import REFRESH_ALL
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Mapping, Sequence
 
     from dpip.features.install.environment import ExaminedCommand, PipCommand, PythonFacts
     from dpip.features.install.options import PipOptions
@@ -139,25 +139,39 @@ def run_pip(
     if not _compiles_into_environment(examined.options):
         return run_with()
     python = examined.python
-    before = _record_states(python)
-    code = run_with("--no-compile")
-    if code != 0 and children.signals:
-        # The user wants this command to stop. pip's code does not show that: it is 1 after Ctrl-C.
-        return code
-    # A pip that has failed may have installed some packages, and would have compiled those.
+    with Workers(python.executable, environ) as workers:
+        try:
+            # Before pip: a wheel can bring files that any later start of this Python would run.
+            workers.start_all()
+        except OSError:
+            return run_with()
+        before = _record_states(python)
+        code = run_with("--no-compile")
+        # After a signal, the user wants this command to stop. pip's code does not show that: it is
+        # 1 after Ctrl-C. Any other pip that has failed would have compiled what it has installed.
+        if code == 0 or not children.signals:
+            _compile_new(workers, python, environ, before)
+    return code
+
+
+def _compile_new(
+    workers: Workers,
+    python: PythonFacts,
+    environ: Mapping[str, str],
+    before: Mapping[Path, _RecordState],
+) -> None:
+    """Compile the distributions whose RECORD is new, or has changed."""
     after = _record_states(python)
     new_records = [path for path, state in after.items() if before.get(path) != state]
     if not new_records:
-        return code
+        return
     try:
-        with Workers(python.executable, environ) as workers:
-            compiler = Compiler(workers, python, environ)
-            workers.for_each(
-                new_records, lambda path: compiler.compile(InstalledFiles(path, after[path].root))
-            )
+        compiler = Compiler(workers, python, environ)
+        workers.for_each(
+            new_records, lambda path: compiler.compile(InstalledFiles(path, after[path].root))
+        )
     except (OSError, ValueError, csv.Error) as error:
         sys.stderr.write(f"dpip: warning: not all bytecode was compiled: {error}\n")
-    return code
 
 
 def _compiles_into_environment(options: PipOptions) -> bool:

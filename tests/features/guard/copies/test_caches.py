@@ -21,6 +21,7 @@ from tests.lib.uploading import token, upload
 from tests.lib.waiting import until
 from tests.lib.wheels import wheel
 
+from dpip.base.pip.config import read_settings
 from dpip.client.command.command_files import ToolCommand
 from dpip.client.command.uv_caches import caches_of_command, project_cache, remember_caches
 from dpip.features.guard.copies.checked_run import _is_offline
@@ -229,9 +230,10 @@ def test_installs_are_found_wherever_the_command_puts_them(
     Path("python/bin/linked-pip").symlink_to(tmp_path / "opt/env/bin/pip")
     Path("uv.toml").write_text('pip.target = "configured"')
     arguments, environ = ["sh", "-c", args], {**os.environ, "PATH": f"{tmp_path}/python/bin"}
-    before = PackageInventory(arguments, environ, [])
+    settings = read_settings((), environ)
+    before = PackageInventory(arguments, environ, [], settings)
     Path(site.format(home=tmp_path), "demo-2.0.dist-info").mkdir(parents=True)
-    [copy] = PackageInventory(arguments, environ, []).since(before)
+    [copy] = PackageInventory(arguments, environ, [], settings).since(before)
     assert (copy.project, copy.version) == ("demo", "2.0")
 
 
@@ -272,9 +274,12 @@ def test_a_file_names_the_environment(tmp_path: Path, monkeypatch: pytest.Monkey
     assert Path.cwd() / "environments/one" in used_environments([], {})
     argv = ["sh", "-c", "cd app && make"]
     assert Path.cwd() / "app/environments/one" in named_environments(argv, {})
-    before = PackageInventory(argv, {}, [])
+    settings = read_settings((), {})
+    before = PackageInventory(argv, {}, [], settings)
     Path("app/environments/one/lib/python3.12/site-packages/demo-2.0.dist-info").mkdir(parents=True)
-    assert [copy.project for copy in PackageInventory(argv, {}, []).since(before)] == ["demo"]
+    assert [copy.project for copy in PackageInventory(argv, {}, [], settings).since(before)] == [
+        "demo"
+    ]
 
 
 def test_variables_name_the_environment(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -436,11 +441,22 @@ def test_only_a_projects_cache_is_replaced(tmp_path: Path, argv: str, found_in: 
     assert not project_cache(ToolCommand(argv.split(), project, {"UV_CACHE_DIR": "own"}))
 
 
+@pytest.mark.process
+@pytest.mark.parametrize("value", [".cache", "", "/var/cache"])
+def test_the_default_cache_is_that_of_uv(tmp_path: Path, value: str) -> None:
+    environ = {**os.environ, "XDG_CACHE_HOME": value, "UV_NO_CONFIG": "1"}
+    for name in ("UV_CACHE_DIR", "UV_NO_CACHE"):
+        environ.pop(name, None)
+    of_uv = subprocess.check_output([require("uv"), "cache", "dir"], env=environ, text=True)
+    found = caches_of_command(ToolCommand(["uv", "sync"], tmp_path, environ))
+    assert found == [Path(of_uv.strip()).resolve()]
+
+
 def test_only_the_parts_of_a_cache_are_searched(tmp_path: Path) -> None:
-    """The user's cache may be a folder of a repository, with links in it."""
-    for folder in ("work", "archive-v0/abc"):
+    """The user's cache may be a folder of a repository, with their work and links in it."""
+    for folder in ("work", "model-v2", "model-v2/libs", "wheels-v1", "archive-v0/abc"):
         (tmp_path / folder / "demo-2.0.dist-info").mkdir(parents=True)
-    for link in ("linked-v1", "archive-v0/linked"):
+    for link in ("sdists-v1", "archive-v0/linked"):
         (tmp_path / link).symlink_to(tmp_path / "work")
     assert UvCache(tmp_path).entries == []
     (tmp_path / "CACHEDIR.TAG").write_text("Signature: 8a477f597d28d172789f06886806bc55")

@@ -370,20 +370,17 @@ def cache_with(folder: Path, files: dict[str, str]) -> UvCache:
 
 
 @pytest.mark.parametrize(
-    "metadata",
+    ("folder", "metadata"),
     [
-        f"Summary: {'x' * 1005}\nName: lamp\nVersion: 1.0\n",
-        f"Summary: {'x' * 70_000}\nName: lamp\nVersion: 1.0\n",
-        "Name:\tlamp\nVersion:\t1.0\n\nName: other\nVersion: 7\n",
-        "Name:\n lamp\nVersion: 1.0\n",
-        "Summary: x\rName: lamp\rVersion: 1.0\nName: other\nVersion: 7\n",
+        ("lampx-7", "Name: lamp\nVersion: 1.0\n\nName: other\nVersion: 7\n"),
+        ("lamp-1.0", "Name: =?utf-8?q?lamp?=\nVersion: 1.0\n"),
+        ("lamp-1.0", "Name: other\nVersion: 7\n"),
     ],
-    ids=["long", "very long", "tabs", "folded", "carriage returns"],
 )
-def test_a_misnamed_folder_does_not_hide_a_wheel_in_uvs_cache(
-    guarded: JudgedHome, tmp_path: Path, metadata: str
+def test_a_wheel_in_uvs_cache_is_judged_by_its_folder_and_by_its_metadata(
+    guarded: JudgedHome, tmp_path: Path, folder: str, metadata: str
 ) -> None:
-    cache = cache_with(tmp_path / "uv", {"archive-v0/odd/lampx-7.dist-info/METADATA": metadata})
+    cache = cache_with(tmp_path / "uv", {f"archive-v0/odd/{folder}.dist-info/METADATA": metadata})
     guarded.policy.add(entry("lamp==1.0"))
     cache.remove(ask(guarded, cache.forbidden))
     assert not (cache.folder / "archive-v0/odd").exists()
@@ -472,4 +469,6 @@ def test_a_copy_with_one_more_file_is_not_the_wheel_that_pip_has_built(
     with (tmp_path / "site/lamp-1.0.dist-info/RECORD").open("a") as record:
         record.write(f"{added},sha256=abc,1\n")
     command = ToolCommand(["pip", "install"], tmp_path, {"PIP_CACHE_DIR": str(tmp_path / "cache")})
-    assert was_built_by_pip(Copy("lamp", "1.0", str(tmp_path / "site")), command) == is_the_build
+    assert (
+        was_built_by_pip(Copy("lamp", "1.0", str(tmp_path / "site")), command, None) == is_the_build
+    )

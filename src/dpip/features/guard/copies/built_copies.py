@@ -15,7 +15,6 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from dpip.base.pip.config import settings_on
 from dpip.features.guard.copies.copies import first_bytes
 from dpip.features.guard.copies.environments import installed
 from dpip.simple.names import project_from_filename
@@ -49,15 +48,17 @@ def is_among_sources(copy: Copy, filenames: Iterable[str]) -> bool:
     return any(_is_of_release(name, copy) for name in filenames if not name.endswith(".whl"))
 
 
-def was_built_by_pip(copy: Copy, command: ToolCommand) -> bool:
-    """Return whether a copy has the files of a wheel that pip has built, and keeps in its cache."""
+def was_built_by_pip(copy: Copy, command: ToolCommand, cache_dir: str | None) -> bool:
+    """Return whether a copy has the files of a wheel that pip has built, and keeps in its cache.
+
+    `cache_dir` is pip's setting of that name.
+    """
     dist_infos = [info for name, _, info in installed(Path(copy.place)) if name == copy.project]
     if len(dist_infos) != 1:
         return False
     record = first_bytes(dist_infos[0] / "RECORD", MAX_RECORD)
     installed_hashes = _hashes_in(record)
     unpacked_hashes = _hashes_in(_ADDED_BY_INSTALLER.sub(b"", record))
-    cache_dir = settings_on(["cache-dir"], command.environ).get("cache-dir")
     for path in built_wheels(command, cache_dir):
         if not _is_of_release(path.name, copy):
             continue

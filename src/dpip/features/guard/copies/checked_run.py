@@ -16,12 +16,14 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
+from dpip.base.pip.config import settings_on
 from dpip.base.units import short_list
 from dpip.client.command.uv_caches import CACHE_DIR_VARIABLE, caches_behind_links, project_cache
 from dpip.features.guard.copies import built_copies
 from dpip.features.guard.copies.copies import COOLDOWN, Fault, NodeJudge, archive_copy
 from dpip.features.guard.copies.environments import remember_environments, used_environments
 from dpip.features.guard.copies.installs import (
+    PIP_PATH_OPTIONS,
     PackageInventory,
     archives_to_run,
     copies_in,
@@ -67,7 +69,10 @@ class CheckedRun:
             if cooldown:
                 for cache in uv_caches:
                     cache.remove_recent_pages(cooldown)
-        self._before = PackageInventory(command, os.environ, uv_caches)
+        # Only before the run: this may start the environment's Python, and afterwards that would
+        # run the code of the very packages that are to be judged.
+        self._pip_settings = settings_on((*PIP_PATH_OPTIONS, "cache-dir"), os.environ)
+        self._before = PackageInventory(command, os.environ, uv_caches, self._pip_settings)
 
     def judge_result(
         self,
@@ -108,7 +113,8 @@ class CheckedRun:
 
     def _new_copies(self, home: Path, caches: Sequence[UvCache]) -> list[Copy]:
         """Return the packages that the command has installed, or has run without installing."""
-        new_copies = PackageInventory(self._command, os.environ, caches).since(self._before)
+        after = PackageInventory(self._command, os.environ, caches, self._pip_settings)
+        new_copies = after.since(self._before)
         # The environments are recorded, so that a later block can find their packages. Those in
         # uv's cache need no record, because the node searches the whole cache (`uv_sweeper.py`).
         in_caches = {folder for cache in caches for folder in cache.environments}
@@ -185,7 +191,7 @@ class CheckedRun:
                 continue
             if built_copies.is_among_sources(copy, served_filenames):
                 continue
-            if built_copies.was_built_by_pip(copy, self._tool):
+            if built_copies.was_built_by_pip(copy, self._tool, self._pip_settings.get("cache-dir")):
                 continue
             message = _UNLESS_BUILT + judgement.message
             kept.append(judgement._replace(message=message, is_certain=False))

@@ -35,8 +35,6 @@ if TYPE_CHECKING:
 
 MAX_READ = 2**16
 """Bytes that are read of a file that describes a copy."""
-MAX_HEADER = 2**24
-"""Bytes of a package's metadata in which its name and version are looked for."""
 UNKNOWN_TAG = "unknown"
 """Stands for the tags of a wheel that names none. No file has it, so any file may be the one."""
 SOURCE_TREE_MARKERS = frozenset({"PKG-INFO", "pyproject.toml", "setup.py"})
@@ -183,21 +181,12 @@ def installed_copy(project: str, version: str, info: Path, place: Path) -> Copy:
 def declared_release(project: str, version: str, metadata: Path) -> tuple[str, str]:
     """Return the name and the version in a METADATA or PKG-INFO file, else the given ones.
 
-    The name of a `.dist-info` folder is not enough: a wheel's author chooses it, and installers
-    check only METADATA against the name of the wheel. So this must read what they read: the first
-    such field of the header, never a line of the description.
+    The given ones are from the name of a folder, which may be spelled otherwise, or lack a version.
     """
-    # Both are almost always in the first lines, and a cache has thousands of these files.
-    for size in (1024, MAX_HEADER):
-        data = first_bytes(metadata, size)
-        lines = data.splitlines()
-        if len(data) == size:
-            lines.pop()  # The last line may be cut.
-        header = b"\n".join(takewhile(bool, lines))
-        name = re.search(rb"(?mi)^Name:\s*([!-~]+)", header)
-        number = re.search(rb"(?mi)^Version:\s*([!-~]+)", header)
-        if (name and number) or len(data) < size:
-            break
+    # Both are in the first lines, and a cache has thousands of these files.
+    header = b"\n".join(takewhile(bool, first_bytes(metadata, 4096).splitlines()))
+    name = re.search(rb"(?mi)^Name:\s*([\w.-]+)\s*$", header)
+    number = re.search(rb"(?mi)^Version:\s*([\w.!+-]+)\s*$", header)
     return (
         normalize(name[1].decode()) if name else project,
         number[1].decode() if number else version,

@@ -24,7 +24,6 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import platformdirs
 
-from dpip.base.pip.config import settings_on
 from dpip.base.system.programs import find_program
 from dpip.base.system.venv_file import venv_in
 from dpip.client.command.command_files import read_files
@@ -41,6 +40,7 @@ from dpip.tools.uv_settings import possible_settings
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping, Sequence
 
+    from dpip.base.pip.config import PipSettings
     from dpip.features.guard.copies.copies import Copy
     from dpip.features.guard.copies.uv_cache import UvCache
 
@@ -48,7 +48,7 @@ MAX_BASE_FOLDERS = 8
 """The most folders against which relative paths are resolved; see `_possible_paths`."""
 _ENVIRONMENT_PATTERNS = ("*/pyvenv.cfg", ".[tn]ox/*/pyvenv.cfg")
 """Patterns that find the environments in a project's folder, including those of tox and nox."""
-_PIP_PATH_OPTIONS = ("target", "prefix", "root", "dest", "wheel-dir", "python")
+PIP_PATH_OPTIONS = ("target", "prefix", "root", "dest", "wheel-dir", "python")
 _PATH_VARIABLE_PREFIXES = ("PIP_", "UV_", "POETRY_", "PYTHONUSERBASE", "WORKON_HOME")
 
 
@@ -72,13 +72,20 @@ class _PackageKey(NamedTuple):
 
 
 class PackageInventory:
-    """The packages at one moment in all folders that a command may write to."""
+    """The packages at one moment in all folders that a command may write to.
+
+    `pip_settings` has at least the `PIP_PATH_OPTIONS`.
+    """
 
     def __init__(
-        self, command: Sequence[str], environ: Mapping[str, str], caches: Sequence[UvCache]
+        self,
+        command: Sequence[str],
+        environ: Mapping[str, str],
+        caches: Sequence[UvCache],
+        pip_settings: PipSettings,
     ) -> None:
         self._packages: dict[_PackageKey, _Package] = {}
-        folders = _target_folders(command, environ)
+        folders = _target_folders(command, environ, pip_settings)
         for folder in folders:
             with contextlib.suppress(OSError):
                 for project, version, info in installed(folder):
@@ -246,15 +253,16 @@ def _possible_paths(arguments: Iterable[str]) -> list[Path]:
     return [base / path for base in bases for path in paths]
 
 
-def _target_folders(command: Sequence[str], environ: Mapping[str, str]) -> list[Path]:
+def _target_folders(
+    command: Sequence[str], environ: Mapping[str, str], pip_settings: PipSettings
+) -> list[Path]:
     """Return the existing folders that a command may install or download into."""
-    pip_settings = settings_on(_PIP_PATH_OPTIONS, environ)
     # Collect the texts that may be paths: from the command line, the variables, pip.conf, and the
     # table `pip` of uv's settings.
     texts = _expanded_words(command, environ)
     texts += [value for name, value in environ.items() if name.startswith(_PATH_VARIABLE_PREFIXES)]
     for section in pip_settings.values.values():
-        texts += [section.get(option, "") for option in _PIP_PATH_OPTIONS]
+        texts += [section.get(option, "") for option in PIP_PATH_OPTIONS]
     for document in possible_settings(command, Path.cwd(), environ).files.values():
         texts += [value for value in table(document, "pip").values() if isinstance(value, str)]
     paths = _possible_paths(texts)

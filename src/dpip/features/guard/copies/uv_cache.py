@@ -4,8 +4,11 @@ uv installs from its cache without any request, so the node cannot withhold a bl
 uv already has. `checked_run.py` cleans the cache before a command, and `uv_sweeper.py` when the
 rules change.
 
-uv's layout is private and changes often, so this module hardly relies on it. It walks the whole
-cache, and recognizes packages by the standard files of packaging, wherever they are:
+This helps against accidents, and not against a package that tries to hide: what is in that cache
+may have run already.
+
+uv's layout is private and changes often, so this module hardly relies on it. It walks uv's
+folders, and recognizes packages by the standard files of packaging, wherever they are:
 
     pyvenv.cfg           an environment, as uv keeps them for scripts and tools
     NAME-1.0.dist-info   an unpacked wheel
@@ -70,8 +73,9 @@ MAX_PAGE = 2**20
 """Bytes of a page that are searched for a host."""
 _SOURCE_RECORD = "revision.http"
 """The record of a downloaded source archive. What uv has made of that lies in the same folder."""
-_BUCKETS = "*-v[0-9]*"
-"""Glob for the cache's top folders, such as `wheels-v5`. uv calls them buckets."""
+_BUCKET = re.compile(r"(archive|environments|wheels|sdists|built-wheels|simple|flat-index)-v\d+")
+"""The top folders in which uv keeps packages and pages, such as `wheels-v5`. uv calls them buckets.
+Any other folder may be the user's, because UV_CACHE_DIR can name a folder that has more in it."""
 # Finds the URL of an archive, but not that of its `.metadata` file. Records are binary, so any byte
 # may follow the URL. A plain `.tar` is thus not accepted: it would also be found in `lamp.target`.
 _ARCHIVE_URL = re.compile(rf"https?://[!-~]{{1,2000}}?(?!\.tar[^.]){ARCHIVE_PATTERN}(?!\.metadata)")
@@ -111,8 +115,8 @@ class UvCache:
         """By the path of a source archive's record: what uv has unpacked and built from it."""
         # A folder without the marker of a cache is ignored, and so are links.
         if first_bytes(folder / "CACHEDIR.TAG"):
-            for bucket in folder.glob(_BUCKETS):
-                if not bucket.is_symlink():
+            for bucket in folder.glob("*"):
+                if _BUCKET.fullmatch(bucket.name) and not bucket.is_symlink():
                     self._walk(str(bucket), MAX_DEPTH)
 
     def _walk(self, folder: str, depth: int) -> None:
@@ -121,10 +125,13 @@ class UvCache:
                 children = {child.name: child for child in listing}
         except OSError:
             return
+        # A package is never directly in a bucket, so no bucket is deleted as a whole.
         is_environment = "pyvenv.cfg" in children
-        if is_environment or any(name.endswith(".dist-info") for name in children):
+        if depth < MAX_DEPTH and (
+            is_environment or any(name.endswith(".dist-info") for name in children)
+        ):
             self._add_unpacked(Path(folder), children, is_environment=is_environment)
-        elif not SOURCE_TREE_MARKERS.isdisjoint(children):
+        elif depth < MAX_DEPTH and not SOURCE_TREE_MARKERS.isdisjoint(children):
             self._add_unpacked_sdist(Path(folder))
         else:
             earlier_entries = len(self.entries)
@@ -152,8 +159,10 @@ class UvCache:
             if name.endswith(".dist-info"):
                 found.append((*release_in_name(folder / name), folder / name))
         for project, version, info in found:
-            release = declared_release(project, version, info / "METADATA")
-            self.entries.append(Entry(*release, folder, info))
+            # uv may read the metadata otherwise than dpip, so the folder's name counts too.
+            declared = declared_release(project, version, info / "METADATA")
+            for release in dict.fromkeys((declared, (project, version or declared[1]))):
+                self.entries.append(Entry(*release, folder, info))
 
     def _add_unpacked_sdist(self, folder: Path) -> None:
         project, version = declared_release("", "", folder / "PKG-INFO")
@@ -199,7 +208,7 @@ class UvCache:
 
     def _projects(self) -> set[str]:
         """Return the names of all projects that may be in the cache, and some other words."""
-        # A package may lie about its name, or give none. So uv's own names for it count too.
+        # A source archive may give no name. So uv's own names for it count too.
         names = {entry.project for entry in self.entries}
         names.update(name for path in self.record_files for name in _folder_names(path))
         for record in self._made_from_source:
@@ -228,6 +237,7 @@ class UvCache:
         copy = Copy(project=entry.project, version=entry.version, place=str(entry.path))
         if entry.info is not None:
             copy = installed_copy(entry.project, entry.version, entry.info, entry.path)
+            copy = copy._replace(project=entry.project, version=entry.version)
         if entry.path in self.environments:
             # A URL that is no archive is a repository that the user has named, so the package is
             # exempt. If the environment were deleted, uv would only build the same package again.
