@@ -18,6 +18,7 @@ from dpip.base.errors import (
     HomeNotWritable,
     HomeOfAnotherUser,
     HomeTooOld,
+    NotAHome,
     OnAnotherMachine,
     SqliteTooOld,
 )
@@ -265,6 +266,57 @@ ENTRIES = frozenset(
     if isinstance(value, _Entry)
 ) | {"lost+found"}  # a disk of its own
 """The names of all files in a home up to the first dot, which covers journals and old logs."""
+
+
+_EMPTIED = (
+    Home.archives, Home.blocks, Home.changes, Home.guard, Home.install_cache, Home.ipns_records,
+    Home.published_indexes, Home.repositories, Home.reserve, Home.resolver_cache, Home.staging,
+    Home.tools, Home.uploads,
+)  # fmt: skip
+"""Names that anybody might use, and at or below which dpip deletes."""
+_ONLY_OF_DPIP = (
+    Home.state_mark, Home.node_lock, Home.node_users, Home.owner_key, Home.restore_lock,
+    Home.claim, Home.shared_link, Home.lock_summaries, Home.node_key, Home.whole_archives,
+    Home.whole_uploads, Home.packs, Home.followed_indexes, Home.uv_caches, Home.environments,
+    *map(Path, _BEFORE_STATE_DB),
+)  # fmt: skip
+"""Any of these shows that a folder is a home, even if that has lost most of its files."""
+_OF_COMMANDS = (
+    "resolve/*resolve-*.sqlite", "resolve/mentioned-pip-*", "bytecode/*-*.v2",
+    "bytecode/prepared-v[0-9]*", "guard/osv-*", "changes/*.change",
+)  # fmt: skip
+"""Patterns for what a command may write into a home in which no node has run yet."""
+_GITIGNORE = "# A data directory of dpip: it contains private keys.\n*\n"
+
+
+def check_not_foreign(home: Path) -> None:
+    """Raise NotAHome for a folder that dpip has never used, and in which it would delete files.
+
+    Other files do no harm, such as prepared settings or those in the home directory of a service.
+    """
+    if any(os.path.lexists(home / name) for name in _ONLY_OF_DPIP):
+        return
+    taken = [name for name in _EMPTIED if _has_content(home / name)]
+    if not taken:
+        return
+    with contextlib.suppress(OSError, ValueError):
+        if any(any(home.glob(pattern)) for pattern in _OF_COMMANDS):
+            return
+        if Home(home).gitignore.is_file() and Home(home).gitignore.read_text() == _GITIGNORE:
+            return
+    # Again, because another command may be creating the home right now.
+    if not any(os.path.lexists(home / name) for name in _ONLY_OF_DPIP):
+        raise NotAHome(
+            f"{home} is not a data directory of dpip, which would delete {home / taken[0]}"
+        )
+
+
+def _has_content(path: Path) -> bool:
+    """Return whether a path is a file, or a folder that is neither empty nor an empty volume."""
+    try:
+        return any(each.name != "lost+found" for each in path.iterdir())
+    except OSError as error:
+        return isinstance(error, NotADirectoryError) and os.path.lexists(path)
 
 
 def belongs_to_process(path: Path) -> bool:
@@ -540,7 +592,7 @@ def _hide_from_git(home: Path) -> None:
     path = Home(home).gitignore
     try:
         with path.open("x") as file:
-            file.write("# A data directory of dpip: it contains private keys.\n*\n")
+            file.write(_GITIGNORE)
     except FileExistsError:
         return
     except OSError:

@@ -15,7 +15,7 @@ from dpip.base.invitation import Invitation
 from dpip.base.quantities import OFF, parse_duration, parse_size
 from dpip.base.system.places import default_home, expand_home
 from dpip.base.timeouts import Timeouts
-from dpip.home import Home, check_owner, on_this_machine
+from dpip.home import Home, check_not_foreign, check_owner, on_this_machine
 
 DEFAULT_HOST = "127.0.0.1"
 DEFAULT_PORT = 4747
@@ -477,10 +477,11 @@ def _kind_of(name: str) -> _Kind:
 def find_home(flag: str | Path | None = None, environ: Mapping[str, str] = os.environ) -> Path:
     """Return the home directory as `on_this_machine` does, without reading its configuration.
 
-    Raises HomeOfAnotherUser.
+    Raises HomeOfAnotherUser and NotAHome.
     """
     home = named_home(flag, environ)
     check_owner(home)
+    check_not_foreign(home)
     return on_this_machine(home)
 
 

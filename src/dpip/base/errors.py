@@ -116,6 +116,14 @@ class HomeNotWritable(DpipError):
     default_hint = "choose another directory with --home or DPIP_HOME, or fix its permissions"
 
 
+class NotAHome(DpipError):
+    """The folder that is named as the data directory has other files, which dpip would delete."""
+
+    slug = "not-a-data-directory"
+    exit_code = 2
+    default_hint = "give DPIP_HOME or --home a new or empty folder"
+
+
 class HomeOfAnotherUser(DpipError):
     """The data directory, or a file in it, belongs to another user, such as root after `sudo`."""
 

@@ -4,6 +4,9 @@ A regular file is replaced atomically and keeps its mode and owner; after a fail
 its old content, without temporary files. Symbolic links are followed. Devices, pipes and
 open descriptors such as `/dev/stdout` are written to, never replaced.
 
+In a folder such as /tmp, another user may have taken the name first, to read the output or to
+change it later. So their files, pipes and links are refused there, see `refuse_planted`.
+
 Imports only modules that are loaded anyway, because repeated commands must be fast.
 """
 
@@ -25,10 +28,10 @@ if TYPE_CHECKING:
     Path = str | os.PathLike[str]
 
 
-def check(path: "Path") -> None:
+def check(path: "Path", *, private: bool = False) -> None:
     """Raise OutputNotWritable if a file cannot be written. Call this before long work."""
     try:
-        _examine(*_follow(os.fspath(path)))
+        _examine(*_follow(os.fspath(path)), private=private)
     except OSError as error:
         raise _failure(path, error) from None
 
@@ -86,6 +89,22 @@ def raise_if_full(path: "Path", error: "BaseException | None") -> None:
         raise DiskFull(f"cannot write {path}: {error.strerror}", hint=hint) from None
 
 
+def refuse_planted(path: "Path", status: os.stat_result, *, private: bool = False) -> None:
+    """Raise PermissionError if another user may have put something at the path of an output.
+
+    `status` is that of the file, pipe, folder or link there. Another user's is refused in a folder
+    that all can write, unless the folder is theirs too, as a project in a container is. For
+    `private` output it is refused anywhere, because its owner can read it.
+    """
+    if status.st_uid in {0, files.user_id()}:
+        return
+    if stat.S_ISCHR(status.st_mode) and status.st_rdev == os.stat(os.devnull).st_rdev:
+        return  # In a container without privileges, it belongs to nobody.
+    folder = os.stat(os.path.dirname(os.path.abspath(path)))
+    if private or (folder.st_mode & stat.S_IWOTH and folder.st_uid != status.st_uid):
+        raise PermissionError(errno.EACCES, "it belongs to another user; choose another name")
+
+
 class OutputFile:
     """Context manager that opens an output file, and keeps it if the block succeeds.
 
@@ -116,12 +135,12 @@ class OutputFile:
     def __enter__(self) -> "BinaryIO":
         """Open the file, or a temporary one that will replace it."""
         self._place, descriptor = _follow(self._path)
-        before = _examine(self._place, descriptor)
+        before = _examine(self._place, descriptor, private=self._private)
         if descriptor is not None:
             # Opening a redirected file by name would overwrite it from the beginning.
             self._file = os.fdopen(os.dup(descriptor), "wb")
         elif before is not None and not stat.S_ISREG(before.st_mode):
-            self._file = _existing(self._place)
+            self._file = _existing(self._place, private=self._private)
         elif not self._replace(before):
             self._open_copy()
         return self._file
@@ -181,7 +200,7 @@ class OutputFile:
             self._verify(self._temporary)
         if not (self._can_rename and self._rename()):
             self._adjust_mode()
-            _overwrite(self._place, self._temporary)
+            _overwrite(self._place, self._temporary, private=self._private)
         try:
             files.sync_folder(os.path.dirname(self._place))
         except OSError:
@@ -212,6 +231,8 @@ class OutputFile:
     def _resemble(self, before: os.stat_result) -> None:
         """Copy owner, mode and extended attributes of the old file. Raises OSError."""
         files.copy_permissions(self._place, self._temporary, with_attributes=not self._private)
+        # Somebody may have swapped the old file since it was examined.
+        refuse_planted(self._place, os.fstat(self._file.fileno()), private=self._private)
         os.chmod(self._temporary, self._mode(stat.S_IMODE(before.st_mode)))
 
     def _adjust_mode(self) -> None:
@@ -239,6 +260,7 @@ def _follow(path: str) -> tuple[str, int | None]:
     """
     while True:
         folder, name = os.path.split(path)
+        _refuse_planted_links(path)
         folder = os.path.realpath(folder)
         path = os.path.join(folder, name)
         if name.isdigit() and folder in {os.path.realpath("/proc/self/fd"), "/dev/fd"}:
@@ -246,14 +268,22 @@ def _follow(path: str) -> tuple[str, int | None]:
         if folder.startswith("/proc/") or not os.path.islink(path):
             return path, None
         try:
-            # Raises OSError for loops, and for links of other users in /tmp, which Linux refuses.
+            # Raises OSError for loops.
             os.stat(path)
         except FileNotFoundError:
             pass
         path = os.path.join(folder, os.readlink(path))
 
 
-def _examine(place: str, descriptor: int | None) -> os.stat_result | None:
+def _refuse_planted_links(path: str) -> None:
+    """Raise PermissionError if a path leads through another user's link in a folder like /tmp."""
+    while path != os.path.dirname(path):
+        if os.path.islink(path):
+            refuse_planted(path, os.lstat(path))
+        path = os.path.dirname(path)
+
+
+def _examine(place: str, descriptor: int | None, *, private: bool = False) -> os.stat_result | None:
     """Return the status of the existing file, if any. Raises OSError if it cannot be written."""
     if descriptor is not None:
         return os.fstat(descriptor)
@@ -268,6 +298,8 @@ def _examine(place: str, descriptor: int | None) -> os.stat_result | None:
         raise IsADirectoryError(errno.EISDIR, "it is a directory")
     if status is not None and stat.S_ISSOCK(status.st_mode):
         raise OSError(errno.ENXIO, "it is a socket")
+    if status is not None:
+        refuse_planted(place, status, private=private)
     if not os.access(place, os.W_OK, effective_ids=os.access in os.supports_effective_ids):
         reason = f"no permission to create files in {place}" if status is None else "no permission"
         raise PermissionError(errno.EACCES, reason)
@@ -289,17 +321,29 @@ def _is_unchanged(path: str, body: bytes) -> bool:
     return True
 
 
-def _existing(place: str) -> "BinaryIO":
+def _existing(place: str, *, private: bool) -> "BinaryIO":
     """Open an existing file without truncating it, which happens when it is complete."""
-    flags = os.O_CREAT | os.O_TRUNC
-    return open(place, "wb", opener=lambda name, given: os.open(name, given & ~flags))
+    # `_follow` has resolved all links, except for those in /proc.
+    no_link = 0 if place.startswith("/proc/") else getattr(os, "O_NOFOLLOW", 0)
+
+    def opener(name: str, flags: int) -> int:
+        # Again, because somebody may have swapped the file since it was examined.
+        descriptor = os.open(name, flags & ~(os.O_CREAT | os.O_TRUNC) | no_link)
+        try:
+            refuse_planted(name, os.fstat(descriptor), private=private)
+        except OSError:
+            os.close(descriptor)
+            raise
+        return descriptor
+
+    return open(place, "wb", opener=opener)
 
 
-def _overwrite(place: str, new: str) -> None:
+def _overwrite(place: str, new: str, *, private: bool) -> None:
     """Copy a file into an existing one. A full disk or Ctrl-C does not leave half of each."""
 
     def copy_from(offset: int) -> None:
-        with open(new, "rb") as source, _existing(place) as target:
+        with open(new, "rb") as source, _existing(place, private=private) as target:
             source.seek(offset)
             target.seek(offset)
             while piece := source.read(1 << 20):

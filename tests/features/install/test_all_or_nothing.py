@@ -125,7 +125,7 @@ def test_a_download_that_is_stopped_leaves_no_folder(
     sides: Sides, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(
-        staging.FileTransaction, "add", lambda *_: signal.raise_signal(signal.SIGINT)
+        "dpip.features.install.placing.replace", lambda *_: signal.raise_signal(signal.SIGINT)
     )
     assert sides.by_dpip("download", "lamp", "-d", "saved/wheels").code == 130
     assert not (sides.folder / "saved").exists()
@@ -246,7 +246,7 @@ def test_a_journal_that_came_with_a_repository_is_not_obeyed(sides: Sides) -> No
     subprocess.run(["sh", "-c", "git init -q && git add ."], cwd=clone, check=True)
     (clone / ".env").write_text("the user's")
     with pytest.raises(staging.RepairFailed, match="tracked by git"):
-        sides.by_dpip("download", "bulb", "-d", "clone")
+        sides.by_dpip("install", "bulb", "--target", "clone")
     assert (clone / ".env").read_text() == "the user's"
 
 

@@ -59,7 +59,7 @@ from dpip.features.install.fetching import PipFetcher, progress
 from dpip.features.install.option_names import Option
 from dpip.features.install.options import FallbackToPip
 from dpip.features.install.order import installation_order
-from dpip.features.install.placing import place_in_environment, place_in_target
+from dpip.features.install.placing import place_in_environment, place_in_target, save_downloads
 from dpip.features.install.preparing import Preparation, RetryWithoutCaching
 from dpip.features.install.requirements import WantedPackages
 from dpip.features.install.staging import FileTransaction, RepairFailed, staging
@@ -124,19 +124,24 @@ def run(examined: ExaminedCommand, kept_builds: KeptBuilds) -> None:
         built = _build_direct(examined, wanted, builds) if destination and wanted.direct else {}
 
         def attempt(*, may_write_cache: bool) -> tuple[_Job, int]:
-            """Do the job in one transaction; return it and the number of packages.
+            """Do the whole job or nothing; return it and the number of packages.
 
             `may_write_cache` says whether unpacked wheels may be added to the cache.
             """
+            if destination is None:
+                job = _Job(examined, wanted, kept_builds.new_folder(), builds)
+                return job, job.download(target)
             # This line is shown for as long as `staging` waits for the destination's lock.
             waiting = progress(options, "waiting")
             waiting.show(0, 0, f"another install into {target}")
-            with closing(waiting), staging(target) as transaction:
+            is_environment = destination.kind in {"environment", "user"}
+            with closing(waiting), staging(target, is_environment=is_environment) as transaction:
                 waiting.close()
-                job = _Job(examined, wanted, transaction, builds)
-                if destination is None:
-                    return job, job.download(target)
-                return job, job.install(destination, built, may_write_cache=may_write_cache)
+                job = _Job(examined, wanted, transaction.folder, builds)
+                count = job.install(
+                    transaction, destination, built, may_write_cache=may_write_cache
+                )
+                return job, count
 
         try:
             job, count = attempt(may_write_cache=True)
@@ -222,7 +227,7 @@ def _makes_editable_wheel(url: str, pip: PipFacts) -> bool:
 
 
 class _Job:
-    """One attempt at an install or a download, in the staging folder of a transaction.
+    """One attempt at an install or a download, which prepares its files in a private `folder`.
 
     All dictionaries are keyed by normalized project name.
     """
@@ -231,14 +236,13 @@ class _Job:
         self,
         examined: ExaminedCommand,
         wanted: WantedPackages,
-        transaction: FileTransaction,
+        folder: Path,
         builds: PipBuilds,
     ) -> None:
         self._examined = examined
         self._command, self._options, self._python, self._pip = examined
         self._wanted = wanted
-        self._transaction = transaction
-        self._folder = transaction.folder
+        self._folder = folder
         self._builds = builds
         self._installed: dict[str, PackageMetadata] = {}
         """The installed packages; empty with `--target` or `--ignore-installed`."""
@@ -271,9 +275,7 @@ class _Job:
             if name not in self._built
         }
         self._check_metadata_and_add_warnings(choices, wheels)
-        # The files were downloaded into a staged folder, from which they now move into `target`.
-        fetcher.chosen_folder.mkdir(exist_ok=True)
-        self._transaction.add(fetcher.chosen_folder)
+        save_downloads([path for path in paths.values() if path.parent != target], target)
         for path in paths.values():
             outcome = "File was already downloaded" if path.parent == target else "Saved"
             self._add_message(f"{outcome} {_display_path(target / path.name)}")
@@ -283,7 +285,12 @@ class _Job:
         return len(choices)
 
     def install(
-        self, destination: Destination, built: Mapping[str, BuiltWheel], *, may_write_cache: bool
+        self,
+        transaction: FileTransaction,
+        destination: Destination,
+        built: Mapping[str, BuiltWheel],
+        *,
+        may_write_cache: bool,
     ) -> int:
         """Install what is missing or has to be replaced; return the number of packages.
 
@@ -326,7 +333,7 @@ class _Job:
                 afterwards = environment | {name: self._packages[name] for name in new}
                 for line in messages.conflicts(afterwards, new, self._pip.markers):
                     self._add_message(line, ERROR)
-            self._place_trees(trees, choices, destination)
+            self._place_trees(transaction, trees, choices, destination)
         is_root = os.name == "posix" and user_id() == 0
         warns_about_root = options.get(Option.ROOT_USER_ACTION) != "ignore"
         if is_root and warns_about_root and not self._python.is_virtual:
@@ -505,7 +512,11 @@ class _Job:
     # Installing
 
     def _place_trees(
-        self, trees: Mapping[str, Path], choices: Sequence[PipChoice], destination: Destination
+        self,
+        transaction: FileTransaction,
+        trees: Mapping[str, Path],
+        choices: Sequence[PipChoice],
+        destination: Destination,
     ) -> None:
         """Uninstall the old versions, and move the trees into the destination."""
         replaced = {
@@ -517,9 +528,7 @@ class _Job:
         order = installation_order(choices, trees, self._pip.markers)
         if destination.kind == "target":
             upgrades = bool(self._options.get(Option.UPGRADE))
-            warnings = place_in_target(
-                self._transaction, destination, order, trees, upgrades=upgrades
-            )
+            warnings = place_in_target(transaction, destination, order, trees, upgrades=upgrades)
         else:
             assert self._python.compiler is not None, "`decision.py` has checked it"
             suffix = self._python.compiler.suffix
@@ -527,7 +536,7 @@ class _Job:
                 name: files_of(package.path, destination, suffix)
                 for name, package in replaced.items()
             }
-            warnings = place_in_environment(self._transaction, destination, order, trees, removals)
+            warnings = place_in_environment(transaction, destination, order, trees, removals)
         for warning in warnings:
             self._add_message(f"WARNING: {warning}", WARNING)
         for package in replaced.values():

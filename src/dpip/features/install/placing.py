@@ -1,25 +1,30 @@
 """The last step of an install without pip: moves the new files into place, in pip's order.
 
 By now each new package is a *tree*: a staged folder with its files, laid out like the destination
-(`trees.py`). `fast_path.py` calls one of the two public functions. They make all changes through a
-`FileTransaction` (`staging.py`), which undoes them after an error.
+(`trees.py`). `fast_path.py` calls one of the two functions `place_in_…`. They make all changes
+through a `FileTransaction` (`staging.py`), which undoes them after an error.
 
 pip uninstalls the old version of one package, installs the new one over whatever is there, and goes
 on to the next. Taking the same steps gives the same result also where packages share a file, or
 where a file has moved from one package to another.
 
 Both functions return warnings for the user, and raise FallbackToPip and OSError.
+
+A download replaces nothing, so `save_downloads` needs no transaction.
 """
 
 from __future__ import annotations
 
 import filecmp
 import os
+import shutil
 import tempfile
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from dpip.base.system.files import create, replace
 from dpip.features.install.options import FallbackToPip
+from dpip.features.install.staging import ensure_folder
 from dpip.features.install.uninstalling import topmost
 
 if TYPE_CHECKING:
@@ -106,6 +111,27 @@ def place_in_target(
         else:
             transaction.replace([(source, path)])
     return warnings
+
+
+def save_downloads(files: Sequence[Path], folder: Path) -> None:
+    """Copy verified files into the folder of `--dest`. Raises FallbackToPip and OSError.
+
+    Others may write to that folder, so nothing in it is read or opened again. No file gets its name
+    before all are complete.
+    """
+    copies = {file: folder / f".dpip-{os.urandom(8).hex()}" for file in files}
+    with ensure_folder(folder):
+        try:
+            for file, copy in copies.items():
+                if os.path.lexists(folder / file.name):
+                    raise FallbackToPip(f"{folder} has something else called {file.name}")
+                with file.open("rb") as source, create(copy) as target:
+                    shutil.copyfileobj(source, target)
+            for file, copy in copies.items():
+                replace(copy, folder / file.name)
+        finally:
+            for copy in copies.values():
+                copy.unlink(missing_ok=True)
 
 
 def _merge(source: Path, destination: Path) -> None:

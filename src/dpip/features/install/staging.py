@@ -187,10 +187,14 @@ class FileTransaction:
 
 
 @contextlib.contextmanager
-def staging(target: Path) -> Iterator[FileTransaction]:
+def staging(target: Path, *, is_environment: bool = True) -> Iterator[FileTransaction]:
     """Yield a transaction, which is undone if the block fails. Raises RepairFailed and OSError.
 
     Another command of dpip for the same folder waits until the block ends.
+
+    Whoever can write to `target` can replace the journal, and so have files moved wherever this
+    user may write. In an environment they could run code as this user anyway. For any other such
+    folder, as with `--target /tmp`, this raises FallbackToPip.
     """
     root = target.resolve()
     lock = root / _LOCK
@@ -199,20 +203,42 @@ def staging(target: Path) -> Iterator[FileTransaction]:
         _roll_back(root)
         lock.unlink(missing_ok=True)
 
-    with _ensure_folder(root), writing(lock):
-        _refuse_planted_journal(root)
-        try:
-            if _roll_back(root):
-                sys.stderr.write(f"dpip: repaired {target} after an interrupted install\n")
-            (root / STAGING_FOLDER).mkdir()
-            yield FileTransaction(root)
-            (root / JOURNAL).unlink(missing_ok=True)
-        finally:
+    with ensure_folder(root):
+        if not is_environment and _can_others_write(root):
+            raise FallbackToPip(f"other users can write to {target}")
+        with writing(lock):
+            _refuse_planted_journal(root)
             try:
-                clean_up()
-            except Stopped:
-                clean_up()  # A signal has interrupted it. Later ones are ignored (`signals.py`).
-                raise
+                if _roll_back(root):
+                    sys.stderr.write(f"dpip: repaired {target} after an interrupted install\n")
+                (root / STAGING_FOLDER).mkdir()
+                yield FileTransaction(root)
+                (root / JOURNAL).unlink(missing_ok=True)
+            finally:
+                try:
+                    clean_up()
+                except Stopped:
+                    # A signal has interrupted it. Later ones are ignored (`signals.py`).
+                    clean_up()
+                    raise
+
+
+def _can_others_write(folder: Path) -> bool:
+    """Return whether another user can write to a folder, or put another one in its place."""
+    if sys.platform == "win32":
+        return False  # Python knows no owners there.
+    for path in (folder, *folder.parents):
+        status = path.stat()
+        if path != folder and status.st_mode & stat.S_ISVTX:
+            # As in /tmp, only its owner and that of an entry can rename the entry.
+            is_shared = False
+        else:
+            # With the umask 002, each user has a group of their own.
+            is_of_team = status.st_mode & stat.S_IWGRP and status.st_gid != os.getegid()
+            is_shared = bool(is_of_team or status.st_mode & stat.S_IWOTH)
+        if is_shared or status.st_uid not in {0, os.geteuid()}:
+            return True
+    return False
 
 
 def repair(argv: Sequence[str], environ: Mapping[str, str]) -> bool:
@@ -220,22 +246,26 @@ def repair(argv: Sequence[str], environ: Mapping[str, str]) -> bool:
 
     Raises RepairFailed.
     """
+    roots = dict.fromkeys(_possible_targets(argv, environ), False)
+    roots |= dict.fromkeys(_possible_environments(argv), True)
+    # The Pythons of Debian and Fedora are in /usr, and install into /usr/local.
+    roots |= {root / "local": is_environment for root, is_environment in roots.items()}
     # If the lock is held, the staging folder belongs to an install that is still running.
     damaged = [
         root
-        for root in _possible_roots(argv, environ)
+        for root in roots
         if os.access(root / STAGING_FOLDER, os.W_OK) and not is_held(root / _LOCK)
     ]
     for root in damaged:
         # `staging` repairs before it begins a transaction. That transaction stays empty here, so
         # an OSError from it does not matter.
-        with contextlib.suppress(OSError), staging(root):
+        with contextlib.suppress(OSError, FallbackToPip), staging(root, is_environment=roots[root]):
             pass
     return bool(damaged)
 
 
-def _possible_roots(argv: Sequence[str], environ: Mapping[str, str]) -> list[Path]:
-    """Return the folders into which `PYTHON -m pip install …` might install.
+def _possible_environments(argv: Sequence[str]) -> list[Path]:
+    """Return the environments into which `PYTHON -m pip install …` might install.
 
     They are guessed, and Python is not asked, because its pip may be what needs the repair.
     """
@@ -247,15 +277,17 @@ def _possible_roots(argv: Sequence[str], environ: Mapping[str, str]) -> list[Pat
         roots.append(environment)
         if not (environment / "pyvenv.cfg").exists():
             roots += [environment_of(python.resolve()), Path(site.getuserbase())]
-    roots += map(Path, possible_values(argv, PIP_PROGRAMS, "target", "prefix"))
-    roots += [Path(environ[name]) for name in ("PIP_TARGET", "PIP_PREFIX") if environ.get(name)]
-    # The Pythons of Debian and Fedora are in /usr, and install into /usr/local.
-    roots += [root / "local" for root in roots]
-    return list(dict.fromkeys(roots))
+    return roots
+
+
+def _possible_targets(argv: Sequence[str], environ: Mapping[str, str]) -> list[Path]:
+    """Return the folders of `--target` and `--prefix`."""
+    variables = filter(None, map(environ.get, ("PIP_TARGET", "PIP_PREFIX")))
+    return list(map(Path, (*possible_values(argv, PIP_PROGRAMS, "target", "prefix"), *variables)))
 
 
 @contextlib.contextmanager
-def _ensure_folder(target: Path) -> Iterator[None]:
+def ensure_folder(target: Path) -> Iterator[None]:
     """Create a folder and its parents. In the end, remove those that are new and still empty."""
     missing = [folder for folder in (target, *target.parents) if not folder.exists()]
     try:

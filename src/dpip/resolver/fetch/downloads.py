@@ -23,6 +23,7 @@ from dpip.base import debug_log
 from dpip.base.http.errors import HttpFailure, NotOffline, Unreachable
 from dpip.base.http.transport import Request
 from dpip.base.http.urls import local_path, without_credentials
+from dpip.base.output import refuse_planted
 from dpip.base.system.files import replace
 from dpip.base.system.locks import writing
 from dpip.base.system.names import inside
@@ -246,6 +247,8 @@ def _download(transport: Transport, url: str, part: Path, progress: Callable[[in
 def _lock(part: Path) -> Iterator[None]:
     """Lock `part` against other processes and threads. Delete it at the end if it is empty."""
     with writing(part):
+        # With `--download /tmp`, its owner could change the file after it has been verified.
+        refuse_planted(part, part.lstat())
         try:
             yield
         finally:

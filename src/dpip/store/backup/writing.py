@@ -137,7 +137,7 @@ def backup(
         )
     if target.is_dir():
         raise BackupFailed(f"{target} is a directory", hint="specify a file name")
-    output.check(target)
+    output.check(target, private=True)
 
     def read_again(written: str) -> None:
         try:

@@ -10,7 +10,6 @@ import contextlib
 import os
 import re
 import sys
-import tempfile
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -27,8 +26,8 @@ from dpip.features.prefetch.reading import unread
 from dpip.features.prefetch.reading.pythons import Pythons, minor
 from dpip.features.prefetch.recordings import Recording, digest_of, save_recording
 from dpip.features.prefetch.running.observed import observed_files, wheels_in
+from dpip.features.prefetch.running.scratch import scratch_folder
 from dpip.features.team.status import ensure_current
-from dpip.home import Home, disk_errors
 from dpip.resolver.inputs import PROJECT_FILE, is_script
 from dpip.resolver.markers.environment import current_target
 from dpip.tools import (
@@ -73,7 +72,9 @@ def record(
     folder, report = Path.cwd(), ProxyReport(is_recording=True)
     # `uvx tox` fetches tox itself, and so seems to have fetched something, even if tox does not.
     reuses = (folder / ".tox").exists() and may_reuse_tox_environments(command)
-    with _empty_caches(settings.home) as caches, _output_to_stderr(as_json):
+    # Before the command: afterwards, a Python that is asked for its version may run a new package.
+    usual_pythons = Pythons(os.environ).candidates(Path(PROJECT_FILE), package_tool(command))
+    with scratch_folder(settings.home) as caches, _output_to_stderr(as_json):
         variables = {name: str(caches / name.lower()) for name in _CACHES} | _FOR_UV
         fallback = "nothing is kept"
         code = run_through_node(command, fallback, features, variables=variables, report=report)
@@ -97,7 +98,7 @@ def record(
 
     lines = []
     if files:
-        recording = _recording(command, files, is_whole=not warnings)
+        recording = _recording(command, files, usual_pythons, is_whole=not warnings)
         save_recording(settings.home, folder, replace(recording, has_failed=code != 0))
         packages = counted(len({file.name for file in files}), "package")
         lines.append(f"Added {packages} to this project; `dpip snapshot create` includes them")
@@ -108,12 +109,15 @@ def record(
 
 
 def _recording(
-    command: Sequence[str], files: tuple[RecordedFile, ...], *, is_whole: bool
+    command: Sequence[str],
+    files: tuple[RecordedFile, ...],
+    usual_pythons: Sequence[str],
+    *,
+    is_whole: bool,
 ) -> Recording:
     """Return the recording of a command. `is_whole`: it has fetched all that it needs."""
     pythons = platforms.pythons_of(file.filename for file in files) or pythons_named_in(command)
-    if not pythons:
-        pythons = Pythons(os.environ).candidates(Path(PROJECT_FILE), package_tool(command))
+    pythons = pythons or list(usual_pythons)
     covered: tuple[str, ...] = ()
     if is_whole:
         covered = tuple(file.version for file in _files_run_by(command))
@@ -148,17 +152,6 @@ def _why_nothing(command: Sequence[str]) -> str:
         "the command has fetched no package. If its environments exist already, remove them and run"
         " this again; tox has --recreate for that"
     )
-
-
-@contextlib.contextmanager
-def _empty_caches(home: Path) -> Iterator[Path]:
-    """Yield a new folder for the caches of tools, which is removed after the block."""
-    # In the home, because /tmp may be too small. A later command removes what a killed one leaves.
-    with disk_errors(parent := Home(home.absolute()).tools):
-        parent.mkdir(0o700, parents=True, exist_ok=True)
-        caches = tempfile.TemporaryDirectory(prefix="dpip-", dir=parent, ignore_cleanup_errors=True)
-    with caches as name:
-        yield Path(name)
 
 
 @contextlib.contextmanager

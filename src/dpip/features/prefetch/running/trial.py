@@ -43,6 +43,7 @@ from dpip.features.prefetch.reading.tools import install_commands, tool_of
 from dpip.features.prefetch.recordings import RecordedFile, Recording, Trial, digest_of
 from dpip.features.prefetch.running import trial_settings
 from dpip.features.prefetch.running.observed import installed_in, observed_files, wheels_in
+from dpip.features.prefetch.running.scratch import scratch_folder
 from dpip.resolver.inputs import ProjectFolder
 from dpip.resolver.project_files import ProjectFiles, repository_of
 from dpip.resolver.without_builds import working_directory
@@ -221,8 +222,7 @@ class TrialInstall:
         """Run a command in a new copy of the project, with a new environment."""
         if self.python is None:
             raise UsageError(f"Python {self.task.python} is not installed")
-        with tempfile.TemporaryDirectory(prefix="dpip-build-", ignore_cleanup_errors=True) as name:
-            work = Path(name).resolve()
+        with scratch_folder(self.node.settings.home) as work:
             environment, caches = work / "environment", work / "cache"
             argv = _command_line(command, environment)
             folder = _copy(self.task, work / "copy")
@@ -306,6 +306,8 @@ def _isolating(environment: Path, cache: Path) -> dict[str, str]:
         "UV_COMPILE_BYTECODE": "0",
         # The copy of a worktree still belongs to the user's repository.
         "GIT_OPTIONAL_LOCKS": "0",
+        # A project without a repository must not get one from above its copy.
+        "GIT_CEILING_DIRECTORIES": str(environment.parent),
         "NO_COLOR": "1",
     }
 

@@ -1,0 +1,40 @@
+"""The temporary folders in which `dpip prefetch` runs package tools, and keeps their caches.
+
+Tools search the folders above their working directory for settings. In /tmp, any user of the
+machine could answer that search, and so choose an index from which code is built and run.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import tempfile
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from dpip.home import Home, disk_errors
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+_SEARCHED_UPWARDS = ("uv.toml", "pyproject.toml", ".gitignore")
+"""uv looks for its settings and for a workspace, and build backends for the files to leave out.
+Each search ends at the first file of that name, even if it is empty."""
+
+
+@contextlib.contextmanager
+def scratch_folder(home: Path) -> Iterator[Path]:
+    """Yield the real path of a new, private folder, which is removed after the block.
+
+    Raises DiskFull and HomeNotWritable.
+    """
+    # In the home, which is larger than /tmp. A later command removes what a killed one leaves.
+    parent = Home(home.resolve()).tools
+    with contextlib.ExitStack() as stack:
+        with disk_errors(parent):
+            parent.mkdir(0o700, parents=True, exist_ok=True)
+            new = tempfile.TemporaryDirectory("", "dpip-", parent, ignore_cleanup_errors=True)
+            folder = Path(stack.enter_context(new)).resolve()
+            # The home may itself be in /tmp, or in a project.
+            for name in _SEARCHED_UPWARDS:
+                (folder / name).touch()
+        yield folder
