@@ -31,8 +31,8 @@ from dpip.ipfs.disk import frames, size_limit
 from dpip.ipfs.disk.archives import Archive, Archives
 from dpip.ipfs.disk.compaction import compact
 from dpip.ipfs.disk.garbage import collect
+from dpip.ipfs.disk.layouts import member_layout
 from dpip.ipfs.disk.store import INDEX, DiskBlockstore, group_blocks
-from dpip.ipfs.recipes import recipe
 from dpip.ipfs.recipes.encoders import Search
 from dpip.ipfs.unixfs.chunkers import Splitter, chunker
 from dpip.ipfs.unixfs.traverse import walk
@@ -132,11 +132,11 @@ def cut_ratio(releases: list[Release], text: str) -> float:
 
 
 def zip_ratio(releases: list[Release]) -> float:
-    """Return the same for the published files, cut at the members of wheels."""
+    """Return the same for the files of snapshots, cut at the members of wheels."""
 
     def pieces(release: Release) -> Iterator[memoryview | bytes]:
         data = memoryview(release.path.read_bytes())
-        for leaf in recipe.publish(data)[0].leaves:
+        for leaf in member_layout(data).leaves:
             yield data[leaf.offset : leaf.offset + leaf.length]
 
     return _unique(releases, pieces)

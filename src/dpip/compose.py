@@ -31,6 +31,7 @@ from dpip.features.private.service import PrivateService, PrivateSource
 from dpip.features.published.following.layer import (
     FollowedLayer,
     RemovedIndexFilter,
+    SkippedIndexFilter,
     SnapshotFilter,
 )
 from dpip.features.published.service import PublishedService
@@ -129,6 +130,7 @@ def build(
     extensions = CacheExtensions(
         page_copies=team_source.copies,
         page_filters=[
+            SkippedIndexFilter(followed, index),
             RemovedIndexFilter(followed),
             SnapshotFilter(followed, index, rules),
             rules.page_filter,
@@ -200,6 +202,7 @@ def _server_extensions(core: NodeCore, features: Features) -> ServerExtensions:
             *peers.admin_handlers,
             *team.admin_handlers,
             *identity.admin_handlers,
+            *published.admin_handlers,
             *sync.admin_handlers,
         ],
         live_settings={("followed_indexes",): published.follow, **peers.live_settings},

@@ -27,6 +27,7 @@ from dpip.features.published.following.subscribed import PublishedIndex
 from dpip.features.snapshots import importing
 from dpip.ipfs import CID, MemoryBlockstore, car, unixfs
 from dpip.ipfs.disk import ArchiveBlockstore
+from dpip.ipfs.remote import FetchingBlockstore
 from dpip.ipfs.unixfs import Directory
 from dpip.simple.repository import UpstreamInvalid
 from dpip.store.archives.content_store import maintain, opened
@@ -237,7 +238,7 @@ def test_a_followed_index_with_an_endless_list_of_projects_is_refused() -> None:
     path = f"/ipfs/{root.write().cid}"
 
     async def story() -> None:
-        index = PublishedIndex("index", store, lambda: path, patient())
+        index = PublishedIndex("index", FetchingBlockstore(store), lambda: path, patient())
         async with contextlib.aclosing(index):
             await anext(index.projects())
 

@@ -115,7 +115,10 @@ class Timeouts(NamedTuple):
     first_head: float = 10.0
     """For the first head of a followed index. Then requests are answered without that index."""
     publisher: float = 4.0
-    """For a publisher, if upstream may have the answer too. Then it counts as down for a while."""
+    """For any block of a followed index, if upstream may have the answer too. Then the index
+    counts as down for a while."""
+    rate_limit: float = 70.0
+    """For a gateway that answers 429 to take requests again. Then reading from it fails."""
     publishing_lock: float = 1.0
     """For the lock of a published index, enough for a node's renewal. Then publishing fails."""
 

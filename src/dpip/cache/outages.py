@@ -44,6 +44,8 @@ SAME_OUTAGE = 20.0
 """Seconds between two failures that belong to one outage. Tools wait less between retries."""
 LOOK_INTERVAL = 30.0
 """Seconds between two tries to connect to an optional host that leaves them unanswered."""
+HELD_UP_INTERVAL = 0.1
+"""Seconds between checks whether a slow request is waiting for something else than its host."""
 
 
 class HostHealth:
@@ -149,14 +151,25 @@ class HostHealth:
         """Note that a page was waited for in vain, so that the next ones need not wait as long."""
         self._unresponsive_until = time.monotonic() + UNRESPONSIVE_FOR
 
-    async def wait_for(self, request: asyncio.Task[Any], seconds: float | None) -> None:
+    async def wait_for(
+        self,
+        request: asyncio.Task[Any],
+        seconds: float | None,
+        is_held_up: Callable[[], bool] = lambda: False,
+    ) -> None:
         """Wait for a request for a page of which a copy is stored. It goes on after the wait.
 
         With `seconds`, the host counts as slow if it answers no request at all in that time.
-        Without, the wait ends early only if the host turns out to be unreachable.
+        Without, the wait ends early only if the host turns out to be unreachable. While
+        `is_held_up` returns true, the time does not count: the request waits for something else.
         """
         began = time.monotonic()
-        await asyncio.wait([request], timeout=seconds or self._timeouts.slow_page)
+        loop, patience = asyncio.get_running_loop(), seconds or self._timeouts.slow_page
+        deadline = loop.time() + patience
+        while not request.done() and (left := deadline - loop.time()) > 0:
+            await asyncio.wait([request], timeout=min(left, HELD_UP_INTERVAL))
+            if is_held_up():
+                deadline = loop.time() + patience
         if request.done():
             return
         if seconds is not None:

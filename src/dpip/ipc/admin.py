@@ -114,6 +114,7 @@ REFUSED_HOSTS: AdminQuery[list[answers.RefusedHost]] = AdminQuery("refused_hosts
 STORE_USE: AdminQuery[answers.StoreUse] = AdminQuery("store")
 STRANGER_ACCESS: AdminQuery[answers.StrangerAccess | None] = AdminQuery("strangers")
 LOSSES: AdminQuery[answers.LossesJson] = AdminQuery("losses")
+WAITS: AdminQuery[dict[str, str]] = AdminQuery("waits")
 SERVERS: AdminQuery[list[ListedServer]] = AdminQuery("servers", _decode_servers)
 
 RELOAD_SETTINGS: AdminCommand[answers.ReloadedSettings] = AdminCommand("reload_settings")

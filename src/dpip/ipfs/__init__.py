@@ -39,7 +39,7 @@ others are private, which an import contract enforces.
     kubo          the client for Kubo, the IPFS daemon
 
 Of dpip, the library imports only `base.system`, `base.backoff`, `base.debug_log`, `base.hashes`,
-`base.turns` and `base.http.pool`, and through these `base.errors`.
+`base.turns`, `base.http.pauses` and `base.http.pool`, and through these `base.errors`.
 """
 
 from importlib import import_module
@@ -59,6 +59,7 @@ __all__ = [
     "ObservedBlockstore",
     "WalkBudget",
     "WritableBlockstore",
+    "check_stopped",
     "inline",
     "stopping_when",
     "verify",
@@ -66,7 +67,7 @@ __all__ = [
 
 if TYPE_CHECKING:
     from .blockstore import Block, Blockstore, MemoryBlockstore, WritableBlockstore
-    from .budget import BudgetedBlockstore, WalkBudget, stopping_when
+    from .budget import BudgetedBlockstore, WalkBudget, check_stopped, stopping_when
     from .cid import CID, DAG_PB, RAW, inline, verify
     from .wrappers import (
         BufferedBlockstore,

@@ -23,7 +23,7 @@ from typing import TYPE_CHECKING
 
 from .blockstore import Blockstore
 from .cid import RAW
-from .errors import LimitExceeded, Unavailable
+from .errors import LimitExceeded, WalkStopped
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -67,8 +67,7 @@ class WalkBudget:
 
         Raises LimitExceeded if the budget is used up, and Unavailable if the caller has gone.
         """
-        if _must_stop.get()():
-            raise Unavailable("reading the content was stopped")
+        check_stopped()
         if self._blocks < 1 or self._size < 0:
             raise LimitExceeded("the content takes far more work to read than its size explains")
         self._blocks -= 1
@@ -127,6 +126,12 @@ class BudgetedBlockstore(Blockstore):
             cid: The identifier of the block, which is passed to the inner store.
         """
         return self._inner.size(cid)
+
+
+def check_stopped() -> None:
+    """Raise WalkStopped if the caller of the current walk has gone."""
+    if _must_stop.get()():
+        raise WalkStopped("reading the content was stopped")
 
 
 def check_pending(links: int) -> None:

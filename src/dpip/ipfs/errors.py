@@ -21,12 +21,20 @@ class RateLimited(Unavailable):
     """A gateway has answered 429: it takes no more requests for a while."""
 
 
+class WalkStopped(Unavailable):
+    """The caller of a walk has gone. That says nothing about the source."""
+
+
 class ArchiveUnreadable(Unavailable):
     """A block is part of an archive that cannot be read now, such as one in a remote store."""
 
 
 class ContentMismatch(IpfsError):
     """Data does not match its CID. Another source may have the right data."""
+
+
+class OtherContent(IpfsError):
+    """A UnixFS file cannot be made from the bytes of the archive that it is said to be."""
 
 
 class InvalidCid(IpfsError):

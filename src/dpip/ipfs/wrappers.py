@@ -13,7 +13,7 @@ from cachetools import LRUCache
 
 from .blockstore import Block, Blockstore, WritableBlockstore
 from .cid import CID, verify
-from .errors import IpfsError, NotFound
+from .errors import IpfsError, NotFound, WalkStopped
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence
@@ -90,15 +90,19 @@ class CachedBlockstore(Blockstore):
                 del self._requests[key]
                 if own.exception() is None and len(own.result()) <= self._blocks.maxsize:
                     self._blocks[key] = own.result()
+        elif isinstance(request.exception(), WalkStopped):
+            return self.get(cid)  # Only the caller that has sent the request is gone.
         return request.result()
 
     def size(self, cid: CID) -> int:
         """Return the block's length in bytes.
 
+        The block is read for that. Its reader wants it next, and so needs one request, not two.
+
         Args:
-            cid: The identifier of the block, which is passed to the inner store.
+            cid: The identifier of the block, which is looked for in memory first.
         """
-        return self._inner.size(cid)
+        return len(self.get(cid))
 
 
 class FailoverBlockstore(Blockstore):

@@ -391,6 +391,8 @@ class Page:
     """All of them, for tools that no command of dpip speaks for: `server/placeholders.py`."""
     older_release: str = ""
     """For the user, if an outage hides the newest release: "lamp 1.0 (the index has 2.0)"."""
+    skipped_indexes: tuple[str, ...] = ()
+    """The followed indexes that could not be read for this page, which may lack their files."""
     cookies: tuple[str, ...] = ()
     """The Set-Cookie headers with which the index has just answered."""
 

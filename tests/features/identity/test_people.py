@@ -430,8 +430,9 @@ def test_blocks_are_fetched_from_the_team_only_over_verified_https(company: Comp
         patch.dict(os.environ, UNVERIFIED),
         closing(TeamGatewayHttp(team)) as gateway,
         pytest.raises(Unavailable, match="CERTIFICATE_VERIFY_FAILED"),
+        gateway.open(HttpRequest("GET", "/healthz")),
     ):
-        gateway.send(HttpRequest("GET", "/healthz"), 100)
+        pass
 
 
 def test_other_administration_points_to_the_server(company: Company) -> None:

@@ -10,7 +10,7 @@ from dpip.ipfs.cid import CID
 from dpip.ipfs.errors import NotFound
 
 if TYPE_CHECKING:
-    from dpip.ipfs.remote.gateways import DirectHttp
+    from dpip.ipfs.remote import DirectHttp
 
 DATA = b"a block"
 BLOCK = CID.of(DATA)

@@ -15,6 +15,7 @@ from tests.features.published.asking import RECORD, ask
 from tests.ipfs.conformance.archive_store import put
 from tests.ipfs.trees import add_to_home, has_all
 from tests.lib.nodes import dpip, node
+from tests.lib.wheels import noise
 
 from dpip.features.published.content_routing import own_provider
 from dpip.ipfs import ipns
@@ -101,6 +102,7 @@ def test_whole_and_split_archives_are_ipfs_files(tmp_path: Path) -> None:
     with zipfile.ZipFile(wheel, "w", zipfile.ZIP_DEFLATED) as archive:
         for number in range(20):
             archive.writestr(f"demo/{number}.py", f"number = {number}\n" * 500)
+        archive.writestr("demo/data.bin", noise(1_100_000))
     data = wheel.read_bytes()
     with opened(home) as archives:
         added = archives.add(put(archives.files, data, wheel.name).sha256)

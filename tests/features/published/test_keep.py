@@ -9,7 +9,8 @@ import pytest
 from tests.ipfs.stores import delete, leaf_cids
 from tests.lib.wheels import wheel
 
-from dpip.features.published.keep import Replicator, fetch_dag
+from dpip.features.published.fetch_dag import fetch_dag
+from dpip.features.published.keep import Replicator
 from dpip.features.published.tree import PublishedFile, put_file, write_project
 from dpip.ipfs.blockstore import Block, MemoryBlockstore
 from dpip.ipfs.cid import CID, DAG_PB
@@ -18,10 +19,10 @@ from dpip.ipfs.disk.garbage import collect
 from dpip.ipfs.disk.leaves import ArchiveBlockstore
 from dpip.ipfs.disk.pins import PARTIAL, Pins
 from dpip.ipfs.errors import NotFound
+from dpip.ipfs.remote import FetchingBlockstore
 from dpip.ipfs.unixfs import dag, files
 from dpip.ipfs.unixfs.directory import Directory
 from dpip.ipfs.unixfs.nodes import Kind
-from dpip.ipfs.wrappers import FailoverBlockstore
 from dpip.simple.model import File, Project
 from dpip.store.archives.content_store import opened
 
@@ -31,7 +32,7 @@ if TYPE_CHECKING:
 
     from dpip.ipfs.disk.archives import Archive, Archives
 
-DEMO = wheel("demo", "1.0", size=5000)
+DEMO = wheel("demo", "1.0", size=1_100_000)
 
 
 @pytest.fixture
@@ -47,11 +48,11 @@ def stored(archives: Archives) -> Archive:
     return archives.add(DEMO.sha256, split=False)
 
 
-def index(store: MemoryBlockstore, version: str, archive: CID, others: int = 0) -> CID:
-    file = File(DEMO.filename, "", {"sha256": DEMO.sha256})
+def index(store: MemoryBlockstore, state: str, archive: CID, others: int = 0) -> CID:
+    file = File(DEMO.filename, "", {"sha256": DEMO.sha256}, yanked=state)
     published = {DEMO.filename: PublishedFile(archive, 1, DEMO.metadata)}
     directory, other = Directory(store), put_file(store, b"other")
-    link = write_project(store, Project("demo", (file,), (version,)), published)
+    link = write_project(store, Project("demo", (file,)), published)
     directory.set("demo", link.cid, link.tsize)
     for number in range(others):
         directory.set(hashlib.sha512(b"%d" % number).hexdigest(), other.cid, other.tsize)
@@ -59,10 +60,7 @@ def index(store: MemoryBlockstore, version: str, archive: CID, others: int = 0) 
 
 
 def replicator(archives: Archives, network: MemoryBlockstore) -> Replicator:
-    local = ArchiveBlockstore(archives)
-    return Replicator(
-        "name", local, FailoverBlockstore([local, network]), network, add_archives=True
-    )
+    return Replicator("name", archives, FetchingBlockstore(ArchiveBlockstore(archives), network))
 
 
 def read(archives: Archives, root: CID, filename: str) -> bytes:
@@ -72,7 +70,7 @@ def read(archives: Archives, root: CID, filename: str) -> bytes:
 
 def test_used_projects_move_to_a_new_root_of_a_sharded_index(archives: Archives) -> None:
     network, archive = MemoryBlockstore(), stored(archives)
-    old, new = (index(network, version, archive.root, others=2000) for version in "12")
+    old, new = (index(network, state, archive.root, others=2000) for state in "12")
     assert dag.load(network, new).kind is Kind.HAMT
     replicator(archives, network).keep_pages(old, "demo")
     with pytest.raises(NotFound):

@@ -246,3 +246,34 @@ def test_the_daemon_is_checked_in_full_after_a_sleep(tmp_path: Path) -> None:
                 connection.sync(if_due=True)
             assert len(full_checks) == checks
         connection.close()
+
+
+def test_a_publisher_without_a_server_hands_its_index_to_kubo(tmp_path: Path) -> None:
+    """The steps of "Publish without a server", with a trustless gateway."""
+    laptop = tmp_path / "laptop"
+    with publisher(laptop):
+        pass
+    head = ask(laptop, "index", "publish", "--lifetime", "52w")
+    run(laptop, "ipfs", "car", "export", head["root"], "-o", str(tmp_path / "index.car"))
+    trustless = {"NoFetch": True, "DeserializedResponses": False}
+    daemon = scratch.create(programs.require("kubo"), tmp_path / "kubo", Gateway=trustless)
+    daemon.run("config", "profile", "apply", "unixfs-v1-2025")
+    daemon.start()
+
+    def installs(follower: str, index: str) -> bool:
+        run(tmp_path / follower, "index", "use", "--only", f"{index}@{daemon.gateway}")
+        with node(tmp_path / follower, "--index-url", "http://127.0.0.1:9/") as running:
+            install(running.simple, tmp_path / f"of-{follower}")
+        return (tmp_path / f"of-{follower}" / "demo").is_dir()
+
+    try:
+        daemon.run("dag", "import", str(tmp_path / "index.car"))
+        assert installs("by-root", head["root"])
+        demo = wheel("demo", "1.0", size=3_000_000)
+        added = daemon.run("add", "-Q", "--only-hash", stdin=demo.content).decode().strip()
+        assert added in run(laptop, "ipfs", "ls", f"{head['root']}/demo")
+        dpip("index", "publish", DPIP_HOME=str(laptop), DPIP_KUBO=daemon.api).check_returncode()
+        assert added in daemon.run("pin", "ls", "--type=recursive").decode()
+        assert installs("by-name", head["name"])
+    finally:
+        daemon.stop()

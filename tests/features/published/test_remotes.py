@@ -124,8 +124,9 @@ def test_failures_have_their_reason_and_exit_code(gateway: Gateway, tmp_path: Pa
 
 @pytest.mark.parametrize("refused", ["the record", "the root"])
 def test_after_a_rate_limit_the_same_command_works_later(
-    gateway: Gateway, tmp_path: Path, refused: str
+    gateway: Gateway, tmp_path: Path, refused: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    monkeypatch.setenv(*expiring(rate_limit=0).popitem())
     index = f"{NAME}@{gateway.url}/404+{gateway.url}"
     gateway.limited.add(NAME if refused == "the record" else str(gateway.root))
     assert refreshed(tmp_path, index, code=1).endswith("run the command again in a few minutes")
@@ -149,14 +150,14 @@ def test_an_install_that_meets_a_rate_limit_works_later(gateway: Gateway, tmp_pa
     refreshed(home, f"only:{NAME}@{gateway.url}")
 
     install = ("install", "lamp", "--retries", "0", "--target", str(tmp_path / "target"))
-    with node(home):
+    with node(home, **expiring(rate_limit=0)):
         gateway.limited.add(str(file.cid))
         failed = dpip(*install, DPIP_HOME=str(home))
         assert "run the command again in a few minutes" in failed.stderr, failed.stderr
         assert "name a gateway" not in failed.stderr
         gateway.limited.clear()
-        done = dpip(*install, DPIP_HOME=str(home))
-        assert done.returncode == 0, done.stderr
+        # The node sends nothing before the end of its pause.
+        until(lambda: dpip(*install, DPIP_HOME=str(home)).returncode == 0)
 
 
 def test_redirect_to_a_subdomain_after_a_failing_gateway(gateway: Gateway, tmp_path: Path) -> None:

@@ -1,5 +1,7 @@
 from __future__ import annotations
 
+import hashlib
+
 from dpip.features.published.tree import (
     HEAD,
     TAIL,
@@ -37,8 +39,9 @@ def test_page_lists_the_stored_files() -> None:
     held = {"thing-2-py3-none-any.whl": PublishedFile(link.cid, link.tsize, b"Name: thing\n")}
     page = published_page(PAGE, held)
     assert [(file.url, file.core_metadata) for file in page.files] == [
-        ("thing-2-py3-none-any.whl", {})
+        ("thing-2-py3-none-any.whl", {"sha256": hashlib.sha256(b"Name: thing\n").hexdigest()})
     ]
+    assert page.versions == ("2",)
     directory = dag.load(store, write_project(store, PAGE, held).cid)
     names = [entry.name for entry in dag.entries(store, directory)]
     assert names == [

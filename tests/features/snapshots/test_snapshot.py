@@ -38,6 +38,7 @@ from dpip.ipfs.blockstore import Block, MemoryBlockstore
 from dpip.ipfs.cid import CID, DAG_PB
 from dpip.ipfs.disk.garbage import collect
 from dpip.ipfs.disk.leaves import ArchiveBlockstore
+from dpip.ipfs.remote import FetchingBlockstore
 from dpip.ipfs.unixfs import dag, files
 from dpip.ipfs.unixfs.traverse import walk
 from dpip.simple.model import File, Project
@@ -422,7 +423,8 @@ def test_only_a_snapshot_is_a_fallback_for_another_index(use: Use, tmp_path: Pat
         with opened(settings.load().home) as archives:
             store = ArchiveBlockstore(archives)
             indexes = [
-                PublishedIndex(str(cid), store, cid.__str__, patient()) for cid in (plain, snapshot)
+                PublishedIndex(str(cid), FetchingBlockstore(store), cid.__str__, patient())
+                for cid in (plain, snapshot)
             ]
             source = Routes.from_patterns(routes).source_of(name)
             async with aclosing(indexes[0]), aclosing(indexes[1]):

@@ -83,7 +83,12 @@ async def test_an_index_cannot_make_a_member_fetch_a_private_block(office: Offic
     assert await team.client.files().read(office.url + path, 2**20), "the token alone would get it"
     gateway = TeamGatewayHttp(team.client)
     office.callback(gateway.close)
-    assert (await asyncio.to_thread(gateway.send, HttpRequest("GET", path), 2**20)).status == 404
+
+    def status() -> int:
+        with gateway.open(HttpRequest("GET", path)) as answer:
+            return answer.status
+
+    assert await asyncio.to_thread(status) == 404
 
 
 @in_office(**CLOSED)

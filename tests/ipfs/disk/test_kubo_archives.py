@@ -2,21 +2,21 @@
 
 from __future__ import annotations
 
+import io
 from typing import TYPE_CHECKING
 
 import pytest
 from tests.ipfs.archive import made
 
-from dpip.ipfs import car
+from dpip.ipfs import CID, MemoryBlockstore, car
 from dpip.ipfs.disk import size_limit
 from dpip.ipfs.disk.leaves import ArchiveBlockstore
-from dpip.ipfs.unixfs.traverse import walk
+from dpip.ipfs.unixfs import children, walk
 
 if TYPE_CHECKING:
     from tests.ipfs.disk.conftest import Adder, Clock
     from tests.ipfs.kubo.daemon import Kubo
 
-    from dpip.ipfs.cid import CID
     from dpip.ipfs.disk.archives import Archives
 
 pytestmark = pytest.mark.process
@@ -42,8 +42,24 @@ def test_kubo_reads_the_archive_and_browses_its_members(
         hand_over(kubo, archives, root)
     assert kubo.rpc("cat", str(archive.root)) == data
     assert kubo.add(data, only_hash=True, cid_version=1, chunker="size-1048576",
-                    raw_leaves=True, max_file_links=1024) == str(archive.profile)  # fmt: skip
+                    raw_leaves=True, max_file_links=1024) == str(archive.root)  # fmt: skip
     members = f"/ipfs/{archive.recipe}/members{top}"
     listed = kubo.run("ls", "--size=false", members).decode()
     assert {line.split()[-1] for line in listed.splitlines()} == {"demo/", "demo-1.0.dist-info/"}
     assert kubo.rpc("cat", f"{members}/demo/large.txt") == FILES["demo/large.txt"]
+
+
+@pytest.mark.parametrize(
+    "options",
+    [{}, {"cid_version": 1}, {"trickle": True}, {"chunker": "size-4096"}, {"chunker": "rabin"}],
+    ids=str,
+)
+def test_an_archive_is_served_under_the_cid_of_any_ipfs_add(
+    kubo: Kubo, archives: Archives, add: Adder, options: dict[str, object]
+) -> None:
+    data = made.wheel(FILES)
+    cid = CID.parse(kubo.add(data, **options))
+    exported = list(car.read(io.BytesIO(kubo.rpc("dag/export", str(cid)))))
+    nodes = [block for block in exported if children(block.cid, block.data)]
+    archives.add_alias(add(data), cid, MemoryBlockstore(nodes))
+    assert list(walk(ArchiveBlockstore(archives), cid)) == exported

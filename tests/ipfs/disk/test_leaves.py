@@ -35,14 +35,10 @@ def test_the_published_file_reads_as_the_archive(
     assert b"".join(content.read(store.get, archive.root)) == WHEEL
 
 
-def test_leaves_end_at_members_and_have_at_most_one_mebibyte(
-    add: Adder, archives: Archives
-) -> None:
+def test_leaves_have_one_mebibyte(add: Adder, archives: Archives) -> None:
     store = ArchiveBlockstore(archives)
-    leaves = list(leaf_cids(archives, add(WHEEL)))
-    assert max(store.size(cid) for cid in leaves) <= 2**20
-    assert sum(store.size(cid) for cid in leaves) == len(WHEEL)
-    assert len(leaves) > 6
+    sizes = [store.size(cid) for cid in leaf_cids(archives, add(WHEEL))]
+    assert sizes == [2**20, 2**20, len(WHEEL) - 2**21]
 
 
 def test_leaves_count_as_blocks_but_are_not_stored(add: Adder, archives: Archives) -> None:
@@ -62,5 +58,6 @@ def test_a_lost_archive_does_not_hide_the_leaves_that_it_shares(archives: Archiv
         path.write_bytes(wheel)
         archives.files.put(path, sha256, "demo.whl")
         added.append(archives.add(sha256, split=False))
+    _, second = map(archives.member_cid, added)
     archives.files.delete(added[0].sha256)
-    assert b"".join(content.read(ArchiveBlockstore(archives).get, added[1].root)) == wheels[1]
+    assert b"".join(content.read(ArchiveBlockstore(archives).get, second)) == wheels[1]

@@ -22,7 +22,8 @@ from dpip.ipfs.errors import (
     NotFound,
     Unavailable,
 )
-from dpip.ipfs.remote.gateways import MAX_BLOCK, DirectHttp, GatewayBlockstore, GatewayClient
+from dpip.ipfs.remote.connections import DirectHttp
+from dpip.ipfs.remote.gateways import MAX_BLOCK, GatewayBlockstore, GatewayClient
 from dpip.ipfs.unixfs.directory import Directory
 from dpip.ipfs.unixfs.importer import UNIXFS_V1_2025, FileHasher
 

@@ -15,6 +15,11 @@ from dpip.ipfs.remote.addresses import Address, parse_address
             "https://gw.example/ipfs/bafy/a%2Bb",
             Address("ipfs", "bafy", "a+b", "https://gw.example"),
         ),
+        ("ipfs://bafy/a%20b.txt?x=1", Address("ipfs", "bafy", "a b.txt")),
+        (
+            "http://my-packages.example.org.ipns.localhost:8080/",
+            Address("ipns", "my-packages.example.org", "", "http://localhost:8080"),
+        ),
         ("https://bafy.ipfs.gw.example/a", Address("ipfs", "bafy", "a", "https://gw.example")),
         (
             "https://gw.ipfs.example/ipns/k51/",

@@ -7,13 +7,18 @@ from collections.abc import Iterator
 from contextlib import ExitStack, closing
 from pathlib import Path
 
+import msgspec
 import pytest
 from obstore.store import MemoryStore
 from tests.ipfs.conformance.archive_store import DATA, NAME, SHA256, put
+from tests.ipfs.trees import add_wrapped
+from tests.lib.wheels import wheel
 
 from dpip.base.git_sources import GitSource
-from dpip.ipfs.disk import Archives, ContentPin, DiskBlockstore
+from dpip.ipfs import MemoryBlockstore, unixfs
+from dpip.ipfs.disk import ArchiveBlockstore, Archives, ContentPin, DiskBlockstore
 from dpip.store.archives.owner_files import OwnerFiles
+from dpip.store.archives.pinned_content import PinnedContent, PinnedFile
 from dpip.store.archives.repositories import note_arrival, repository_files
 from dpip.store.archives.team_bucket import PinnedObjects, TeamBucket, TeamUploadStore
 from dpip.store.archives.team_pins import TeamPins
@@ -126,3 +131,28 @@ def test_a_server_forgets_a_file_that_was_collected_while_it_was_stopped(
     second.pins.fetch()
     assert second.archives.find(SHA256) is None
     assert not second.databases.catalog.is_stored(SHA256)
+
+
+@pytest.mark.parametrize("layout", ["of a snapshot", "of ipfs add", "of an older dpip"])
+def test_another_server_has_a_pinned_file_under_the_same_cid(
+    first: Server, second: Server, layout: str
+) -> None:
+    lamp, elsewhere = wheel("lamp", "1.0", size=600_000), MemoryBlockstore()
+    archive = first.archives.add(put(first.cache, lamp.content, lamp.filename).sha256, split=False)
+    cid = add_wrapped(elsewhere, lamp.content).cid
+    if layout == "of ipfs add":
+        first.archives.add_alias(archive, cid, elsewhere)
+    else:
+        cid = first.archives.member_cid(archive)
+    first.archives.pins.add(cid, "mine")
+    assert first.pins.share_new(lambda: False) == []
+    if layout == "of an older dpip":
+        first.pins.state.write(
+            "UPDATE team_pins SET body=? WHERE name='mine'",
+            msgspec.json.encode(
+                PinnedContent((PinnedFile(lamp.sha256, lamp.filename, len(lamp.content)),))
+            ).decode(),
+        )
+    assert second.pins.fetch() == []
+    assert second.archives.published_as(cid) == second.archives.find(lamp.sha256)
+    assert b"".join(unixfs.read(ArchiveBlockstore(second.archives), cid)) == lamp.content

@@ -30,6 +30,8 @@ LONGEST_PAUSE = 3600.0
 """Seconds. A wrong header must not close a host for as long as a node runs."""
 FIRST_GUESS, LONGEST_GUESS = 1.0, 15.0
 """Seconds of the first and of the longest pause, if a host does not say how long to wait."""
+FORGOTTEN_AFTER = 60.0
+"""Seconds after the end of a pause from which a refusal is the first in a row again."""
 MAX_HOSTS = 1000
 
 
@@ -54,12 +56,17 @@ class Pause:
 
     def __init__(self) -> None:
         self._not_before = float("-inf")
+        self._refusing_since = 0.0
         self._pauses_in_a_row = 0
         self._lock = threading.Lock()
 
     def remaining(self) -> float:
         """Return the seconds until the host may be asked again; 0 if it may be asked now."""
         return max(0.0, self._not_before - time.monotonic())
+
+    def total(self) -> float:
+        """Return the seconds from the first refusal in a row to the end of the present pause."""
+        return self._not_before - self._refusing_since if self._pauses_in_a_row else 0.0
 
     def begin(self, seconds: float | None) -> bool:
         """Take note of a refusal, and return whether a new pause begins with it.
@@ -69,6 +76,10 @@ class Pause:
         with self._lock:
             # Requests that were under way when the pause began are refused too.
             is_new = self.remaining() == 0
+            if time.monotonic() > self._not_before + FORGOTTEN_AFTER:
+                self._pauses_in_a_row = 0
+            if self._pauses_in_a_row == 0:
+                self._refusing_since = time.monotonic()
             if is_new:
                 self._pauses_in_a_row += 1
             guess = backoff(self._pauses_in_a_row, first=FIRST_GUESS, longest=LONGEST_GUESS)

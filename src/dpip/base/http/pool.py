@@ -79,18 +79,24 @@ class Pool:
     """Sends requests to `endpoint`, and keeps up to `max_idle` connections open. Thread-safe.
 
     After temporary errors, a request is sent up to `attempts` times in all. The back-off begins
-    with `first_delay` seconds.
+    with `first_delay` seconds. Responses with `retry_statuses` count as such errors.
     """
 
     def __init__(
-        self, endpoint: Endpoint, *, max_idle: int, attempts: int = 1, first_delay: float = 0
+        self,
+        endpoint: Endpoint,
+        *,
+        max_idle: int,
+        attempts: int = 1,
+        first_delay: float = 0,
+        retry_statuses: frozenset[int] = RETRY_STATUSES,
     ) -> None:
         self._endpoint = endpoint
         self._max_idle = max_idle
         self._retry = _Retry(
             total=attempts - 1,
             allowed_methods=None,
-            status_forcelist=RETRY_STATUSES,
+            status_forcelist=retry_statuses,
             backoff_factor=first_delay,
             raise_on_status=False,
             # Otherwise that header would make status 413 temporary. `_Retry.sleep` obeys it.

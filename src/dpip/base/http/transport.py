@@ -26,6 +26,7 @@ from dpip.base.http.host_lookup import HostLookup
 from dpip.base.http.node_proof import owner_token_in, require_proof
 from dpip.base.http.pool import (
     NETWORK_ERRORS,
+    RETRY_STATUSES,
     Endpoint,
     Pool,
     Tunnel,
@@ -99,9 +100,9 @@ class Transport:
     """Sends requests. Thread-safe; call `close` after use.
 
     Credentials in `index_urls` are used for all requests to the same host. `attempts` is the
-    maximum number of tries after temporary errors. A `relay` is asked before any host. With
-    `only_cached`, it is asked only for what it has stored, and no host is asked. A `user_agent`
-    replaces dpip's, and is also shown to a proxy.
+    maximum number of tries after temporary errors, which include `retry_statuses`. A `relay` is
+    asked before any host. With `only_cached`, it is asked only for what it has stored, and no host
+    is asked. A `user_agent` replaces dpip's, and is also shown to a proxy.
     """
 
     def __init__(
@@ -111,6 +112,7 @@ class Transport:
         *,
         timeout: float = 30.0,
         attempts: int = 4,
+        retry_statuses: frozenset[int] = RETRY_STATUSES,
         use_keyring: bool = True,
         only_cached: bool = False,
         user_agent: str = "",
@@ -124,6 +126,7 @@ class Transport:
         self._timeout = timeout
         # A cache that lacks something will still lack it in a moment.
         self._attempts = 1 if only_cached else attempts
+        self._retry_statuses = retry_statuses
         self._first_delay = Timeouts.from_environment().transport_retry
         self._hosts = HostLookup()
         self._pools: dict[tuple[Origin, str, str] | None, Pool] = {}
@@ -249,6 +252,7 @@ class Transport:
                     max_idle=IDLE_PER_ORIGIN,
                     attempts=self._attempts,
                     first_delay=self._first_delay,
+                    retry_statuses=self._retry_statuses,
                 )
                 if self._is_closed:
                     self._pools[key].close()
@@ -309,9 +313,12 @@ class Response:
                 self._raw.read(SMALL_REST)
         release(self._raw)
 
-    def chunks(self) -> Iterator[bytes]:
-        """Yield the decompressed body as it arrives."""
-        return self._decompressed(self._read)
+    def chunks(self, *, at_once: bool = False) -> Iterator[bytes]:
+        """Yield the decompressed body as it arrives.
+
+        With `at_once`, a chunk is yielded however small it is, so the caller can watch the rate.
+        """
+        return self._decompressed(partial(self._read, at_once=at_once))
 
     def raw_chunks(self) -> Iterator[bytes]:
         """Yield the body as it was sent."""
@@ -346,10 +353,10 @@ class Response:
                 raise BadAnswer(f"{self.url}: the answer is larger than {limit:,} bytes")
         return body.getvalue()
 
-    def _read(self) -> bytes:
+    def _read(self, *, at_once: bool = False) -> bytes:
         """Return the next raw bytes, b"" at the end."""
         try:
-            return self._raw.read(CHUNK)
+            return self._raw.read1(CHUNK) if at_once else self._raw.read(CHUNK)
         except NETWORK_ERRORS as error:
             raise _unreachable(self.url, error) from None
 

@@ -32,7 +32,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from dpip.base.hashes import is_sha256
-from dpip.ipfs import DAG_PB, RAW
+from dpip.ipfs import CID, DAG_PB, RAW
 from dpip.ipfs.disk import RestrictedBlockstore
 from dpip.ipfs.errors import ContentMismatch, InvalidBlock, NotFound
 from dpip.ipfs.unixfs import children, get
@@ -47,7 +47,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterable
 
     from dpip.cache.protocols import FetcherOf
-    from dpip.ipfs import CID, Blockstore
+    from dpip.ipfs import Blockstore
     from dpip.ipfs.disk import Archives
     from dpip.settings import Settings
     from dpip.simple.routing import Routes
@@ -264,20 +264,26 @@ class PrivateFiles:
         return bool(self.owner_files) and (cid in self.owner_parts or self._is_owner_root(cid))
 
     def _is_owner_root(self, cid: CID) -> bool:
-        archive = self._archives.published_as(cid)
-        sha256 = archive.sha256 if archive else self._roots.get(cid.multihash)
         # A small file is a single block.
-        return (sha256 or cid.multihash.removeprefix(_SHA256).hex()) in self.owner_files
+        sha256 = self._file_at(cid) or cid.multihash.removeprefix(_SHA256).hex()
+        return sha256 in self.owner_files
+
+    def _file_at(self, cid: CID) -> str | None:
+        """Return the SHA-256 of the candidate or the stored archive that has a block as a root."""
+        if (sha256 := self._roots.get(cid.multihash)) is not None:
+            return sha256
+        # `_roots` lacks aliases, which an archive can get at any time. And the store finds a block
+        # by its hash, so a client can ask for a node as if it were raw.
+        for codec in (DAG_PB, RAW):
+            if archive := self._archives.published_as(CID.v1(codec, cid.multihash)):
+                return archive.sha256
+        return None
 
     def is_private_block(self, cid: CID) -> bool:
         """Return whether a block is known to belong only to private files."""
         if self.owner_files and self._is_owner_root(cid):
             return True
-        sha256 = self._roots.get(cid.multihash)
-        # `_roots` has only the files in `_keys`, but now any stored archive may be private.
-        if sha256 is None and self._everything:
-            archive = self._archives.published_as(cid)
-            sha256 = None if archive is None else archive.sha256
+        sha256 = self._file_at(cid) if self else None
         if sha256 is not None:
             return self.is_private(sha256)
         # It is no root, but it may be a chunk. Public and private files can share those.
@@ -306,8 +312,6 @@ class PrivateFiles:
         waiting = {*self._keys, *self.owner_files} - self._located
         for archive in self._archives.find_all(waiting):
             sha256 = archive.sha256
-            # An archive has up to three CIDs: the published one, the one that `ipfs add` would give
-            # it, and that of its recipe.
             for root in (archive.root, archive.profile, archive.recipe):
                 if root is not None:
                     self._roots[root.multihash] = sha256

@@ -357,7 +357,7 @@ class PageCache:
         # `prepare` may ask pip which index is upstream. That must not count towards the time-out.
         await client.prepare()
         seconds = None if lookup.waits_for_slow_index else self._timeouts.stored_page
-        await client.health.wait_for(task, seconds)
+        await client.health.wait_for(task, seconds, self.client.is_held_up)
 
     def _on_done(self, lookup: _Lookup, running: _Running) -> None:
         """Forget a finished request, and count it if it has failed."""

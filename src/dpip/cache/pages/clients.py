@@ -8,7 +8,7 @@ from dpip.cache.protocols import is_filtering
 from dpip.simple.repository import ProjectNotFound, UpstreamUnavailable
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Hashable
+    from collections.abc import AsyncIterator, Callable, Hashable
 
     from dpip.cache.configured import ConfiguredIndex
     from dpip.cache.outages import HostHealth
@@ -105,6 +105,8 @@ class NodeClient(PageClient):
     ) -> None:
         super().__init__(policy, health, index_url)
         self.source = source
+        self.is_held_up: Callable[[], bool] = lambda: False
+        """Returns whether pages may be late because a followed index is still being read."""
         self.valid_since = 0.0
         """Pages that were last confirmed before this time are ignored, even during an outage."""
         self.is_readable_offline = False

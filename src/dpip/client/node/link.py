@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError, NotRunning
 from dpip.client.node import on_demand
+from dpip.client.node.waits import WaitNotices
 from dpip.ipc.admin import NODE_SETTINGS, Admin, connect
 from dpip.ipc.owner import Owner
 from dpip.ipc.process import read_record
@@ -58,6 +59,8 @@ class NodeLink:
         self._has_given_up = False
         self._is_closed = False
         self._restarting = threading.Lock()
+        self.wait_notices = WaitNotices(settings, lambda: self.node)
+        self.wait_notices.start()
 
     def connect(self) -> socket.socket | None:
         """Return a connection to the node; None if tools go on without one. Thread-safe.
@@ -76,6 +79,7 @@ class NodeLink:
 
     def close(self) -> None:
         """Start no node any more. A download that outlives its command may still try to connect."""
+        self.wait_notices.stop()
         with self._restarting:
             self._is_closed = True
 

@@ -33,6 +33,7 @@ from dpip.ipc.relay_protocol import (
     PASSED_ON,
     RELAY,
     ROUTED,
+    SKIPPED_INDEXES,
     WITHHELD_RELEASES,
     RelayContext,
 )
@@ -175,6 +176,7 @@ def _note_warnings(report: ProxyReport, host: str, headers: Mapping[str, str]) -
         ROUTED: report.rerouted_projects,
         OLDER_PAGE: report.older_pages,
         OLDER_RELEASE: report.older_releases,
+        SKIPPED_INDEXES: report.skipped_indexes,
         FOLLOWED_PROJECT: report.followed_projects,
     }
     for header, values in notes_by_header.items():

@@ -53,6 +53,8 @@ class ProxyReport:
         """Unreachable hosts, or `OWN_NODE`, for which the node has sent stored pages instead."""
         self.older_pages: set[str] = set()
         """Projects of which the index has sent an older page than the node has."""
+        self.skipped_indexes: set[str] = set()
+        """Followed indexes that could not be read, so that pages were made without them."""
         self.hosts_declined_by_node: set[str] = set()
         """Hosts that have answered a request themselves, because the node has declined it."""
         self.hosts_bypassing_node: set[str] = set()
@@ -145,6 +147,7 @@ class ProxyReport:
             )
         if self.older_pages:
             lines.append(f"warning: {self._about_older_pages()}; `--no-node` takes the index's")
+        lines += (f"warning: {text}" for text in self._about_skipped_indexes())
         if hosts := self.hosts_declined_by_node | self.hosts_bypassing_node:
             lines.append(f"not cached: responses from {_join(hosts)}")
             if self.has_rules and self.hosts_bypassing_node:
@@ -199,6 +202,7 @@ class ProxyReport:
         warnings = [] if offline else [text for _, text in self._about_stored_pages()]
         if self.older_pages:
             warnings.append(self._about_older_pages())
+        warnings += self._about_skipped_indexes()
         if self.withheld_releases:
             warnings.append(self._about_withheld_releases())
         return warnings
@@ -230,6 +234,13 @@ class ProxyReport:
             f"the index has sent an older page of {_join(self.older_pages.copy())} than before,"
             " so the stored one was used"
         )
+
+    def _about_skipped_indexes(self) -> list[str]:
+        return [
+            f"the followed index {_join({index})} could not be read and was skipped, so its"
+            " releases may be missing; `dpip status` says why"
+            for index in sorted(self.skipped_indexes.copy())
+        ]
 
     def _about_withheld_releases(self) -> str:
         releases = _join(self.withheld_releases.copy())

@@ -208,7 +208,10 @@ def open_node_session(
             proxy = running_proxy(
                 routing, certificate_folder, user_environ, proxy_options, at_end, may_fork=may_fork
             )
+            # With a second thread, the proxy could not be forked.
+            node.link.wait_notices.stop(wait=True)
             environ = stack.enter_context(proxy)
+            node.link.wait_notices.start()
             _add_tool_variables(environ, command, access.url, upstream_url=node.plan["urls"][0])
             environ |= stack.enter_context(_git_variables(command, settings, node, report))
             return environ | run.variables

@@ -11,9 +11,9 @@ from dpip.ipfs.errors import NotFound
 from dpip.ipfs.remote import DirectHttp, GatewayBlockstore, GatewayClient
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import Callable, Generator, Sequence
 
-    from dpip.ipfs import CID
+    from dpip.ipfs import CID, Block
     from dpip.ipfs.remote import Dial
 
 MAX_PEERS = 5
@@ -54,6 +54,10 @@ class PeerBlockstore(Blockstore):
     def size(self, cid: CID) -> int:
         """Return the size of a block, as reported by a peer."""
         return self._gateways_now(cid).size(cid)
+
+    def stream(self, root: CID, start: int | None = None) -> Generator[Block]:
+        """Yield the blocks below a root from the peer that has answered last, if it can."""
+        yield from self._gateways_now(root).stream(root, start)
 
     def records(self, name: str) -> list[bytes]:
         """Return the peers' IPNS records for a name, unverified."""

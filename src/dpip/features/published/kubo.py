@@ -27,7 +27,7 @@ from dpip.features.published.indexes import UNFINISHED, Subscription, ipns_names
 from dpip.features.published.ipfs_content import keys, records
 from dpip.home import Home
 from dpip.ipc.process import read_record
-from dpip.ipfs import RAW, FailoverBlockstore, inline, unixfs
+from dpip.ipfs import RAW, FailoverBlockstore, check_stopped, inline, stopping_when, unixfs
 from dpip.ipfs.disk import PARTIAL, PIN, ArchiveBlockstore
 from dpip.ipfs.errors import InvalidArgument, IpfsError, NotFound
 from dpip.ipfs.ipns import SELF, parse_name
@@ -144,16 +144,17 @@ class KuboConnection:
         try:
             with self._syncing, contextlib.suppress(Timeout), lock:
                 if not self._is_closed and (not if_due or self._is_due()):
-                    self._sync()
+                    with stopping_when(lambda: self._is_closed):
+                        self._sync()
         except (IpfsError, StoreDamaged) as error:
             raise KuboUnavailable(f"the IPFS daemon is not up to date: {error}") from None
 
     def close(self) -> None:
         """Stop a running sync, and wait for its end."""
+        self._is_closed = True
         self._engine.stop()
         with self._syncing:
-            self._is_closed = True
-        self._kubo.close()
+            self._kubo.close()
 
     def _is_due(self) -> bool:
         if time.monotonic() < self._rest_until:
@@ -234,11 +235,19 @@ class _PublicContent:
         self._private.scan_blocks()
         self.parts: list[CID] = []
         self.linked: set[CID] = set()
+        self._named_by_parts: dict[str, list[CID]] = {}
+        """The CIDs under which followed indexes have an archive, by its SHA-256."""
 
     def archives(self) -> list[CID]:
-        """Return the roots of the public archives."""
-        listing = self._archives.listing()
-        return [one.root for one in listing if not self._is_private(one.sha256)]
+        """Return the CIDs of the public archives: the standard one, and those that parts name."""
+        cids = []
+        for archive in self._archives.listing():
+            if not self._is_private(archive.sha256):
+                # In an older store, this reads each wheel once, which can take hours.
+                check_stopped()
+                cids.append(self._archives.standard_cid(archive))
+                cids += self._named_by_parts.get(archive.sha256, ())
+        return cids
 
     def _is_private(self, sha256: str) -> bool:
         return self._is_restricted or self._private.is_private(sha256)
@@ -248,10 +257,12 @@ class _PublicContent:
         stack = [root]
         while stack:
             cid = stack.pop()
-            if cid in self.linked:
+            if cid.to_v1() in self.linked:
                 continue
-            self.linked.add(cid)
-            if self._is_stored(cid) and not self._archives.published_as(cid):
+            self.linked.add(cid.to_v1())
+            if archive := self._archives.published_as(cid):
+                self._named_by_parts.setdefault(archive.sha256, []).append(cid)
+            elif self._is_stored(cid):
                 self.parts.append(cid)
                 with contextlib.suppress(IpfsError):
                     stack += self._children(cid)

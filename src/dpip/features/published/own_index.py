@@ -47,6 +47,8 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 CHANGES_AT_ONCE = 500
 """Number of changes read from the catalog per query."""
+TREE_VERSION = 2
+"""Increase it when the same files give another tree, so that all projects are written again."""
 RENEWAL_INTERVAL = 600.0
 """Seconds between calls of `renew`; records are renewed when half of their lifetime is left."""
 
@@ -89,7 +91,7 @@ def publish(
         with contextlib.suppress(NotFound):
             known = records.get(key.name).sequence
         head = publisher.publish(
-            _changes(databases, archives, publisher.cursor(), progress, split=settings.deduplicate),
+            _changes(databases, archives, publisher, progress, split=settings.deduplicate),
             now,
             above=known,
             only_changed=only_changed,
@@ -122,12 +124,24 @@ def _publisher(
 
 
 def _changes(
-    databases: Databases, archives: Archives, cursor: str, progress: ShowProgress, *, split: bool
+    databases: Databases,
+    archives: Archives,
+    publisher: Publisher,
+    progress: ShowProgress,
+    *,
+    split: bool,
 ) -> Iterator[ProjectChange]:
-    """Yield the catalog's changes after a cursor, which contains the catalog's epoch."""
+    """Yield the catalog's changes since the last publication."""
     catalog, is_private = databases.catalog, PrivateFiles.of(databases, archives).is_private
-    prefix = f"{catalog.epoch}:"
-    last = int(cursor.removeprefix(prefix)) if cursor.startswith(prefix) else 0
+    cursor, prefix = publisher.cursor(), f"{TREE_VERSION}:{catalog.epoch}:"
+    last = 0
+    if cursor.startswith(prefix):
+        last = int(cursor.removeprefix(prefix))
+    else:
+        # All projects are examined. A new catalog has no change for those that it has never known.
+        for name in publisher.names():
+            if catalog.page_record(name) is None:
+                yield project_change(catalog, archives, name, is_private, cursor, split=split)
     total, done = catalog.count_changes(last), 0
     while rows := catalog.changed_since(last, CHANGES_AT_ONCE):
         for seq, name in rows:

@@ -150,6 +150,10 @@ class Publisher:
         """Return the cursor of the last committed change."""
         return str(self._row("SELECT cursor FROM head")[0])
 
+    def names(self) -> list[str]:
+        """Return the published projects."""
+        return [name for (name,) in self._database.execute("SELECT name FROM published")]
+
     def published_state(self, name: str) -> str | None:
         """Return the `state` of a published project, or None if it is not published."""
         row = self._database.execute("SELECT source FROM published WHERE name=?", (name,))
@@ -315,7 +319,8 @@ def _published_files(
             if file.is_wheel:
                 stored = catalog.metadata(to_record(project.name, file))
                 metadata = _metadata(file, archive, stored, archives)
-            files[file.filename] = PublishedFile(archive.root, tsize(archives, archive), metadata)
+            cid = archives.standard_cid(archive)
+            files[file.filename] = PublishedFile(cid, tsize(archives, archive, cid), metadata)
     return files
 
 
@@ -345,16 +350,16 @@ def _archive(
     return archives.add(sha256, split=split) if archives.files.find(sha256, filename) else None
 
 
-def tsize(archives: Archives, archive: Archive) -> int:
-    """Return the total size of the blocks of a published file."""
-    if archive.root.codec == RAW:
+def tsize(archives: Archives, archive: Archive, cid: CID) -> int:
+    """Return the total size of the blocks below one of the CIDs of an archive."""
+    if cid.codec == RAW:
         return archive.size
-    block = archives.store.get(archive.root)
+    block = archives.store.get(cid)
     return len(block) + sum(link.tsize for link in named_links(block))
 
 
 def _identity(etag: str, files: dict[str, PublishedFile]) -> str:
     digest = hashlib.sha256(etag.encode())
-    for filename in sorted(files):
-        digest.update(f"\0{filename}\0{files[filename].metadata is not None}".encode())
+    for filename, file in sorted(files.items()):
+        digest.update(f"\0{filename}\0{file.cid}\0{file.metadata is not None}".encode())
     return digest.hexdigest()[:32]

@@ -6,11 +6,14 @@ and another try after a temporary error.
 
 from __future__ import annotations
 
+import contextlib
+import sys
 import threading
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
+from dpip.base.http.pool import RETRY_STATUSES
 from dpip.base.http.transport import Request, Transport
 from dpip.base.http.urls import origin_of, without_credentials
 from dpip.base.pip.config import connection_settings
@@ -20,10 +23,10 @@ from dpip.features.published import kubo
 from dpip.ipc.relay_protocol import PUBLIC_ONLY
 from dpip.ipfs.errors import Unavailable
 from dpip.ipfs.kubo import KuboBlockstore
-from dpip.ipfs.remote import Answer, GatewayClient
+from dpip.ipfs.remote import Answer, GatewayClient, RateLimits
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Iterable, Iterator
 
     from dpip.base.http.connection_settings import ConnectionSettings
     from dpip.features.team.client import TeamClient
@@ -44,18 +47,26 @@ class GatewayHttp:
         self._transport: Transport | None = None
         self._lock = threading.Lock()
 
-    def send(self, request: HttpRequest, limit: int) -> Answer:
-        """Return the response after redirects. Raises Unavailable."""
-        url, body = self.url + request.target, bytearray()
+    @contextlib.contextmanager
+    def open(self, request: HttpRequest) -> Iterator[Answer]:
+        """Yield the response after redirects. Raises Unavailable."""
+        url = self.url + request.target
+        with self._as_unavailable(url):
+            response = self._opened().send(Request(url, request.headers, request.method))
+
+        def chunks() -> Iterator[bytes]:
+            # A gateway must not make us repeat the errors of a server in our own network.
+            if response.status == 200 or origin_of(response.url) == origin_of(url):
+                with self._as_unavailable(url):
+                    yield from response.chunks(at_once=True)
+
+        with response:
+            yield Answer(response.status, response.headers, chunks())
+
+    @contextlib.contextmanager
+    def _as_unavailable(self, url: str) -> Iterator[None]:
         try:
-            with self._opened().send(Request(url, request.headers, request.method)) as response:
-                # A gateway must not make us repeat the errors of a server in our own network.
-                if response.status == 200 or origin_of(response.url) == origin_of(url):
-                    for chunk in response.chunks():
-                        body += chunk
-                        if len(body) >= limit:
-                            break
-                return Answer(response.status, response.headers, bytes(body[:limit]))
+            yield
         except DpipError as error:
             raise Unavailable(error.message.replace(hide_secrets(url), self.url)) from None
 
@@ -68,7 +79,12 @@ class GatewayHttp:
         with self._lock:
             if self._transport is None:
                 self._transport = Transport(
-                    [self._given], self._connection(), timeout=TIMEOUT, attempts=ATTEMPTS
+                    [self._given],
+                    self._connection(),
+                    timeout=TIMEOUT,
+                    attempts=ATTEMPTS,
+                    # After 429, all requests wait together: see `RateLimits`.
+                    retry_statuses=RETRY_STATUSES - {429},
                 )
             return self._transport
 
@@ -84,18 +100,31 @@ class TeamGatewayHttp(GatewayHttp):
         super().__init__(invitation.url.replace("://", f"://__token__:{invitation.token}@", 1))
         self._team = team
 
-    def send(self, request: HttpRequest, limit: int) -> Answer:
-        """Return the response after redirects. Raises Unavailable."""
+    @contextlib.contextmanager
+    def open(self, request: HttpRequest) -> Iterator[Answer]:
+        """Yield the response after redirects. Raises Unavailable."""
         if not self._team.is_connected:
             raise Unavailable(self._team.why_not().message)
         # Any index can link to the blocks of a private file, which would then be public here.
-        return super().send(replace(request, headers={**request.headers, PUBLIC_ONLY: "1"}), limit)
+        with super().open(
+            replace(request, headers={**request.headers, PUBLIC_ONLY: "1"})
+        ) as answer:
+            yield answer
 
     def _connection(self) -> ConnectionSettings:
         return connection_for(self._team.invitation.token, super()._connection())
 
 
-def open_remotes(settings: Settings, urls: Iterable[str], *more: Remote) -> list[Remote]:
+def rate_limits_of_command(settings: Settings) -> RateLimits:
+    """Return the pauses of a command that asks gateways itself, and says when it waits."""
+    return RateLimits(
+        settings.timeouts.rate_limit, lambda notice: sys.stderr.write(f"dpip: {notice}\n")
+    )
+
+
+def open_remotes(
+    settings: Settings, urls: Iterable[str], rate_limits: RateLimits, *more: Remote
+) -> list[Remote]:
     """Return the gateways at some URLs, `more` remotes, and the daemon; none when offline.
 
     The caller closes them.
@@ -103,8 +132,12 @@ def open_remotes(settings: Settings, urls: Iterable[str], *more: Remote) -> list
     if settings.offline:
         return []
     daemon = bool(settings.kubo)
+    # A URL has its credentials, each set of which has a limit of its own.
+    gateways = [
+        GatewayClient(GatewayHttp(url), rate_limits.pauses.of(url)) for url in dict.fromkeys(urls)
+    ]
     return [
-        *(GatewayClient(GatewayHttp(url)) for url in dict.fromkeys(urls)),
+        *gateways,
         *more,
         *([KuboBlockstore(kubo.client(settings), offline=False)] if daemon else []),
     ]

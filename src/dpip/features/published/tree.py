@@ -13,6 +13,7 @@ leaf of the root page, see `RootPage`.
 
 from __future__ import annotations
 
+import hashlib
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
@@ -21,7 +22,7 @@ from msgspec import structs
 from dpip.ipfs import CID, Block
 from dpip.ipfs.unixfs import Directory, FileHasher, Leaf, Link, hash_name, layout
 from dpip.simple.codecs import encode_html_entry, encode_html_page, encode_json_page
-from dpip.simple.model import ProjectEntry
+from dpip.simple.model import ProjectEntry, versions_of
 
 if TYPE_CHECKING:
     import sqlite3
@@ -64,13 +65,19 @@ class PublishedFile:
 
 
 def published_page(project: Project, stored: Mapping[str, PublishedFile]) -> Project:
-    """Return the page as published: only stored files, with relative links."""
+    """Return the page as published: only stored files, with relative links.
+
+    It says nothing about other files, so that the same stored files always give the same page.
+    """
     files = []
     for file in project.files:
         if beside := stored.get(file.filename):
-            metadata = None if beside.metadata is None else (file.core_metadata or {})
-            files.append(structs.replace(file, url=file.filename, core_metadata=metadata))
-    return replace(project, files=tuple(files))
+            hashes = None
+            if beside.metadata is not None:
+                hashes = {"sha256": hashlib.sha256(beside.metadata).hexdigest()}
+            files.append(structs.replace(file, url=file.filename, core_metadata=hashes))
+    versions = versions_of(files)
+    return replace(project, files=tuple(files), versions=versions, last_serial=None, dropped=())
 
 
 def write_project(

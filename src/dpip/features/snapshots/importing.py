@@ -30,7 +30,15 @@ from dpip.features.published.tree import JSON_PAGE, MAX_PAGE, PAGE
 from dpip.features.snapshots.snapshot import SnapshotFile, root_files, seeds_of
 from dpip.home import disk_errors
 from dpip.ipfs import BudgetedBlockstore, ObservedBlockstore, WalkBudget, car, unixfs
-from dpip.ipfs.errors import Damaged, IpfsError, NotFound, Unavailable, Unwritable
+from dpip.ipfs.errors import (
+    Damaged,
+    IpfsError,
+    LimitExceeded,
+    NotFound,
+    OtherContent,
+    Unavailable,
+    Unwritable,
+)
 from dpip.ipfs.unixfs import walk
 from dpip.simple.archive_metadata import read_metadata
 from dpip.simple.codecs import decode_json_page, encode_html_page
@@ -320,8 +328,11 @@ def store_index(
     for each in index.public:
         progress(total, done)
         _store_archive(archives, catalog, each)
-        stored.add(archives.add(each.file.sha256, split=False).root.multihash)
+        archive = archives.add(each.file.sha256, split=False)
+        with contextlib.suppress(OtherContent, LimitExceeded):
+            archives.add_alias(archive, each.cid, index.blocks)
+            stored.add(each.cid.multihash)
         done += each.file.size
-    # The pages, and the blocks of archives that another program has chunked in its own way.
+    # The pages, and the leaves of archives that cannot be made from the complete file.
     archives.store.put(walk(index.blocks, index.root, stored))
     archives.pins.add(index.root, f"{IMPORTED}{index.root}")

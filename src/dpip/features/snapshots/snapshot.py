@@ -149,7 +149,9 @@ def _listed(archives: Archives, file: SnapshotFile) -> tuple[File, tree.Publishe
         upload_time=file.upload_time,
         core_metadata=None if beside is None else {"sha256": hashlib.sha256(beside).hexdigest()},
     )
-    return entry, tree.PublishedFile(archive.root, tsize(archives, archive), beside)
+    # In this layout, `--since` can leave out the members that an earlier snapshot has.
+    cid = archives.member_cid(archive)
+    return entry, tree.PublishedFile(cid, tsize(archives, archive, cid), beside)
 
 
 def blocks_of(store: Blockstore, root: CID) -> set[bytes]:

@@ -3,15 +3,16 @@
 An archive, such as a wheel, can be here in three forms:
 
 - The *complete file*, in an `ArchiveStore`. This is what is sent to an installer.
-- The *published file*: the same bytes as a UnixFS file, so that IPFS clients can ask for them by
-  CID. Its leaves are ranges of the complete file, and so cost only an index row each.
+- A *UnixFS file* with the same bytes, so that IPFS clients can ask for them by CID. Its leaves are
+  ranges of the complete file, and so cost only an index row each. An archive can have several
+  (`layouts.py`). The first is its *root*, and the CIDs of the others are its *aliases*.
 - The *recipe*: the uncompressed members in chunks, and how to compress them again. The next release
   of the project shares most of these chunks.
 
 It gets them in this order:
 
 1. A download puts the complete file into `files`. The block store does not know it yet (`new`).
-2. `add` makes the published file and the recipe, and pins them. An archive that cannot be split
+2. `add` makes the UnixFS file and the recipe, and pins them. An archive that cannot be split
    gets no recipe, and stays complete.
 3. When space is short, `size_limit.trim` verifies the recipe and deletes the complete file.
 4. `open` rebuilds the complete file when somebody wants it.
@@ -20,10 +21,12 @@ It gets them in this order:
 
 from __future__ import annotations
 
+import logging
 import mmap
 import os
 import tempfile
 import threading
+from contextlib import contextmanager
 from dataclasses import dataclass
 from itertools import islice
 from pathlib import Path
@@ -35,28 +38,40 @@ from dpip.base.system.files import open_shared
 from ..archive.store import LocalArchives, SharedArchiveStore
 from ..budget import stopping_when
 from ..cid import CID
-from ..errors import ContentMismatch, InvalidArchive, NotFound
+from ..errors import ContentMismatch, InvalidArchive, LimitExceeded, NotFound
 from ..recipes import exporter
-from ..recipes import recipe as published
 from ..recipes.importer import take_apart
 from ..recipes.parallel import threads
 from .index import store_errors
-from .journal import Added, Removed
+from .journal import Added, Aliased, Removed
+from .layouts import (
+    leaf_key,
+    matching_layout,
+    member_layout,
+    missing_node,
+    standard_layout,
+    stored_layout,
+)
 from .pins import Pins
 from .proofs import Proved, is_whole
 from .store import Batch
 
 if TYPE_CHECKING:
     import sqlite3
-    from collections.abc import Callable, Iterable, Iterator
+    from collections.abc import Callable, Iterable, Iterator, Sequence
 
     from ..archive.store import ArchiveStore, StoredArchive
+    from ..archive.zips import Sliceable
+    from ..blockstore import Block, Blockstore
     from ..recipes.encoders import Search
-    from ..unixfs.importer import Leaf
+    from .layouts import FileLayout
     from .store import DiskBlockstore
 
+log = logging.getLogger(__name__)
 PIN = "archive"
 """Name of the pin that an archive gets when it is added."""
+MAX_LAYOUTS = 6
+"""Of one archive. An index could list it under any number of CIDs, and each costs rows."""
 NOTE = 20
 """Minimum seconds between updates of an archive's last use, each of which syncs the disk."""
 FIELDS = "id, sha256, filename, size, root, profile, recipe, used"
@@ -71,8 +86,9 @@ class Archive:
         sha256: The hash of the file, as 64 lower-case hexadecimal digits.
         filename: Without a folder, such as "flask-3.0.0.tar.gz".
         size: Of the complete file, in bytes.
-        root: The UnixFS file under which it is published.
-        profile: The CID that `ipfs add` would give it.
+        root: Its first UnixFS file, which has the automatic pin. This is the same as `profile`,
+            except in a store of format 1, which gave wheels the member layout.
+        profile: The CID that `ipfs add` gives it. `Archives.standard_cid` makes that readable.
         recipe: How to rebuild it; None for an archive that stays whole.
         used: Its last use, in seconds since the epoch.
     """
@@ -139,9 +155,80 @@ class Archives:
         """
         return self._one("filename", filename)
 
-    def published_as(self, root: CID) -> Archive | None:
-        """Return the archive whose published file is `root`, or None."""
-        return self._one("root", root.raw)
+    def published_as(self, cid: CID) -> Archive | None:
+        """Return the archive that has a CID as its root or as an alias, or None.
+
+        Args:
+            cid: Of any version.
+        """
+        raw = cid.to_v1().raw
+        row = self.store.index.read_one(
+            f"SELECT {FIELDS} FROM archives"
+            " WHERE root = ? OR id = (SELECT archive FROM aliases WHERE cid = ?)",
+            raw,
+            raw,
+        )
+        return None if row is None else _archive(row)
+
+    def cids(self, archive: Archive) -> list[CID]:
+        """Return the root of an archive, and then its aliases.
+
+        Args:
+            archive: Its record, as `find` returns it.
+        """
+        rows = self.store.index.read("SELECT cid FROM aliases WHERE archive = ?", archive.id)
+        return [archive.root, *(CID(raw) for (raw,) in rows)]
+
+    def standard_cid(self, archive: Archive) -> CID:
+        """Return the CID under which an archive is published: the one that `ipfs add` gives it.
+
+        An archive from a store of format 1 is read for that, once. If that is impossible, because
+        it is damaged or this machine cannot rebuild it, the result is its root.
+
+        Args:
+            archive: Its record, as `find` returns it.
+        """
+        if archive.root == archive.profile or self.published_as(archive.profile):
+            return archive.profile
+        try:
+            return self._add_layout(archive, standard_layout)
+        except (NotFound, ContentMismatch) as error:
+            log.warning("cannot read %s: %s; run `dpip store verify`", archive.filename, error)
+            return archive.root
+
+    def member_cid(self, archive: Archive) -> CID:
+        """Give an archive the member layout, and return its CID. Raises the errors of `open`.
+
+        Args:
+            archive: Its record, as `find` returns it.
+        """
+        return self._add_layout(archive, member_layout)
+
+    def add_alias(self, archive: Archive, cid: CID, nodes: Blockstore) -> None:
+        """Make an archive readable under the CID that another program has given it.
+
+        Raises the errors of `open` and of `layouts.matching_layout`.
+
+        Args:
+            archive: Its record, as `find` returns it.
+            cid: The root of a UnixFS file. It is checked that this has the bytes of the archive.
+            nodes: Has the inner nodes of that file. No leaf is read from it.
+        """
+        known = self.cids(archive)
+        if cid.to_v1() in known and not missing_node(self.store, cid):
+            return
+        if cid.to_v1() not in known and len(known) >= MAX_LAYOUTS:
+            raise LimitExceeded(f"{archive.filename} has {MAX_LAYOUTS} CIDs already")
+        self._add_layout(archive, lambda data: matching_layout(data, cid, nodes))
+
+    def nodes_of(self, archive: Archive, cid: CID) -> Sequence[Block]:
+        """Return the inner nodes of a layout, which `add_alias` needs. Raises IpfsError.
+
+        Args:
+            archive: Its record, as `find` returns it.
+            cid: One of its `cids`.
+        """
+        return stored_layout(self.store, cid, archive.size).nodes
 
     def with_recipe(self, recipe: CID) -> Archive | None:
         """Return the archive that a recipe was made of, or None.
@@ -153,15 +240,13 @@ class Archives:
 
     def pinned_names(self) -> set[str]:
         """Return the file names of the archives that have a pin besides the automatic one."""
-        # The condition matches that of the partial index, so that SQLite uses it.
-        query = (
-            "SELECT filename FROM pins CROSS JOIN archives ON root = cid WHERE name <> 'archive'"
-        )
-        return {filename for (filename,) in self.store.index.read(query)}
+        pinned = (self.published_as(pin.cid) for pin in self.pins.except_automatic())
+        return {archive.filename for archive in pinned if archive is not None}
 
     def newest(self) -> int:
-        """Return a number that increases with each added archive."""
-        return int(self.store.index.read_one("SELECT ifnull(max(id), 0) FROM archives")[0])
+        """Return a number that increases with each added archive or alias."""
+        query = "SELECT total(seq) FROM sqlite_sequence WHERE name IN ('archives', 'aliases')"
+        return int(self.store.index.read_one(query)[0])
 
     def listing(self) -> Iterator[Archive]:
         """Yield all archives, oldest first."""
@@ -279,6 +364,7 @@ class Archives:
             if archive is None or not only_if(archive):
                 return False
             db.execute("DELETE FROM leaves WHERE archive = ?", (archive.id,))
+            db.execute("DELETE FROM aliases WHERE archive = ?", (archive.id,))
             db.execute("DELETE FROM archives WHERE id = ?", (archive.id,))
             self.pins.remove(archive.root, PIN)
             self.store.journal.write(Removed(sha256))
@@ -298,7 +384,11 @@ class Archives:
             # The recipe lacks no block, so an encoder may have changed since it was proved.
             with self.store.index.write() as db:
                 db.execute("DELETE FROM proved")
-        return self._import(whole, None, split=archive.recipe is not None)
+        restored = self._import(whole, None, split=archive.recipe is not None)
+        # The nodes of another program's layout come back only with the next `add_alias`.
+        if any(missing_node(self.store, cid) for cid in self.cids(restored)):
+            self.member_cid(restored)
+        return restored
 
     def new(self) -> Iterator[StoredArchive]:
         """Yield whole files that were never added."""
@@ -306,20 +396,48 @@ class Archives:
 
     def _rebuild(self, archive: Archive) -> StoredArchive:
         """Make the complete file from the recipe, and put it into `files`."""
+        with self._rebuilt(archive) as part:
+            return self.files.put(part, archive.sha256, archive.filename)
+
+    @contextmanager
+    def _rebuilt(self, archive: Archive) -> Iterator[Path]:
+        """Yield a temporary file with the bytes that the recipe of an archive gives."""
         if archive.recipe is None:
             raise NotFound(f"the only copy of {archive.filename} is gone")
-        handle, name = tempfile.mkstemp(dir=self.files.scratch, prefix="making-")
+        with store_errors(self.files.scratch):
+            handle, name = tempfile.mkstemp(dir=self.files.scratch, prefix="making-")
         part = Path(name)
         try:
-            with os.fdopen(handle, "wb") as file:
+            with store_errors(self.files.scratch), os.fdopen(handle, "wb") as file:
                 about = exporter.rebuild(self.store.get, archive.recipe, file.write)
             # `rebuild` has compared the bytes with the hash that the recipe states. Only the index
             # says that this recipe belongs to this archive, so that is checked, too.
             if about.sha256 != archive.sha256:
                 raise ContentMismatch(f"the recipe of {archive.filename} is of another file")
-            return self.files.put(part, archive.sha256, archive.filename)
+            yield part
         finally:
             part.unlink(missing_ok=True)
+
+    def _add_layout(self, archive: Archive, make: Callable[[Sliceable], FileLayout]) -> CID:
+        """Record the layout that a function makes of an archive's bytes, and return its CID."""
+        whole = self.whole(archive)
+        try:
+            # Not `open`: a mirror that is published anew would get back all its complete files.
+            with (
+                whole.as_file() if whole else self._rebuilt(archive) as path,
+                open_shared(path) as source,
+            ):
+                layout = make(_FileBytes(source))
+        except FileNotFoundError:
+            raise NotFound(f"{archive.filename} is gone") from None
+        self.store.put(layout.nodes)
+        with self.store.index.write() as db:
+            current = self.find(archive.sha256)
+            if current is None:
+                raise NotFound(f"{archive.filename} was removed while it was read")
+            if record_layout(db, current.id, layout):
+                self.store.journal.write(Aliased(archive.sha256, str(layout.cid)))
+        return layout.cid
 
     def _import(
         self, whole: StoredArchive, search: Search | None, *, split: bool, pins: bool = False
@@ -328,9 +446,8 @@ class Archives:
         proved = Proved(self.store.index)
         recipe = None
         with whole.as_file() as path, open_shared(path) as source, Batch(self.store) as batch:
-            # The published file and the recipe each take a pass over the file. They run side by
-            # side.
-            publishing = threads().submit(published.publish, _FileBytes(source))
+            # The layout and the recipe each take a pass over the file. They run side by side.
+            hashing = threads().submit(standard_layout, _FileBytes(source))
             try:
                 if split:
                     recipe = take_apart(view(path), batch.add, search=search, proved=proved)
@@ -339,21 +456,25 @@ class Archives:
                 pass
             finally:
                 # Also after an error: the other thread reads `source`, which is about to be closed.
-                file, profile = publishing.result()
-            # Only the inner nodes. The leaves stay in the complete file, see `record_leaves`.
-            for node in file.nodes:
+                layout = hashing.result()
+            # Only the inner nodes. The leaves stay in the complete file, see `record_layout`.
+            for node in layout.nodes:
                 batch.add(node)
         # The batch is on disk by now, so the record never refers to blocks that a crash has lost.
         with self.store.index.write() as db:
             proved.write(db)
-            cids = str(file.cid), str(profile.cid), None if recipe is None else str(recipe)
-            line = Added(whole.sha256, whole.filename, file.size, *cids)
+            # An archive that is restored keeps its root, because pins name that.
+            known = self.find(whole.sha256)
+            root = layout.cid if known is None else known.root
+            cids = str(root), str(layout.cid), None if recipe is None else str(recipe)
+            size = sum(leaf.length for leaf in layout.leaves)
+            line = Added(whole.sha256, whole.filename, size, *cids)
             self.store.journal.write(line)
-            number = record(db, line, int(self.store.clock()))
-            record_leaves(db, number, file.leaves)
+            if record_layout(db, record(db, line, int(self.store.clock())), layout):
+                self.store.journal.write(Aliased(whole.sha256, str(layout.cid)))
             if pins:
                 # In the same transaction: maintenance does not add a recorded archive again.
-                self.pins.add(file.cid, PIN)
+                self.pins.add(root, PIN)
         archive = self.find(whole.sha256)
         if archive is None:
             raise NotFound(f"{whole.filename} was removed while it came in")
@@ -397,15 +518,16 @@ def record(db: sqlite3.Connection, line: Added, now: int) -> int:
     return int(number)
 
 
-def record_leaves(db: sqlite3.Connection, number: int, leaves: Iterable[Leaf]) -> None:
-    """Write the offsets of an archive's leaves into the index."""
-    rows = ((leaf_key(leaf.cid), number, leaf.offset, leaf.length) for leaf in leaves)
+def record_layout(db: sqlite3.Connection, number: int, layout: FileLayout) -> bool:
+    """Write a layout of the archive `number` into the index; return whether it is a new alias."""
+    rows = ((leaf_key(leaf.cid), number, leaf.offset, leaf.length) for leaf in layout.leaves)
     db.executemany("INSERT OR IGNORE INTO leaves VALUES (?, ?, ?, ?)", rows)
-
-
-def leaf_key(cid: CID) -> bytes:
-    """Return the part of a leaf's sha2-256 that it is looked up by."""
-    return cid.multihash[2:18]
+    added = db.execute(
+        "INSERT OR IGNORE INTO aliases (cid, archive)"
+        " SELECT :cid, id FROM archives WHERE id = :id AND root <> :cid",
+        {"cid": layout.cid.to_v1().raw, "id": number},
+    )
+    return added.rowcount > 0
 
 
 class _FileBytes:

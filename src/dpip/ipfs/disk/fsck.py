@@ -18,6 +18,7 @@ from ..unixfs.dag import children
 from . import frames
 from .findings import FileFinding
 from .index import remove_block
+from .layouts import missing_node
 from .proofs import is_whole
 
 if TYPE_CHECKING:
@@ -83,7 +84,7 @@ def check_archive(
     # The blocks are now the only copy.
     fault = ""
     if archive is not None and (deep or file == "damaged"):
-        fault = _fault_of_blocks(archives.store, archive, are_only_copy=True)
+        fault = _fault_of_blocks(archives, archive, are_only_copy=True)
     is_lost = archive is None or archive.recipe is None or bool(fault)
     hashes = {"index": sha256, "store": actual}
     if file == "missing":
@@ -114,13 +115,13 @@ def _check_recipe(
 ) -> FileFinding | None:
     """Check the blocks of an archive whose complete file is intact."""
     try:
-        fault = _fault_of_blocks(archives.store, archive)
+        fault = _fault_of_blocks(archives, archive)
     except Unavailable:
         return None
     if not fault:
         return None
     restored = archives.restore_blocks(archive) if repair else None
-    is_fixed = restored is not None and not _fault_of_blocks(archives.store, restored)
+    is_fixed = restored is not None and not _fault_of_blocks(archives, restored)
     return FileFinding("damaged-recipe", name, fault, {"index": archive.sha256}, is_fixed)
 
 
@@ -179,13 +180,15 @@ def _stray_packs(store: DiskBlockstore, *, repair: bool) -> Iterator[FileFinding
         yield FileFinding("stray-pack", store.packs.path(pack).name, "not in use", repaired=repair)
 
 
-def _fault_of_blocks(
-    store: DiskBlockstore, archive: Archive, *, are_only_copy: bool = False
-) -> str:
+def _fault_of_blocks(archives: Archives, archive: Archive, *, are_only_copy: bool = False) -> str:
     """Return what is wrong with the blocks of an archive, if anything. Raises Unavailable."""
-    for root in filter(None, (archive.root, archive.recipe)):
-        if absent := _missing_block(store, root, leaves=root == archive.recipe):
+    store = archives.store
+    # Without the complete file, the loss of an alias is no reason to give up the recipe.
+    for root in [archive.root] if are_only_copy else archives.cids(archive):
+        if absent := missing_node(store, root):
             return f"block {absent} is missing"
+    if archive.recipe is not None and (absent := _missing_block(store, archive.recipe)):
+        return f"block {absent} is missing"
     if archive.recipe is None:
         return ""
     try:
@@ -200,7 +203,7 @@ def _fault_of_blocks(
     return "" if rebuilt.sha256 == archive.sha256 else "its recipe is of another file"
 
 
-def _missing_block(store: DiskBlockstore, root: CID, *, leaves: bool) -> CID | None:
+def _missing_block(store: DiskBlockstore, root: CID) -> CID | None:
     """Return a missing block below `root`, or None if all are stored."""
     stack, seen = [root], set()
     while stack:
@@ -209,7 +212,7 @@ def _missing_block(store: DiskBlockstore, root: CID, *, leaves: bool) -> CID | N
             continue
         seen.add(cid)
         if cid.codec_name == "raw":
-            if leaves and not store.has(cid):
+            if not store.has(cid):
                 return cid
             continue
         try:

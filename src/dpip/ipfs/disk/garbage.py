@@ -1,7 +1,7 @@
 """Garbage collection (mark and sweep): removes blocks and archives that no pin reaches.
 
-1. Mark: start at the pins and follow all links. This reads only nodes, not file contents. The root
-   of a pinned archive also reaches its recipe, and vice versa.
+1. Mark: start at the pins and follow all links. This reads only nodes, not file contents. Each CID
+   of an archive reaches all others: its root, its aliases and its recipe.
 2. Remove the archives that are not marked, with their complete files.
 3. Sweep: take the blocks that are not marked out of the index. `compaction` frees their space.
 
@@ -26,6 +26,7 @@ from ..cid import CID, DAG_CBOR, DAG_PB
 from ..errors import Damaged, InvalidBlock, LimitExceeded, NotFound
 from ..unixfs.dag import children
 from .index import remove_block
+from .layouts import is_recorded_leaf
 from .pins import PARTIAL
 
 if TYPE_CHECKING:
@@ -252,7 +253,8 @@ class ReachableBlocks:
                     raise Damaged(str(error)) from None
                 # A node that is not stored must not prevent all collections, so it is only counted.
                 # A damaged one does stop this one: the blocks below it would look like garbage.
-                self.missing.add(cid)
+                if not is_recorded_leaf(self._store, cid):
+                    self.missing.add(cid)
         return new
 
     def unmark(self, multihashes: Collection[bytes]) -> None:
@@ -279,16 +281,17 @@ class ReachableBlocks:
                     stack += children(cid, self._store.get(cid))
 
     def _counterparts(self, cid: CID) -> list[CID]:
-        """Return the recipe for an archive's published file, and vice versa.
+        """Return the aliases and the recipe for the root of an archive, and vice versa.
 
-        No block links the two. But once the complete file is deleted, the leaves of the published
-        file can be had only by rebuilding it from the recipe.
+        No block links them. But once the complete file is deleted, the leaves below the root and
+        the aliases can be had only by rebuilding it from the recipe.
         """
-        raw = cid.to_v1().raw  # the table has CIDv1, but a user may pin the same block as Qm…
+        raw = cid.to_v1().raw  # the tables have CIDv1, but a user may pin the same block as Qm…
         rows = self._store.index.read(
             "SELECT recipe FROM archives WHERE root = ?"
-            " UNION SELECT root FROM archives WHERE recipe = ?",
-            raw,
-            raw,
+            " UNION SELECT root FROM archives WHERE recipe = ?"
+            " UNION SELECT cid FROM archives JOIN aliases ON archive = id WHERE root = ?"
+            " UNION SELECT root FROM aliases JOIN archives ON archive = id WHERE cid = ?",
+            *[raw] * 4,
         )
         return [CID(one) for (one,) in rows if one is not None]

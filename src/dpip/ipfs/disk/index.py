@@ -19,6 +19,7 @@ from dpip.base.system.databases import (
     DatabaseFormat,
     FormatTooNew,
     FormatTooOld,
+    Migration,
     connect,
     is_busy,
     is_damage,
@@ -46,11 +47,12 @@ if TYPE_CHECKING:
 # blocks    multihash, frame, offset in the uncompressed frame, size
 # pins      pinned roots by name; `pinned` counts added pins, for garbage collection
 # archives  archives and their recipes; `proof` identifies the encoders that rebuilt it
-# leaves    leaves of published files: first 16 bytes of the hash, position in the archive
+# aliases   the CIDs of an archive's further layouts (`layouts.py`), as version 1
+# leaves    leaves of all layouts: `layouts.leaf_key`, position in the archive
 # proved    cache of the encoder for each compressed stream, see `recipes.importer`
 
 
-VERSION = 1
+VERSION = 2
 SCHEMA = """
 CREATE TABLE packs (id INTEGER PRIMARY KEY AUTOINCREMENT, size INTEGER NOT NULL);
 CREATE TABLE frames (
@@ -83,9 +85,14 @@ CREATE TABLE leaves (
   size INTEGER NOT NULL, PRIMARY KEY (hash, archive, at)) WITHOUT ROWID;
 CREATE TABLE proved (key BLOB PRIMARY KEY, encoder TEXT NOT NULL) WITHOUT ROWID;
 """
+ALIASES = """
+CREATE TABLE aliases (
+  number INTEGER PRIMARY KEY AUTOINCREMENT, cid BLOB NOT NULL UNIQUE, archive INTEGER NOT NULL);
+CREATE INDEX aliases_of_archive ON aliases (archive);
+"""
 
 
-FORMAT = DatabaseFormat(VERSION, lambda: SCHEMA)
+FORMAT = DatabaseFormat(VERSION, lambda: SCHEMA + ALIASES, migrations={2: Migration(ALIASES)})
 
 
 class BlockIndex:

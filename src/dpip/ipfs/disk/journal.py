@@ -10,8 +10,11 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
+from dpip.base.hashes import is_sha256
 from dpip.base.system.files import sync
 
+from ..cid import CID
+from ..errors import InvalidArgument, InvalidCid
 from .index import store_errors
 
 if TYPE_CHECKING:
@@ -28,6 +31,13 @@ class Added(msgspec.Struct, tag="archive", tag_field="is", omit_defaults=True):
     root: str
     profile: str
     recipe: str | None = None
+
+
+class Aliased(msgspec.Struct, tag="alias", tag_field="is"):
+    """An archive got a further layout."""
+
+    sha256: str
+    cid: str
 
 
 class Removed(msgspec.Struct, tag="removed", tag_field="is"):
@@ -50,7 +60,7 @@ class Unpinned(msgspec.Struct, tag="unpin", tag_field="is"):
     name: str | None
 
 
-Line = Added | Removed | Pinned | Unpinned
+Line = Added | Aliased | Removed | Pinned | Unpinned
 _decoder = msgspec.json.Decoder(Line)
 
 
@@ -75,12 +85,24 @@ class Journal:
             return self._path.stat().st_size if self._path.exists() else 0
 
     def read(self) -> Iterator[Line]:
-        """Yield all lines except incomplete ones."""
+        """Yield all lines except incomplete and damaged ones."""
         if not self._path.exists():
             return
         with self._path.open("rb") as file:
             for line in file:
                 try:
-                    yield _decoder.decode(line)
-                except msgspec.MsgspecError:
+                    decoded = _decoder.decode(line)
+                    _check(decoded)
+                except (msgspec.MsgspecError, UnicodeError, InvalidCid, InvalidArgument):
                     continue
+                yield decoded
+
+
+def _check(line: Line) -> None:
+    """Raise InvalidCid or InvalidArgument for valid JSON in which a value is damaged."""
+    fields = msgspec.structs.asdict(line)
+    for name in ("cid", "root", "profile", "recipe"):
+        if fields.get(name) is not None:
+            CID.parse(fields[name])
+    if "sha256" in fields and not is_sha256(fields["sha256"]):
+        raise InvalidArgument("not a SHA-256")

@@ -1,7 +1,7 @@
 """Block stores that include the leaves of archives, with and without access control.
 
-The leaves of a published file are parts of the complete archive. If that was deleted, it is
-rebuilt.
+The leaves of an archive's layouts (`layouts.py`) are read from the complete file. If that was
+deleted, it is rebuilt.
 """
 
 from __future__ import annotations
@@ -13,9 +13,9 @@ from functools import lru_cache
 from typing import TYPE_CHECKING
 
 from ..blockstore import WritableBlockstore
-from ..cid import CID, RAW, SHA2_256, verify
+from ..cid import CID, DAG_PB, RAW, SHA2_256
 from ..errors import ArchiveUnreadable, ContentMismatch, IpfsError, NotFound
-from .archives import leaf_key
+from .layouts import leaf_block, leaf_key, leaf_size
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -58,7 +58,9 @@ class ArchiveBlockstore(WritableBlockstore):
         # Releases share leaves, so the loss of one archive must not hide those of the others.
         for sha256, at, size in self._slices(cid):
             try:
-                return verify(cid, _read(self.archives.open(sha256), at, size))
+                block = leaf_block(cid, _read(self.archives.open(sha256), at, size))
+                if block is not None:
+                    return block
             except OSError as error:
                 # The reason names the store, so it is not for clients.
                 extra = {"cause": "unreadable archive"}
@@ -82,7 +84,7 @@ class ArchiveBlockstore(WritableBlockstore):
             slices = self._slices(cid)
             if not slices:
                 raise
-            return slices[0][2]
+            return leaf_size(cid, slices[0][2])
 
     def put(self, blocks: Iterable[Block]) -> None:
         """Store the blocks. Leaves are stored too, because their archive may be removed.
@@ -93,8 +95,7 @@ class ArchiveBlockstore(WritableBlockstore):
         self._store.put(blocks)
 
     def _slices(self, cid: CID) -> list[Slice]:
-        # Leaves are raw. Under another codec, any downloaded file could pose as a node with links.
-        if cid.codec != RAW or cid.multihash[0] != SHA2_256:
+        if cid.hash_code != SHA2_256:
             return []
         rows = self._store.index.read(
             "SELECT archives.sha256, leaves.at, leaves.size FROM leaves JOIN archives"
@@ -152,7 +153,12 @@ class RestrictedBlockstore(ArchiveBlockstore, ABC):
         return super().size(cid)
 
     def _check(self, cid: CID) -> None:
-        if self.hides_block(cid):
+        # The leaf of a hidden archive may also be stored as a block, as after a pin of an index.
+        # Blocks are found by their hash, so a client can ask for it with any codec.
+        slices = super()._slices(CID.v1(RAW, cid.multihash))
+        slices += super()._slices(CID.v1(DAG_PB, cid.multihash))
+        with_it = [sha256 for sha256, _, _ in slices]
+        if (with_it and all(map(self.hides_archive, with_it))) or self.hides_block(cid):
             raise NotFound(f"no block {cid}")
 
     def _slices(self, cid: CID) -> list[Slice]:

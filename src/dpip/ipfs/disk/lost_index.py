@@ -6,19 +6,18 @@ packs come back and are removed by the next garbage collection.
 
 from __future__ import annotations
 
-from contextlib import closing
+from contextlib import closing, suppress
 from typing import TYPE_CHECKING
 
 from dpip.base.system.databases import rename_damaged
 
-from ..cid import CID, RAW
+from ..cid import CID
 from ..errors import IpfsError
-from ..unixfs import files
-from ..unixfs.importer import Leaf
 from . import frames
-from .archives import record, record_leaves, view
+from .archives import record, record_layout, view
 from .index import add_frame
-from .journal import Added, Line, Pinned, Removed, Unpinned
+from .journal import Added, Aliased, Line, Pinned, Removed, Unpinned
+from .layouts import stored_layout
 from .store import INDEX, REBUILT_INDEX, DiskBlockstore
 
 if TYPE_CHECKING:
@@ -62,29 +61,33 @@ _COUNT = """
 
 def _replay(store: DiskBlockstore) -> None:
     """Restore archives and pins from the journal."""
-    added, pins = _state(store.journal.read())
+    added, aliases, pins = _state(store.journal.read())
     for archive in added:
         with store.index.write() as db:
             number = record(db, archive, int(store.clock()))
-            try:
-                record_leaves(db, number, _leaves(store, CID.parse(archive.root), archive.size))
-            except IpfsError:
-                continue  # `check_archive` reports missing blocks
+            for cid in map(CID.parse, (archive.root, *aliases.get(archive.sha256, ()))):
+                # `check_archive` reports the blocks that are missing.
+                with suppress(IpfsError):
+                    record_layout(db, number, stored_layout(store, cid, archive.size))
     with store.index.write() as db:
         rows = ((CID.parse(pin.cid).raw, pin.name) for pin in pins)
         db.executemany("INSERT OR IGNORE INTO pins VALUES (?, ?)", rows)
 
 
-def _state(lines: Iterable[Line]) -> tuple[list[Added], list[Pinned]]:
-    """Return the archives and pins that exist after all lines."""
+def _state(lines: Iterable[Line]) -> tuple[list[Added], dict[str, set[str]], list[Pinned]]:
+    """Return the archives, their aliases by SHA-256, and the pins that exist after all lines."""
     added: dict[str, Added] = {}
+    aliases: dict[str, set[str]] = {}
     pins: dict[str, dict[str, Pinned]] = {}
     for line in lines:
         match line:
             case Added():
                 added[line.sha256] = line
+            case Aliased():
+                aliases.setdefault(line.sha256, set()).add(line.cid)
             case Removed():
                 added.pop(line.sha256, None)
+                aliases.pop(line.sha256, None)
             case Pinned():
                 pins.setdefault(line.cid, {})[line.name] = line
             case Unpinned():
@@ -92,15 +95,5 @@ def _state(lines: Iterable[Line]) -> tuple[list[Added], list[Pinned]]:
                     names = pins.get(cid, {})
                     for name in [line.name] if line.name is not None else list(names):
                         names.pop(name, None)
-    return list(added.values()), [pin for names in pins.values() for pin in names.values()]
-
-
-def _leaves(store: DiskBlockstore, root: CID, size: int) -> list[Leaf]:
-    """Return the leaves of a published file."""
-    if root.codec == RAW:
-        return [Leaf(root, 0, size)]
-    leaves, at = [], 0
-    for extent in files.extents(store, root):
-        leaves.append(Leaf(extent.cid, at, extent.length))
-        at += extent.length
-    return leaves
+    in_force = [pin for names in pins.values() for pin in names.values()]
+    return list(added.values()), aliases, in_force

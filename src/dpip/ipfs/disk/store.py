@@ -3,7 +3,7 @@
     index.sqlite      positions of blocks, pins, archives
     packs/*.pack      compressed frames of blocks, append-only
     journal.jsonl     archives and pins, from which a lost index is rebuilt
-    whole/ab/<sha256> complete archives, which contain their published leaves
+    whole/ab/<sha256> complete archives, which contain the leaves of their layouts
 
 Most blocks are small. So they are compressed in groups, called *frames*, which are appended to
 large files, called *packs*. The index maps a block's hash to its frame, and a frame to its place in

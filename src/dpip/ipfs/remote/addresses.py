@@ -11,7 +11,7 @@ from ..errors import InvalidArgument, InvalidCid, InvalidPath
 
 _NATIVE = re.compile(r"(?:/(ip[fn]s)/|(ip[fn]s)://)([^/]+)(.*)")
 _PATH_GATEWAY = re.compile(r"(https?://[^?#]+?)/(ip[fn]s)/([^/?#]+)([^?#]*).*")
-_SUBDOMAIN_GATEWAY = re.compile(r"(https?://)([^./]+)\.(ip[fn]s)\.([^/?#]+)([^?#]*).*")
+_SUBDOMAIN_GATEWAY = re.compile(r"(https?://)([^/?#@]+?)\.(ip[fn]s)\.([^/?#]+)([^?#]*).*")
 _MULTIADDR = re.compile(r"/(ip4|ip6|dns[46]?)/([^/]+)/tcp/(\d+)(/http|/https|/tls/http)?/?")
 
 
@@ -37,12 +37,16 @@ def parse_address(text: str) -> Address:
         text: As a user gives it, with or without a path, such as "ipns://example.org/simple".
     """
     if match := _NATIVE.fullmatch(text):
-        return Address(match[1] or match[2], match[3], match[4].strip("/"))
+        # Only a URL has percent-encoding. A path such as `/ipfs/…` has the names as they are.
+        path = match[4] if match[1] else unquote(re.split("[?#]", match[4])[0])
+        return Address(match[1] or match[2], match[3], path.strip("/"))
     match = _SUBDOMAIN_GATEWAY.fullmatch(text)
     # A path gateway may be called gateway.ipfs.example.
     if match and not match[5].startswith(("/ipfs/", "/ipns/")):
-        # A domain name is written as one label: "." as "-", and "-" as "--".
-        target = "-".join(part.replace("-", ".") for part in match[2].split("--"))
+        target = match[2]
+        if "." not in target:
+            # A domain name may be written as one label: "." as "-", and "-" as "--".
+            target = "-".join(part.replace("-", ".") for part in target.split("--"))
         return Address(match[3], target, unquote(match[5]).strip("/"), match[1] + match[4])
     if match := _PATH_GATEWAY.fullmatch(text):
         return Address(match[2], match[3], unquote(match[4]).strip("/"), match[1])

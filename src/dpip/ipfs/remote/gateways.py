@@ -1,23 +1,28 @@
-"""Client for trustless gateways: fetches blocks and IPNS records, and verifies blocks.
+"""Client for trustless gateways: fetches blocks, CAR streams and IPNS records, and verifies blocks.
 
 A gateway may be slow, send wrong data or close the connection, which only costs time.
 `GatewayBlockstore` is a read-only block store over several. It asks the one that answered last, and
 also the next one if there is no answer within `hedge_after` seconds or an answer is wrong.
+
+The specification (https://specs.ipfs.tech/http-gateways/trustless-gateway/) requires only single
+blocks. A CAR stream saves requests, but it may be refused, end early, or have other blocks than
+those that were asked for. So the readers in `fetching.py` can always go on with single blocks.
 """
 
 from __future__ import annotations
 
 import contextlib
 import threading
+import time
 from concurrent.futures import FIRST_COMPLETED, Future, wait
-from dataclasses import dataclass
 from functools import partial
-from typing import TYPE_CHECKING, Protocol, TypeVar
+from typing import TYPE_CHECKING, Protocol, TypeVar, runtime_checkable
 from urllib.parse import quote
 
-from dpip.base.http.pool import NETWORK_ERRORS, Dial, describe, root_cause
+from dpip.base.http.pauses import Pause, retry_after
 
-from ..blockstore import Blockstore
+from .. import car
+from ..blockstore import Block, Blockstore
 from ..cid import CID, inline, verify
 from ..errors import (
     ContentMismatch,
@@ -25,91 +30,30 @@ from ..errors import (
     IpfsError,
     LimitExceeded,
     NotFound,
-    RateLimited,
     Unavailable,
 )
 from ..ipns.records import MAX_RECORD
-from .connections import ConnectionPool, HttpRequest
+from .connections import Body, HttpRequest
+from .rate_limits import Paused, RateLimits
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import Callable, Generator, Iterator, Sequence
+
+    from .connections import Answer, Http
 
 MAX_BLOCK = 4 * 2**20
 MAX_REASON = 200
 """Characters of a gateway's error message that are repeated."""
 NOT_FOUND_STATUSES = {404, 410, 412, 451}
 """Besides 404: the gateway blocks the content (410, 451), or does not have it cached (412)."""
+LOWEST_RATE, LOWEST_STREAM_RATE = 2**10, 2**14
+"""Bytes per second. A stream is given up sooner, because single blocks can come from others."""
+MAX_STREAMS = 4
+"""Open streams for each gateway. A node of dpip makes further ones wait."""
+STREAMS_REST = 60.0
+"""Seconds for which a gateway is asked only for single blocks after a stream has been useless."""
 
 T = TypeVar("T")
-
-
-@dataclass(frozen=True, slots=True)
-class Answer:
-    """An HTTP response.
-
-    Args:
-        status: Any status code, including those of errors.
-        headers: By lower-case name.
-        body: Cut off at the limit that `send` was given.
-    """
-
-    status: int
-    headers: dict[str, str]
-    body: bytes
-
-
-class Http(Protocol):
-    """Sends requests to one gateway. Thread-safe."""
-
-    url: str
-    """The base URL, without credentials."""
-
-    def send(self, request: HttpRequest, limit: int) -> Answer:
-        """Return the response; a longer body is cut after `limit` bytes. Raises Unavailable."""
-        ...
-
-    def close(self) -> None:
-        """Close idle connections."""
-        ...
-
-
-class DirectHttp:
-    """`Http` without proxies and redirects, for peers.
-
-    Args:
-        url: The base URL, such as "http://127.0.0.1:8080".
-        timeout: Limits each wait for the network, in seconds.
-        dial: Returns a connected socket for a host, a port and a time-out. It can refuse an address
-            by raising OSError. Default: connect by the system's name resolution.
-    """
-
-    def __init__(self, url: str, *, timeout: float = 20, dial: Dial | None = None) -> None:
-        self.url = url
-        self._connections = ConnectionPool(url, timeout=timeout, dial=dial)
-
-    def send(self, request: HttpRequest, limit: int) -> Answer:
-        """Return the response.
-
-        Args:
-            request: The method, target, headers and body to send to this peer.
-            limit: The most bytes of the response's body to read.
-        """
-        try:
-            with self._connections.exchange(request) as response:
-                body = response.read(limit)
-                # If the connection closes early, `read` with a limit returns less and raises no
-                # error. `length_remaining` is what is still missing of the Content-Length.
-                if len(body) < limit and response.length_remaining:
-                    raise Unavailable(f"{self.url}: the response is truncated")
-                headers = {name.lower(): value for name, value in response.headers.items()}
-                return Answer(response.status, headers, body)
-        except (*NETWORK_ERRORS, ValueError) as error:
-            why = "timed out" if isinstance(root_cause(error), TimeoutError) else describe(error)
-            raise Unavailable(f"{self.url}: {why}") from None
-
-    def close(self) -> None:
-        """Close idle connections."""
-        self._connections.close()
 
 
 class Remote(Blockstore, Protocol):
@@ -128,6 +72,23 @@ class Remote(Blockstore, Protocol):
         ...
 
 
+@runtime_checkable
+class Streaming(Blockstore, Protocol):
+    """A source that may be able to send many blocks in one response."""
+
+    def stream(self, root: CID, start: int | None = None) -> Generator[Block]:
+        """Yield verified blocks that should be those below a root, depth-first, without the root.
+
+        Nothing ensures that they are, or that they ever end. Raises IpfsError.
+
+        Args:
+            root: Where to begin.
+            start: For a file, the offset from which its blocks are wanted, each as often as it is
+                linked to. None asks for each block of any DAG once.
+        """
+        ...
+
+
 class GatewayClient(Blockstore):
     """One trustless gateway as a `Remote`. Thread-safe.
 
@@ -135,11 +96,16 @@ class GatewayClient(Blockstore):
 
     Args:
         connection: A `DirectHttp`, or the caller's own transport. `close` closes it.
+        pause: Shared by all clients of this gateway. While it lasts, methods raise RateLimited, and
+            send nothing.
     """
 
-    def __init__(self, connection: Http) -> None:
+    def __init__(self, connection: Http, pause: Pause | None = None) -> None:
         self.url = connection.url
         self._http = connection
+        self._pause = pause or Pause()
+        self._stream_slots = threading.Semaphore(MAX_STREAMS)
+        self._no_streams_until = float("-inf")
 
     def close(self) -> None:
         """Close idle connections."""
@@ -152,7 +118,7 @@ class GatewayClient(Blockstore):
             cid: The identifier of the block, of any version and codec.
         """
         try:
-            return verify(cid, self._ask("GET", f"/ipfs/{cid}?format=raw", "ipld.raw").body)
+            return verify(cid, self._read(f"/ipfs/{cid}?format=raw", "ipld.raw", MAX_BLOCK))
         except ContentMismatch as error:
             raise ContentMismatch(f"{self.url}: {error}") from None
 
@@ -162,8 +128,8 @@ class GatewayClient(Blockstore):
         Args:
             cid: The identifier of the block, of any version and codec.
         """
-        answer = self._ask("HEAD", f"/ipfs/{cid}?format=raw", "ipld.raw")
-        length = answer.headers.get("content-length", "")
+        with self._ask("HEAD", f"/ipfs/{cid}?format=raw", "ipld.raw") as answer:
+            length = answer.headers.get("content-length", "")
         # `int` would raise an error for a header with thousands of digits.
         stated = int(length) if length.isdecimal() and len(length) < 20 else 0
         # A gateway need not state the length. And a file of no bytes would never be verified.
@@ -176,24 +142,72 @@ class GatewayClient(Blockstore):
             name: An IPNS name as a string, such as "k51…".
         """
         target = f"/ipns/{quote(name)}?format=ipns-record&expired=true"
-        return [self._ask("GET", target, "ipfs.ipns-record", MAX_RECORD).body]
+        return [self._read(target, "ipfs.ipns-record", MAX_RECORD)]
 
-    def _ask(self, method: str, target: str, kind: str, limit: int = MAX_BLOCK) -> Answer:
+    def stream(self, root: CID, start: int | None = None) -> Generator[Block]:
+        """Yield the blocks of a CAR response, as `Streaming` describes.
+
+        Args:
+            root: Where to begin.
+            start: The offset in a file, or None for a whole DAG.
+        """
+        if time.monotonic() < self._no_streams_until:
+            raise Unavailable(f"{self.url} sends no CAR streams")
+        if not self._stream_slots.acquire(blocking=False):
+            raise Unavailable(f"{self.url} is sending {MAX_STREAMS} streams already")
+        scope, duplicates = "dag-scope=all", "n"
+        if start is not None:
+            scope, duplicates = f"dag-scope=entity&entity-bytes={start}:*", "y"
+        # The order is named twice: some gateways prefer the query, and others know only the header.
+        target = f"/ipfs/{root}?format=car&{scope}&car-order=dfs&car-dups={duplicates}"
+        kind = f"ipld.car; version=1; order=dfs; dups={duplicates}"
+        used = 0
+        try:
+            with self._ask("GET", target, kind) as answer:
+                blocks = iter(car.read(Body(self.url, answer.chunks, LOWEST_STREAM_RATE)))
+                first = next(blocks, None)
+                if first is None or first.cid.multihash != root.multihash:
+                    raise Unavailable(f"{self.url}: the CAR stream does not begin with its root")
+                for block in blocks:
+                    yield block
+                    # A reader comes back only if the block was one that it wanted.
+                    used += 1
+        except (Paused, NotFound):
+            used = 1  # That says nothing about its streams.
+            raise
+        finally:
+            self._stream_slots.release()
+            if used == 0:
+                self._no_streams_until = time.monotonic() + STREAMS_REST
+
+    def _read(self, target: str, kind: str, limit: int) -> bytes:
+        with self._ask("GET", target, kind) as answer:
+            # One byte more tells a body that is too large from one that just fits.
+            data = Body(self.url, answer.chunks, LOWEST_RATE).read(limit + 1)
+        if len(data) > limit:
+            raise LimitExceeded(f"{self.url}: the response is larger than {limit} bytes")
+        return data
+
+    @contextlib.contextmanager
+    def _ask(self, method: str, target: str, kind: str) -> Iterator[Answer]:
+        """Yield a response with the status 200."""
+        if self._pause.remaining():
+            raise Paused(self.url, self._pause)
         headers = {
             "Accept": f"application/vnd.{kind}",
             "User-Agent": "dpip",
             "Accept-Encoding": "identity",
         }
-        # One byte more tells a body that is too large from one that just fits.
-        answer = self._http.send(HttpRequest(method, target, headers), limit + 1)
-        if answer.status == 429:
-            raise RateLimited(f"{self.url} responded with status 429{_reason(answer)}")
-        if answer.status != 200:
-            error = NotFound if answer.status in NOT_FOUND_STATUSES else Unavailable
-            raise error(f"{self.url} responded with status {answer.status}{_reason(answer)}")
-        if len(answer.body) > limit:
-            raise LimitExceeded(f"{self.url}: the response is larger than {limit} bytes")
-        return answer
+        with self._http.open(HttpRequest(method, target, headers)) as answer:
+            if answer.status == 429:
+                self._pause.begin(retry_after(answer.headers.get("retry-after", "")))
+                raise Paused(self.url, self._pause)
+            self._pause.note_answer()
+            if answer.status != 200:
+                error = NotFound if answer.status in NOT_FOUND_STATUSES else Unavailable
+                reason = _reason(self.url, answer)
+                raise error(f"{self.url} responded with status {answer.status}{reason}")
+            yield answer
 
 
 class GatewayBlockstore(Blockstore):
@@ -202,14 +216,24 @@ class GatewayBlockstore(Blockstore):
     Args:
         remotes: At least one. The one that has answered last is asked first.
         hedge_after: Seconds without an answer after which the next one is asked too.
+        rate_limits: Waits if only gateways that have asked for a pause are left. Default: no wait.
     """
 
-    def __init__(self, remotes: Sequence[Remote], *, hedge_after: float = 0.3) -> None:
+    def __init__(
+        self,
+        remotes: Sequence[Remote],
+        *,
+        hedge_after: float = 0.3,
+        rate_limits: RateLimits | None = None,
+    ) -> None:
         if not remotes:
             raise InvalidArgument("no gateways")
         self._remotes = tuple(remotes)
         self._preferred = self._remotes[0]
         self._hedge_after = hedge_after
+        self._rate_limits = rate_limits or RateLimits(patience=0)
+        self.answered_at = float("-inf")
+        """The `time.monotonic` at which the last block has arrived."""
 
     def close(self) -> None:
         """Close connections."""
@@ -247,7 +271,35 @@ class GatewayBlockstore(Blockstore):
                 records += answer.result()
         return records
 
+    def stream(self, root: CID, start: int | None = None) -> Generator[Block]:
+        """Yield blocks from the gateway that has answered last, as `Streaming` describes.
+
+        Args:
+            root: Where to begin.
+            start: The offset in a file, or None for a whole DAG.
+        """
+        try:
+            yield from self._stream(root, start)
+        except Paused:
+            # This waits for the end of the pause, unless another gateway takes over.
+            self.get(root)
+            yield from self._stream(root, start)
+
+    def _stream(self, root: CID, start: int | None) -> Generator[Block]:
+        remote = self._preferred
+        if not isinstance(remote, Streaming):
+            raise Unavailable("the source sends only single blocks")
+        with contextlib.closing(remote.stream(root, start)) as blocks:
+            for block in blocks:
+                self.answered_at = time.monotonic()
+                yield block
+
     def _first(self, ask: Callable[[Remote], T]) -> T:
+        answer = self._rate_limits.retrying(partial(self._race, ask))
+        self.answered_at = time.monotonic()
+        return answer
+
+    def _race(self, ask: Callable[[Remote], T]) -> T:
         """Return the first good answer. The next gateway is asked when one is slow or fails."""
         if len(self._remotes) == 1:
             return ask(self._preferred)  # there is nobody else to ask, so no thread is needed
@@ -302,20 +354,23 @@ def _main_error(problems: Sequence[IpfsError]) -> IpfsError:
     reasons = "; ".join(map(str, problems))
     if not others:
         return NotFound(reasons)
+    # First, because it is worth waiting for: one gateway that lies must not end the search.
+    if paused := [problem for problem in others if isinstance(problem, Paused)]:
+        soonest = min(paused, key=lambda problem: problem.pause.remaining())
+        return Paused(soonest.url, soonest.pause, reasons)
     # A gateway that failed may have the block, so the caller must not conclude that there is none.
     if isinstance(others[0], ContentMismatch):
         return ContentMismatch(reasons)
     if isinstance(others[0], LimitExceeded):
         return LimitExceeded(reasons)
-    if any(isinstance(problem, RateLimited) for problem in others):
-        return RateLimited(reasons)
     return Unavailable(reasons)
 
 
-def _reason(answer: Answer) -> str:
+def _reason(url: str, answer: Answer) -> str:
     """Return the start of a gateway's own error message, without characters for terminals."""
     if not answer.headers.get("content-type", "").startswith("text/plain"):
         return ""
-    line = answer.body[: 4 * MAX_REASON].decode("utf-8", "replace").partition("\n")[0]
+    start = Body(url, answer.chunks, LOWEST_RATE).read(4 * MAX_REASON)
+    line = start.decode("utf-8", "replace").partition("\n")[0]
     text = "".join(filter(str.isprintable, line))[:MAX_REASON]
     return f" ({text})" if text else ""

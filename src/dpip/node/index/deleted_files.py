@@ -265,7 +265,7 @@ def _is_pinned(archives: Archives, record: FileRecord) -> bool:
         if archive is None or archive.filename != record.filename:
             return False
         # Every archive has the pin `PIN`.
-        return bool(Pins(archives.store).names_of(archive.root) - {PIN})
+        return any(Pins(archives.store).names_of(cid) - {PIN} for cid in archives.cids(archive))
 
 
 def yanked_entry(catalog: Catalog, record: FileRecord) -> File:

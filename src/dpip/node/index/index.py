@@ -97,6 +97,11 @@ class UpstreamLayer:
         """Since when it has names that no other index may be asked for; 0 if it has none."""
         return 0.0
 
+    @property
+    def is_fetching(self) -> bool:
+        """Whether it is reading from a source that may be slow, but has not failed."""
+        return False
+
     def with_pages(self, pages: PageFetcher) -> PageFetcher:
         """Return the pages of upstream, or of the layer below, as this one changes them."""
         return pages

@@ -134,6 +134,7 @@ class Pages:
             pages = layer.with_pages(pages)
         client.source = pages
         client.valid_since = index.closed_since
+        client.is_held_up = lambda: any(layer.is_fetching for layer in index.layers)
         client.is_readable_offline = any(layer.has_own_pages for layer in index.layers)
 
     async def get(self, request: PageRequest, index_url: str = OWN_INDEX) -> Page:

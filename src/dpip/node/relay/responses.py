@@ -12,7 +12,13 @@ from starlette.responses import Response
 from dpip.base.handlers.conditions import is_not_modified
 from dpip.base.handlers.requests import header
 from dpip.base.handlers.responses import ErrorResponse
-from dpip.ipc.relay_protocol import OLDER_PAGE, OLDER_RELEASE, ROUTED, WITHHELD_RELEASES
+from dpip.ipc.relay_protocol import (
+    OLDER_PAGE,
+    OLDER_RELEASE,
+    ROUTED,
+    SKIPPED_INDEXES,
+    WITHHELD_RELEASES,
+)
 from dpip.node.relay.errors import NotOnThisIndex, OtherSource
 from dpip.simple.codecs import encode_html_page, encode_json_page
 from dpip.simple.page import PageResponse, etag_of
@@ -130,6 +136,8 @@ def with_notes(response: Response, page: Page) -> Response:
         response.headers[WITHHELD_RELEASES] = " ".join(map(quote, page.withheld))
     if page.is_newer_than_index:
         response.headers[OLDER_PAGE] = page.name
+    if page.skipped_indexes:
+        response.headers[SKIPPED_INDEXES] = " ".join(map(quote, page.skipped_indexes))
     if page.older_release:
         response.headers[OLDER_RELEASE] = quote(page.older_release)
     return response

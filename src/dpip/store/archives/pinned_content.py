@@ -49,6 +49,8 @@ class PinnedFile(msgspec.Struct, frozen=True, omit_defaults=True):
     is_for_owner: bool = False
     is_for_readers: bool = False
     origins: tuple[FileOrigin, ...] = ()
+    aliases: tuple[str, ...] = ()
+    """The CIDs besides the standard one under which the pin has it."""
 
 
 class PinnedContent(msgspec.Struct, frozen=True):

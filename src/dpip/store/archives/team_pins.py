@@ -207,16 +207,19 @@ class TeamPins:
     def _describe(self, root: CID, uploaded: Collection[str]) -> PinnedContent:
         """Find all that is below a root, and upload the blocks that are outside of archives."""
         found: dict[str, Archive] = {}
+        aliases: dict[CID, Archive] = {}
         left_out: set[bytes] = set()
 
         def leave_out_if_archive(cid: CID) -> None:
             if archive := self._archives.published_as(cid):
                 found[archive.sha256] = archive
                 left_out.add(cid.multihash)
+                if cid.to_v1() != archive.profile:
+                    aliases[cid] = archive
 
         leave_out_if_archive(root)
         is_single_file, blocks = bool(found), None
-        if not is_single_file:
+        if aliases or not is_single_file:
             with tempfile.TemporaryDirectory(prefix="pin-", dir=self._cache.scratch) as folder:
                 path = Path(folder, "blocks.car")
                 with path.open("w+b") as file:
@@ -225,6 +228,9 @@ class TeamPins:
                         file.write(car.section(block))
                         for child in children(block.cid, block.data):
                             leave_out_if_archive(child)
+                    # With these, other servers can give a file the CID that it has here.
+                    for cid, archive in aliases.items():
+                        file.writelines(map(car.section, self._archives.nodes_of(archive, cid)))
                     file.seek(0)
                     blocks = hashlib.file_digest(file, "sha256").hexdigest(), file.tell()
                 self._objects.add_blocks(path, blocks[0])
@@ -240,6 +246,7 @@ class TeamPins:
                 origins=tuple(
                     origins_of(self._databases.catalog, sha256, with_pages=is_single_file)
                 ),
+                aliases=tuple(str(cid) for cid, of in aliases.items() if of.sha256 == sha256),
             )
             for sha256, archive in sorted(found.items())
         )
@@ -323,12 +330,34 @@ class TeamPins:
             ):
                 for block in car.read(source):
                     batch.add(block)
-            # Each block is verified, but the bucket could have left some out.
-            files = filter(None, (self._archives.find(file.sha256) for file in content.files))
-            roots = {archive.root.multihash for archive in files}
-            for _ in walk(self._archives.store, pin.cid, roots):
-                pass
+        if is_new:
+            self._require_blocks(pin.cid, content)
         self._archives.pins.add(pin.cid, pin.name)
+
+    def _require_blocks(self, root: CID, content: PinnedContent) -> None:
+        """Raise NotFound unless all that is below the root of a pin can be read here."""
+        archives = self._archives
+        files: list[Archive] = []
+        for file in content.files:
+            if archive := archives.find(file.sha256):
+                files.append(archive)
+                archives.standard_cid(archive)
+                for alias in file.aliases:
+                    archives.add_alias(archive, CID.parse(alias), archives.store)
+
+        def read_all_but_files() -> None:
+            cids = {cid.multihash for archive in files for cid in archives.cids(archive)}
+            for _ in walk(archives.store, root, cids):
+                pass
+
+        try:
+            read_all_but_files()
+        except NotFound:
+            # An older dpip has pinned wheels in the member layout, and named no aliases. If blocks
+            # are still missing then, the bucket has left them out.
+            for archive in files:
+                archives.member_cid(archive)
+            read_all_but_files()
 
     def _mark_audience(self, content: PinnedContent) -> None:
         """Give files their marks of privacy, before any of them is stored."""

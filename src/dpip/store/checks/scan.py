@@ -137,7 +137,8 @@ class Scan:
 
     def _check_pins(self) -> Iterable[FileFinding]:
         """Find the pins that have lost blocks of their own, such as the pages of a snapshot."""
-        roots = {archive.root.multihash for archive in self._contents.listing()}
+        archives = self._contents
+        roots = {cid.multihash for each in archives.listing() for cid in archives.cids(each)}
         for pin in owners_pins(self._contents):
             try:
                 for _ in walk(self._contents.store, pin.cid, set(roots)):

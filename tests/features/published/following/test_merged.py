@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
@@ -10,7 +11,7 @@ from pathlib import Path
 import pytest
 from tests.cache.fakes import BASE, FakeIndex
 from tests.cache.homes import Mirror
-from tests.lib.timeouts import patient
+from tests.lib.timeouts import patient, skip_time
 
 from dpip.cache.pages.storing import store_page
 from dpip.features.published.following.merged import (
@@ -22,10 +23,11 @@ from dpip.features.published.following.merged import (
 )
 from dpip.features.published.following.subscribed import PublishedIndex
 from dpip.ipfs.blockstore import MemoryBlockstore
+from dpip.ipfs.remote import FetchingBlockstore
 from dpip.simple.client import Fetched
 from dpip.simple.model import File, Project
 from dpip.simple.page import Validators
-from dpip.simple.repository import UpstreamInvalid
+from dpip.simple.repository import UpstreamInvalid, UpstreamUnavailable
 from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store.catalog.catalog import Catalog
 
@@ -125,7 +127,9 @@ def test_running_request_uses_a_new_source(mirror: Mirror) -> None:
 
 
 def test_head_with_a_path_is_refused() -> None:
-    index = PublishedIndex("demo", MemoryBlockstore(), lambda: "/ipfs/bafkqaaa/other", patient())
+    index = PublishedIndex(
+        "demo", FetchingBlockstore(MemoryBlockstore()), lambda: "/ipfs/bafkqaaa/other", patient()
+    )
     with pytest.raises(UpstreamInvalid, match="points to a path"):
         index.root()
 
@@ -190,3 +194,21 @@ def test_second_download_prefers_upstream(both: BothSides) -> None:
 def test_either_side_can_quarantine_a_project(statuses: tuple[str, str]) -> None:
     followed, of_upstream = (Project("lamp", status=status) for status in statuses)
     assert merge(followed, of_upstream, {})[0].status == "quarantined"
+
+
+def test_only_silence_counts_against_a_publisher() -> None:
+    async def read(limit: PublisherTimeout, requests: int) -> None:
+        async with limit.for_page("demo"):
+            for _ in range(requests):
+                skip_time(3)
+                for _ in range(3):
+                    await asyncio.sleep(0)
+
+    async def story() -> None:
+        await read(PublisherTimeout(4, time.monotonic), requests=7)
+        silent = PublisherTimeout(4)
+        with pytest.raises(UpstreamUnavailable):
+            await read(silent, requests=2)
+        assert silent.skipped == {"demo": "the publisher does not respond"}
+
+    asyncio.run(story())

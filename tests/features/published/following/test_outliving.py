@@ -116,7 +116,7 @@ def test_whole_index_is_kept_and_followed(tmp_path: Path) -> None:
         root = ask(a, "mirror", "sync")["published"]["root"]
         assert root != head["root"]
         with node(b, *NO_UPSTREAM) as follower:
-            follower.schedule_tasks("index heads", "whole indexes")
+            follower.schedule_tasks("index heads", "whole indexes", "used projects of indexes")
             until(lambda: set(pins().values()) == {root})
     run(b, "store", "gc", "--cache", "--grace", "0")
     assert has_all(b, root)

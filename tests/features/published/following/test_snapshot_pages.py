@@ -24,7 +24,7 @@ from dpip.features.published.following.snapshot_pages import SnapshotPages
 from dpip.features.published.indexes import Subscription
 from dpip.features.published.keep import Replicator
 from dpip.ipfs.cid import CID
-from dpip.ipfs.disk import ArchiveBlockstore
+from dpip.ipfs.remote import FetchingBlockstore
 from dpip.settings import Settings
 from dpip.simple.client import Fetched
 from dpip.simple.model import File, Project
@@ -97,11 +97,15 @@ class Snapshot(FollowedIndex):
     """Offers `OFFERED` for every name, without reading a block."""
 
     def __init__(self, mirror: Mirror) -> None:
-        self.catalog, blocks = mirror.catalog, ArchiveBlockstore(mirror.contents)
-        replicator = Replicator("", blocks, blocks, None, add_archives=False)
+        self.catalog, blocks = mirror.catalog, FetchingBlockstore(mirror.contents.store)
+        replicator = Replicator("", mirror.contents, blocks)
         subscription = Subscription("", root=str(CID.of(b"root")))
         super().__init__(
-            subscription, Settings(home=mirror.home, timeouts=patient()), blocks, replicator
+            subscription,
+            Settings(home=mirror.home, timeouts=patient()),
+            blocks,
+            replicator,
+            lambda: 0,
         )
 
     async def fetch(self, name: str, known: Validators | None = None) -> Fetched:

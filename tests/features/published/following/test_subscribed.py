@@ -15,6 +15,7 @@ from dpip.features.published.tree import PublishedFile, put_file
 from dpip.ipfs import ipns
 from dpip.ipfs.blockstore import MemoryBlockstore
 from dpip.ipfs.ipns.keys import PrivateKey
+from dpip.ipfs.remote import FetchingBlockstore
 from dpip.simple.model import File, Project
 from dpip.simple.repository import (
     FileNotFound,
@@ -34,7 +35,10 @@ class Index(PublishedIndex):
     def __init__(self, store: MemoryBlockstore) -> None:
         self.head: PublishedHead | None = None
         super().__init__(
-            "name", store, lambda: self.head.record.value if self.head else None, patient()
+            "name",
+            FetchingBlockstore(store),
+            lambda: self.head.record.value if self.head else None,
+            patient(),
         )
 
 
@@ -107,6 +111,9 @@ def test_missing_or_malformed_content(tmp_path: Path) -> None:
         page = (await index.fetch("thing")).project
         assert page is not None
         delete(store, [put_file(MemoryBlockstore(), b"").cid, head.root])
+        await index.aclose()
+        index = Index(store)  # The first one has the root in its memory.
+        index.head = head
         with pytest.raises(DpipError) as caught:
             await index.fetch("thing")
         assert caught.value.side == "theirs"

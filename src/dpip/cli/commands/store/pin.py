@@ -104,6 +104,9 @@ def run(args: argparse.Namespace) -> int:
             _keep_pages(loaded, archives, roots)
             changed = list(dict.fromkeys(roots))
         else:
+            # A file may have been pinned under any of its CIDs.
+            for archive in filter(None, map(archives.published_as, list(roots))):
+                roots += archives.cids(archive)
             changed = _unpin(loaded, pins, roots, None if args.all_names else args.name)
             if not changed and not args.json:
                 _name_other_pins(pins, roots)

@@ -108,7 +108,7 @@ class _ArchiveFinder:
         # raw (55), SHA-256 (12) of 32 bytes (20).
         roots = [CID.parse(f"f01551220{sha256}")]
         if archive := self._archives.find(sha256):
-            roots += filter(None, (archive.root, archive.profile, archive.recipe))
+            roots += filter(None, (*self._archives.cids(archive), archive.profile, archive.recipe))
         elif (record := self._guard.catalog.archive(sha256)) and record.cid:
             # Maintenance has not added it yet, but the node has computed its CID.
             roots.append(CID.parse(record.cid))

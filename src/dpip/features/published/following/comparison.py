@@ -12,9 +12,8 @@ from dpip.base.errors import DpipError
 from dpip.base.units import counted
 from dpip.cache.configured import ConfiguredIndex
 from dpip.features.published.following import reading, refresh_heads
-from dpip.features.published.following.subscribed import CACHE, PublishedIndex
+from dpip.features.published.following.subscribed import PublishedIndex
 from dpip.features.published.indexes import Subscription
-from dpip.ipfs import CachedBlockstore
 from dpip.ipfs.disk import FileFinding
 from dpip.ipfs.remote import in_thread
 from dpip.simple.names import normalize
@@ -154,7 +153,7 @@ async def _open_newest(
     settings = settings._replace(followed_indexes=(str(wanted),))
     failures = await asyncio.wrap_future(in_thread(partial(refresh_heads.refresh, settings)))
     path = wanted.path(settings.home)
-    blocks = CachedBlockstore(stack.enter_context(reading.opened(settings, wanted.label)), CACHE)
+    blocks = stack.enter_context(reading.opened(settings, wanted.label))
     index = PublishedIndex(wanted.label, blocks, lambda: path, settings.timeouts)
     await index.note_search(failures.get(wanted.label))
     stack.push_async_callback(index.aclose)

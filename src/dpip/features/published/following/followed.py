@@ -17,19 +17,27 @@ from dpip.features.published.tree import MAX_SEED_LIST, SEED_LIST
 from dpip.ipfs.errors import IpfsError, LimitExceeded
 from dpip.ipfs.unixfs import changed_entries, run_walk
 from dpip.simple.model import Project
-from dpip.simple.repository import FileNotFound
+from dpip.simple.repository import (
+    FileNotFound,
+    ProjectNotFound,
+    UpstreamInvalid,
+    UpstreamUnavailable,
+)
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Callable, Sequence
     from pathlib import Path
 
     from dpip.cache.pages.cache import PageCache
     from dpip.cache.protocols import FileFetcher, PageFetcher
     from dpip.features.published.indexes import Subscription
     from dpip.features.published.keep import Replicator
-    from dpip.ipfs import CID, Blockstore
+    from dpip.ipfs import CID
+    from dpip.ipfs.remote import FetchingBlockstore
     from dpip.settings import Settings
+    from dpip.simple.client import Fetched
     from dpip.simple.model import File
+    from dpip.simple.page import Validators
     from dpip.store.catalog.catalog import Catalog
 
 log = logging.getLogger(__name__)
@@ -47,13 +55,18 @@ class FollowedIndex(PublishedIndex):
         self,
         subscription: Subscription,
         settings: Settings,
-        store: Blockstore,
+        store: FetchingBlockstore,
         replicator: Replicator,
+        active_at: Callable[[], float],
     ) -> None:
         home = settings.home
         path = partial(subscription.path, home)
         super().__init__(subscription.label, store, path, settings.timeouts, replicator)
         self.subscription = subscription
+        self.active_at = active_at
+        # Before a restart of the node, pages may have been stored while this index was skipped.
+        is_remote = bool(subscription.urls) or not subscription.root
+        self.was_missed = is_remote and not subscription.only
         self.closed_since = _first_use(subscription.marker(home)) if subscription.only else 0.0
         """Since when it has been in force as a closed index; 0 if it is open.
 
@@ -63,10 +76,20 @@ class FollowedIndex(PublishedIndex):
         """Its files and upstream's, once `with_files` has merged them."""
         self._saved = merged.SavedListings(subscription.folder(home))
         # One for pages and files: if its pages have taken too long, its files do not wait either.
-        self.timeout = merged.PublisherTimeout(settings.timeouts.publisher)
+        self.timeout = merged.PublisherTimeout(settings.timeouts.publisher, active_at)
         self._compared: CID | None = None
         """The root at the last call of `expire_changed`."""
         self._seeds: list[str] | None = None
+        self.reading_since: list[float] = []
+        """The `time.monotonic` at which each running request for a page began."""
+
+    async def fetch(self, name: str, known: Validators | None = None) -> Fetched:
+        """Return a project's page from the current head."""
+        self.reading_since.append(began := time.monotonic())
+        try:
+            return await super().fetch(name, known)
+        finally:
+            self.reading_since.remove(began)
 
     @property
     def fills_gaps(self) -> bool:
@@ -130,6 +153,20 @@ class FollowedIndex(PublishedIndex):
         listing = None if self.subscription.only else self._saved.get(name)
         return listing.refused if listing else {}
 
+    def was_skipped(self, name: str) -> bool:
+        """Return whether the last page of a project was made without this index."""
+        return not self.subscription.only and name in self.timeout.skipped
+
+    async def note_search(self, failure: DpipError | None) -> None:
+        """Take the result of a search for its head, and try the skipped pages again."""
+        await super().note_search(failure)
+        with contextlib.suppress(UpstreamUnavailable):
+            for name in list(self.timeout.skipped):
+                with contextlib.suppress(ProjectNotFound, UpstreamInvalid):
+                    async with self.timeout.for_page(name):
+                        await self.fetch(name)
+                    self.timeout.to_expire.add(name)
+
     def problem(self) -> str:
         """Return why its pages are missing; empty if none are. Blocks.
 
@@ -140,10 +177,17 @@ class FollowedIndex(PublishedIndex):
             return failure.message
         if unreadable is not None and self.subscription.only:
             return f"{self.label}: {': '.join(unreadable)}"
+        skipped = self.timeout.skipped.copy()
+        if skipped and not self.subscription.only:
+            name = min(skipped)
+            others = f" and {len(skipped) - 1} more" if len(skipped) > 1 else ""
+            return f"{self.label} was skipped for {name}{others}: {skipped[name]}"
         return ""
 
     async def expire_changed(self, pages: PageCache) -> None:
-        """Expire the pages that a new head has changed since the last call."""
+        """Expire the pages that lack this index, or that a new head has changed."""
+        while self.timeout.to_expire:
+            pages.expire(self.timeout.to_expire.pop())
         old, new = self._compared, await asyncio.to_thread(self._known_root)
         if new is None:
             return

@@ -4,6 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import logging
+import time
+from dataclasses import replace
 from functools import partial
 from itertools import filterfalse
 from typing import TYPE_CHECKING
@@ -24,14 +27,13 @@ from dpip.features.published.following.snapshot_rules import (
     with_added,
     without_removed,
 )
-from dpip.features.published.following.subscribed import CACHE
 from dpip.features.published.indexes import CLOSED_SINCE, Subscription, ipns_names
 from dpip.features.published.keep import Replicator
 from dpip.features.published.project_page import SCHEME
 from dpip.features.published.remotes import TeamGatewayHttp, open_remotes
-from dpip.ipfs import CID, CachedBlockstore, FailoverBlockstore
+from dpip.ipfs import CID
 from dpip.ipfs.errors import InvalidCid
-from dpip.ipfs.remote import GatewayClient, Remote, in_thread
+from dpip.ipfs.remote import FetchingBlockstore, GatewayClient, RateLimits, Remote, in_thread
 from dpip.node.index.index import UpstreamLayer
 from dpip.node.interfaces.explainer import Explainer, Refusal
 from dpip.simple.model import is_valid_name
@@ -50,7 +52,6 @@ if TYPE_CHECKING:
     from dpip.cache.protocols import FileFetcher, PageFetcher
     from dpip.features.peers.discovery.koi import PeerGraph
     from dpip.features.team.sources import TeamIndex
-    from dpip.ipfs import Blockstore
     from dpip.node.foundation import Foundation
     from dpip.node.index.index import FallbackFiles, Index
     from dpip.node.interfaces.rules import ReleaseRules
@@ -59,7 +60,12 @@ if TYPE_CHECKING:
     from dpip.simple.page import Page, PageRequest
     from dpip.store.catalog.file_records import FileRecord
 
+log = logging.getLogger(__name__)
 MAX_TEAM_SNAPSHOTS = 1000
+
+
+def _log_wait(notice: str) -> None:
+    log.warning("%s", notice, extra={"cause": "rate limit of a gateway"})
 
 
 class FollowedLayer(UpstreamLayer, Explainer):
@@ -85,6 +91,8 @@ class FollowedLayer(UpstreamLayer, Explainer):
             graph.dial,
             timeout=foundation.settings.timeouts.peer_block,
         )
+        self._rate_limits = RateLimits(foundation.settings.timeouts.rate_limit, _log_wait)
+        self._network: WaitOnceBlockstore | None = None
         self.snapshots: SnapshotPages | None = None
         self._closing = contextlib.AsyncExitStack()
         """Also has the indexes that were followed before, because downloads may still use them."""
@@ -95,24 +103,53 @@ class FollowedLayer(UpstreamLayer, Explainer):
         subscriptions = [Subscription.parse(text) for text in settings.followed_indexes]
         own_roots = {each.root for each in subscriptions}
         subscriptions += [Subscription("", root=root) for root in of_team if root not in own_roots]
-        source: Blockstore = self._local
         network = None
         if subscriptions and not settings.offline:
             gateways = [url for one in subscriptions for url in one.urls]
             remotes: list[Remote] = [self._peers]
             if of_team and self._team is not None:
                 remotes.insert(0, GatewayClient(TeamGatewayHttp(self._team.client)))
-            network = WaitOnceBlockstore(open_remotes(settings, gateways, *remotes))
+            limits = self._rate_limits
+            network = WaitOnceBlockstore(open_remotes(settings, gateways, limits, *remotes), limits)
             self._closing.push_async_callback(asyncio.to_thread, network.close)
-            source = CachedBlockstore(FailoverBlockstore([self._local, network]), CACHE)
-        indexes, add_archives = [], not splits_archives(settings)
+        self._network = network
+        source, indexes = FetchingBlockstore(self._local, network), []
         for one in subscriptions:
             replicator = Replicator(
-                one.label, self._local, source, network, add_archives=add_archives
+                one.label,
+                self._local.archives,
+                source,
+                split=splits_archives(settings),
+                public_hash=self._public_hash,
             )
-            indexes.append(FollowedIndex(one, settings, source, replicator))
+            indexes.append(FollowedIndex(one, settings, source, replicator, self._active_at))
             self._closing.push_async_callback(indexes[-1].aclose)
         return tuple(indexes)
+
+    def _public_hash(self, name: str, file: File) -> str | None:
+        sha256 = file.sha256
+        if sha256 is None:
+            # A page that was written by hand may have no hashes. The download has shown this one.
+            records = self._catalog.files_named(name, file.filename, listed=False)
+            sha256 = next((record.sha256 for record in records if record.sha256), None)
+        # An index can list any hash. Which of its blocks the node then asks for would tell the
+        # publisher whether they are parts of the private file.
+        return None if sha256 is None or self._local.hides_archive(sha256) else sha256
+
+    def _active_at(self) -> float:
+        answered_at = self._network.answered_at if self._network else float("-inf")
+        return max(answered_at, self._rate_limits.waiting_until)
+
+    @property
+    def is_fetching(self) -> bool:
+        """Whether a page is being read, and its gateways have not been silent for long."""
+        began = [when for index in self.indexes for when in index.reading_since]
+        silence = time.monotonic() - max([self._active_at(), *began])
+        return bool(began) and silence < self.settings.timeouts.publisher
+
+    async def waits(self) -> dict[str, str]:
+        """Return the answer to `WAITS`: the gateways' pauses for which requests are waiting."""
+        return self._rate_limits.waits()
 
     def follow(self, settings: Settings, of_team: Sequence[str]) -> None:
         """Open the indexes of some settings and of the team. Raises UsageError."""
@@ -157,7 +194,8 @@ class FollowedLayer(UpstreamLayer, Explainer):
         """Search for new heads once."""
         # `follow` may replace the indexes meanwhile.
         indexes, peers = self.indexes, None if self.settings.offline else self._peers
-        failures = await asyncio.wrap_future(in_thread(partial(refresh, self.settings, peers)))
+        search = in_thread(partial(refresh, self.settings, peers, self._rate_limits))
+        failures = await asyncio.wrap_future(search)
         for index in indexes:
             await index.note_search(failures.get(index.label))
 
@@ -322,6 +360,22 @@ class RemovedIndexFilter:
                 hint="see `dpip snapshot list`",
             )
         return page.filtered(lambda _: kept, tuple(file.url for file in kept.files), why)
+
+
+class SkippedIndexFilter:
+    """The PageFilter that notes on a page which followed indexes could not be read for it."""
+
+    def __init__(self, followed: FollowedLayer, index: Index) -> None:
+        self._followed = followed
+        self._index = index
+
+    async def apply(self, page: Page, request: PageRequest) -> Page:
+        """Return the page with these indexes, of which a command then warns."""
+        del request
+        if page.index_url != OWN_INDEX or self._index.is_private(page.name):
+            return page
+        skipped = tuple(one.label for one in self._followed.indexes if one.was_skipped(page.name))
+        return replace(page, skipped_indexes=skipped) if skipped else page
 
 
 class SnapshotFilter:

@@ -68,6 +68,8 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 BACKOFF = 60.0
 """Seconds for which nobody waits for a publisher after a timeout."""
+LONGEST_WAIT = 180.0
+"""Seconds for a publisher that is never silent for long, including the pauses of its gateways."""
 MAX_REMEMBERED = 10_000
 CONFLICT = "hash mismatch: "
 """The start of the reason for a file that has different hashes on the two pages."""
@@ -173,24 +175,68 @@ class SavedListings:
 
 
 class PublisherTimeout:
-    """Limits the wait for a publisher, so that an unresponsive one delays one request, not each."""
+    """Limits the wait for a publisher, so that an unresponsive one delays one request, not each.
 
-    def __init__(self, seconds: float) -> None:
+    A page takes several requests in a row, so only silence counts: `seconds` since the time that
+    `active_at` returns (`PublishedIndex.active_at`).
+    """
+
+    def __init__(
+        self, seconds: float, active_at: Callable[[], float] = lambda: float("-inf")
+    ) -> None:
         self._seconds = seconds
-        self._backoff_until = 0.0
+        self._active_at = active_at
+        self._expired_at = float("-inf")
+        self.skipped: dict[str, str] = {}
+        """The projects whose last page was made without the publisher's, each with the reason."""
+        self.to_expire: set[str] = set()
+        """Those whose stored page must not stay fresh. `FollowedIndex` takes them from here."""
 
     @contextlib.asynccontextmanager
     async def __call__(self) -> AsyncIterator[None]:
-        """Raises UpstreamUnavailable if the block takes too long, or one did recently."""
+        """Raises UpstreamUnavailable if the publisher is silent in the block, or was recently."""
         unresponsive = UpstreamUnavailable("the publisher does not respond")
-        if time.monotonic() < self._backoff_until:
+        began, loop = time.monotonic(), asyncio.get_running_loop()
+        if began < self._expired_at + BACKOFF and self._active_at() < self._expired_at:
             raise unresponsive
+
+        timer: asyncio.TimerHandle
+
+        def check() -> None:
+            nonlocal timer
+            deadline = min(self._active_at() + self._seconds, began + LONGEST_WAIT)
+            if (left := deadline - time.monotonic()) > 0:
+                timer = loop.call_later(left, check)
+            else:
+                limit.reschedule(loop.time())
+
+        timer = loop.call_later(self._seconds, check)
         try:
-            async with asyncio.timeout(self._seconds):
-                yield
+            async with asyncio.timeout(None) as limit:
+                try:
+                    yield
+                finally:
+                    timer.cancel()
         except TimeoutError:
-            self._backoff_until = time.monotonic() + BACKOFF
+            self._expired_at = time.monotonic()
             raise unresponsive from None
+
+    @contextlib.asynccontextmanager
+    async def for_page(self, name: str, *, is_patient: bool = False) -> AsyncIterator[None]:
+        """Limit the time for reading a page, unless `is_patient`, and note if that fails."""
+        try:
+            async with contextlib.nullcontext() if is_patient else self():
+                yield
+        except ProjectNotFound:
+            self.skipped.pop(name, None)
+            raise
+        except (UpstreamUnavailable, UpstreamInvalid) as error:
+            self.skipped[name] = error.message
+            self.to_expire.add(name)
+            if len(self.skipped) > MAX_REMEMBERED:
+                del self.skipped[next(iter(self.skipped))]
+            raise
+        self.skipped.pop(name, None)
 
 
 class ClosedPages:
@@ -327,7 +373,7 @@ class MergedPages:
     async def _listing_in_time(self, name: str) -> IndexListing | None:
         """Return the page of the index, or the saved one if the publisher is slow or down."""
         try:
-            async with self._timeout():
+            async with self._timeout.for_page(name):
                 return await self._listing(name)
         except NoHead:
             # Nothing is known of the index yet, so upstream answers alone.
@@ -340,7 +386,8 @@ class MergedPages:
     async def _listing_at_any_cost(self, name: str, of_upstream: DpipError) -> IndexListing:
         """Wait for the page of the index, as nothing else can help. Else raise upstream's error."""
         try:
-            listing = await self._listing(name)
+            async with self._timeout.for_page(name, is_patient=True):
+                listing = await self._listing(name)
         except NoHead as no_head:
             # The index may well have the project, so "not found" alone would mislead.
             of_upstream.message += f"; and {no_head.message}"

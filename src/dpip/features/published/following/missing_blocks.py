@@ -12,14 +12,14 @@ from typing import TYPE_CHECKING, TypeVar
 
 from cachetools import TTLCache
 
-from dpip.ipfs.errors import Unavailable
+from dpip.ipfs.errors import RateLimited, Unavailable, WalkStopped
 from dpip.ipfs.remote import GatewayBlockstore, in_thread
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
     from dpip.ipfs import CID
-    from dpip.ipfs.remote import Remote
+    from dpip.ipfs.remote import RateLimits, Remote
 
 T = TypeVar("T")
 LONG_SEARCH = 10.0
@@ -36,8 +36,8 @@ class WaitOnceBlockstore(GatewayBlockstore):
     Each still starts a search, which goes on in the background. So a source that is back is found.
     """
 
-    def __init__(self, remotes: Sequence[Remote]) -> None:
-        super().__init__(remotes)
+    def __init__(self, remotes: Sequence[Remote], rate_limits: RateLimits) -> None:
+        super().__init__(remotes, rate_limits=rate_limits)
         self._failures: TTLCache[CID, str] = TTLCache(MAX_REMEMBERED, REMEMBERED_FOR)
         self._lock = threading.Lock()
 
@@ -63,6 +63,8 @@ class WaitOnceBlockstore(GatewayBlockstore):
         began = time.monotonic()
         try:
             answer = ask(cid)
+        except (RateLimited, WalkStopped):
+            raise  # The time was not spent on a search.
         except Unavailable as error:
             if time.monotonic() - began >= LONG_SEARCH:
                 with self._lock:

@@ -9,17 +9,18 @@ from typing import TYPE_CHECKING
 
 from dpip.base.errors import UsageError
 from dpip.features.published import ipfs_content
+from dpip.features.published.fetch_dag import fetch_dag
 from dpip.features.published.following.refresh_heads import refresh, with_key
 from dpip.features.published.following.subscribed import IndexUnavailable
 from dpip.features.published.indexes import Subscription
-from dpip.features.published.keep import Replicator, fetch_dag
-from dpip.features.published.remotes import open_remotes
-from dpip.ipfs import FailoverBlockstore, unixfs
+from dpip.features.published.keep import Replicator
+from dpip.features.published.remotes import open_remotes, rate_limits_of_command
+from dpip.ipfs import unixfs
 from dpip.ipfs.disk import ArchiveBlockstore
 from dpip.ipfs.errors import ContentMismatch, IpfsError, NotFound, Unavailable
 from dpip.ipfs.gateway import ContentPath, ContentSource, resolve_names
 from dpip.ipfs.ipns import DnsLinks
-from dpip.ipfs.remote import GatewayBlockstore, gateway_url, parse_address
+from dpip.ipfs.remote import FetchingBlockstore, GatewayBlockstore, gateway_url, parse_address
 from dpip.store.archives.content_store import ipfs_errors
 
 if TYPE_CHECKING:
@@ -45,24 +46,27 @@ def split_gateways(text: str) -> tuple[str, tuple[str, ...]]:
 
 
 @contextlib.contextmanager
-def open_network(settings: Settings, address: str) -> Iterator[Blockstore | None]:
-    """Yield the sources of the content at an address; None if there are none."""
+def _with_network(
+    settings: Settings, local: Blockstore, address: str
+) -> Iterator[FetchingBlockstore]:
+    """Yield local blocks, and behind them the sources of the content at an address, if any."""
     followed = [url for text in settings.followed_indexes for url in Subscription.parse(text).urls]
-    if not (remotes := open_remotes(settings, [*split_gateways(address)[1], *followed])):
-        yield None
+    limits = rate_limits_of_command(settings)
+    if not (remotes := open_remotes(settings, [*split_gateways(address)[1], *followed], limits)):
+        yield FetchingBlockstore(local)
         return
-    with contextlib.closing(GatewayBlockstore(remotes)) as network:
-        yield network
+    with contextlib.closing(GatewayBlockstore(remotes, rate_limits=limits)) as network:
+        yield FetchingBlockstore(local, network)
 
 
 @contextlib.contextmanager
-def opened(settings: Settings, address: str) -> Iterator[Blockstore]:
+def opened(settings: Settings, address: str) -> Iterator[FetchingBlockstore]:
     """Open the content of a home for reading an address. What it lacks is fetched, not stored."""
-    with ipfs_content.opened(settings) as local, open_network(settings, address) as network:
+    with ipfs_content.opened(settings) as local, _with_network(settings, local, address) as store:
         try:
-            yield local if network is None else FailoverBlockstore([local, network])
+            yield store
         except Unavailable as error:
-            if network is None:
+            if store.network is None:
                 raise
             raise IndexUnavailable.because(error, str(error), hint="") from None
 
@@ -72,10 +76,9 @@ def fetch(
 ) -> CID:
     """Store all content at an address, and return its CID. Raises IndexUnavailable and NoHead."""
     local = ArchiveBlockstore(archives)
-    with fetch_errors(address.partition("@")[0]), open_network(settings, address) as network:
-        store = local if network is None else FailoverBlockstore([local, network])
+    with fetch_errors(address.partition("@")[0]), _with_network(settings, local, address) as store:
         root = resolve(settings, store, address)
-        fetch_dag(archives, network, root, progress=progress)
+        fetch_dag(archives, store.network, root, progress=progress)
     return root
 
 
@@ -146,8 +149,8 @@ def keep_index(
 ) -> None:
     """Store all of an index at its known root. Raises the errors of `keep_whole`."""
     path = followed.path(settings.home) or ""
-    with ipfs_content.opened(settings) as local, open_network(settings, path) as network:
-        replicator = Replicator(followed.label, local, local, network, add_archives=False)
+    with ipfs_content.opened(settings) as local, _with_network(settings, local, path) as store:
+        replicator = Replicator(followed.label, local.archives, store)
         keep_whole(replicator, unixfs.split(path)[0], progress=progress)
 
 

@@ -27,7 +27,7 @@ from dpip.features.published.following.merged import SavedListings
 from dpip.features.published.following.subscribed import RATE_LIMIT_HINT, NoHead
 from dpip.features.published.indexes import LINK, Subscription
 from dpip.features.published.ipfs_content import records
-from dpip.features.published.remotes import open_remotes
+from dpip.features.published.remotes import open_remotes, rate_limits_of_command
 from dpip.home import Home, disk_errors, prepare
 from dpip.ipfs import CID, ipns
 from dpip.ipfs.errors import IpfsError, RateLimited
@@ -36,7 +36,7 @@ from dpip.ipfs.remote import in_thread
 from dpip.store.team_config import settings_in_force
 
 if TYPE_CHECKING:
-    from dpip.ipfs.remote import Remote
+    from dpip.ipfs.remote import RateLimits, Remote
     from dpip.settings import Settings
 
 
@@ -101,14 +101,17 @@ def start(settings: Settings) -> bool:
     return True
 
 
-def refresh(settings: Settings, peers: Remote | None = None) -> dict[str, DpipError]:
+def refresh(
+    settings: Settings, peers: Remote | None = None, rate_limits: RateLimits | None = None
+) -> dict[str, DpipError]:
     """Request the head of each followed index once; return why some have none, by their labels.
 
     Heads come from the gateways of the index, from `peers` and from the IPFS daemon. A failure does
-    not change the head that is known.
+    not change the head that is known. A node passes its `rate_limits`.
     """
+    limits = rate_limits or rate_limits_of_command(settings)
     followed = list(map(Subscription.parse, settings.followed_indexes))
-    searches = [in_thread(partial(_search, settings, one, peers)) for one in followed]
+    searches = [in_thread(partial(_search, settings, one, peers, limits)) for one in followed]
     failures: dict[str, DpipError] = {}
     for one, search in zip(followed, searches, strict=True):
         try:
@@ -118,20 +121,25 @@ def refresh(settings: Settings, peers: Remote | None = None) -> dict[str, DpipEr
     return failures
 
 
-def _search(settings: Settings, followed: Subscription, peers: Remote | None) -> None:
+def _search(
+    settings: Settings, followed: Subscription, peers: Remote | None, limits: RateLimits
+) -> None:
     if followed.name:
-        _search_name(settings, followed, peers)
+        _search_name(settings, followed, peers, limits)
     elif followed.domain and not settings.offline:
         kind, target = _read_link(settings, followed.domain)
         root = f"/ipfs/{target}"
         if kind == "ipns":
-            root = _search_name(settings, replace(followed, name=target.encode("k")), peers).value
+            named = replace(followed, name=target.encode("k"))
+            root = _search_name(settings, named, peers, limits).value
         if root != followed.path(settings.home):
             with disk_errors(settings.home):
                 write_atomically(followed.folder(settings.home) / LINK, root.encode())
 
 
-def _search_name(settings: Settings, followed: Subscription, peers: Remote | None) -> ipns.Record:
+def _search_name(
+    settings: Settings, followed: Subscription, peers: Remote | None, limits: RateLimits
+) -> ipns.Record:
     """Store the records of all sources, each as it arrives; return the best. Raises NoHead."""
     name, now = parse_name(followed.name), time.time_ns()
 
@@ -143,17 +151,27 @@ def _search_name(settings: Settings, followed: Subscription, peers: Remote | Non
                     records(settings).put(name, record.raw, now)
         return verified
 
-    known, verified, reasons = followed.head(settings.home), [], []
+    known = followed.head(settings.home)
+    verified: list[ipns.Record] = []
+    failures: list[IpfsError] = []
     # Peers announce each head, but only once: perhaps before this home followed the index.
     more = [peers] if peers is not None and (known is None or known.expires <= now) else []
-    remotes = open_remotes(settings, followed.urls)
-    is_rate_limited = False
-    for answer in [in_thread(partial(ask, remote)) for remote in (*remotes, *more)]:
-        try:
-            verified += answer.result()
-        except IpfsError as error:
-            reasons.append(str(error))
-            is_rate_limited |= isinstance(error, RateLimited)
+    remotes = open_remotes(settings, followed.urls, limits)
+
+    def ask_all() -> None:
+        failures.clear()
+        for answer in [in_thread(partial(ask, remote)) for remote in (*remotes, *more)]:
+            try:
+                verified.extend(answer.result())
+            except IpfsError as error:
+                failures.append(error)
+        # A gateway's pause is waited for only if no other source has a record.
+        for failure in failures:
+            if isinstance(failure, RateLimited) and not verified:
+                raise failure
+
+    with contextlib.suppress(RateLimited):
+        limits.retrying(ask_all)
     for remote in remotes:
         remote.close()
     best = ipns.best([*filter(None, [followed.head(settings.home)]), *verified])
@@ -161,9 +179,10 @@ def _search_name(settings: Settings, followed: Subscription, peers: Remote | Non
         raise _expired(followed, best, is_in_use=known is not None)
     if best is not None and (verified or not remotes):
         return best
-    why = "; ".join(reasons) or ("dpip is offline" if settings.offline else "it has no gateway")
+    reasons = "; ".join(map(str, failures))
+    why = reasons or ("dpip is offline" if settings.offline else "it has no gateway")
     hint = f"name a running gateway that has the index: `dpip index use {followed.label}@URL`"
-    if is_rate_limited:
+    if any(isinstance(failure, RateLimited) for failure in failures):
         hint = RATE_LIMIT_HINT
     elif settings.kubo:
         # The daemon does not hand out an expired record, so the last root is not known here.

@@ -201,7 +201,7 @@ class SnapshotPages:
             if not (index.fills_gaps or index.subscription.only):
                 continue
             try:
-                async with contextlib.nullcontext() if is_patient else index.timeout():
+                async with index.timeout.for_page(name, is_patient=is_patient):
                     page = (await index.fetch(name)).project
             except ProjectNotFound:
                 continue

@@ -10,8 +10,10 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from itertools import islice
 from typing import TYPE_CHECKING, Any, TypeVar
 
@@ -46,20 +48,19 @@ if TYPE_CHECKING:
 
     from dpip.base.timeouts import Timeouts
     from dpip.features.published.keep import Replicator
-    from dpip.ipfs import CID, Blockstore
+    from dpip.ipfs import CID
+    from dpip.ipfs.remote import FetchingBlockstore
     from dpip.simple.model import File
 
 
 log = logging.getLogger(__name__)
 T = TypeVar("T")
-READ_AHEAD = 8
-"""Blocks of a file that are fetched in parallel."""
+THREADS = 64
+"""uv downloads 50 files at once, and each of them may wait for a gateway in a thread."""
 HEAD_POLL = 0.05
 MAX_PROJECTS = 5_000_000
 MAX_ROOT_PAGE = 100 * MAX_PROJECTS
 """Bytes. A few blocks can describe a page of any size, which need not name a single project."""
-CACHE = 16 * 2**20
-"""Bytes of remote directory and page blocks that are cached in memory."""
 
 RATE_LIMIT_HINT = "the gateway limits the rate of requests; run the command again in a few minutes"
 
@@ -96,7 +97,7 @@ class PublishedIndex:
     def __init__(
         self,
         label: str,
-        store: Blockstore,
+        store: FetchingBlockstore,
         target: Callable[[], str | None],
         timeouts: Timeouts,
         replicator: Replicator | None = None,
@@ -106,6 +107,8 @@ class PublishedIndex:
         self._store = store
         self._target = target
         self._timeouts = timeouts
+        self.active_at: Callable[[], float] = lambda: float("-inf")
+        """Returns when a block last arrived, or a gateway's pause ends, as `time.monotonic`."""
         self.first_search: asyncio.Future[Any] | None = None
         """The first search for a head. Without a head, requests for pages wait for it."""
         self.search_failure: DpipError | None = None
@@ -113,8 +116,8 @@ class PublishedIndex:
         self.unreadable: tuple[str, str] | None = None
         """The project that was requested last and the reason, if its page could not be read."""
         self.was_missed = False
-        """Whether a page was requested while no head was known."""
-        self._threads = ThreadPoolExecutor(2 * READ_AHEAD, thread_name_prefix="subscribed")
+        """Whether any stored page may lack this index, as when no head was known."""
+        self._threads = ThreadPoolExecutor(THREADS, thread_name_prefix="subscribed")
 
     async def aclose(self) -> None:
         """Cancel running requests."""
@@ -210,15 +213,17 @@ class PublishedIndex:
 
         def ask() -> None:
             with contextlib.suppress(NotFound):
-                self._store.size(cid)
+                self._store.uncached.size(cid)
 
         with _map_errors():
             await asyncio.wrap_future(in_thread(ask))
 
     async def _wait_for_head(self) -> None:
         """Wait for the first head, not for the slowest gateway."""
-        search, deadline = self.first_search, time.monotonic() + self._timeouts.first_head
-        while search and not search.done() and time.monotonic() < deadline:
+        search, began = self.first_search, time.monotonic()
+        while search and not search.done():
+            if time.monotonic() - max(began, self.active_at()) >= self._timeouts.first_head:
+                return
             await asyncio.wait([search], timeout=HEAD_POLL)
             if await self._run(self._target) is not None:
                 return
@@ -262,10 +267,9 @@ class PublishedIndex:
         cid, size = await self._locate(url)
         if size > limit:
             raise UpstreamInvalid(f"{url} is larger than {limit} bytes")
-        store = (
-            self.replicator.blocks if self.replicator and url.endswith(".metadata") else self._store
-        )
-        return await self._run(lambda: b"".join(unixfs.read(store, cid)))
+        if self.replicator and url.endswith(".metadata"):
+            return await self._run(partial(self.replicator.keep_content, cid))
+        return await self._run(lambda: b"".join(self._store.read_file(cid)))
 
     async def read_tail(self, url: str, length: int) -> Range:
         """Return the last bytes of a file."""
@@ -303,28 +307,23 @@ class PublishedIndex:
         return Fetched(project_page.read_page(self._store, root, name), validators)
 
     async def _chunks(self, cid: CID, start: int) -> AsyncGenerator[bytes, None]:
-        """Yield a file's bytes, fetching some blocks ahead."""
-        extents = unixfs.extents(self._store, cid, start)
-        window: list[asyncio.Future[bytes]] = []
-        loop = asyncio.get_running_loop()
+        """Yield a file's bytes."""
+        pieces, reading = self._store.read_file(cid, start), threading.Lock()
+
+        def next_piece() -> bytes | None:
+            with reading:
+                return next(pieces, None)
+
+        def close() -> None:
+            # After a cancellation, a thread may still be waiting for the next piece.
+            with reading:
+                pieces.close()
+
         try:
-            while True:
-                while len(window) < READ_AHEAD:
-                    extent = await self._run(lambda: next(extents, None))
-                    if extent is None:
-                        break
-                    window.append(
-                        loop.run_in_executor(self._threads, unixfs.content, self._store, extent)
-                    )
-                if not window:
-                    return
-                first = window.pop(0)
-                with _map_errors():
-                    data = await first
-                yield data
+            while (piece := await self._run(next_piece)) is not None:
+                yield piece
         finally:
-            for future in window:
-                future.cancel()
+            in_thread(close)
 
     async def _run(self, work: Callable[[], T], *, missing: type[DpipError] = FileNotFound) -> T:
         with _map_errors(missing):

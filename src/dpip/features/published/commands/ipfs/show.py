@@ -43,7 +43,7 @@ def cat(args: argparse.Namespace) -> None:
         if place and "/" in args.path:
             pieces = recipes.read_file(store, *place)
         else:
-            pieces = unixfs.read(store, place[0] if place else resolve_path(store, args.path))
+            pieces = store.read_file(place[0] if place else resolve_path(store, args.path))
         sys.stdout.buffer.writelines(pieces)
 
 
