@@ -278,7 +278,7 @@ _ONLY_OF_DPIP = (
     Home.state_mark, Home.node_lock, Home.node_users, Home.owner_key, Home.restore_lock,
     Home.claim, Home.shared_link, Home.lock_summaries, Home.node_key, Home.whole_archives,
     Home.whole_uploads, Home.packs, Home.followed_indexes, Home.uv_caches, Home.environments,
-    *map(Path, _BEFORE_STATE_DB),
+    Home.partial_downloads, *map(Path, _BEFORE_STATE_DB),
 )  # fmt: skip
 """Any of these shows that a folder is a home, even if that has lost most of its files."""
 _OF_COMMANDS = (

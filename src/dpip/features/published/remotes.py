@@ -107,11 +107,15 @@ class TeamGatewayHttp(GatewayHttp):
             raise Unavailable(self._team.why_not().message)
         # Any index can link to the blocks of a private file, which would then be public here.
         request = replace(request, headers={**request.headers, PUBLIC_ONLY: "1"})
+        is_refusal = False
         try:
             with super().open(request) as answer:
+                is_refusal = answer.status != 200
                 yield answer
         except Unavailable:
-            self._team.note_failure()
+            # The caller also raises this for a status such as 503, which is no failed connection.
+            if not is_refusal:
+                self._team.note_failure()
             raise
 
     def _connection(self) -> ConnectionSettings:
