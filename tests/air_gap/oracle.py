@@ -8,7 +8,7 @@ connected machine, and again behind the gap. Both must get the same packages. Wh
 backtrack, another valid solution will do.
 
 dpip may refuse only what the tool cannot install either, and a warning has to end once its advice
-is followed. If dpip calls complete what the tool cannot install, that is a fault too.
+is followed. If the result is `stored` and the tool cannot install it, that is a fault too.
 
 Some users have an old pip, which treats pre-releases differently. Others run `dpip prefetch` on an
 index without metadata files, lose the network, and let uv lock again.
@@ -79,10 +79,10 @@ _ADVICE = re.compile(
     r"`((?:uv|poetry) lock|dpip prefetch (?:--build[^`]*|-- COMMAND|--forget[^`]*))`"
 )
 _VERDICTS = {
-    "refused": "error: the snapshot would be incomplete",
-    "incomplete": "warning: incomplete",
+    "refused": "error: nothing was written",
+    "missing": "warning: packages are missing",
     "unknown": "warning: (unknown until built|an install may need more|.* was yanked or deleted)",
-    "complete": "It is complete$",
+    "stored": r"(\d+) projects?: \2 stored$",
 }
 """How a line with each verdict begins, the worst first."""
 
@@ -103,11 +103,12 @@ def verdict_in(output: str, exit_code: int) -> str:
         name for name, start in _VERDICTS.items() if re.search(f"(?m)^(dpip: )?{start}", output)
     ]
     assert said, "it has printed no verdict"
-    assert (said[0] == "refused") == bool(exit_code), f"{said[0]}, with exit code {exit_code}"
-    if not exit_code:
-        assert output.splitlines()[-1].startswith("It "), "the verdict is not the last line"
-    if "complete" in said:
-        assert "warning:" not in output, "it is complete, but has a warning"
+    has_failed = said[0] in {"refused", "missing"}
+    assert has_failed == bool(exit_code), f"{said[0]}, with exit code {exit_code}"
+    if said[0] != "refused":
+        assert re.match(r"\d+ project", output.splitlines()[-1]), "the last line has no results"
+    if "stored" in said:
+        assert "warning:" not in output, "it is stored, but has a warning"
     return said[0]
 
 
@@ -153,7 +154,7 @@ class Story:
         expected = [self.install_connected(each.command) for each in installs]
         if None in expected and CRASH not in self.remarks:
             assert self.case.change, "the tool fails, although the case has a solution"
-        if verdicts[-1] != "complete":
+        if verdicts[-1] != "stored":
             assert None in expected, f"it stays {verdicts[-1]}, although the tool installs it"
             self.remarks.add("the tool fails too")
             if verdicts[-1] != "refused":
@@ -288,10 +289,10 @@ class Story:
         return self.install(self.connected, command)
 
     def lock_again_offline(self) -> None:
-        """Check that "ready" also holds when a new version of the project makes uv lock again."""
+        """Check that `stored` is enough when a new version of the project makes uv lock again."""
         machine = self.connected
         done = machine.attempt("dpip prefetch")
-        assert not done.returncode, "it is complete, but not ready"
+        assert not done.returncode, "it is stored for a snapshot, but not for prefetch"
         if "shows its dependencies only in a build" in done.stdout:
             self.remarks.add("a note says that locking needs a build, which was then recorded")
             machine.run("dpip prefetch -- uv lock --refresh")

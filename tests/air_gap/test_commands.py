@@ -38,7 +38,7 @@ def test_tox_runs_after_the_advice_about_its_file_and_one_snapshot(world: AirGap
     connected = with_tox(world.connected("connected"), "lamp")
     said = connected.run("dpip prefetch")
     assert "warning: tox.ini asks for packages that are not included" in said
-    assert "1 of 1 projects install offline, apart from what 1 unread file may need" in said
+    assert "1 project: 1 stored; 1 file not read" in said
     assert "Added 2 packages" in connected.run(advised(said))
     made = connected.run("dpip snapshot create -o ../../a.car")
     assert "additions from `dpip prefetch -- COMMAND`: bulb, lamp" in made
@@ -69,7 +69,7 @@ def test_the_advice_after_a_failed_run_brings_every_kind_of_requirement(world: A
     assert [each for each in expected if each not in said] == []
     # The closed machine may have an older C library than the one that ran the command.
     assert connected.run("dpip snapshot show ../../a.car").count("rug-1.0") == 3
-    assert "additions: ready" in connected.run("dpip prefetch --check")
+    assert "additions: stored" in connected.run("dpip prefetch --check")
 
     # The same files serve the connected machine on a train.
     world.network.is_down = True

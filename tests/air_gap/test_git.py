@@ -30,7 +30,7 @@ def test_a_locked_commit_installs_after_its_branch_has_moved(world: AirGap, tool
 
     if tool == "uv":
         closed.run("dpip run -- uv lock --upgrade", fails=True)
-        assert "ready" in connected.run("dpip prefetch --build")
+        assert "stored" in connected.run("dpip prefetch --build")
         connected.run("dpip run -- uv lock --upgrade")
         assert newer in connected.files()["uv.lock"]
 

@@ -80,7 +80,7 @@ def test_a_note_names_an_archive_for_other_platforms_that_uv_has_to_build(world:
         assert not databases.catalog.is_stored(source.sha256), "a snapshot does not need it"
     output = machine.run("dpip prefetch")
     assert "may fail: cable-1.0.tar.gz shows its dependencies only in a build" in output
-    assert "ready" in output
+    assert "stored" in output
     machine.run("dpip prefetch -- uv lock --refresh")
     with machine.disconnected():
         machine.run("dpip run -- uv version --no-sync 2")

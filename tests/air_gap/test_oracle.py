@@ -13,4 +13,4 @@ FULL = (6, 7, 42, 57, 316)
 
 @pytest.mark.parametrize("seed", [19, *(pytest.param(x, marks=pytest.mark.full) for x in FULL)])
 def test_a_snapshot_that_succeeds_also_installs(world: AirGap, seed: int) -> None:
-    assert Story(world, seed).run()[-1] == "complete"
+    assert Story(world, seed).run()[-1] == "stored"

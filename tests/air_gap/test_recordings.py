@@ -47,7 +47,7 @@ def test_a_recorded_command_shows_the_dependencies_of_a_source_archive(world: Ai
     index.add("desk", old_wheel("desk", "2.0"))
     said = connected.run(HOUSE)
     assert "warning" not in said
-    assert "It is complete\n" in said
+    assert "1 project: 1 stored\n" in said
     assert pins_in(world) == ["desk==2.0", "lamp==1.0"]
     assert any(world.folder.glob("house/glue-*"))
 
@@ -59,7 +59,7 @@ def test_a_trial_keeps_the_choice_of_a_pip_that_takes_no_prerelease(world: AirGa
     index.add("desk", source_archive(built, hides_dependencies=True, asked=[], saws=("1.0",)))
     index.add("rug", old_wheel("rug", "1.0"), old_wheel("rug", "1.5b1"))
     connected.run("printf 'lamp\\nrug<2.0rc1' > requirements.txt; dpip prefetch --build || true")
-    assert "It is complete\n" in connected.run(HOUSE)
+    assert "1 project: 1 stored\n" in connected.run(HOUSE)
     assert len(list(world.folder.glob("house/rug-*"))) == 2
 
 
@@ -70,13 +70,13 @@ def test_one_trial_is_enough_if_pip_gives_up_a_source_archive(world: AirGap) -> 
     built = old_wheel("desk", "2.0", requires=["glue>9"])
     index.add("desk", source_archive(built, hides_dependencies=True, asked=[], saws=("1.0",)))
     connected.run("echo lamp > requirements.txt; dpip prefetch --build")
-    assert "It is complete\n" in connected.run(HOUSE)
+    assert "1 project: 1 stored\n" in connected.run(HOUSE)
     assert pins_in(world) == ["desk==1.0", "lamp==1.0"]
 
     index.add("desk", old_wheel("desk", "1.5"), old_wheel("desk", "1.6rc1"))
     said = connected.run(f"dpip node stop; {HOUSE}")
     assert re.findall("may now take (.*), but its trial", said) == ["desk 1.5"]
-    assert "It is complete\n" in connected.run(f"{advice_in(said)}; {HOUSE}")
+    assert "1 project: 1 stored\n" in connected.run(f"{advice_in(said)}; {HOUSE}")
     assert pins_in(world) == ["desk==1.5", "lamp==1.0"]
 
 
@@ -120,7 +120,7 @@ def test_a_trial_says_nothing_about_a_later_commit_of_a_branch(world: AirGap) ->
     requirements = f".\ndesk @ git+https://{FORGE}/maker/desk.git@main"
     connected.write({**Wheel("lamp", "1.0", "the user").sources, "requirements.txt": requirements})
     connected.run("dpip prefetch --build requirements.txt")
-    assert "It is complete\n" in connected.run(f"{CAR} requirements.txt")
+    assert "1 project: 1 stored\n" in connected.run(f"{CAR} requirements.txt")
     world.forge.commit("maker/desk", Wheel("desk", "2.0", "git").sources)
     assert advice_in(connected.run(f"{CAR} requirements.txt", fails=True))
 
@@ -139,7 +139,7 @@ def with_setup_py(world: AirGap, extras: dict[str, list[str]]) -> AirGapMachine:
 
 def test_a_setup_py_is_tried_with_its_extras(world: AirGap) -> None:
     connected = with_setup_py(world, {"dev": ["glue"]})
-    assert "It is complete\n" in connected.run(HOUSE)
+    assert "1 project: 1 stored\n" in connected.run(HOUSE)
     assert pins_in(world) == ["desk==1.0", "glue==2.0"]
     assert pins_in(world, "requirements-production.txt") == ["desk==1.0"]
     assert advice_in(connected.run(f"echo saw > deps.txt; {HOUSE}", fails=True))
@@ -179,7 +179,7 @@ def test_only_the_files_with_builds_are_tried_also_those_of_conda(world: AirGap)
     connected.write({"environment.yml": environment, "requirements.txt": "desk"})
     advice = advice_in(connected.run(CAR))
     assert advice == "dpip prefetch --build environment.yml"
-    assert "It is complete" in connected.run(f"{advice}; {CAR}")
+    assert "1 project: 1 stored" in connected.run(f"{advice}; {CAR}")
 
 
 def test_the_advice_works_although_an_excluded_package_cannot_be_had(world: AirGap) -> None:
@@ -191,7 +191,7 @@ def test_the_advice_works_although_an_excluded_package_cannot_be_had(world: AirG
     assert "install lamp, stool with `dpip prefetch -- COMMAND`" in said
     assert "the warning stays for stool:" in said
     connected.run("dpip prefetch -- uv pip install lamp")
-    assert "It is complete" in connected.run(f"{create} --exclude stool")
+    assert "1 project: 1 stored" in connected.run(f"{create} --exclude stool")
 
 
 def test_no_secret_in_the_error_of_a_trial_is_kept(world: AirGap) -> None:
@@ -256,5 +256,5 @@ def test_a_source_archive_at_a_url_gets_the_advice_to_build_without_its_password
     connected.write({"requirements.txt": line})
     create = f"{HOUSE} --include-private"
     connected.run(advice_in(connected.run(create, fails=True)))
-    assert "It is complete\n" in connected.run(create)
+    assert "1 project: 1 stored\n" in connected.run(create)
     assert pins_in(world) == ["desk==1.0", "lamp==1.0"]

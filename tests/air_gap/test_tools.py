@@ -114,7 +114,7 @@ def test_a_laptop_has_the_seeds_and_can_follow_the_advice(world: AirGap) -> None
     laptop.run("dpip run -- uv pip install --upgrade setuptools wheel")
     assert laptop.installed() == {f"{x} 99 by PyPI" for x in ("setuptools", "wheel", "packaging")}
     [advice] = re.findall("`(dpip prefetch.*)`", laptop.run("dpip run -- uvx hammer", fails=True))
-    assert "--with hammer: ready" in laptop.run(f"dpip node stop; {advice}; {offline}")
+    assert "--with hammer: stored" in laptop.run(f"dpip node stop; {advice}; {offline}")
     assert "hammer 1.0 runs" in laptop.run("dpip run -- uvx hammer")
 
 

@@ -245,6 +245,7 @@ def test_an_invalid_string_in_the_marker_of_a_lock_file_is_an_error() -> None:
 
 def test_an_invalid_string_in_the_marker_of_an_extra_is_an_error(tmp_path: Path) -> None:
     (tmp_path / "setup.py").write_text(
+        "from setuptools import setup\n"
         """setup(name="lamp", extras_require={r":os_name != 'posi\\x78'": ["hidden"]})"""
     )
     with pytest.raises(requirement.InvalidRequirement, match=r"setup\.py: .* a backslash"):

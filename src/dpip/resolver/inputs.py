@@ -26,7 +26,7 @@ from dpip.resolver.project.reader import (
     to_request,
 )
 from dpip.resolver.project.settings import apply_settings
-from dpip.resolver.project.setuptools_files import DynamicProject
+from dpip.resolver.project.setuptools_files import DynamicProject, setup_calls
 from dpip.resolver.project.sources import sources_of_project
 from dpip.resolver.project.workspace import ProjectFolder
 from dpip.resolver.search.index_rule import INDEX_STRATEGIES, IndexRule, IndexStrategy
@@ -38,7 +38,7 @@ from dpip.resolver.search.request import (
     ReleaseControl,
     Resolution,
 )
-from dpip.resolver.search.sources import sources_of
+from dpip.resolver.search.sources import for_extras, sources_of
 
 __all__ = [
     "ALL",
@@ -59,6 +59,7 @@ __all__ = [
     "dependencies_of",
     "dependency_group",
     "folder_of",
+    "for_extras",
     "fragment",
     "group_names",
     "is_project",
@@ -69,6 +70,7 @@ __all__ = [
     "parse_pip_date",
     "read_pip_settings",
     "request_without",
+    "setup_calls",
     "sources_of",
     "sources_of_project",
     "split_group",

@@ -275,11 +275,6 @@ class _LocalPackages:
             else:
                 self._take_out(given, source)
         inputs.requirements = for_resolver
-        inputs.local_extras = {
-            name: {extra for place, extras in self.seen if place == url for extra in extras}
-            for name, url in self.urls.items()
-            if url.startswith("file:")
-        }
         self._remove_other_urls()
         return list(self.folders)
 

@@ -86,7 +86,7 @@ def test_each_command_reads_the_honest_sample(world: Deliveries, name: str) -> N
         said = f"{command}: {done.stdout}{done.stderr}"
         if command == "prefetch":
             # It cannot know what a build will fetch.
-            assert "1 of 1 projects install offline" in said or "1 unknown" in said, said
+            assert "1 project: 1 stored" in said or "1 unknown" in said, said
         elif command == "snapshot":
             assert b"lamp" in (world.output / command / "app.car").read_bytes(), said
         else:

@@ -9,6 +9,7 @@ from typing import NamedTuple
 import pytest
 from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import node
+from tests.lib.timeouts import expiring
 from tests.lib.wheels import wheel
 
 
@@ -30,7 +31,11 @@ def indexes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Indexes
     monkeypatch.chdir(tmp_path / "project")
     home = tmp_path / "home"
     monkeypatch.setenv("DPIP_HOME", str(home))
-    with FixtureIndex() as main, FixtureIndex() as extra, node(home, "--index-url", main.url):
+    with (
+        FixtureIndex() as main,
+        FixtureIndex() as extra,
+        node(home, "--index-url", main.url, **expiring(confirmed_page=0)),
+    ):
         main.add("desk", wheel("desk", "1.0"), wheel("desk", "2.0"))
         extra.add("desk", wheel("desk", "1.0"))
         extra.add("lamp", wheel("lamp", "1.0"), wheel("lamp", "2.0", requires=["desk>1"]))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import shutil
 import signal
 import subprocess
@@ -135,12 +136,15 @@ def test_what_is_missing_is_named_and_the_rest_is_fetched(
         assert not was_downloaded(index, "demo-1.0-py3-none-any.whl")
         done = dpip("prefetch", str(tmp_path), DPIP_HOME=str(home))
     assert done.returncode == 1
-    assert "1 of 2 projects install offline" in done.stdout
+    assert "2 projects: 1 stored, 1 missing" in done.stdout
     assert "git.example/repository: git ls-remote failed" in done.stdout
     assert "nowhere" in done.stdout
     good, bad = tmp_path / "good", tmp_path / "bad"
-    assert f"{bad / 'requirements.txt'}: missing for Python {PYTHON}: " in done.stdout
-    assert f"{good / 'requirements.txt'}: ready for Python {PYTHON}\n" in done.stdout
+    assert f"{bad / 'requirements.txt'}: missing for Python {PYTHON} (from " in done.stdout
+    start = re.escape(f"{good / 'requirements.txt'}: stored for Python {PYTHON}")
+    assert re.search(rf"{start} \(from .+\): 2 files\n", done.stdout)
+    assert done.stdout.splitlines()[-1].count("--build") == 1
+    assert "installs offline" not in done.stdout
 
 
 def with_wheels(folder: Path, text: str) -> Path:
@@ -175,7 +179,7 @@ def test_uv_gets_an_answer_from_each_index_that_it_asks(
     # Its files are stored, but nobody has asked this index about it.
     requirements(Path(), f"{text}demo\n")
     [found] = prefetch(home, "--check", code=1)["projects"]
-    assert found["unknown"] == [f"the answer of {in_file.url} about demo is not stored"]
+    assert found["missing"] == [f"the answer of {in_file.url} about demo is not stored"]
     requirements(Path(), "--extra-index-url http://127.0.0.1:9/new/\nneeded\n")
     assert "127.0.0.1:9/new/ about needed" in str(prefetch(home, "--check", code=1))
 
@@ -183,16 +187,14 @@ def test_uv_gets_an_answer_from_each_index_that_it_asks(
 def test_what_may_take_a_tool_to_other_files_or_indexes_is_unknown(
     index: FixtureIndex, tmp_path: Path
 ) -> None:
-    with_wheels(tmp_path / "code" / "folder", "inhouse\n")
     with_wheels(tmp_path / "code" / "folder-alone", "--no-index\ninhouse\n")
     linked = requirements(tmp_path / "code" / "with-links", "demo\n")
     (linked / "uv.toml").write_text('[pip]\nfind-links = ["wheels"]\n')
     with node(tmp_path / "home", "--index-url", index.url):
         found = prefetch(tmp_path / "home", tmp_path / "code", code=1)["projects"]
-    doubt = "inhouse is in a folder of --find-links, but the tool asks the indexes for it too"
     links = f"find-links in {linked / 'uv.toml'} is not taken into account"
     reasons = [[text.partition(";")[0] for text in each["unknown"]] for each in found]
-    assert reasons == [[doubt], [], [links]]
+    assert reasons == [[], [links]]
 
 
 def test_one_bad_line_does_not_stop_the_others(index: FixtureIndex, tmp_path: Path) -> None:
@@ -255,14 +257,14 @@ def test_build_keeps_what_only_the_tool_finds(index: FixtureIndex, tmp_path: Pat
     with node(home, "--index-url", index.url):
         assert status() == "unknown"
         [answer] = prefetch(home, "--build", file, PIP_INDEX_URL=index.url)["projects"]
-    assert (answer["status"], answer["pythons"]) == ("ready", [PYTHON])
+    assert (answer["status"], answer["pythons"]) == ("stored", [PYTHON])
     assert answer["proved_by"] == ["pip install -r requirements.txt"]
     assert {path: path.read_bytes() for path in file.parent.iterdir()} == before
     # The proof is for these settings, these files, and these archives.
     assert status() == "unknown"
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("PIP_INDEX_URL", index.url)
-        assert status() == "ready"
+        assert status() == "stored"
         file.write_text(".\n# changed\n")
         assert status() == "unknown"
         file.write_bytes(before[file])
@@ -327,7 +329,7 @@ def test_files_that_were_fetched_for_their_metadata_count_as_downloaded(
     add_source(index)
     home, project = tmp_path / "home", requirements(tmp_path / "project", "source\ndemo")
     with node(home, "--index-url", index.url):
-        # Without a trial build, the project is not known to be ready.
+        # Without a trial build, the project is not known to be stored.
         first, second = prefetch(home, project, code=1), prefetch(home, project, code=1)
     assert len(first["files"]) == 4
     assert first["bytes"] > 300_000
@@ -359,27 +361,3 @@ def test_the_choices_of_the_oldest_and_the_newest_pip_are_stored(
     with node(home, "--index-url", index.url):
         files = prefetch(home, project)["files"]
     assert {"lamp-1.0-py3-none-any.whl", "lamp-1.5b1-py3-none-any.whl"} <= set(files)
-
-
-def test_check_is_not_sure_without_the_choice_of_the_oldest_pip(
-    index: FixtureIndex, tmp_path: Path
-) -> None:
-    index.add("lamp", wheel("lamp", "1.0"), wheel("lamp", "1.5b1"))
-    project, home = requirements(tmp_path / "project", "lamp>=1.0rc1"), tmp_path / "home"
-    with node(home, "--index-url", index.url):
-        assert prefetch(home, project)["files"] == ["lamp-1.5b1-py3-none-any.whl"]
-        requirements(project, "lamp<2.0rc1")
-        [doubt] = prefetch(home, project, "--check", code=1)["projects"][0]["unknown"]
-    assert "an old one takes a final release" in doubt
-
-
-def test_an_extra_of_a_local_package_that_only_a_dependency_needs_is_named(
-    index: FixtureIndex, tmp_path: Path
-) -> None:
-    index.add("plugin", wheel("plugin", "1.0", requires=["inhouse[fast]"]))
-    home, lines = tmp_path / "home", f"./wheels/{wheel('inhouse', '1.0').filename}\nplugin\n"
-    project = requirements(with_wheels(tmp_path / "app", ""), lines)
-    with node(home, "--index-url", index.url):
-        [doubt] = prefetch(home, project, code=1)["projects"][0]["unknown"]
-        assert doubt.endswith("also require inhouse[fast] yourself")
-        prefetch(home, requirements(project, f"{lines}inhouse[fast]"))

@@ -17,10 +17,11 @@ import pytest
 from tests.air_gap.forge import Forge
 from tests.air_gap.world import ON_PYPI, sources_of
 from tests.features.snapshots.exporting import export
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.network import COMPANY, FORGE, LOOPBACK, Certificates, Network
 from tests.lib.network_index import Gate, Index
 from tests.lib.nodes import dpip, node
-from tests.lib.wheels import Archive, Wheel
+from tests.lib.wheels import Archive, Wheel, wheel
 
 from dpip.base.git import RepositoryUnusable, git
 from dpip.base.git_sources import GitSource, filename_for
@@ -404,14 +405,6 @@ def test_others_may_ask_for_an_extra_of_a_repository(site: Site, line: str) -> N
 
 
 @pytest.mark.full
-def test_a_release_that_rules_out_the_version_of_a_repository_is_a_doubt(site: Site) -> None:
-    add_room(site, "lamp")
-    add_room(site, "lamp>=2", version="2.0")
-    site.require("room", f"lamp @ {commit_lamp(site, '')}")
-    assert "lamp is 1.0 in its repository, but >=2 is required" in dpip("prefetch").stdout
-
-
-@pytest.mark.full
 def test_the_repository_of_an_extra_is_not_that_of_production(site: Site) -> None:
     text = "[build-system]\nrequires = []\nbuild-backend = 'flit_core.buildapi'\n"
     text += "[project]\nname = 'app'\ndependencies = ['lamp']\n"
@@ -431,3 +424,37 @@ def test_uv_would_lock_what_a_repository_needs_elsewhere(
     line = f"lamp @ {commit_lamp(site, lines)}{marker}"
     Path("pyproject.toml").write_text(f"[project]\ndependencies = ['saw', '{line}']")
     assert "there is no lock file" in dpip("prefetch", "pyproject.toml").stdout
+
+
+@pytest.mark.process
+@pytest.mark.full_except("own")
+@pytest.mark.parametrize("index_name", ["own", "undeclared"])
+def test_no_other_index_is_asked_for_a_name_that_a_repository_takes_from_its_own(
+    site: Site, index_name: str
+) -> None:
+    add_room(site, "bulb")
+    with FixtureIndex() as own:
+        own.add("bulb", wheel("bulb", "7.0"))
+        row = f"[[tool.uv.index]]\nname = 'own'\nurl = '{own.url}'\nexplicit = true\n"
+        lines = f"dependencies = ['bulb']\n[tool.uv.sources]\nbulb.index = '{index_name}'\n{row}"
+        text = f"[project]\ndependencies = ['room', 'lamp @ {commit_lamp(site, lines)}']\n"
+        Path("pyproject.toml").write_text(text)
+        found = json.loads(dpip("prefetch", "--json", "pyproject.toml").stdout)
+        assert "bulb" in found["projects"][0]["missing"][0]
+        assert "bulb" not in names(found)
+
+        # dpip follows an index that the project itself names.
+        Path("pyproject.toml").write_text(f"{text}[tool.uv.sources]\nbulb.index = 'own'\n{row}")
+        found = json.loads(dpip("prefetch", "--json", "pyproject.toml").stdout)
+        assert "bulb-7.0-py3-none-any.whl" in found["files"]
+
+
+@pytest.mark.process
+def test_the_error_of_one_url_is_not_that_of_another_url_of_the_repository(site: Site) -> None:
+    by_https = commit_lamp(site, "")
+    by_ssh = by_https.replace("https://", "ssh://git@")
+    for folder, url in (("a", by_ssh), ("b", by_https)):
+        Path(folder).mkdir()
+        Path(folder, "requirements.txt").write_text(f"lamp @ {url}")
+    found = json.loads(dpip("prefetch", "--json", "a", "b", GIT_SSH_COMMAND="false").stdout)
+    assert found["projects"][1]["status"] == "stored"

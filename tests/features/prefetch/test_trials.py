@@ -13,6 +13,7 @@ import pytest
 from tests.features.prefetch.prefetching import BACKEND, add_source, prefetch, requirements
 from tests.features.prefetch.several_indexes import Indexes
 from tests.lib import programs
+from tests.lib.nodes import dpip
 from tests.lib.wheels import wheel
 
 from dpip.base.system.places import PIP_FILE
@@ -38,6 +39,25 @@ def test_a_plain_package_is_tried_with_pip_although_uv_is_installed(indexes: Ind
     indexes.write({"pyproject.toml": APP + build, "backend.py": backend})
     [answer] = prefetch(indexes.home, "--build")["projects"]
     assert answer["proved_by"] == ["pip install -e ."]
+
+
+def test_only_a_current_trial_says_that_a_project_installs_offline(indexes: Indexes) -> None:
+    def said(*options: str) -> str:
+        done = dpip("prefetch", *options)
+        assert done.returncode == 0, done.stdout + done.stderr
+        return done.stdout
+
+    indexes.write({"requirements.txt": "desk"})
+    assert "installs offline" not in said()
+    assert said("--build").endswith("\n1 project: 1 stored; 1 installs offline\n")
+    assert "it installs offline with `pip install -r requirements.txt`" in said("--check")
+    indexes.write({"requirements.txt": "desk>1"})
+    assert "installs offline" not in said("--check")
+    indexes.write({"requirements.txt": "desk"})
+    assert "--build" not in said("--check")
+    indexes.main.add("desk", wheel("desk", "3.0"))
+    indexes.main.switches.serial = 2000
+    assert "installs offline" not in said()
 
 
 def test_the_cause_below_an_error_of_uv_is_shown(indexes: Indexes) -> None:

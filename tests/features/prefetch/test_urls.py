@@ -125,7 +125,7 @@ def test_the_links_of_a_workspace_install_offline_in_any_folder(
             )
             (root / "pyproject.toml").write_text(project.format("root", []) + settings)
             subprocess.run([uv, "lock", "--quiet"], cwd=root, check=True)
-            assert prefetch(home, root)["projects"][0]["status"] == "ready"
+            assert prefetch(home, root)["projects"][0]["status"] == "stored"
         for folder, options in ((root / "app", ()), (tmp_path, ("--directory", "root/app"))):
             monkeypatch.chdir(folder)
             done = dpip("run", "--", uv, *options, "sync", DPIP_HOME=str(home))

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from tests.features.install.sides import Sides
 from tests.features.resolve.resolving import Printed, Resolve
-from tests.features.resolve.uv_oracle import READY, SAME, try_seed
+from tests.features.resolve.uv_oracle import SAME, STORED, try_seed
 from tests.lib.fixture_index import FixtureIndex
 from tests.lib.wheels import sdist, wheel
 
@@ -29,7 +29,7 @@ def pip(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Sides]:
 @pytest.mark.parametrize("seed", [1, 287, 448, 950])
 def test_random_projects(seed: int, pip: Sides, tmp_path: Path) -> None:
     """These have mixed spellings, both tables, variables and builds. `make oracle-uv` has more."""
-    assert try_seed(seed, tmp_path.resolve(), pip) == ([SAME, READY], [])
+    assert try_seed(seed, tmp_path.resolve(), pip) == ([SAME, STORED], [])
 
 
 @pytest.fixture

@@ -7,7 +7,7 @@ pyproject.toml, uv.toml, the user's file and variables, in old and new spellings
 
 - `dpip resolve` gives the versions of `uv pip compile`, from the same indexes, or neither has any.
 - pip and uv accept the pylock.toml that it writes.
-- After "ready" from `dpip prefetch`, `uv sync` installs the same without the indexes as with them.
+- After "stored" from `dpip prefetch`, `uv sync` installs the same without the indexes as with them.
   That also holds if its only doubt is what a build may fetch, because these builds fetch nothing.
 
 dpip may also say that it ignores a setting. That excuses only what this setting causes: it is
@@ -37,7 +37,7 @@ from tests.lib.fixture_index import FixtureIndex
 from tests.lib.isolation import isolate
 from tests.lib.machine import Machine
 
-SAME, READY = "resolve: the same versions", "prefetch: ready, and uv installs the same offline"
+SAME, STORED = "resolve: the same versions", "prefetch: stored, and uv installs the same offline"
 Pins = dict[str, tuple[str, str]]
 """The version and the index of each package."""
 
@@ -135,28 +135,28 @@ class Trial:
     def compare_prefetch(self) -> str:
         """Return the outcome. This stops the indexes."""
         self.variables["UV_PYTHON"] = sys.executable
-        # A workspace is never ready without a lock file.
+        # A workspace is never stored without a lock file.
         if self.chance.random() < (0.8 if len(self.project.folders) == 2 else 0.2):
             self._uv("lock")
         version = f"{sys.version_info.major}.{sys.version_info.minor}"
         done = self._dpip("prefetch", "--json", "--python", version, "pyproject.toml")
         if done.returncode and not _doubts_only_builds(done.stdout):
-            return "prefetch: not ready"
+            return "prefetch: not stored"
         online = self._uv("sync", "--dry-run")
         if online.returncode and "No solution found" not in online.stderr:
             return "prefetch: uv refuses the project"
-        assert not online.returncode, f"it is ready, but uv has no solution: {online.stderr}"
+        assert not online.returncode, f"it is stored, but uv has no solution: {online.stderr}"
         for index in self.indexes:
             index.switches.status = 503
         offline = self._dpip("run", "--", "uv", "sync", "--no-cache")
-        assert not offline.returncode, f"it is ready, but uv fails offline: {offline.stderr}"
+        assert not offline.returncode, f"it is stored, but uv fails offline: {offline.stderr}"
         expected, found = (re.findall(r"\+ (\S+==\S+)", x.stderr) for x in (online, offline))
-        assert found == expected, f"it is ready, but uv installs {found}, and not {expected}"
-        return READY
+        assert found == expected, f"it is stored, but uv installs {found}, and not {expected}"
+        return STORED
 
 
 def _doubts_only_builds(answer: str) -> bool:
-    """Return whether a project would be ready if dpip knew that these builds fetch nothing."""
+    """Return whether a project would be stored if dpip knew that these builds fetch nothing."""
     projects = json.loads(answer or "{}").get("projects", [])
     return bool(projects) and all(
         each["status"] == "unknown" and all("may fetch more" in text for text in each["unknown"])
@@ -213,7 +213,7 @@ def main() -> int:
     print(f"{differences} differences in {args.count} seeds")
     for outcome, count in outcomes.most_common():
         print(f"{count:6}  {outcome}")
-    return int(differences > 0 or not (outcomes[SAME] and outcomes[READY]))
+    return int(differences > 0 or not (outcomes[SAME] and outcomes[STORED]))
 
 
 if __name__ == "__main__":

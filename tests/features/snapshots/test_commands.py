@@ -160,6 +160,19 @@ def test_a_lock_with_other_indexes_and_a_cutoff(index: FixtureIndex, tmp_path: P
 
 
 @pytest.mark.full
+def test_a_cutoff_in_the_row_of_an_index(index: FixtureIndex, tmp_path: Path) -> None:
+    """dpip does not obey it, but uv refuses a build requirement that has no upload time."""
+    home, file = tmp_path / "home", tmp_path / "project.car"
+    row = f'[[tool.uv.index]]\nurl = "{index.url}"\ndefault = true\nexclude-newer = "7 days"'
+    with node(home, "--index-url", index.url):
+        project = locked_project(tmp_path / "project", f"{PROJECT}\n{row}", {})
+        create(home, project / "uv.lock", "-o", file)
+    index.stop()
+    sync_without_a_network(project, str(file))
+    assert installers.imported(project, "source") == "1.0"
+
+
+@pytest.mark.full
 def test_a_project_with_other_indexes_urls_and_links(index: FixtureIndex, tmp_path: Path) -> None:
     """The forge and the index of CPU builds are public; the index of CUDA builds is not listed."""
     home, file = tmp_path / "home", tmp_path / "project.car"

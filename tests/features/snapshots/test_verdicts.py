@@ -15,6 +15,7 @@ import pytest
 from tests.air_gap.random_cases import source_archive
 from tests.features.prefetch.reading.first_step import read
 from tests.lib.fixture_index import FixtureIndex
+from tests.lib.machine import Machine
 from tests.lib.nodes import dpip, node
 from tests.lib.timeouts import expiring
 from tests.lib.wheels import wheel
@@ -31,6 +32,8 @@ from dpip.features.prefetch.stored.index import OWN
 
 pytestmark = pytest.mark.process
 POETRY = "[tool.poetry]\npackage-mode = false\n[tool.poetry.dependencies]\nlamp = '*'\n"
+APP = "[project]\nname = 'a'\ndependencies = ['lamp']\n"
+LOCKED = "[[package]]\nname = 'lamp'\nversion = '1.0'\n"
 
 
 @pytest.fixture(autouse=True)
@@ -64,13 +67,13 @@ def test_hidden_dependencies_get_no_line_and_fail_if_they_were_asked_for() -> No
     assert "--exclude" not in said
     create("pyproject.toml", "--with", "lamp", code=1)
     assert not Path("house").exists()
-    said = create("--with", "lamp")
-    assert "warning: incomplete" in said
-    assert "It is complete" not in said
+    said = create("--with", "lamp", code=1)
+    assert "warning: packages are missing" in said
+    assert "pyproject.toml: missing for Python" in said
     assert re.findall(r"-r house/(.*)", said) == ["requirements-with-lamp.txt"]
     Path("docs").mkdir()
     Path("docs/requirements.txt").write_text("lamp")
-    assert re.findall(r"-r house/(.*)", create()) == ["requirements-docs.txt"]
+    assert re.findall(r"-r house/(.*)", create(code=1)) == ["requirements-docs.txt"]
 
 
 def test_a_yanked_release_that_another_file_could_get_is_named(index: FixtureIndex) -> None:
@@ -79,7 +82,7 @@ def test_a_yanked_release_that_another_file_could_get_is_named(index: FixtureInd
         Path(f"requirements-{name}.txt").write_text(line)
     said = dpip("snapshot", "create").stderr
     assert re.findall(r"may take it for (\S+)", said) == ["requirements-any.txt"]
-    assert "It is complete" not in said
+    assert "1 project: 1 stored" not in said
 
 
 @pytest.mark.parametrize("source", ["index", "URL"])
@@ -93,13 +96,13 @@ def test_so_is_a_release_from_another_source(source: str) -> None:
             Path(f"requirements-{name}.txt").write_text(line)
         said = dpip("snapshot", "create", "-o", "a.car", "--include-private").stderr
     assert re.findall(r"may take it for (\S+)", said) == ["requirements-any.txt"], said
-    assert "It may be incomplete" in said
+    assert "1 project: 1 unknown" in said
 
 
 def test_a_newer_release_from_the_same_index_is_no_doubt(index: FixtureIndex) -> None:
     index.add("desk", wheel("desk", "1.0", requires=["lamp<2"]))
     Path("requirements.txt").write_text("desk")
-    assert "It is complete" in dpip("snapshot", "create", "--with", "lamp").stderr
+    assert "1 project: 1 stored" in dpip("snapshot", "create", "--with", "lamp").stderr
 
 
 def test_pip_takes_a_yanked_release_only_if_something_pins_it(index: FixtureIndex) -> None:
@@ -134,13 +137,48 @@ def test_pip_takes_no_prerelease_in_the_place_of_a_yanked_release(index: Fixture
     assert pins() == ["desk==1.0", "vase==2.0rc1"]
 
 
-def test_a_prerelease_that_depends_on_pips_order_is_named(index: FixtureIndex) -> None:
-    index.add("lamp", wheel("lamp", "3.0b1"))
-    index.add("desk", wheel("desk", "1.0", requires=["lamp>=1.0rc1"]))
+def test_a_release_that_current_tools_refuse_is_not_pinned(index: FixtureIndex) -> None:
+    index.add("desk", wheel("desk", "1.0"), wheel("desk", "2.0", requires=["lamp (>=1.0.*)"]))
     Path("requirements.txt").write_text("desk")
-    assert "It is complete" in create()
-    Path("requirements.txt").write_text("lamp\ndesk")
-    assert "pre-release lamp 3.0b1, but pip may take a final release" in create()
+    assert "1 project: 1 stored" in create()
+    assert pins() == ["desk==1.0"]
+    # An old pip takes the other one.
+    assert len(list(Path("house").glob("desk-*.whl"))) == 2
+    assert dpip("prefetch").returncode == 0
+    Path("requirements.txt").write_text("desk==2.0")
+    assert "desk 2.0 needs a pip before 24.1" in create()
+    said = dpip("prefetch").stdout
+    assert re.search("unknown for .*: desk 2.0 needs a pip before 24.1", said)
+
+
+@pytest.mark.parametrize(
+    ("name", "text"),
+    [
+        ("requirements.txt", "--index-url ${URL}\nlamp"),
+        ("requirements.txt", "--extra-index-url file:///srv/simple\nlamp"),
+        ("pyproject.toml", f"{APP}[[tool.uv.index]]\nurl = 'https://${{HOST}}/'\ndefault = true"),
+        ("pyproject.toml", f"{APP}[[tool.poetry.source]]\nname = 'a'\nurl = 'https://${{HOST}}/'"),
+        ("poetry.lock", f"{LOCKED}source = {{type = 'legacy', url = 'https://${{HOST}}/'}}"),
+    ],
+    ids=["variable", "folder", "uv", "poetry", "lock file"],
+)
+def test_no_index_stands_in_for_one_that_dpip_cannot_follow(
+    index: FixtureIndex, name: str, text: str
+) -> None:
+    Path(name).write_text(text)
+    assert "dpip cannot follow" in create(code=1)
+    assert index.count("/simple/lamp") == 0
+
+
+def test_the_printed_lines_install_from_the_file_alone(machine: Machine) -> None:
+    machine.write({"requirements.txt": "lamp"})
+    said = machine.dpip("snapshot", "create", "-o", "a.car").stderr
+    assert re.search(
+        r"requirements.txt: stored for Python \S+ \(from .venv\) on .*: 1 file\n", said
+    )
+    assert "complete" not in said
+    lines = said[said.index("  (\n") : said.index("  )\n") + 4]
+    assert "Successfully installed lamp-2.0" in machine.run(lines)
 
 
 def test_what_differs_from_the_users_files_is_named(index: FixtureIndex) -> None:
@@ -160,7 +198,7 @@ def test_a_setting_of_uv_pip_is_named_until_all_versions_are_pinned() -> None:
     Path("requirements.txt").write_text("lamp")
     assert "which ignores uv's resolution" in create(UV_RESOLUTION="lowest")
     Path("requirements.txt").write_text("lamp==1.0")
-    assert "It is complete" in create(UV_RESOLUTION="lowest")
+    assert "1 project: 1 stored" in create(UV_RESOLUTION="lowest")
 
 
 def test_a_setting_that_dpip_cannot_follow_comes_with_advice() -> None:
@@ -180,7 +218,7 @@ def test_a_block_of_a_locked_package_is_listed_once() -> None:
 
 def test_a_short_version_of_python_is_a_current_one() -> None:
     Path("requirements.txt").write_text("lamp")
-    assert "It is complete\n" in create("--python", "3.9")
+    assert "1 project: 1 stored\n" in create("--python", "3.9")
     assert pins() == ["lamp==2.0"]
     create("--python", "3.9.1")
     assert pins() == ["lamp==1.0"]
@@ -271,7 +309,7 @@ def test_the_lock_of_a_script_hides_no_project() -> None:
 
 def test_a_skipped_lock_file_is_part_of_the_verdict() -> None:
     Path("uv.lock").symlink_to("nowhere")
-    assert "complete, apart from what was skipped" in create("--with", "lamp")
+    assert "1 stored; 1 file not read" in create("--with", "lamp")
     Path("docs").mkdir()
     Path("docs/requirements.txt").write_text("lamp")
     assert re.findall(r"-r house/(.*)", create()) == ["requirements-docs.txt"]
@@ -290,7 +328,7 @@ def test_the_files_of_a_trial_must_allow_the_very_python(
     files = (RecordedFile.named(newest.filename, newest.sha256, OWN),)
     recording = Recording("trial", files, platform_of(task.target), ("3.9",), trial=trial)
     save_recording(tmp_path / "home", Path(), recording)
-    assert "It is complete\n" in create("--python", "3.9")
+    assert "1 project: 1 stored\n" in create("--python", "3.9")
     assert "was recorded, but requires Python >=3.9.2" in create("--python", "3.9.1", code=1)
 
 
@@ -324,23 +362,8 @@ def test_an_archive_at_a_url_with_hidden_dependencies_gets_the_advice_to_build(
 def test_a_wheelhouse_needs_its_python_only_on_the_closed_machine() -> None:
     Path("pyproject.toml").write_text("[project]\nname = 'a'\ndependencies = ['lamp']\n[tool.uv]")
     Path(".python-version").write_text("3.98")
-    assert "It is complete\n" in create()
+    assert "1 project: 1 stored\n" in create()
     assert "add --python 3.98 if" in create("--format", "car", "-o", "a.car")
-
-
-@pytest.mark.full_except("requirements.txt")
-@pytest.mark.parametrize("name", ["requirements.txt", "pylock.toml"])
-def test_what_only_an_early_release_of_the_python_needs_is_named(
-    index: FixtureIndex, name: str
-) -> None:
-    index.add("desk", wheel("desk", "1.0", requires=["lamp; python_full_version < '3.11.3'"]))
-    Path("requirements.txt").write_text("desk")
-    lock = "resolve --universal --python-version 3.11 -r requirements.txt -o pylock.toml"
-    assert dpip(*lock.split()).returncode == 0
-    assert "early releases of Python 3.11 also need lamp" in create(name, "--python", "3.11")
-    assert "It is complete\n" in create(name, "--python", "3.12")
-    assert "It is complete\n" in create(name, "--python", "3.11.2")
-    assert pins() == ["desk==1.0", "lamp==2.0"]
 
 
 def test_the_files_of_other_programs_get_one_note_in_a_wheelhouse() -> None:
@@ -350,29 +373,15 @@ def test_the_files_of_other_programs_get_one_note_in_a_wheelhouse() -> None:
     Path("report.py").write_text("# /// script\n# dependencies = ['lamp']\n# ///\n")
     said = create()
     assert "warning" not in said
-    assert "It is complete\n" in said
+    assert "1 project: 1 stored\n" in said
     assert "not included: .pre-commit-config.yaml, report.py, tox.ini." in said
     # After this command, a wheelhouse would be refused for the repositories of the hooks.
     assert "install-hooks" not in said + create("--json")
     in_file = create("--format", "car", "-o", "a.car")
     assert "run `dpip prefetch -- pre-commit install-hooks`" in in_file
-    assert "complete, apart from what 3 unread files may need" in in_file
+    assert "1 stored; 3 files not read" in in_file
     Path("requirements.txt").unlink()
     assert "install-hooks" not in create(code=2)
-
-
-def test_a_new_version_of_the_project_changes_no_wheelhouse() -> None:
-    project = "[project]\nname = 'a'\nversion = '2'\n"
-    Path("pyproject.toml").write_text(project)
-    package = "[[package]]\nname = 'a'\nversion = '1'\nsource = { virtual = '.' }\n"
-    Path("uv.lock").write_text(f"version = 1\n{package}")
-    said = create("--with", "lamp")
-    assert "warning" not in said
-    assert "It is complete\n" in said
-    # With a snapshot file, uv would have to lock again on the closed machine.
-    assert "was locked as 1" in create("--with", "lamp", "--format", "car", "-o", "a.car")
-    Path("pyproject.toml").write_text(f"{project}dependencies = ['lamp']")
-    assert "the lock file lacks lamp" in create("--with", "lamp")
 
 
 def test_local_packages_are_named_by_their_paths(index: FixtureIndex) -> None:
@@ -396,9 +405,9 @@ def test_the_verdict_is_the_last_line_on_the_screen(output: str) -> None:
         ]
 
     Path("requirements.txt").write_text("lamp")
-    assert last_line() == "It is complete"
+    assert last_line() == "1 project: 1 stored"
     Path("uv.toml").write_text("find-links = ['wheels']")
-    assert last_line() == "It may be incomplete; see the warnings above"
+    assert last_line() == "1 project: 1 unknown"
 
 
 @pytest.mark.full

@@ -140,7 +140,7 @@ class Story:
         assert "demo-1.1" in self.alice.run("pip install -t ~/site lamp demo")
         assert "+ lamp==1.0" in self.alice.run("uv pip install --target ~/other lamp demo")
         self.lock(self.bob)
-        assert "1 of 1 projects install offline" in self.bob.run("dpip prefetch")
+        assert "1 project: 1 stored" in self.bob.run("dpip prefetch")
         assert "+ demo==1.1" in self.carol.run("dpip run -- uv sync --locked --extra demo")
         assert "desk" in self.build_image()
         wheels = [seen.path for seen in self.index.requests if seen.path.endswith(".whl")]

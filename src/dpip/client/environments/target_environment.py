@@ -35,7 +35,7 @@ from dpip.base.safe_path import with_safe_path
 from dpip.base.system.files import user_id
 from dpip.base.system.places import environment_of, environment_program
 from dpip.base.system.programs import absolute_search_path, find_program
-from dpip.base.system.venv_file import venv_in
+from dpip.base.system.venv_file import VENV, venv_in
 from dpip.client.environments.tracked_files import GitCheckFailed, is_tracked
 from dpip.tools.calls import pip_call
 
@@ -382,6 +382,22 @@ def target_version(environ: Mapping[str, str]) -> str | None:
     except (OSError, subprocess.SubprocessError):
         hint = "create the environment again, or use --python-version"
         raise NoEnvironment(f"cannot run {python}", hint=hint) from None
+
+
+def local_version(folder: Path, name: str = VENV) -> str:
+    """Return the version of Python in a folder's `.venv`, by its files alone; "" without one."""
+    with suppress(NoEnvironment, OSError):
+        if is_ours(folder / name):
+            return _recorded_version(Path(venv_in(folder, name)))
+    return ""
+
+
+def python_of_first_pip(environ: Mapping[str, str]) -> Path | None:
+    """Return the Python that pip's commands work on without an environment. No program runs."""
+    with suppress(NoEnvironment):
+        if program := _first_on_path(environ):
+            return _python_of(program, environ, starts_shims=False)
+    return None
 
 
 def is_free_threaded(python: Path) -> bool:

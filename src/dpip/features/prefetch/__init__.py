@@ -1,4 +1,4 @@
-"""`dpip prefetch`: fetch what projects need, so that they install offline.
+"""`dpip prefetch`: store what projects need, for installs without a network.
 
 There is one way from a project to its files. `dpip prefetch`, its `--check`, snapshots and
 wheelhouses all take it. Each step returns an immutable value, and imports only the steps before it:
@@ -6,7 +6,7 @@ wheelhouses all take it. Each step returns an immutable value, and imports only 
     1. reading/      files and settings  →  an `InstallTask` for each project, Python and platform
     2. planning/     a task              →  a `Plan`: the files that its own tool would choose
     3. fetching/     plans               →  the same plans, with what could not be stored
-    4. verdict.py    a plan              →  a `Verdict`: complete, unknown or incomplete
+    4. verdict.py    a plan              →  a `Verdict`: stored, unknown or missing
 
 What stands in the way of an install travels along as a `Concern` (`concerns.py`). `stored/` reads
 the home as an index, and `platforms.py` knows which wheels the versions of a system choose.

@@ -43,11 +43,11 @@ from dpip.features.prefetch.reading.tasks import (
     with_trials,
 )
 from dpip.features.prefetch.recordings import forget_recordings, load_recordings, save_recording
-from dpip.features.prefetch.report import OfflineAnswer
+from dpip.features.prefetch.report import TaskResult
 from dpip.features.prefetch.running.command import record
 from dpip.features.prefetch.running.trial import TrialInstall
 from dpip.features.prefetch.stored.packages import offline_packages, team_snapshots
-from dpip.features.prefetch.verdict import Completeness, InstallFrom, Verdict, verdict_on
+from dpip.features.prefetch.verdict import InstallFrom, Status, Verdict, verdict_on
 from dpip.features.team.status import TEAM_STATUS, ensure_current
 from dpip.home import Home
 from dpip.resolver.without_builds import working_directory
@@ -97,7 +97,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def run(args: argparse.Namespace) -> int:
-    """Fetch what is missing; returns 1 unless all projects are ready."""
+    """Fetch what is missing; returns 1 unless all projects are stored."""
     if args.build and args.platform:
         raise UsageError("--build installs on this machine, so it takes no --platform")
     loaded = settings.load()
@@ -139,26 +139,28 @@ def run(args: argparse.Namespace) -> int:
         "unread": [file.as_json() for file in read.unread],
         "git_refs": fetched.git_refs(),
     }
-    lines = [*report.lines_for_files(answers), *notes]
-    lines += report.summary(answers, len(read.unread), has_built=args.build)
+    last_line = report.counts(answers, len(read.unread))
+    if not args.build and any(map(report.could_be_tried, answers)):
+        last_line += ". --build tries the install offline, and runs the project's code"
+    lines = [*report.lines_for_files(answers), *notes, last_line]
     unread.warn_of(read.unread)
     print_result(result, *lines, as_json=args.json, is_prose=True)
-    return int(report.worst(answers) is not Completeness.COMPLETE)
+    return int(report.worst(answers) is not Status.STORED)
 
 
 def _check(
     tasks: Sequence[InstallTask], loaded: Settings, args: argparse.Namespace
-) -> list[OfflineAnswer]:
-    """Return whether each task installs with what is stored now."""
+) -> list[TaskResult]:
+    """Return the result of each task, from what is stored now."""
     with args.command_table.open_snapshots(loaded) as snapshots:
         plans = check(tasks, loaded, snapshots)
     verdicts = (verdict_on(plan, InstallFrom.THIS_HOME) for plan in plans)
-    return list(map(OfflineAnswer, tasks, verdicts))
+    return list(map(TaskResult, tasks, plans, verdicts))
 
 
 def _prefetch(
     tasks: Sequence[InstallTask], loaded: Settings, args: argparse.Namespace
-) -> tuple[FetchedPlans, list[OfflineAnswer]]:
+) -> tuple[FetchedPlans, list[TaskResult]]:
     """Fetch what tasks need. Whether that is enough is then decided as by --check."""
     _warn_if_only_here(loaded)
     if queries.is_offline(on_demand.ensure_running(loaded).url):
@@ -184,12 +186,12 @@ def _prefetch(
     for answer, plan in zip(_check(tasks, loaded, args), fetched.plans, strict=True):
         task, verdict = answer.task, answer.verdict
         # Why a file could not be fetched says more than its absence. And after such a failure, the
-        # project may only seem to be ready, with an older page or release that nothing protects.
+        # project may only seem to be stored, with an older page or release that nothing protects.
         if reasons := verdict_on(plan, InstallFrom.THIS_HOME).problems:
-            verdict = replace(verdict, problems=reasons)
+            verdict = Verdict(reasons, verdict.doubts)
         if args.build:
             verdict = _after_trial(verdict, task)
-        answers.append(OfflineAnswer(task, verdict))
+        answers.append(answer._replace(verdict=verdict))
     downloaded = (*for_trials.downloaded, *fetched.downloaded, *seeds.downloaded)
     return replace(fetched, downloaded=downloaded), answers
 
@@ -280,8 +282,8 @@ def _warn_if_only_here(loaded: Settings) -> None:
 
 
 def _with_team(
-    local: list[OfflineAnswer], loaded: Settings, args: argparse.Namespace
-) -> tuple[list[OfflineAnswer], list[str]]:
+    local: list[TaskResult], loaded: Settings, args: argparse.Namespace
+) -> tuple[list[TaskResult], list[str]]:
     """Return the answers of --check with the snapshots of a closed team, and lines that say so.
 
     Behind an air gap, a member installs from the team server, so it need not store the files.
@@ -312,13 +314,15 @@ def _with_team(
                 continue
             absent = stored.missing(plan.files)
             remote = [x for x in absent if stored.for_file(x).is_offered_by_snapshot(x)]
-            verdict = verdict_on(checked(plan, stored, remote), InstallFrom.THIS_HOME)
-            answers.append(OfflineAnswer(own.task, verdict, tuple(x.filename for x in remote)))
-    names = {name for answer in answers for name in answer.on_team_node}
-    if not names:
+            names = tuple(file.filename for file in remote)
+            with_team = replace(checked(plan, stored, remote), on_team_node=names, proved_by="")
+            verdict = verdict_on(with_team, InstallFrom.THIS_HOME)
+            answers.append(TaskResult(own.task, with_team, verdict))
+    only_there = {name for answer in answers for name in answer.plan.on_team_node}
+    if not only_there:
         return answers, []
     note = (
-        f"This needs the team server for {counted(len(names), 'file')}; to install away from it,"
-        " run `dpip prefetch` first"
+        f"This needs the team server for {counted(len(only_there), 'file')}; to install away from"
+        " it, run `dpip prefetch` first"
     )
     return answers, [note]

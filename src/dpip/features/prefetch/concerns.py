@@ -1,6 +1,9 @@
 """Why an install may fail without a network. Each step adds what it finds; `verdict.py` weighs it.
 
 No step raises an error for a single package or line, because the others are still worth fetching.
+
+Do not add doubts that predict what a tool will do. That list can never be finished, and only a
+trial install says that a project installs offline (decision 76).
 """
 
 from __future__ import annotations
@@ -28,20 +31,12 @@ class ConcernKind(enum.Enum):
     """The tool may choose differently, for example because of a setting that dpip ignores."""
     OTHER_TOOL = enum.auto()
     """Another tool or Python may install the file and choose differently. No trial shows that."""
-    OTHER_MACHINE = enum.auto()
-    """Another version of the system lacks a file. No trial install on this one can show that."""
     NO_LOCK = enum.auto()
     """The tool would first make a lock file, which takes the metadata of other platforms too."""
     OUTDATED_LOCK = enum.auto()
-    """The tool would first update its lock file, or refuse it."""
-    NEW_OWN_VERSION = enum.auto()
-    """The same, but only because a local project has a new version. That changes no pin."""
-    OLDER_PIP = enum.auto()
-    """A trial install has taken a pre-release, and an older pip would take another version."""
+    """The lock file lacks a requirement, or has another hash of its project."""
     OUTDATED_TRIAL = enum.auto()
     """The versions are those of a trial install, and there is a newer release since."""
-    EARLY_PYTHON = enum.auto()
-    """The first releases of the Python version need more packages than a current one."""
     NO_PYTHON = enum.auto()
     """The tool would have to download the project's Python."""
     REMOTE_FILE = enum.auto()

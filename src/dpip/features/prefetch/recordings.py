@@ -113,6 +113,8 @@ class Trial(msgspec.Struct, frozen=True):
     """Its Provides-Extra."""
     newer_releases: tuple[str, ...] = ()
     """Those that the tool has passed over, such as "lamp 2.0", if dpip cannot tell why."""
+    planned: tuple[str, ...] = ()
+    """The `Plan.releases` just after it. A plan with any other release has not been tried."""
 
 
 class Recording(msgspec.Struct, frozen=True):

@@ -1,98 +1,126 @@
-"""What `dpip prefetch` prints: the verdict for each file, as text or as JSON."""
+"""What `dpip prefetch` prints: the result for each file, as text or as JSON.
+
+Snapshots and wheelhouses use the same words. These state what is stored. Only a trial install lets
+dpip say that a project installs offline.
+"""
 
 from __future__ import annotations
 
+from collections import Counter
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from dpip.base.units import counted, shortened
 from dpip.cli.text import printable
 from dpip.features.prefetch.concerns import ConcernKind
-from dpip.features.prefetch.verdict import Completeness
+from dpip.features.prefetch.verdict import Status
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
     from pathlib import Path
 
+    from dpip.features.prefetch.planning.plan import Plan
     from dpip.features.prefetch.reading.needs import InstallTask, LocalProject
     from dpip.features.prefetch.verdict import Verdict
 
 MAX_LINES = 5
 """Number of reasons that are printed for each file."""
-_WORDS = {
-    Completeness.COMPLETE: "ready",
-    Completeness.UNKNOWN: "unknown",
-    Completeness.INCOMPLETE: "missing",
-}
 
 
-class OfflineAnswer(NamedTuple):
-    """Whether a task installs on this machine without a network."""
+class TaskResult(NamedTuple):
+    """A task after all steps."""
 
     task: InstallTask
+    plan: Plan
     verdict: Verdict
-    on_team_node: tuple[str, ...] = ()
-    """The names of the files that a member has yet to get from its team's snapshots."""
+
+    @property
+    def has_known_dependencies(self) -> bool:
+        """Whether dpip knows the dependencies of its file."""
+        return not self.verdict.of_kind(ConcernKind.HIDDEN_DEPENDENCIES)
 
 
-def worst(answers: Iterable[OfflineAnswer]) -> Completeness:
-    """Return the verdict on several installs together."""
-    return max(each.verdict.completeness for each in answers)
+def worst(results: Iterable[TaskResult]) -> Status:
+    """Return the status of several tasks together."""
+    return max((each.verdict.status for each in results), default=Status.STORED)
 
 
-def projects_as_json(answers: Sequence[OfflineAnswer]) -> Iterator[dict[str, Any]]:
-    """Yield the answer for each folder. `pythons` are those for which all its files are ready."""
-    for folder, own in _by_folder(answers).items():
+def projects_as_json(results: Sequence[TaskResult]) -> Iterator[dict[str, Any]]:
+    """Yield the result for each folder. `pythons` are those for which all its files are stored."""
+    for folder, own in _by_folder(results).items():
         verdicts = [each.verdict for each in own]
         by_python = _by_python(own)
         yield {
             "folder": str(folder),
             "files": _unique(_file_name(each.task.project) for each in own),
-            "status": _WORDS[worst(own)],
-            "pythons": [x for x in by_python if worst(by_python[x]) is Completeness.COMPLETE],
+            "status": str(worst(own)),
+            "file_count": _file_count(own),
+            "pythons": [x for x in by_python if worst(by_python[x]) is Status.STORED],
+            "python_from": {each.task.python: each.task.machines.python_from for each in own},
             "missing": _unique(each for verdict in verdicts for each in verdict.problems),
             "unknown": _unique(each for verdict in verdicts for each in verdict.doubts),
-            "on_team_node": sorted({name for each in own for name in each.on_team_node}),
+            "on_team_node": sorted({name for each in own for name in each.plan.on_team_node}),
+            "installs_offline": _installs_offline(own),
             "proved_by": _unique(each.proved_by for each in verdicts if each.proved_by),
         }
 
 
-def lines_for_files(answers: Sequence[OfflineAnswer]) -> Iterator[str]:
-    """Yield the answer for each file. Pythons with the same answer share their lines."""
-    by_file: dict[LocalProject, list[OfflineAnswer]] = {}
-    for each in answers:
-        by_file.setdefault(each.task.project, []).append(each)
-    for project, of_file in by_file.items():
-        pythons: dict[tuple[Completeness, tuple[str, ...]], list[str]] = {}
-        for python, own in _by_python(of_file).items():
-            pythons.setdefault((worst(own), tuple(_details(own))), []).append(python)
-        for (completeness, details), versions in pythons.items():
-            start = f"{project}: {_WORDS[completeness]} for Python {', '.join(versions)}"
-            if not details:
-                yield printable(start)
-            for line in details:
-                yield printable(f"{start}: {line}")
+def heading(results: Sequence[TaskResult]) -> str:
+    """Return "uv.lock: stored for Python 3.12 (from .venv)" for one file and one Python."""
+    task = results[0].task
+    python = f"Python {task.python} (from {task.machines.python_from})"
+    return f"{task.project}: {worst(results)} for {python}"
 
 
-def summary(answers: Sequence[OfflineAnswer], unread: int, *, has_built: bool) -> Iterator[str]:
-    """Yield the last lines, which end with the verdict. `unread` is a number of files."""
-    verdicts = [worst(own) for own in _by_folder(answers).values()]
-    line = f"{verdicts.count(Completeness.COMPLETE)} of {len(verdicts)} projects install offline"
+def lines_for_files(results: Sequence[TaskResult]) -> Iterator[str]:
+    """Yield the result for each file and Python."""
+    groups: dict[tuple[LocalProject, str], list[TaskResult]] = {}
+    for each in results:
+        groups.setdefault((each.task.project, each.task.python), []).append(each)
+    for own in groups.values():
+        for line in _details(own):
+            yield printable(f"{heading(own)}: {line}")
+
+
+def counts(results: Sequence[TaskResult], unread: int) -> str:
+    """Return a line such as "3 projects: 2 stored, 1 unknown". `unread` is a number of files."""
+    projects = _by_folder(results).values()
+    numbers = Counter(map(worst, projects))
+    line = f"{counted(len(projects), 'project')}: "
+    line += ", ".join(f"{numbers[status]} {status}" for status in sorted(numbers))
+    if tried := sum(map(_installs_offline, projects)):
+        line += f"; {tried} {'installs' if tried == 1 else 'install'} offline"
     if unread:
-        line += f", apart from what {counted(unread, 'unread file')} may need"
-    kinds = {doubt.kind for each in answers for doubt in each.verdict.doubts}
-    can_find_out = not has_built and kinds != {ConcernKind.OTHER_TOOL}
-    if can_find_out and (unknown := verdicts.count(Completeness.UNKNOWN)):
-        yield f"{unknown} unknown: `dpip prefetch --build` finds out, and runs the project's code"
-    yield line
+        line += f"; {counted(unread, 'file')} not read"
+    return line
 
 
-def _details(answers: Sequence[OfflineAnswer]) -> list[str]:
-    verdicts = [each.verdict for each in answers]
+def could_be_tried(result: TaskResult) -> bool:
+    """Return whether a trial install could show more about a task than its result says."""
+    task, _, verdict = result
+    if task.project.is_additions or not task.machines.is_this_platform or verdict.proved_by:
+        return False
+    if verdict.of_kind(ConcernKind.OTHER_TOOL, ConcernKind.NO_PYTHON, ConcernKind.REMOTE_FILE):
+        return False  # These remain after a trial.
+    return all(each.needs_build for each in verdict.problems)
+
+
+def _details(results: Sequence[TaskResult]) -> list[str]:
+    verdicts = [each.verdict for each in results]
     lines = _unique(each for verdict in verdicts for each in (*verdict.problems, *verdict.doubts))
-    if not lines:
-        commands = _unique(each.proved_by for each in verdicts if each.proved_by)
-        return [f"`{command}` has run without the network" for command in commands]
-    return shortened(lines, MAX_LINES, hint="(--json prints all)")
+    if lines:
+        return shortened(lines, MAX_LINES, hint="(--json prints all)")
+    line = counted(_file_count(results), "file")
+    if all(each.proved_by for each in verdicts):
+        line += f"; it installs offline with `{verdicts[0].proved_by}`"
+    return [line]
+
+
+def _installs_offline(results: Sequence[TaskResult]) -> bool:
+    return all(each.verdict.proved_by for each in results)
+
+
+def _file_count(results: Iterable[TaskResult]) -> int:
+    return len({file.filename for each in results for file in each.plan.files})
 
 
 def _file_name(project: LocalProject) -> str:
@@ -103,16 +131,16 @@ def _file_name(project: LocalProject) -> str:
     return project.path.name
 
 
-def _by_folder(answers: Iterable[OfflineAnswer]) -> dict[Path, list[OfflineAnswer]]:
-    groups: dict[Path, list[OfflineAnswer]] = {}
-    for each in answers:
+def _by_folder(results: Iterable[TaskResult]) -> dict[Path, list[TaskResult]]:
+    groups: dict[Path, list[TaskResult]] = {}
+    for each in results:
         groups.setdefault(each.task.project.folder, []).append(each)
     return groups
 
 
-def _by_python(answers: Iterable[OfflineAnswer]) -> dict[str, list[OfflineAnswer]]:
-    groups: dict[str, list[OfflineAnswer]] = {}
-    for each in answers:
+def _by_python(results: Iterable[TaskResult]) -> dict[str, list[TaskResult]]:
+    groups: dict[str, list[TaskResult]] = {}
+    for each in results:
         groups.setdefault(each.task.python, []).append(each)
     return groups
 

@@ -1,4 +1,4 @@
-"""Step 4: whether the files of a plan are enough to install without a network. Pure."""
+"""Step 4: whether all files of a plan are stored, and whether dpip doubts the plan. Pure."""
 
 from __future__ import annotations
 
@@ -21,12 +21,15 @@ class InstallFrom(enum.Enum):
     WHEELHOUSE = enum.auto()
 
 
-class Completeness(enum.IntEnum):
-    """The three verdicts, from best to worst."""
+class Status(enum.IntEnum):
+    """The three results, from best to worst. None of them says that an install will succeed."""
 
-    COMPLETE = enum.auto()
+    STORED = enum.auto()
     UNKNOWN = enum.auto()
-    INCOMPLETE = enum.auto()
+    MISSING = enum.auto()
+
+    def __str__(self) -> str:
+        return self.name.lower()
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,16 +39,16 @@ class Verdict:
     problems: tuple[Concern, ...] = ()
     doubts: tuple[Concern, ...] = ()
     proved_by: str = ""
-    """The command that has succeeded without the network."""
+    """The command that has succeeded without the network, if nothing has changed since."""
 
     @property
-    def completeness(self) -> Completeness:
+    def status(self) -> Status:
         """The verdict in one word."""
         if self.problems:
-            return Completeness.INCOMPLETE
+            return Status.MISSING
         if self.doubts:
-            return Completeness.UNKNOWN
-        return Completeness.COMPLETE
+            return Status.UNKNOWN
+        return Status.STORED
 
     def of_kind(self, *kinds: ConcernKind) -> list[Concern]:
         """Return some of its problems and doubts."""
@@ -60,24 +63,21 @@ def verdict_on(plan: Plan, source: InstallFrom, *, brings_python: bool = False) 
     if source is InstallFrom.WHEELHOUSE:
         # It is installed from a requirements file of its own, which names its Python.
         ignored |= {ConcernKind.NO_LOCK, ConcernKind.NO_PYTHON, ConcernKind.REMOTE_FILE}
-        # That file does not list the local projects, so their versions do not matter.
-        ignored.add(ConcernKind.NEW_OWN_VERSION)
-        # It pins each version, so that all pips take the same.
-        ignored.add(ConcernKind.OLDER_PIP)
     if source is InstallFrom.THIS_HOME:
         # These are about what leaves the home, and with it the pages and the rules.
         ignored |= {ConcernKind.WITHDRAWN, ConcernKind.MAY_BE_BLOCKED}
-        # The question here is only whether the project installs offline.
+        # Offline, the node does not offer the newer release.
         ignored.add(ConcernKind.OUTDATED_TRIAL)
     if source is InstallFrom.THIS_HOME and plan.proved_by:
         # Locking takes pages and metadata. The home has them now, but a snapshot has only files.
-        ignored |= {ConcernKind.NO_LOCK, ConcernKind.OUTDATED_LOCK, ConcernKind.NEW_OWN_VERSION}
+        ignored |= {ConcernKind.NO_LOCK, ConcernKind.OUTDATED_LOCK}
     if any(each.kind is ConcernKind.HIDDEN_DEPENDENCIES for each in plan.concerns):
         # It would only repeat the advice.
         ignored.add(ConcernKind.NO_LOCK)
 
     concerns = [each for each in plan.concerns if each.kind not in ignored]
-    if not concerns:
+    # A trial has used the home's pages and files, so it says nothing about a snapshot.
+    if not concerns and source is InstallFrom.THIS_HOME:
         return Verdict(proved_by=plan.proved_by)
     return Verdict(
         problems=tuple(each for each in concerns if each.is_problem),

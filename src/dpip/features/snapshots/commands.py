@@ -169,6 +169,8 @@ def run(args: argparse.Namespace) -> int:
     config = settings_in_force(config)
     if getattr(args, "serve", None):
         following.parse_address(args.serve)
+    if args.action == "create":
+        return create_snapshot(config, args)
     _ACTIONS[args.action](config, args)
     return 0
 
@@ -494,4 +496,4 @@ def _files_in(blocks: Blockstore, root: str) -> list[SnapshotFile]:
         ) from None
 
 
-_ACTIONS = {"create": create_snapshot, "show": _show, "use": _use, "list": _list, "remove": _remove}
+_ACTIONS = {"show": _show, "use": _use, "list": _list, "remove": _remove}

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import contextlib
 import json
+import shlex
 import sys
 from collections import Counter
 from dataclasses import dataclass, field, replace
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 from packaging.version import Version
@@ -15,23 +17,27 @@ from dpip.base import output
 from dpip.base.errors import OutputNotWritable, UsageError
 from dpip.base.git_sources import is_repository_archive
 from dpip.base.units import counted, format_size, short_list
+from dpip.base.url_secrets import hide_secrets
 from dpip.cache.files.restricted_files import PrivateFiles
 from dpip.cache.sharing import UpstreamSharing
 from dpip.cli import team_pins
 from dpip.cli.output import Progress, print_result
 from dpip.cli.text import printable
+from dpip.features.prefetch import report
 from dpip.features.prefetch.fetching.fetch import FetchedPlans, fetch, print_commits
 from dpip.features.prefetch.fetching.seeds import SEEDS, fetch_seeds
 from dpip.features.prefetch.planning.plan import Plan, by_filename
 from dpip.features.prefetch.platforms import platform_of
 from dpip.features.prefetch.reading import unread
-from dpip.features.prefetch.reading.pythons import in_version_file
+from dpip.features.prefetch.reading.conda import is_environment_file
+from dpip.features.prefetch.reading.pythons import in_version_file, shown_path
 from dpip.features.prefetch.reading.search import projects_among
 from dpip.features.prefetch.reading.tasks import PrefetchRequest, read_projects
-from dpip.features.prefetch.reading.tools import tool_of
+from dpip.features.prefetch.reading.tools import install_commands, tool_of
 from dpip.features.prefetch.recordings import load_recordings
+from dpip.features.prefetch.report import TaskResult
 from dpip.features.prefetch.stored.index import project_for_hash
-from dpip.features.prefetch.verdict import Completeness, InstallFrom, verdict_on
+from dpip.features.prefetch.verdict import InstallFrom, Status, verdict_on
 from dpip.features.published import kubo
 from dpip.features.published.commands import following
 from dpip.features.snapshots import verdicts
@@ -51,12 +57,13 @@ from dpip.features.snapshots.common import (
 from dpip.features.snapshots.importing import BadSnapshot, root_of
 from dpip.features.snapshots.pythons import find_pythons
 from dpip.features.snapshots.snapshot import PIN, SnapshotFile, blocks_of, make_snapshot, write_car
-from dpip.features.snapshots.verdicts import IncompleteSnapshot, JudgedInstall
+from dpip.features.snapshots.verdicts import IncompleteSnapshot
 from dpip.features.snapshots.wheelhouse import lay_out
 from dpip.features.snapshots.wheelhouse_folder import check_folder, write_wheelhouse
 from dpip.home import prepare
 from dpip.ipfs import CID
 from dpip.ipfs.disk import ArchiveBlockstore, ContentPin
+from dpip.resolver.without_builds import working_directory
 from dpip.simple.filenames import release_key
 from dpip.simple.routing import DEFAULT_SOURCE, project_of
 from dpip.store.archives.content_store import opened, with_file_errors
@@ -67,8 +74,7 @@ from dpip.store.team_config import is_server_of_team
 
 if TYPE_CHECKING:
     import argparse
-    from collections.abc import Iterable, Sequence
-    from pathlib import Path
+    from collections.abc import Iterable, Iterator, Sequence
 
     from dpip.features.prefetch.reading.needs import InstallTask
     from dpip.features.prefetch.reading.unread import UnreadFile
@@ -86,7 +92,7 @@ _SOURCES = {"car": InstallFrom.SNAPSHOT, "wheelhouse": InstallFrom.WHEELHOUSE}
 class _Contents:
     """What goes into a snapshot, in either format."""
 
-    installs: Sequence[JudgedInstall] = ()
+    installs: Sequence[TaskResult] = ()
     """Those of the projects, of `--with`, of recorded commands and of `--with-python`."""
     fetched: FetchedPlans = field(default_factory=FetchedPlans)
     records: Sequence[FileRecord] = ()
@@ -108,47 +114,71 @@ class _Contents:
         """Return the parts of the JSON that both formats have."""
         added = [each.plan for each in self.installs if each.task.project.is_additions]
         return {
-            "verdict": verdicts.overall(self.installs).name.lower(),
+            "verdict": str(report.worst(self.installs)),
             "unbuilt": verdicts.unbuilt_packages(self.installs),
             "additions": sorted({file.filename for plan in added for file in plan.files}),
             "unread": [file.as_json() for file in self.unread_files],
             "git_refs": self.fetched.git_refs(),
         }
 
-    def print_verdict(self, args: argparse.Namespace) -> None:
-        """Print the warnings and the verdict. They come after all else, so that they are seen."""
+    def print_results(self, args: argparse.Namespace, how_to_try: Iterable[str]) -> None:
+        """Print the warnings and the results. They come after all else, so that they are seen."""
         sys.stdout.flush()
-        sys.stderr.writelines(f"{line}\n" for line in self.warnings)
-        if args.quiet:
-            return
-        completeness = verdicts.overall(self.installs)
-        if completeness is Completeness.INCOMPLETE:
-            sys.stderr.write("It is incomplete; see the warnings above\n")
-            return
-        if completeness is Completeness.UNKNOWN:
-            sys.stderr.write("It may be incomplete; see the warnings above\n")
-            return
-        exceptions = []
-        if args.exclude:
-            exceptions.append("what you have left out")
-        # The commands that install a wheelhouse need nothing that these files ask for.
-        if self.unread_files and args.format != "wheelhouse":
-            exceptions.append(f"what {counted(len(self.unread_files), 'unread file')} may need")
-        if self.skipped:
-            exceptions.append("what was skipped because it cannot be read")
-        if exceptions:
-            sys.stderr.write(f"It is complete, apart from {' and '.join(exceptions)}\n")
-        else:
-            sys.stderr.write("It is complete\n")
+        lines = list(self.warnings)
+        if not args.quiet:
+            lines += how_to_try
+            results = [each for each in self.installs if not each.task.downloads]
+            for each in results:
+                files = counted(len(each.plan.files), "file")
+                system = platform_of(each.task.target)
+                lines.append(printable(f"{report.heading([each])} on {system}: {files}"))
+            # The commands that install a wheelhouse need nothing that the unread files ask for.
+            unread_files = () if args.format == "wheelhouse" else self.unread_files
+            if results:
+                lines.append(report.counts(results, len(unread_files) + len(self.skipped)))
+        sys.stderr.writelines(f"{line}\n" for line in lines)
 
 
-def create_snapshot(config: Settings, args: argparse.Namespace) -> None:
-    """Run the command."""
+def create_snapshot(config: Settings, args: argparse.Namespace) -> int:
+    """Run the command; returns 1 if it has written something in which packages are missing."""
     prepare(config.home)
-    if args.format == "wheelhouse":
-        _create_wheelhouse(config, args)
-    else:
-        _create_car(config, args)
+    create = _create_wheelhouse if args.format == "wheelhouse" else _create_car
+    return int(report.worst(create(config, args).installs) is Status.MISSING)
+
+
+def _how_to_try_file(contents: _Contents, args: argparse.Namespace) -> Iterator[str]:
+    """Yield the lines that install the first project from nothing but the written file."""
+    results = [x for x in contents.installs if x.has_known_dependencies and not x.task.downloads]
+    tasks = [each.task for each in results if not each.task.project.is_additions]
+    if not (tasks and args.output and args.output.is_file()):
+        return
+    task, project = tasks[0], tasks[0].project
+    command = install_commands(project.path, ())[-1]
+    if project.requirement:
+        command = ("pip", "install", hide_secrets(project.requirement))
+    elif is_environment_file(project.path):
+        return  # Only conda installs from this file.
+    tool = tool_of(project.path)
+    # The new environment may have no pip, and `dpip install` needs none.
+    words = ("dpip", *command[1:]) if tool.runs_as_module else ("dpip", "run", "--", *command)
+    use = "dpip snapshot use" + " --include-private" * args.include_private
+    lines = [
+        'export DPIP_HOME="$(mktemp -d)" DPIP_OFFLINE=1 DPIP_PORT=0',
+        f'export {tool.name.upper()}_CACHE_DIR="$(mktemp -d)"',
+    ]
+    if args.since:
+        earlier = str(Path(args.since).absolute()) if is_file(args.since) else "EARLIER.car"
+        lines.append(f"{use} {shlex.quote(earlier)}")
+    lines.append(f"{use} {shlex.quote(str(args.output.absolute()))}")
+    if (folder := shown_path(working_directory(project.path))) != Path():
+        lines.append(f"cd {shlex.quote(str(folder))}")
+    yield (
+        "To try the file before you carry it, run this in a copy of the project, with a new, active"
+        f" environment of Python {task.python} on {platform_of(task.target)}:"
+    )
+    yield "  ("
+    yield from (f"    {printable(line)}" for line in (*lines, shlex.join(words), "dpip node stop"))
+    yield "  )"
 
 
 def _check_file_options(args: argparse.Namespace) -> None:
@@ -164,7 +194,7 @@ def _check_file_options(args: argparse.Namespace) -> None:
         output.check(args.output)
 
 
-def _create_car(config: Settings, args: argparse.Namespace) -> None:
+def _create_car(config: Settings, args: argparse.Namespace) -> _Contents:
     _check_file_options(args)
     known: set[bytes] = set()
     if args.since:
@@ -209,7 +239,7 @@ def _create_car(config: Settings, args: argparse.Namespace) -> None:
         summary += f"; it is on {where} only, -o FILE.car writes it to a file"
     covers = coverage_of([*public, *private])
     if not args.quiet:
-        sys.stderr.write(f"{summary}\nIt is made for {', '.join(contents.made_for)}\n")
+        sys.stderr.write(f"{summary}\n")
         print_coverage(covers)
         _mention_different_pythons(contents.tasks)
         mention_pythons([*public, *private])
@@ -231,8 +261,9 @@ def _create_car(config: Settings, args: argparse.Namespace) -> None:
         # The file may be standard output.
         cids = format_cids(snapshot.root, snapshot.private_root)
         output.report(args.output, json.dumps(answer) if args.json else cids)
-    contents.print_verdict(args)
+    contents.print_results(args, _how_to_try_file(contents, args))
     following.serve(config, args.serve, f"dpip snapshot use {snapshot.root}")
+    return contents
 
 
 def _is_file_of(path: Path, snapshot: str) -> bool:
@@ -257,7 +288,7 @@ def _refuse_twins(private: Sequence[SnapshotFile]) -> None:
         )
 
 
-def _create_wheelhouse(config: Settings, args: argparse.Namespace) -> None:
+def _create_wheelhouse(config: Settings, args: argparse.Namespace) -> _Contents:
     folder = args.output
     if folder is None:
         raise UsageError("a wheelhouse is a folder", hint="name it with -o DIR")
@@ -302,7 +333,12 @@ def _create_wheelhouse(config: Settings, args: argparse.Namespace) -> None:
         **contents.details(),
     }
     print_result(answer, *map(printable, house.instructions(folder)), as_json=args.json)
-    contents.print_verdict(args)
+    how_to_try = (
+        "To try the folder before you carry it, run its `pip install` line in a new environment,"
+        " and add --no-cache-dir. That line uses no index, and no data directory of dpip"
+    )
+    contents.print_results(args, [how_to_try] if house.requirements else [])
+    return contents
 
 
 def _gather(config: Settings, args: argparse.Namespace) -> _Contents:
@@ -345,7 +381,7 @@ def _gather(config: Settings, args: argparse.Namespace) -> _Contents:
     for task, alone in zip(tasks, fetched.plans, strict=True):
         plan = alone.with_concerns(offered.doubts(task, alone))
         verdict = verdict_on(plan, _SOURCES[args.format], brings_python=args.with_python)
-        installs.append(JudgedInstall(task, plan, verdict))
+        installs.append(TaskResult(task, plan, verdict))
     verdicts.refuse_if_incomplete(
         installs, has_store_failed=bool(fetched.not_stored), mirror_hint=fetched.mirror_hint
     )
@@ -367,7 +403,7 @@ def _gather(config: Settings, args: argparse.Namespace) -> _Contents:
     )
 
 
-def _warn_of_excluded(names: Sequence[str], installs: Sequence[JudgedInstall]) -> None:
+def _warn_of_excluded(names: Sequence[str], installs: Sequence[TaskResult]) -> None:
     needed = set(SEEDS).union(*(left_out(each.task, each.plan) for each in installs))
     if excluded := [name for name in names if name in needed]:
         sys.stderr.write(f"warning: left out of the snapshot: {', '.join(excluded)}\n")
@@ -469,7 +505,7 @@ def _needed_files(
 ) -> tuple[list[SnapshotFile], list[SnapshotFile]]:
     """Return the public and the private files. Raises IncompleteSnapshot, PrivateInSnapshot."""
     with opened(config.home) as archives, Databases(config.home) as databases:
-        has_cutoff = any(task.needs.limits.has_cutoff for task in contents.tasks)
+        has_cutoff = any(task.needs.has_cutoff for task in contents.tasks)
         files = _stored_files(databases, contents.records, with_times=has_cutoff)
         public, private = _by_audience(
             files, databases.routes(), PrivateFiles.of(databases, archives)

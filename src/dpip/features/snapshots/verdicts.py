@@ -1,14 +1,14 @@
 """What `dpip snapshot create` does about the verdicts on its projects.
 
-Behind an air gap, a fault shows only after the transfer. So the three verdicts look different, and
-a complete snapshot has no warning that people would learn to ignore.
+Behind an air gap, a fault shows only after the transfer. So the three results look different, and
+one that says `stored` has no warning that people would learn to ignore.
 """
 
 from __future__ import annotations
 
 import shlex
 from dataclasses import replace
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
 from dpip.base.units import short_list, shortened
@@ -17,7 +17,6 @@ from dpip.features.prefetch.concerns import ConcernKind
 from dpip.features.prefetch.platforms import platform_of
 from dpip.features.prefetch.reading.conda import is_environment_file
 from dpip.features.prefetch.reading.tools import build_command
-from dpip.features.prefetch.verdict import Completeness
 from dpip.resolver.markers.environment import current_target
 
 if TYPE_CHECKING:
@@ -25,10 +24,9 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from dpip.features.prefetch.concerns import Concern
-    from dpip.features.prefetch.planning.plan import Plan
     from dpip.features.prefetch.reading.needs import InstallTask
     from dpip.features.prefetch.reading.tasks import PrefetchRequest
-    from dpip.features.prefetch.verdict import Verdict
+    from dpip.features.prefetch.report import TaskResult
 
 
 class IncompleteSnapshot(DpipError):
@@ -37,26 +35,8 @@ class IncompleteSnapshot(DpipError):
     slug = "incomplete-snapshot"
 
 
-class JudgedInstall(NamedTuple):
-    """A task after all steps."""
-
-    task: InstallTask
-    plan: Plan
-    verdict: Verdict
-
-    @property
-    def has_known_dependencies(self) -> bool:
-        """Whether dpip knows the dependencies of its file."""
-        return not self.verdict.of_kind(ConcernKind.HIDDEN_DEPENDENCIES)
-
-
-def overall(installs: Iterable[JudgedInstall]) -> Completeness:
-    """Return the verdict on a whole snapshot."""
-    return max((each.verdict.completeness for each in installs), default=Completeness.COMPLETE)
-
-
 def refuse_if_incomplete(
-    installs: Sequence[JudgedInstall], *, has_store_failed: bool, mirror_hint: str = ""
+    installs: Sequence[TaskResult], *, has_store_failed: bool, mirror_hint: str = ""
 ) -> None:
     """Raise IncompleteSnapshot, unless only some of the found files have hidden dependencies.
 
@@ -84,7 +64,7 @@ def refuse_if_incomplete(
     hints += _hints_about_builds(problems)
     if others := _files_without_problems(installs, problems):
         hints.append(f"to leave those files out, name only the others as arguments: {others}")
-    message = f"the snapshot would be incomplete:{_listed(problems)}"
+    message = f"nothing was written, because something is missing:{_listed(problems)}"
     raise IncompleteSnapshot(message, hint="; ".join(hints))
 
 
@@ -107,7 +87,7 @@ def _hints_about_builds(problems: Sequence[tuple[InstallTask, Concern]]) -> list
 
 
 def _files_without_problems(
-    installs: Sequence[JudgedInstall], problems: Sequence[tuple[InstallTask, Concern]]
+    installs: Sequence[TaskResult], problems: Sequence[tuple[InstallTask, Concern]]
 ) -> str:
     """Return their paths as arguments; "" if leaving files out would not help."""
     if not all(_is_of_file(task) for task, _ in problems):
@@ -123,8 +103,8 @@ def _is_of_file(task: InstallTask) -> bool:
     return not (task.project.is_additions or task.project.requirement or task.downloads)
 
 
-def warnings(installs: Sequence[JudgedInstall], request: PrefetchRequest) -> Iterator[str]:
-    """Yield the messages for a snapshot that is made although it is not known to be complete."""
+def warnings(installs: Sequence[TaskResult], request: PrefetchRequest) -> Iterator[str]:
+    """Yield the messages for a snapshot that is made although something is missing or unknown."""
     hidden, doubts, risks = [], [], []
     for task, _, verdict in installs:
         hidden += [(task, concern) for concern in verdict.problems]
@@ -142,7 +122,7 @@ def warnings(installs: Sequence[JudgedInstall], request: PrefetchRequest) -> Ite
     for concern in dict.fromkeys(risks):
         yield printable(f"warning: {concern}")
     if hidden:
-        yield f"warning: incomplete, because dpip could not read all files:{_listed(hidden)}"
+        yield f"warning: packages are missing, because dpip cannot read these:{_listed(hidden)}"
         yield "hint: if such a file is only an example or a test, name the files that you need"
     if doubts:
         yield f"warning: an install may need more than the snapshot has:{_listed(doubts)}"
@@ -153,7 +133,7 @@ def warnings(installs: Sequence[JudgedInstall], request: PrefetchRequest) -> Ite
         yield f"hint: {printable(advice)}"
 
 
-def unbuilt_packages(installs: Iterable[JudgedInstall]) -> list[str]:
+def unbuilt_packages(installs: Iterable[TaskResult]) -> list[str]:
     """Return the names of the packages of which only a build can show all that they need."""
     names = set[str]()
     for each in installs:
@@ -162,7 +142,7 @@ def unbuilt_packages(installs: Iterable[JudgedInstall]) -> list[str]:
     return sorted(names)
 
 
-def _how_to_find_out(installs: Sequence[JudgedInstall], request: PrefetchRequest) -> Iterator[str]:
+def _how_to_find_out(installs: Sequence[TaskResult], request: PrefetchRequest) -> Iterator[str]:
     unbuilt = [each for each in installs if unbuilt_packages([each])]
     in_doubt = [each for each in installs if _needs_trial(each)]
     if tasks := [each.task for each in in_doubt if _can_be_tried(each.task)]:
@@ -171,7 +151,7 @@ def _how_to_find_out(installs: Sequence[JudgedInstall], request: PrefetchRequest
         yield _advice_to_record(others)
 
 
-def _needs_trial(install: JudgedInstall) -> bool:
+def _needs_trial(install: TaskResult) -> bool:
     """Return whether it has a doubt that `--build` ends, and that has no advice of its own."""
     if unbuilt_packages([install]):
         return True
@@ -180,7 +160,7 @@ def _needs_trial(install: JudgedInstall) -> bool:
 
 
 def _places_of(
-    tasks: Sequence[InstallTask], installs: Sequence[JudgedInstall], request: PrefetchRequest
+    tasks: Sequence[InstallTask], installs: Sequence[TaskResult], request: PrefetchRequest
 ) -> Sequence[Path]:
     """Return the arguments that select some tasks. The code of other projects need not run."""
     if any(task.project.requirement for task in tasks):
@@ -192,7 +172,7 @@ def _places_of(
     return request.places
 
 
-def _advice_to_record(installs: Sequence[JudgedInstall]) -> str:
+def _advice_to_record(installs: Sequence[TaskResult]) -> str:
     names = unbuilt_packages(installs)
     advice = f"install {short_list(names)} with `dpip prefetch -- COMMAND`, and then run this again"
     from_archives = {x.name for each in installs for x in each.plan.packages if x.files}

@@ -39,7 +39,7 @@ if TYPE_CHECKING:
 
     from dpip.features.prefetch.planning.plan import PackageSet, PlannedPackage
     from dpip.features.prefetch.reading.needs import InstallTask, LocalProject
-    from dpip.features.snapshots.verdicts import JudgedInstall
+    from dpip.features.prefetch.report import TaskResult
     from dpip.resolver.search.facts import CandidateFile
     from dpip.store.catalog.file_records import FileRecord
 
@@ -127,7 +127,7 @@ class Wheelhouse:
     requirements: Sequence[RequirementsFile] = ()
     pythons: Sequence[str] = ()
     """The versions of Python that it has."""
-    installs: Sequence[JudgedInstall] = ()
+    installs: Sequence[TaskResult] = ()
 
     def python_command(self, folder: PurePath) -> str:
         """Return the line with which uv installs its Pythons. uv needs an absolute URL."""
@@ -210,7 +210,7 @@ def _built_among(packages: Iterable[PlannedPackage]) -> list[str]:
 
 def lay_out(
     records: Collection[FileRecord],
-    installs: Sequence[JudgedInstall],
+    installs: Sequence[TaskResult],
     record_of: Mapping[CandidateFile, FileRecord],
     skipped: Iterable[LocalProject],
 ) -> Wheelhouse:
@@ -250,7 +250,7 @@ def lay_out(
     return Wheelhouse(archives, requirements, sorted(pythons), installs)
 
 
-def _refuse_repositories(records: Iterable[FileRecord], installs: Iterable[JudgedInstall]) -> None:
+def _refuse_repositories(records: Iterable[FileRecord], installs: Iterable[TaskResult]) -> None:
     """Raise NotForWheelhouse if there are git repositories among some files."""
     stored = {x.project for x in records if is_repository_archive(x.project, x.filename)}
     names = sorted({repository_name(each) for each in stored})

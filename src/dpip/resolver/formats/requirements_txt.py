@@ -109,8 +109,6 @@ class Inputs(msgspec.Struct):
     """The overrides and constraints on a repository or a path that it has taken out."""
     for_other_targets: list[Requirement] = []
     """The requirements on URLs that it has taken out because their marker does not apply."""
-    local_extras: dict[str, set[str]] = {}
-    """For each local package, the extras whose dependencies it has put in that package's place."""
     not_on_index: list[str] = []
     """A sentence for each requirement that `read_everything` has left out."""
     linked: list[str] = []

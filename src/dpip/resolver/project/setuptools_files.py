@@ -1,7 +1,8 @@
 """Reads the dependencies that setuptools would find, without running the project's code.
 
 This is for commands that never build. It knows setup.cfg, the files that pyproject.toml names, and
-a setup.py whose arguments are literals. In any doubt it refuses.
+a setup.py whose arguments are literals. Whatever is not plainly literal counts as computed: this
+module imitates neither setuptools' interpolation nor the way in which it merges these files.
 """
 
 from __future__ import annotations
@@ -27,6 +28,7 @@ if TYPE_CHECKING:
 
 _ARGUMENTS = ("install_requires", "extras_require")
 _DYNAMIC = ("tool", "setuptools", "dynamic")
+_SETUP_FUNCTIONS = frozenset({"setuptools.setup", "distutils.core.setup"})
 
 
 class DynamicProject(UsageError):
@@ -52,6 +54,7 @@ def read_setuptools(project: ProjectFolder) -> tuple[str, dict[str, list[UserReq
             by_file[filename] = read(project, project.folder / filename)
     if len(by_file) == 1 and document.find("project") and not document.find(*_DYNAMIC):
         raise DynamicProject(f"{document.name} does not list the dependencies in [project]")
+    _require_one_place(project, [lines for _, lines in by_file.values()])
     for filename, (own, lines) in by_file.items():
         name = name or normalize(own)
         for key, listed in lines.items():
@@ -63,6 +66,24 @@ def read_setuptools(project: ProjectFolder) -> tuple[str, dict[str, list[UserReq
                 pyproject.under_markers(each, [marker]) for each in given
             )
     return name, parts
+
+
+def _require_one_place(project: ProjectFolder, by_file: list[Lines]) -> None:
+    """Raise DynamicProject if two files give the dependencies, or two give extras."""
+    document = project.document
+    for field, is_extra in (("dependencies", False), ("optional-dependencies", True)):
+        places = sum(
+            any(bool(key) == is_extra and any(listed) for key, listed in lines.items())
+            for lines in by_file
+        )
+        # `[project]` decides a field that it does not call dynamic, even by leaving it out.
+        if document.find("project") and field not in document.get(list, "project", "dynamic"):
+            places += 1
+        if places > 1:
+            raise DynamicProject(
+                f"several files in {project.folder} give its {field}, so they are known only"
+                " after a build"
+            )
 
 
 def _checked(marker: str, origin: str) -> str:
@@ -99,24 +120,28 @@ def _in_pyproject(project: ProjectFolder) -> Lines:
 
 
 def _in_setup_cfg(project: ProjectFolder, path: Path) -> tuple[str, Lines]:
+    unknown = DynamicProject(f"the dependencies in {path} are known only after a build")
     parser = configparser.ConfigParser(interpolation=None)
     try:
         parser.read_string(project.files.text(path), str(path))
-    except configparser.Error as error:
-        raise UsageError(" ".join(str(error).split())) from None
+    except configparser.Error:
+        raise unknown from None
     if parser.has_section("files") or parser.has_section("pbr"):
         raise DynamicProject(f"{path} is for pbr, which finds the dependencies in a build")
     with_dash = parser.get("options", "install-requires", fallback="")
     values = {"": parser.get("options", "install_requires", fallback=with_dash)}
     if parser.has_section("options.extras_require"):
         values |= parser["options.extras_require"]
+    name = parser.get("metadata", "name", fallback="")
+    # Such as `all = %(test)s`.
+    if any("%" in value for value in (name, *values.values())):
+        raise unknown
 
     def lines(value: str) -> list[str]:
         if value.startswith("file:"):
             return _in_files(project, value.removeprefix("file:").split(","))
         return [value] if "\n" in value else value.split(";")
 
-    name = parser.get("metadata", "name", fallback="")
     return name, {key: lines(value) for key, value in values.items()}
 
 
@@ -125,13 +150,9 @@ def _in_setup_py(project: ProjectFolder, path: Path) -> tuple[str, Lines]:
     try:
         with warnings.catch_warnings(action="ignore"):
             tree = ast.parse(project.files.text(path))
-        [call] = (
-            node
-            for node in ast.walk(tree)
-            if isinstance(node, ast.Call) and ast.unparse(node.func).split(".")[-1] == "setup"
-        )
+        [call] = setup_calls(tree)
         given = {each.arg: each.value for each in call.keywords}
-        if call.args or None in given or "pbr" in given:
+        if call.args or not given.keys().isdisjoint({None, "pbr", "distclass"}):
             raise unknown
         values = {key: _literal(given[key], tree) for key in _ARGUMENTS if key in given}
         parts = {"": values.get("install_requires") or [], **(values.get("extras_require") or {})}
@@ -145,6 +166,42 @@ def _in_setup_py(project: ProjectFolder, path: Path) -> tuple[str, Lines]:
         return str(_literal(given["name"], tree)), lines
     except (KeyError, ValueError, TypeError):
         return "", lines
+
+
+def setup_calls(tree: ast.Module) -> list[ast.Call]:
+    """Return the calls of `setup` in a setup.py.
+
+    Raises ValueError unless each is plainly that of setuptools or distutils. A project's own
+    `setup` may add any argument.
+
+    Args:
+        tree: The parsed file.
+    """
+    meanings: dict[str, set[str]] = {}
+    calls = []
+    for node in ast.walk(tree):
+        if isinstance(node, ast.Import):
+            for alias in node.names:
+                top = alias.name.partition(".")[0]
+                meaning = alias.name if alias.asname else top
+                meanings.setdefault(alias.asname or top, set()).add(meaning)
+        elif isinstance(node, ast.ImportFrom):
+            for alias in node.names:
+                name = "setup" if alias.name == "*" else alias.name
+                meanings.setdefault(alias.asname or name, set()).add(f"{node.module}.{name}")
+        elif isinstance(node, ast.FunctionDef | ast.ClassDef):
+            meanings.setdefault(node.name, set()).add("its own")
+        elif isinstance(node, ast.Name | ast.Attribute) and isinstance(node.ctx, ast.Store):
+            meanings.setdefault(ast.unparse(node), set()).add("its own")
+        elif isinstance(node, ast.Call) and ast.unparse(node.func).split(".")[-1] == "setup":
+            calls.append(node)
+    for call in calls:
+        first, dot, rest = ast.unparse(call.func).partition(".")
+        functions = {f"{each}{dot}{rest}" for each in meanings.get(first, {"unknown"})}
+        is_replaced = dot and ast.unparse(call.func) in meanings
+        if is_replaced or not functions <= _SETUP_FUNCTIONS:
+            raise ValueError("setup may be another function")
+    return calls
 
 
 def _literal(node: ast.expr, tree: ast.Module) -> Any:

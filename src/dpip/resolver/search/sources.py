@@ -26,7 +26,12 @@ def sources_of(name: str, sources: Iterable[PackageSource]) -> list[PackageSourc
 def for_extras(
     sources: Iterable[PackageSource], extras: Collection[str]
 ) -> Iterator[PackageSource]:
-    """Yield the sources that apply with some extras, with markers that name no extra."""
+    """Yield the sources that apply with some extras, with markers that name no extra.
+
+    Args:
+        sources: The sources of a project.
+        extras: The normalized names of its extras that are installed.
+    """
     for source in sources:
         if "extra" not in source.marker:
             yield source

@@ -146,46 +146,27 @@ def test_a_lock_file_must_cover_the_target(name: str, text: str) -> None:
 
 
 @pytest.mark.parametrize(
-    ("old", "new", "doubt"),
+    ("old", "new", "expected"),
     [
-        ("['Ant", "['yak', 'Ant", "locked: yak"),
-        ("['yak']", "[]", "locked: yak"),
-        ("<3", "<4", "locked: ant"),
-        ("<3,>=1.0", " @ https://files.example/ant-1.zip", "locked: ant"),
-        ("['Ant", "['gnu @ https://files.example/gnu-1.zip', 'Ant", "locked: gnu"),
-        ("['Ant", "['gnu; os_name == \"nt\"', 'Ant", "gnu"),
-        ("'1'", "'1'\nrequires-python = '>=3.12'", "python has changed since it was locked"),
-        ("'1'", "'2'", "was locked as 1"),
-        ("'parts/*'", "'parts/*', 'new'", "locked: new"),
-        ("'parts/*'", "", "locked: api"),
+        ("['Ant", "['gnu', 'Ant", ["the lock file lacks gnu"]),
+        (">=1.0", ">=2", ["the lock file lacks ant<3,>=2"]),
+        # Only `uv lock --check` knows all of uv's other reasons to lock again.
+        ("<3", "<4", []),
+        ("'1'", "'2'", []),
     ],
 )
-def test_a_change_makes_uv_lock_outdated(old: str, new: str, doubt: str) -> None:
-    files = {"pyproject.toml": APP.replace(old, new), "new/pyproject.toml": project("new")}
-    [reason] = doubts(tasks(LOCKED | files)["uv.lock"].needs)
-    assert reason.endswith(doubt)
+def test_a_lock_file_must_have_each_requirement(old: str, new: str, expected: list[str]) -> None:
+    found = tasks(LOCKED | {"pyproject.toml": APP.replace(old, new)})
+    assert doubts(found["uv.lock"].needs) == expected
 
 
-@pytest.mark.parametrize(
-    ("url", "locked"),
-    [
-        (
-            "https://me:secret@files.example/ant-7+a.zip",
-            "url = 'https://files.example/ant-7%2Ba.zip'",
-        ),
-        (
-            "git+https://git.example/ant.git@fix/7",
-            "git = 'https://git.example/ant.git?rev=fix%2F7'",
-        ),
-        ("git+ssh://git@git.example/ant7", "git = 'ssh://git@git.example/ant7'"),
-    ],
-)
-def test_another_url_makes_uv_lock_outdated(url: str, locked: str) -> None:
-    app = APP.replace("<3,>=1.0", f" @ {url}")
-    files = {"pyproject.toml": app, "uv.lock": LOCK.replace('specifier = ">=1,<3"', locked)}
-    assert doubts(tasks(LOCKED | files)["uv.lock"].needs) == []
-    [reason] = doubts(tasks({"pyproject.toml": app.replace("7", "8")})["uv.lock"].needs)
-    assert reason.endswith("locked: ant")
+def test_the_folder_of_a_locked_member_may_be_missing() -> None:
+    lock = LOCK.replace("source.virtual", "source.editable")
+    lock = lock.replace('[{ name = "ant" }]', '[{ name = "ant" }, { name = "api" }]')
+    found = tasks({"uv.lock": lock, "pyproject.toml": APP.replace("['Ant", "['api', 'Ant")})
+    assert doubts(found["uv.lock"].needs) == [
+        f"the folder {Path('parts/api')} is missing, so its build requirements are unknown"
+    ]
 
 
 def test_a_root_without_a_project_has_its_groups_in_uv_lock() -> None:
@@ -194,7 +175,7 @@ def test_a_root_without_a_project_has_its_groups_in_uv_lock() -> None:
     root = "dependency-groups.dev = ['yak']"
     assert doubts(tasks({"uv.lock": lock, "pyproject.toml": root})["uv.lock"].needs) == []
     [reason] = doubts(tasks({"pyproject.toml": root.replace("yak", "gnu")})["uv.lock"].needs)
-    assert reason.endswith("locked: gnu, yak")
+    assert reason == "the lock file lacks gnu"
 
 
 def test_computed_dependencies_need_a_new_trial_when_an_included_file_changes() -> None:
@@ -262,7 +243,7 @@ def test_a_script_is_installed_from_its_lock_file() -> None:
     assert [each.python for each in read([Path()])] == ["3.97"]
     [task] = tasks({"tool.py": SCRIPT.replace("'ant", "'yak', 'ant")}).values()
     [concern] = task.needs.concerns
-    assert concern.reason == "requirements of tool.py have changed since it was locked: yak"
+    assert concern.reason == "the lock file lacks yak"
     assert concern.remedy == "run `uv lock --script tool.py`"
 
 

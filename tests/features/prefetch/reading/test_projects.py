@@ -27,6 +27,7 @@ from dpip.resolver.markers.environment import target
 from dpip.tools import package_tool
 
 HERE = target(None, None)
+IMPORT = "from setuptools import setup\n"
 
 
 @pytest.fixture(autouse=True)
@@ -144,7 +145,7 @@ def test_paths_mean_the_same_from_the_folder_above(
     setup = (
         "needs = ['web']\nsetup(name=NAME, install_requires=needs, extras_require={'pg': ['db']})"
     )
-    write(tmp_path / "app/setup.py", setup)
+    write(tmp_path / "app/setup.py", IMPORT + setup)
     monkeypatch.chdir(tmp_path)
     _, task = read([Path()])
     assert names(task.needs) == [["setuptools>=40.8.0", "wheel"], ["db", "pytest", "web"]]
@@ -155,9 +156,17 @@ def test_paths_mean_the_same_from_the_folder_above(
 @pytest.mark.parametrize(
     ("setup", "is_known"),
     [
-        ("setuptools.setup()", True),
-        ("setup(**arguments)", False),
-        ("a = []\nif windows: a.append('b')\nsetup(install_requires=a)", False),
+        ("import setuptools\nsetuptools.setup()", True),
+        ("try: from setuptools import *\nexcept: from distutils.core import setup\nsetup()", True),
+        (IMPORT + "setup(**arguments)", False),
+        (IMPORT + "a = []\nif windows: a.append('b')\nsetup(install_requires=a)", False),
+        (IMPORT + "setup(install_requires=['web>=2'])", False),
+        (IMPORT + "setup(distclass=Own)", False),
+        (IMPORT + "setup = wrapped(setup)\nsetup()", False),
+        (IMPORT + "from helper import *\nsetup()", False),
+        ("from helper import setup\nsetup()", False),
+        ("import helper as setuptools\nsetuptools.setup()", False),
+        ("import setuptools\nsetuptools.setup = own\nsetuptools.setup()", False),
     ],
 )
 def test_setup_cfg_counts_if_setup_py_adds_nothing(
@@ -168,6 +177,51 @@ def test_setup_cfg_counts_if_setup_py_adds_nothing(
     found = needs(tmp_path, "requirements.txt", "-e .\npytest")
     assert names(found)[-1] == (["pytest", "web>1"] if is_known else ["pytest"])
     assert bool(problems(found)) != is_known
+
+
+@pytest.mark.parametrize(
+    "files",
+    [
+        {"setup.cfg": "[options.extras_require]\ntest = web\nall = %(test)s"},
+        {
+            "setup.cfg": "[options]\ninstall_requires = web",
+            "pyproject.toml": "[project]\nname = 'a'\ndynamic = ['optional-dependencies']",
+        },
+    ],
+    ids=["interpolation", "two files"],
+)
+def test_what_setuptools_would_work_out_needs_a_build(
+    tmp_path: Path, files: dict[str, str]
+) -> None:
+    for name, text in files.items():
+        write(tmp_path / name, text)
+    found = needs(tmp_path, "requirements.txt", "-e .\npytest")
+    assert names(found) == [["setuptools>=40.8.0", "wheel"], ["pytest"]]
+    [problem] = [each for each in found.concerns if each.is_problem]
+    assert problem.remedy.startswith("run `dpip prefetch --build")
+
+
+@pytest.mark.parametrize("root", [".", "member"])
+def test_no_index_is_asked_for_a_build_requirement_with_a_source(tmp_path: Path, root: str) -> None:
+    settings = "[tool.uv]\nworkspace.members = ['member']\nsources.Acme_Build.index = 'own'\n"
+    settings += "index = [{name = 'own', url = 'https://own.example', explicit = true}]\n"
+    write(tmp_path / "pyproject.toml", settings)
+    text = "[project]\nname = 'a'\n" + backend("hatchling.build", "hatchling", "acme-build")
+    found = needs(tmp_path / root, "pyproject.toml", text + settings * (root == "."))
+    assert names(found) == [["editables", "hatchling"]]
+    assert "may fetch more" in doubts(found)[0]
+
+
+@needs_symlinks
+@pytest.mark.parametrize("name", ["pyproject.toml", "Pipfile", "uv.toml", "poetry.toml"])
+def test_no_setting_is_read_through_a_link_out_of_the_repository(tmp_path: Path, name: str) -> None:
+    write(tmp_path / "clone/.git/HEAD")
+    secret = "[[index]]\nurl = 'https://s3cret.example'\n[project]\nrequires-python = '>=3.97'"
+    (tmp_path / "clone" / name).symlink_to(write(tmp_path / "other.toml", secret))
+    [task] = read([write(tmp_path / "clone/requirements.txt", "lamp")])
+    assert "s3cret" not in str(task.needs)
+    assert task.python != "3.97"
+    assert "it is outside of" in problems(task.needs)[0]
 
 
 def test_setup_cfg_may_spell_its_key_with_a_dash(tmp_path: Path) -> None:
@@ -300,7 +354,8 @@ def test_the_pythons_of_a_project(
     environ = dict.fromkeys(("PYENV_ROOT", "UV_PYTHON_INSTALL_DIR"), str(tmp_path / "none"))
     environ["PATH"] = str(tmp_path / "bin")
     environ["VIRTUAL_ENV"] = str(tmp_path / "active") if is_active else ""
-    assert Pythons(environ).candidates(tmp_path / "app/file", package_tool([tool])) == expected
+    found = Pythons(environ).candidates(tmp_path / "app/file", package_tool([tool]))
+    assert list(found) == expected
 
 
 @pytest.mark.process
@@ -323,14 +378,17 @@ def test_uv_takes_a_python_of_any_name_from_the_first_folder_of_path(
     write(tmp_path / "app/pyproject.toml", LOWER_BOUND.format(lowest))
     environ = dict.fromkeys(("PYENV_ROOT", "UV_PYTHON_INSTALL_DIR"), str(tmp_path / "none"))
     environ["PATH"] = os.pathsep.join([str(tmp_path / "local"), str(tmp_path / "system")])
-    assert Pythons(environ).candidates(tmp_path / "app/file", package_tool([tool])) == expected
+    found = Pythons(environ).candidates(tmp_path / "app/file", package_tool([tool]))
+    assert list(found) == expected
 
 
 def test_uv_prefers_the_python_that_it_has_installed(tmp_path: Path) -> None:
     for version in ("3.9.1", "3.21.0"):
         write(tmp_path / f"cpython-{version}-linux-x86_64-gnu/bin/python3")
     machine = Pythons({"PATH": "", "UV_PYTHON_INSTALL_DIR": str(tmp_path)})
-    assert machine.candidates(tmp_path / "uv.lock", package_tool(["uv"])) == ["3.21.0"]
+    assert machine.candidates(tmp_path / "uv.lock", package_tool(["uv"])) == {
+        "3.21.0": "uv's Pythons"
+    }
 
 
 def backend(name: str, *requires: str) -> str:
@@ -346,6 +404,7 @@ def backend(name: str, *requires: str) -> str:
         ("setup.py", "setup(setup_requires=find())", "wheel", "the code in setup.py"),
         ("setup.py", "setup(**arguments)", "wheel", "the code in setup.py"),
         ("setup.py", "dist.fetch_build_eggs(['a'])\nsetup()", "wheel", "the code in setup.py"),
+        ("setup.py", "from helper import setup\nsetup()", "wheel", "the code in setup.py"),
         ("pyproject.toml", backend("maturin", "maturin"), "maturin", "the backend maturin"),
         ("pyproject.toml", backend("flit_core.buildapi", "flit_core"), "flit-core", ""),
         (
@@ -357,7 +416,7 @@ def backend(name: str, *requires: str) -> str:
     ],
 )
 def test_what_a_build_needs(name: str, text: str, more: str, doubt: str) -> None:
-    found = build_needs({name: text}, "app")
+    found = build_needs({name: IMPORT * (name == "setup.py") + text}, "app")
     assert more in [str(each.requirement) for each in found.requires]
     assert found.doubt == (doubt and f"the build of app may fetch more, through {doubt}")
 
@@ -380,23 +439,7 @@ UV_LOCK_WITH_EXTRA = UV_LOCK.replace(
 PDM_LOCK = '[[package]]\nname = "web"\nversion = "1.0"\n'
 
 
-def moved(locked_index: str, settings: str) -> dict[str, str]:
-    index = '[[tool.uv.index]]\nname = "ours"\nurl = "https://ours.example/simple"\n'
-    lock = f'{UV_LOCK}source.registry = "https://{locked_index}.example/simple"\n'
-    return {"uv.lock": lock, "pyproject.toml": APP + index + settings}
-
-
-INDIRECT_SOURCE = moved("old", "[tool.uv.sources]\nweb.index = 'ours'")
-INDIRECT_SOURCE["pyproject.toml"] = INDIRECT_SOURCE["pyproject.toml"].replace('["web"]', "[]")
 OLD_VENV = {".venv/pyvenv.cfg": "version = 3.7.2"}
-
-
-def with_option(line: str) -> dict[str, str]:
-    return LOCKED | {"uv.lock": f"{UV_LOCK}[options]\n{line}"}
-
-
-def cut_off(setting: str, locked: str) -> dict[str, str]:
-    return with_option(f"exclude-newer{locked}") | {"uv.toml": f"exclude-newer{setting}"}
 
 
 # pdm 2.29 has written this hash.
@@ -405,10 +448,6 @@ OF_PDM = """[project]\nname = "app"\nrequires-python = ">=3.9"
 PDM_HASH = "sha256:0c4911f0e31949cf5dae978b9af4411b81d94293cde0cf55bdabb9d16de542f4"
 HASHED = {"pdm.lock": f"metadata.content_hash = '{PDM_HASH}'\n{PDM_LOCK}"}
 FLAT = "[[tool.uv.index]]\nurl = 'https://links.example/'\nformat = 'flat'\n"
-
-
-def limited(kind: str, requirement: str) -> dict[str, str]:
-    return LOCKED | {"pyproject.toml": f'{APP}[tool.uv]\n{kind}-dependencies = ["{requirement}"]'}
 
 
 @pytest.mark.parametrize(
@@ -428,42 +467,12 @@ def limited(kind: str, requirement: str) -> dict[str, str]:
         (WITH_EXTRA | {"uv.lock": UV_LOCK_WITH_EXTRA}, "", ""),
         (WITH_EXTRA | {"pdm.lock": PDM_LOCK}, "", "the lock file lacks web[fast-io]"),
         (WITH_EXTRA | {"pdm.lock": f'{PDM_LOCK}extras = ["Fast_IO"]'}, "", ""),
-        (moved("old", "[tool.uv.sources]\nweb.index = 'ours'"), "", "than the project names"),
-        (moved("old", "[tool.uv.sources]\nweb.git = 'https://git.example/w'"), "", "project names"),
-        (INDIRECT_SOURCE, "", ""),
-        (moved("old", "default = true"), "", "than the project names"),
-        (moved("ours", "[tool.uv.sources]\nweb.index = 'ours'"), "", ""),
-        (moved("ours", "default = true"), "", ""),
-        (limited("constraint", "web<1"), "", "the lock file lacks web<1"),
-        (limited("override", "web>1"), "", "the lock file lacks web>1"),
-        (limited("constraint", "web<2"), "", ""),
-        (limited("constraint", "unused<1"), "", ""),
-        (limited("constraint", "web<1; python_version < '3'"), "", ""),
         (LOCKED | {"uv.toml": "new-key = true"}, "", "new-key is ignored"),
         (LOCKED | {".python-version": "3.98"}, "", "Python 3.98 is not installed"),
         (LOCKED | {".python-version": "3.98"} | OLD_VENV, "", "Python 3.98 is not installed"),
         (LOCKED | {".python-version": f"3.{sys.version_info.minor}.98"}, "", "not installed"),
         (LOCKED | {".python-version": "pypy3.10"}, "", "chosen for CPython"),
         (LOCKED | OLD_VENV, "", ""),
-        (with_option("resolution-mode = 'lowest'"), "", "resolution than uv's settings have"),
-        (with_option("prerelease-mode = 'allow'"), "", "prerelease than uv's settings have"),
-        (with_option("exclude-newer = '2024-01-02T00:00:00Z'"), "", "uv's settings have"),
-        (with_option("") | {"uv.toml": "resolution = 'lowest'"}, "", "uv's settings have"),
-        (with_option("resolution-mode = 'lowest'") | {"uv.toml": "resolution = 'lowest'"}, "", ""),
-        (with_option("") | {"uv.toml": "resolution = 'highest'"}, "", ""),
-        (cut_off("='2024-01-01'", "='2024-02-02T00:00:00Z'"), "", "uv's settings have"),
-        (cut_off("='2024-03-01'", "='2024-02-02T00:00:00Z'"), "", ""),
-        (cut_off("='1 week'", "-span='P7D'"), "", "uv's settings have"),
-        (with_option("exclude-newer-package.web=false"), "", "uv's settings have"),
-        (with_option("") | {"uv.toml": "exclude-newer-package.web='1d'"}, "", "uv's settings have"),
-        (with_option("") | {"uv.toml": "exclude-newer-package.other='1d'"}, "", ""),
-        (cut_off("='2024-02-02T01:00:00+01:00'", "='2024-02-02T00:00:00Z'"), "", ""),
-        (cut_off("='7 days'", "='2024-02-02T00:00:00Z'"), "", "uv's settings have"),
-        (cut_off("='8 days'", "-span='P7D'"), "", "uv's settings have"),
-        (cut_off("='7 days'", "-span='P7D'"), "", ""),
-        (cut_off("-package.web='8 days'", "-package.web.span='P7D'"), "", "uv's settings have"),
-        (cut_off("-package.Web='7 days'", "-package.web.span='P7D'"), "", ""),
-        (cut_off("-package.web=false", "-package.web=false"), "", ""),
         (HASHED | {"pyproject.toml": OF_PDM}, "", ""),
         (HASHED | {"pyproject.toml": f"{OF_PDM}\nnew = []"}, "", "changed since it was locked"),
         (HASHED | {"pyproject.toml": f"{OF_PDM}\n[tool.pdm.workspace]\nmembers = ['a']"}, "", ""),
@@ -593,10 +602,69 @@ def test_only_a_whole_version_is_exact(tmp_path: Path, files: dict[str, str], py
     assert [task.target.python for task in read([tmp_path])] == [python]
 
 
+@pytest.mark.parametrize(
+    "name", ["requirements.txt", "requirements/base.txt", "a/b/requirements.in"]
+)
+@pytest.mark.parametrize("start", ["clone", "."])
+def test_the_environment_of_a_project_counts_wherever_its_requirements_lie(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str, start: str
+) -> None:
+    write(tmp_path / "clone/.git/HEAD")
+    write(tmp_path / "clone/.venv/pyvenv.cfg", "version = 3.97.1")
+    write(tmp_path / "clone" / name, "lamp")
+    monkeypatch.chdir(tmp_path / start)
+    [task] = read([Path()])
+    assert (task.python, task.needs.concerns) == ("3.97", ())
+    assert Path(task.machines.python_from).resolve() == tmp_path / "clone/.venv"
+
+
+def test_a_named_file_is_installed_into_the_environment_of_this_folder(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    write(tmp_path / "here/.venv/conda-meta/python-3.97.1-0.json")
+    path = write(tmp_path / "elsewhere/requirements.txt", "lamp")
+    monkeypatch.chdir(tmp_path / "here")
+    assert [task.python for task in read([path])] == ["3.97"]
+    assert [task.python for task in read([path.parent])] == [f"3.{sys.version_info.minor}"]
+
+
+def test_a_member_of_a_workspace_has_the_environment_of_its_root(tmp_path: Path) -> None:
+    write(tmp_path / "pyproject.toml", "[tool.uv.workspace]\nmembers = ['app']")
+    write(tmp_path / ".venv/pyvenv.cfg", "version = 3.97.1")
+    assert [task.python for task in read([write(tmp_path / "app/pyproject.toml", APP)])] == ["3.97"]
+
+
+@pytest.mark.parametrize(
+    ("files", "variable", "has_cutoff"),
+    [
+        (LOCKED, "", False),
+        (LOCKED, "UV_EXCLUDE_NEWER", True),
+        (
+            LOCKED | {"uv.toml": "[[index]]\nurl = 'https://a.example'\nexclude-newer = '7d'"},
+            "",
+            True,
+        ),
+        ({"requirements.txt": "web", "uv.toml": "pip.exclude-newer = '2026-01-01'"}, "", True),
+        ({"poetry.lock": PDM_LOCK, "poetry.toml": "solver.min-release-age = 7"}, "", True),
+    ],
+)
+def test_a_cutoff_counts_even_if_dpip_does_not_obey_it(
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    files: dict[str, str],
+    variable: str,
+    has_cutoff: bool,
+) -> None:
+    for name, text in files.items():
+        write(tmp_path / name, text)
+    monkeypatch.setenv(variable or "UNRELATED", "2026-01-01")
+    assert read([tmp_path])[0].needs.has_cutoff == has_cutoff
+
+
 def test_uv_may_have_its_environment_elsewhere(tmp_path: Path) -> None:
     write(tmp_path / "other/pyvenv.cfg", "version = 3.7.2")
     pythons = Pythons({"PATH": "", "UV_PROJECT_ENVIRONMENT": "other"})
-    assert pythons.candidates(tmp_path / "uv.lock", package_tool(["uv"])) == ["3.7.2"]
+    assert list(pythons.candidates(tmp_path / "uv.lock", package_tool(["uv"]))) == ["3.7.2"]
 
 
 @pytest.mark.parametrize(

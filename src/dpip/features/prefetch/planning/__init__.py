@@ -34,5 +34,6 @@ from the result, and solve again, until nothing changes. From the outermost to t
 
 In a usual project, each loop ends after one or two rounds. Repeating is cheap too, because
 `ToolSolver` remembers the result of each request. If a solution for pip has a pre-release, loops 3
-to 8 run twice: once by the rules of the newest pip, and once by those of the oldest.
+to 8 run twice: once by the rules of the newest pip, and once by those of the oldest. They also run
+again without each release that current tools skip for its invalid requirements.
 """

@@ -31,7 +31,7 @@ from dpip.features.prefetch.stored.index import OWN
 from dpip.features.prefetch.stored.offered import IndexOrder
 from dpip.resolver.inputs import is_project, parse_dependency
 from dpip.resolver.search.facts import ProjectPage, Requirement, UnavailableFact
-from dpip.resolver.stored import NEWEST_PIP, OLDEST_PIP, matching_versions
+from dpip.resolver.stored import NEWEST_PIP, matching_versions
 from dpip.resolver.without_builds import LockedPackage
 from dpip.simple.filenames import parse_version
 from dpip.simple.names import normalize
@@ -57,14 +57,19 @@ def with_recordings(plan: Plan, view: IndexView, task: InstallTask) -> Plan:
     if any(each.has_failed for each in task.recordings):
         reason = "a recorded command has failed, so it may need more"
         plan = plan.with_concerns([uncertain(reason, _remedy(task))])
-    built = set[str]()
+    built, tried = set[str](), set[str]()
     for recording in filter(
         task.has_platform_and_python_of, (*task.recordings, *task.other_recordings)
     ):
         built.update(x.sha256 for x in recording.files if x.built_requires is not None)
         if recording.trial:
             plan = _after_trial(plan, recording.trial, recorded, view, task)
-    return _without_builds(plan, built) + recorded
+            tried.update(recording.trial.planned)
+    plan = _without_builds(plan, built) + recorded
+    if not plan.releases <= tried:
+        # Without a lock file, the install may take a release that has come out since the trial.
+        return replace(plan, proved_by="")
+    return plan
 
 
 def _without_builds(plan: Plan, sources: Iterable[str]) -> Plan:
@@ -245,10 +250,9 @@ def _replaced_by_trial(
     concerns = [each for each in plan.concerns if each.kind not in settled]
     # Of its own choices, only the repositories remain. The recording has the rest.
     packages = tuple(package for package in plan.packages if not package.files)
-    if prereleases := list(_not_for_oldest_pip(trial, view, task)):
+    if trial.command.startswith("pip ") and any(is_prerelease(x.version) for x in trial.installed):
         # The trial has run with a new pip. Only dpip's own choices include those of an old one.
         packages = plan.packages
-        concerns += _about_oldest_pip(prereleases, plan)
     if not trial.has_everything:
         reason = "its extras and groups cannot be installed together, so they are not included"
         remedy = "name a requirements file with those that you need, in a line such as `.[NAME]`"
@@ -260,39 +264,6 @@ def _replaced_by_trial(
         local_packages=tried.local_packages,
         concerns=(*concerns, *tried.concerns, *_about_new_releases(trial, view, task)),
     )
-
-
-def _not_for_oldest_pip(trial: Trial, view: IndexView, task: InstallTask) -> Iterator[RecordedFile]:
-    """Yield the pre-releases in a trial of pip, in place of which an old pip takes a final one."""
-    if not trial.command.startswith("pip "):
-        return
-    installed, limits = set(map(_release, trial.installed)), list(_known_limits(trial, task))
-    for file in task.recorded_files():
-        if not (file.index and is_prerelease(file.version) and _release(file) in installed):
-            continue
-        page, wanted = _page_for(view, file), combined(file.name, limits)
-        has_setting = task.needs.limits.build_releases.allows_prereleases(file.name)
-        if has_setting or OLDEST_PIP.allows_prereleases(wanted):
-            continue
-        if isinstance(page, UnavailableFact):
-            continue
-        if not all(map(is_prerelease, matching_versions(wanted, page, task.target))):
-            yield file
-
-
-def _about_oldest_pip(prereleases: Iterable[RecordedFile], plan: Plan) -> Iterator[Concern]:
-    """Yield a doubt for each pre-release, unless a plan has a final one that needs no build."""
-    with_wheel = set()
-    for package in plan.packages:
-        if not is_prerelease(package.version) and any(x.kind == "wheel" for x in package.files):
-            with_wheel.add(package.name)
-    for file in prereleases:
-        if file.name not in with_wheel:
-            reason = (
-                f"the trial has taken the pre-release {file.name} {file.version}, but an old pip"
-                " takes a final release"
-            )
-            yield Concern(ConcernKind.OLDER_PIP, reason, f"pin {file.name} to one version")
 
 
 def _about_new_releases(trial: Trial, view: IndexView, task: InstallTask) -> Iterator[Concern]:
@@ -366,7 +337,7 @@ def _after_partial_trial(plan: Plan, trial: Trial, task: InstallTask) -> Plan:
 def _knows_better(trial: Trial, plan: Plan) -> bool:
     """Return whether dpip's own solution cannot be relied on."""
     kinds = {each.kind for each in plan.concerns}
-    if kinds & {*_LEFT_TO_THE_TOOL, ConcernKind.OUTDATED_LOCK, ConcernKind.NEW_OWN_VERSION}:
+    if kinds & {*_LEFT_TO_THE_TOOL, ConcernKind.OUTDATED_LOCK}:
         return True
     # The tool may have rejected a source archive for what it has found out about it.
     in_question = {each.package for each in plan.concerns if each.source in trial.sources}

@@ -11,6 +11,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from dpip.base.http.urls import index_root, without_credentials
+from dpip.base.url_secrets import hide_secrets
 from dpip.client.command.command_files import read_text
 from dpip.features.prefetch import platforms
 from dpip.features.prefetch.concerns import Concern, ConcernKind, missing
@@ -164,7 +165,7 @@ def _plan_listed(
         return plan + _lacking(package, why)
     # Those machines could not install it with a network either.
     return plan.with_concerns(
-        Concern(ConcernKind.OTHER_MACHINE, f"other machines ask for {file.filename}: {why}")
+        Concern(ConcernKind.WITHDRAWN, f"other machines ask for {file.filename}: {why}")
         for file in lacking
     )
 
@@ -199,12 +200,22 @@ def _pages(
             continue
         if linked := _linked_page(view, package, task):
             pages[package] = linked
+        elif index := _index_not_followed(package, task):
+            pages[package] = UnavailableFact("broken", f"dpip cannot follow its index {index}")
         else:
             orders[package] = order_for_locked(view.stored, task.needs.indexes, package.index)
             view.expect(package.name, orders[package])
     for package, order in orders.items():
         pages[package] = _page(view, package, order, task)
     return pages
+
+
+def _index_not_followed(package: LockedPackage, task: InstallTask) -> str:
+    """Return a package's index if dpip cannot ask it, as when its host is a variable; else ""."""
+    indexes = task.needs.indexes
+    if indexes.of_tool.is_for_locked and not indexes.of_tool.urls:
+        return next(iter(indexes.not_followed), "")
+    return "" if index_root(package.index) else hide_secrets(package.index)
 
 
 def _page(

@@ -22,7 +22,7 @@ from dpip.resolver import Solution, UserRequirement
 from dpip.resolver.search.facts import Requirement, is_pin
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Sequence
+    from collections.abc import Callable, Sequence
 
     from dpip.resolver import Pin, ResolveRequest
     from dpip.resolver.stored import PipRules
@@ -62,26 +62,6 @@ class SearchAsPip:
             return SearchAsPip(strict, self.search, self.pip).solve()
         # Its reason names the yanks, and not constraints that the user has never written.
         return self.search(replace(strict, releases=lenient.releases))
-
-    def uncertain_prereleases(self, pins: Sequence[Pin]) -> Iterator[Pin]:
-        """Yield the pre-releases in a solution in whose place pip may take a final release.
-
-        It keeps one that it has chosen before it reads the specifier that names a pre-release. The
-        order in which it reads them differs between its versions, but the user's always come first.
-        """
-        request = self.request
-        for pin in pins:
-            if pin.url or not is_prerelease(pin.version):
-                continue
-            if request.releases.allows_prereleases(pin.name):
-                continue
-            wanted = [each for each in all_requirements(request, pins) if each.name == pin.name]
-            if self.pip.allows_prereleases(self._wanted(pin.name, ())):
-                continue
-            if all(map(self.pip.allows_prereleases, wanted)):
-                continue
-            if self._has_match(combined(pin.name, wanted), _only_final(request, pin.name)):
-                yield pin
 
     def _is_refused(self, pin: Pin, pins: Sequence[Pin]) -> bool:
         is_yanked = pin.file.yanked is not None

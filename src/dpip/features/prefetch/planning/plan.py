@@ -70,6 +70,8 @@ class Plan:
     """The excluded names that a resolved package or a requirement has asked for."""
     proved_by: str = ""
     """The command of a trial install that has succeeded without the network."""
+    on_team_node: tuple[str, ...] = ()
+    """After `--check`: the files that a member has yet to get from its team's snapshots."""
 
     @classmethod
     def sum(cls, plans: Iterable[Plan]) -> Plan:
@@ -100,6 +102,11 @@ class Plan:
     def unbuilt_sources(self) -> tuple[str, ...]:
         """The `Concern.source` of each build that may need more."""
         return tuple(each.source for each in self.concerns if each.source)
+
+    @property
+    def releases(self) -> set[str]:
+        """All its packages, as in "lamp 1.0"."""
+        return {f"{each.name} {each.version}" for each in self.packages}
 
     @property
     def files(self) -> list[CandidateFile]:

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 from dpip.base.errors import DpipError
 from dpip.base.http.urls import index_root, without_credentials
 from dpip.client.command.project_indexes import project_indexes
-from dpip.features.prefetch.concerns import unbuilt, uncertain, unsolved
+from dpip.features.prefetch.concerns import unbuilt, unsolved
 from dpip.features.prefetch.planning.from_recordings import with_recordings
 from dpip.features.prefetch.planning.locked import plan_lock
 from dpip.features.prefetch.planning.plan import Plan, by_filename
@@ -23,7 +23,7 @@ from dpip.features.prefetch.planning.solver import ToolSolver
 from dpip.features.prefetch.planning.solving import RequirementsPlanner
 from dpip.features.prefetch.planning.view import order_for_solving
 from dpip.features.prefetch.reading.build_needs import build_files_in_archive, build_needs
-from dpip.features.prefetch.reading.tasks import shown_path
+from dpip.features.prefetch.reading.pythons import shown_path
 from dpip.features.prefetch.reading.tools import tool_of
 from dpip.features.prefetch.stored.index import OWN
 from dpip.features.prefetch.stored.offered import OfferedPackages
@@ -74,7 +74,9 @@ class Planner:
             plan += plan_lock(self._view, git, task)
         plan = self._with_builds(plan, requirements)
         self._store_answers(plan.looked_up, order)
-        plan = plan.with_concerns(self._about_unanswered(plan.looked_up, order))
+        if self._view.is_offline:
+            # Only the home needs such pages. A snapshot answers for every index.
+            plan = plan.with_concerns(self._about_unanswered(plan.looked_up, order))
         return with_recordings(plan, self._view, task)
 
     def store_answers_for_locking(self, task: InstallTask) -> None:
@@ -102,8 +104,8 @@ class Planner:
     def _read_link_pages(self, order: IndexOrder) -> Iterator[Concern]:
         for url in order.link_pages:
             self._view.store_link_page(url)
-            if self._stored.urls.links_on(url) is None:
-                yield uncertain(f"--find-links {without_credentials(url)} is not stored")
+            if self._view.is_offline and self._stored.urls.links_on(url) is None:
+                yield unsolved(f"--find-links {without_credentials(url)} is not stored")
 
     def _with_builds(self, plan: Plan, requirements: RequirementsPlanner) -> Plan:
         """Add what the builds of a plan require. That may have to be built as well."""
@@ -161,7 +163,7 @@ class Planner:
     def _about_unanswered(self, looked_up: Iterable[str], order: IndexOrder) -> Iterator[Concern]:
         for index, names in self._unanswered(looked_up, order):
             shown = index.replace(OWN, "the index")
-            yield uncertain(f"the answer of {shown} about {', '.join(names)} is not stored")
+            yield unsolved(f"the answer of {shown} about {', '.join(names)} is not stored")
 
     def _unanswered(
         self, looked_up: Iterable[str], order: IndexOrder

@@ -16,7 +16,7 @@ from msgspec import structs
 from dpip.base.errors import DpipError
 from dpip.base.git import RepositoryUnusable
 from dpip.base.git_sources import GitSource, sources_in
-from dpip.base.http.urls import index_root
+from dpip.base.http.urls import index_root, without_credentials
 from dpip.base.system.names import subdirectory_in
 from dpip.client.command.command_files import read_text
 from dpip.features.prefetch.concerns import missing, unbuilt, unsolved
@@ -24,6 +24,7 @@ from dpip.features.prefetch.planning.plan import Plan, PlannedPackage, RecordedC
 from dpip.features.prefetch.planning.required import all_requirements, git_requirements
 from dpip.features.prefetch.planning.solver import lists_everything
 from dpip.features.prefetch.reading.build_needs import build_files, build_needs
+from dpip.features.prefetch.reading.index_rules import index_roots
 from dpip.features.prefetch.reading.needs import Installer
 from dpip.resolver import UserRequirement
 from dpip.resolver.inputs import (
@@ -31,8 +32,10 @@ from dpip.resolver.inputs import (
     DynamicProject,
     ProjectFolder,
     dependencies_of,
+    for_extras,
     fragment,
     request_without,
+    sources_of,
     sources_of_project,
 )
 from dpip.resolver.project_files import ProjectFiles
@@ -46,6 +49,7 @@ if TYPE_CHECKING:
     from dpip.features.prefetch.reading.needs import InstallRequest, InstallTask
     from dpip.features.prefetch.stored.repositories import StoredRepositories
     from dpip.resolver import Pin, ResolveRequest
+    from dpip.resolver.search.facts import PackageSource
     from dpip.resolver.without_builds import LockedPackage, LockedRepository
 
 MAX_REQUIRED = 200
@@ -67,6 +71,8 @@ class _Followed(NamedTuple):
     plan: Plan
     name: str
     dependencies: tuple[Requirement, ...] = ()
+    sources: tuple[PackageSource, ...] = ()
+    """Those that its project names for them, if the tool obeys these."""
 
 
 class FromGit(NamedTuple):
@@ -123,6 +129,7 @@ class GitDependencies:
         """Return the plan for git requirements, and a request that has their dependencies too."""
         request, waiting = selection.request, list(dict.fromkeys(selection.repositories))
         plan, urls, added = Plan(), dict[str, str](), []
+        sources, withheld = list(request.sources), set[str]()
         for count, wanted in enumerate(waiting):  # grows meanwhile
             if count == MAX_REQUIRED:
                 plan += _TOO_MANY
@@ -135,16 +142,39 @@ class GitDependencies:
                 if each.url.startswith("git+"):
                     if each not in waiting:
                         waiting.append(each)
-                elif each.url and not index_root(each.url):
-                    reason = f"{followed.name}: {not_fetched(each.url)}"
-                    plan = plan.with_concerns([unsolved(reason)])
+                    continue
+                # The sources of the user's own project come first.
+                named = sources_of(each.name, (*request.sources, *followed.sources))[:1]
+                if why := self._why_not_followed(each, named):
+                    plan = plan.with_concerns([unsolved(f"{followed.name}: {why}")])
+                    withheld.add(each.name)
                 else:
                     added.append(UserRequirement(each, f"the repository of {followed.name}"))
+                    sources += (x for x in named if x.index and x not in sources)
         if not lists_everything(request):
             request = structs.replace(request, requirements=(*request.requirements, *added))
+        # Another package may require such a name too, and an index may have a stranger's.
+        request = request_without(structs.replace(request, sources=tuple(sources)), withheld)
         # The first limit on a name counts.
         limits = {each.name: each.url for each in reversed(selection.limits_by_url)}
         return FromGit(plan, request, urls, limits)
+
+    def _why_not_followed(self, wanted: Requirement, sources: Sequence[PackageSource]) -> str:
+        """Return why dpip cannot get a repository's dependency from its place; "" if it can."""
+        if wanted.url:
+            return "" if index_root(wanted.url) else not_fetched(wanted.url)
+        for source in sources:
+            if source.problem:
+                return f"dpip cannot follow the source of {wanted.name}: {source.problem}"
+            # The node is told of a command's indexes before any repository is read.
+            if source.index and index_root(source.index) not in index_roots(
+                self._task.index_urls()
+            ):
+                return (
+                    f"it takes {wanted.name} from the index {without_credentials(source.index)},"
+                    " which your project does not name; lock the project with its own tool"
+                )
+        return ""
 
     def _follow(self, wanted: Requirement) -> _Followed:
         source = GitSource.of_requirement(wanted.url)
@@ -168,15 +198,16 @@ class GitDependencies:
 
     def _dependencies(
         self, project: ProjectFolder, wanted: Requirement
-    ) -> tuple[str, tuple[Requirement, ...]]:
-        """Return the name of a project, and what it requires. Raises DpipError."""
+    ) -> tuple[str, tuple[Requirement, ...], tuple[PackageSource, ...]]:
+        """Return the name of a project, what it requires, and from where. Raises DpipError."""
         target = self._task.target
         name, by_extra = dependencies_of(project)
         name = wanted.name or name
-        urls = {}
-        if self._task.needs.indexes.installer is Installer.PROJECT_TOOL:
-            sources = sources_of_project(project, {})
-            urls = {each.name: each.url for each in sources if target.matches(each.marker)}
+        sources: tuple[PackageSource, ...] = ()
+        if self._task.needs.indexes.installer is not Installer.PIP_INSTALL:
+            with_extras = for_extras(sources_of_project(project, {}), wanted.extras)
+            sources = tuple(each for each in with_extras if target.matches(each.marker))
+        urls = {each.name: each.url for each in sources}
         # As in `all = ["lamp[led]"]` among the extras of lamp.
         urls[name] = wanted.url
         found = []
@@ -187,7 +218,7 @@ class GitDependencies:
                     found.append(structs.replace(each, url=each.url or urls.get(each.name, "")))
                 else:
                     self.for_other_targets.append(each)
-        return name, tuple(found)
+        return name, tuple(found), sources
 
     def _with_credentials(self, source: GitSource) -> GitSource:
         """Return a locked source with the credentials that uv leaves in pyproject.toml."""

@@ -25,7 +25,6 @@ from dpip.features.prefetch.planning.required import (
     all_requirements,
     applying,
     git_requirements,
-    is_prerelease,
 )
 from dpip.features.prefetch.reading.index_rules import PIP_RULE
 from dpip.features.prefetch.reading.pythons import without_stand_ins
@@ -33,8 +32,6 @@ from dpip.resolver import Solution, UserRequirement
 from dpip.resolver.errors import DirectNeedsBuild
 from dpip.resolver.inputs import parse_dependency, request_without
 from dpip.resolver.markers.environment import Target
-from dpip.resolver.search.facts import UnavailableFact
-from dpip.resolver.stored import matching_versions
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -44,7 +41,7 @@ if TYPE_CHECKING:
     from dpip.features.prefetch.recordings import RecordedFile
     from dpip.features.prefetch.stored.offered import IndexOrder
     from dpip.resolver import Explanation, Pin, ResolveRequest
-    from dpip.resolver.search.facts import Dependencies, Requirement
+    from dpip.resolver.search.facts import Dependencies
     from dpip.resolver.stored import PipRules
 
 MAX_AMENDMENTS = 50
@@ -77,6 +74,9 @@ class ToolSolver:
 
         `pip` counts only if the tool is pip.
         """
+        if request.requirements and (indexes := task.needs.indexes.not_followed):
+            # Any name may be a private one there, and another index may have a stranger's.
+            return unsolved(f"dpip cannot follow the index {indexes[0]}, so it asks no other one")
         if order.rule == PIP_RULE:
             request = replace(request, target=_TargetOfPip(*astuple(request.target)))
         amended = request
@@ -90,13 +90,6 @@ class ToolSolver:
             if amended == tried:
                 return solution
         return unsolved(f"dpip has found no solution in {MAX_AMENDMENTS} attempts")
-
-    def lists_final_release(self, wanted: Requirement, order: IndexOrder, target: Target) -> bool:
-        """Return whether a final release meets a requirement, even one that is not stored."""
-        page = self._view.page(wanted.name, order)
-        if isinstance(page, UnavailableFact):
-            return False
-        return not all(map(is_prerelease, matching_versions(wanted, page, target)))
 
     def _by_rule(
         self, request: ResolveRequest, order: IndexOrder, pip: PipRules

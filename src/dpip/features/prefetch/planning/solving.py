@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from contextlib import suppress
 from dataclasses import dataclass, replace
-from functools import partial
 from typing import TYPE_CHECKING
 
 from msgspec import structs
@@ -14,28 +13,21 @@ from dpip.base.requires_python import RequiresPython
 from dpip.base.units import short_list
 from dpip.features.prefetch import platforms
 from dpip.features.prefetch.concerns import Concern, ConcernKind, uncertain, unsolved
-from dpip.features.prefetch.planning.pip_releases import SearchAsPip
 from dpip.features.prefetch.planning.plan import PackageSet, Plan, PlannedPackage
 from dpip.features.prefetch.planning.required import (
     all_requirements,
-    combined,
     is_prerelease,
 )
-from dpip.features.prefetch.planning.solver import lists_everything
+from dpip.features.prefetch.planning.solver import MAX_AMENDMENTS, lists_everything
 from dpip.features.prefetch.reading.index_rules import PIP_RULE
 from dpip.features.prefetch.reading.needs import Installer, InstallRequest
-from dpip.features.prefetch.reading.pythons import (
-    about_early_release,
-    early_release_of,
-)
 from dpip.features.prefetch.reading.tools import advice_to_lock
-from dpip.resolver import Solution
+from dpip.resolver import Solution, UserRequirement
 from dpip.resolver.inputs import fragment
 from dpip.resolver.markers.environment import matches_anywhere
 from dpip.resolver.search.facts import Requirement, is_pin
 from dpip.resolver.stored import NEWEST_PIP, OLDEST_PIP, PipRules
 from dpip.resolver.without_builds import not_fetched
-from dpip.simple.filenames import parse_version
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -60,8 +52,6 @@ class _Resolved:
     pins: Sequence[Pin]
     """Those for the oldest system, which install on all of them."""
     is_solved: bool
-    pins_of_oldest_pip: Sequence[Pin] = ()
-    """Empty unless the versions of pip may differ about a pre-release."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,17 +88,8 @@ class RequirementsPlanner:
             )
             remedy = advice_to_lock(self.task.project.path)
             plan = plan.with_concerns([Concern(ConcernKind.NO_LOCK, reason, remedy)])
-        plan = plan.with_concerns(
-            self._about_prereleases(wanted.everything, whole.pins, NEWEST_PIP)
-        )
-        plan = plan.with_concerns(
-            self._about_prereleases(wanted.everything, whole.pins_of_oldest_pip, OLDEST_PIP)
-        )
-        plan = plan.with_concerns(_about_early_python(wanted.everything, pins))
         of_uv_pip = _about_uv_pip(wanted, pins, self.task.needs.indexes.installer)
-        return plan.with_concerns(
-            [*_about_hashes(wanted, pins), *_about_local_extras(wanted, pins), *of_uv_pip]
-        )
+        return plan.with_concerns([*_about_hashes(wanted, pins), *of_uv_pip])
 
     def plan_build(self, build: BuildNeeds) -> Plan:
         """Plan the environment of a build."""
@@ -125,51 +106,50 @@ class RequirementsPlanner:
                 plan += of_older.plan
         return plan
 
-    def _about_prereleases(
-        self, request: ResolveRequest, pins: Sequence[Pin], pip: PipRules
-    ) -> Iterator[Concern]:
-        if self.order.rule != PIP_RULE:
-            return
-        for pin in SearchAsPip(request, partial(self._solve, pip=pip), pip).uncertain_prereleases(
-            pins
-        ):
-            yield uncertain(
-                f"a dependency allows the pre-release {pin.name} {pin.version}, but pip may take a"
-                " final release instead"
-            )
-
     def _as_set(self, resolved: _Resolved, name: str = "", *, is_production: bool = False) -> Plan:
         packages = tuple(map(self._package_of, resolved.pins))
         return replace(resolved.plan, sets=(PackageSet(packages, name, is_production),))
 
     def _resolve(self, selection: InstallRequest) -> _Resolved:
+        """Resolve a request as current tools do, and add the files that older ones take.
+
+        Like an old pip, the resolver repairs invalid requirements such as `rug>=1.0.*`. uv, and pip
+        from 24.1 on, skip a release that has one.
+        """
+        lenient = strict = self._for_all_pips(selection)
+        for _ in range(MAX_AMENDMENTS):
+            refused = [pin for pin in strict.pins if pin.record.repaired]
+            if not refused:
+                return replace(strict, plan=strict.plan + lenient.plan)
+            exclusions = (UserRequirement(Requirement(x.name, f"!={x.version}")) for x in refused)
+            constraints = (*selection.request.constraints, *exclusions)
+            request = structs.replace(selection.request, constraints=constraints)
+            selection = selection._replace(request=request)
+            strict = self._for_all_pips(selection)
+            if not strict.is_solved:
+                break
+        doubts = (
+            uncertain(
+                f"{pin.name} {pin.version} needs a pip before 24.1, because it has the invalid"
+                f" requirement {pin.record.repaired[0]}"
+            )
+            for pin in lenient.pins
+            if pin.record.repaired
+        )
+        return replace(lenient, plan=lenient.plan.with_concerns(doubts))
+
+    def _for_all_pips(self, selection: InstallRequest) -> _Resolved:
         """Resolve a request as the newest pip does, and add the files that the oldest one takes.
 
         It is not known which version of pip will install, and they differ about pre-releases.
         """
-        request, newest = selection.request, self._with_git(selection, NEWEST_PIP)
-        prereleases = [pin for pin in newest.pins if is_prerelease(pin.version) and not pin.url]
-        if self.order.rule != PIP_RULE or not prereleases:
-            return newest
-        oldest = self._with_git(selection, OLDEST_PIP)
-        if oldest.is_solved:
-            return replace(newest, plan=newest.plan + oldest.plan, pins_of_oldest_pip=oldest.pins)
-
-        # Either that pip fails with a network too, or `--check` does not find its files.
-        doubts = []
-        for pin in prereleases:
-            wanted = combined(pin.name, all_requirements(request, newest.pins))
-            if request.releases.allows_prereleases(pin.name) or OLDEST_PIP.allows_prereleases(
-                wanted
-            ):
-                continue
-            if self.solver.lists_final_release(wanted, self.order, request.target):
-                reason = (
-                    f"a new pip takes the pre-release {pin.name} {pin.version}, but an old one"
-                    " takes a final release, which is not stored or does not fit"
-                )
-                doubts.append(uncertain(reason, f"pin {pin.name} to one version"))
-        return replace(newest, plan=newest.plan.with_concerns(doubts))
+        newest = self._with_git(selection, NEWEST_PIP)
+        has_prerelease = any(is_prerelease(pin.version) and not pin.url for pin in newest.pins)
+        if self.order.rule == PIP_RULE and has_prerelease:
+            oldest = self._with_git(selection, OLDEST_PIP)
+            if oldest.is_solved:
+                return replace(newest, plan=newest.plan + oldest.plan)
+        return newest
 
     def _with_git(self, selection: InstallRequest, pip: PipRules) -> _Resolved:
         """Resolve a request with git dependencies. A solution may reveal more of those."""
@@ -189,7 +169,7 @@ class RequirementsPlanner:
         concerns += (unsolved(not_fetched(each.url)) for each in new)
         plan = followed.plan + Plan(
             packages=tuple(map(self._package_of, pins)),
-            concerns=(*concerns, *_about_git_versions(followed.plan, wanted)),
+            concerns=tuple(concerns),
             # A package with a source is looked for there alone.
             looked_up=tuple(pin.name for pin in pins if not (pin.written or pin.url)),
             left_out=tuple(sorted(self.task.excluded & required)),
@@ -260,30 +240,10 @@ class RequirementsPlanner:
         return PlannedPackage(pin.name, pin.version, frozenset(files), inside)
 
 
-def _about_git_versions(of_git: Plan, wanted: Sequence[Requirement]) -> Iterator[Concern]:
-    """Yield a doubt if a solution asks for another version of a package than its repository has."""
-    for package in of_git.packages:
-        specifier = combined(package.name, wanted).specifier
-        if parse_version(package.version) and not _allows(specifier, package.version):
-            yield uncertain(
-                f"{package.name} is {package.version} in its repository, but {specifier} is"
-                " required, so the tool may take older releases of other packages"
-            )
-
-
 def _allows(specifier: str, version: str) -> bool:
     with suppress(InvalidSpecifier):
         return SpecifierSet(specifier).contains(version, prereleases=True)
     return True
-
-
-def _about_local_extras(wanted: Requirements, pins: Sequence[Pin]) -> Iterator[Concern]:
-    """Yield a doubt for each extra of a local package that only a pin asks for."""
-    for each in all_requirements(wanted.everything, pins):
-        included = wanted.local_extras.get(each.name, each.extras)
-        if lacking := sorted(set(each.extras).difference(included, wanted.extras)):
-            line = f"{each.name}[{','.join(lacking)}]"
-            yield uncertain(f"a dependency needs the local {line}", f"also require {line} yourself")
 
 
 def _about_hashes(wanted: Requirements, pins: Sequence[Pin]) -> Iterator[Concern]:
@@ -299,18 +259,6 @@ def _about_hashes(wanted: Requirements, pins: Sequence[Pin]) -> Iterator[Concern
             f"it has hashes, but does not list {short_list(added)}, which dpip has added",
             "compile it again for this platform and Python, because pip would refuse it",
         )
-
-
-def _about_early_python(request: ResolveRequest, pins: Sequence[Pin]) -> list[Concern]:
-    early = early_release_of(request.target)
-    if early is None:
-        return []
-
-    def required_on(target: Target) -> set[str]:
-        changed = structs.replace(request, target=target, constraints=())
-        return {each.name for each in all_requirements(changed, pins)}
-
-    return about_early_release(request.target, required_on(early) - required_on(request.target))
 
 
 def _about_uv_pip(

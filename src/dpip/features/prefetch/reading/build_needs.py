@@ -16,13 +16,14 @@ from dpip.base import toml
 from dpip.ipfs.errors import InvalidArchive
 from dpip.resolver.errors import BadMetadata
 from dpip.resolver.formats import requirements_txt
-from dpip.resolver.inputs import PROJECT_FILE
+from dpip.resolver.inputs import PROJECT_FILE, setup_calls
 from dpip.resolver.without_builds import BuildSystem, build_requires
 from dpip.simple.archive_metadata import read_source
+from dpip.simple.names import normalize
 from dpip.tools.files import table
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
+    from collections.abc import Collection, Iterator, Mapping
     from pathlib import Path
 
     from dpip.resolver import UserRequirement
@@ -70,8 +71,11 @@ def build_files_in_archive(path: Path, filename: str) -> dict[str, str]:
     return {name: data.decode("utf-8", "replace") for name, data in found.items()}
 
 
-def build_needs(texts: Mapping[str, str], where: str) -> BuildNeeds:
-    """Read those of the `BUILD_FILES` that a project has. Raises DpipError for invalid ones."""
+def build_needs(texts: Mapping[str, str], where: str, sourced: Collection[str] = ()) -> BuildNeeds:
+    """Read those of the `BUILD_FILES` that a project has. Raises DpipError for invalid ones.
+
+    `sourced` are the names that its workspace takes from a certain place.
+    """
     text = texts.get(PROJECT_FILE, "")
     requires = build_requires(text, where)
     document = toml.parse(text)
@@ -100,7 +104,10 @@ def build_needs(texts: Mapping[str, str], where: str) -> BuildNeeds:
         reasons.append("a hook of pdm")
     if backend == "poetry" and table(document, "tool", "poetry").get("build"):
         reasons.append("the build script")
-    if any(each.requirement.name in table(document, "tool", "uv", "sources") for each in listed):
+    elsewhere = set(map(normalize, (*sourced, *table(document, "tool", "uv", "sources"))))
+    if any(each.requirement.name in elsewhere for each in listed):
+        # dpip does not follow the sources of builds, and an index may have a stranger's package.
+        requires = tuple(each for each in requires if each.requirement.name not in elsewhere)
         reasons.append("a requirement in tool.uv.sources")
     doubt = f"the build of {where} may fetch more, through {reasons[0]}" if reasons else ""
     from_git = (each.requirement for each in listed if each.requirement.url.startswith("git+"))
@@ -123,14 +130,12 @@ def _setup_requires(texts: Mapping[str, str]) -> list[str] | None:
     try:
         parser.read_string(texts.get("setup.cfg", ""))
         value = parser.get("options", "setup_requires", fallback="")
+        if "%" in value:
+            return None  # setuptools would put another value in its place.
         requirements = [value] if "\n" in value else value.split(";")
         with warnings.catch_warnings(action="ignore"):
             tree = ast.parse(code)
-        calls = [
-            node
-            for node in ast.walk(tree)
-            if isinstance(node, ast.Call) and ast.unparse(node.func).split(".")[-1] == "setup"
-        ]
+        calls = setup_calls(tree)
         given = [each for call in calls for each in call.keywords]
         if (code and not calls) or _DOWNLOADS.search(code) or not all(each.arg for each in given):
             return None

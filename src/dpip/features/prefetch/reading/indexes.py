@@ -7,6 +7,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from dpip.base.http.urls import index_root, split_credentials
+from dpip.base.url_secrets import hide_secrets
 from dpip.client.command.project_indexes import (
     SETUP_INDEX_PREFIX,
     project_indexes,
@@ -22,7 +23,13 @@ from dpip.features.prefetch.reading.index_rules import (
     uv_strategy,
 )
 from dpip.features.prefetch.reading.needs import Installer
-from dpip.features.prefetch.reading.tools import default_index, metadata_of, script_of, tool_of
+from dpip.features.prefetch.reading.tools import (
+    default_index,
+    metadata_of,
+    named_defaults,
+    script_of,
+    tool_of,
+)
 from dpip.resolver.inputs import IndexRule
 from dpip.tools import IndexChoice, is_lock
 from dpip.tools.files import table
@@ -52,6 +59,12 @@ def with_extra_indexes(indexes: IndexSettings, urls: Sequence[str]) -> IndexSett
     return replace(_with_credentials(indexes, urls), extra=index_roots([*indexes.extra, *urls]))
 
 
+def with_not_followed(indexes: IndexSettings, urls: Iterable[str]) -> IndexSettings:
+    """Note those of a tool's indexes that dpip cannot ask, so that no other one stands in."""
+    unusable = (hide_secrets(url) for url in urls if url and not index_root(url))
+    return replace(indexes, not_followed=(*indexes.not_followed, *unusable))
+
+
 def _with_credentials(indexes: IndexSettings, urls: Iterable[str]) -> IndexSettings:
     return replace(indexes, credentials={**indexes.credentials, **credentials_in(urls)})
 
@@ -67,6 +80,7 @@ def with_indexes_of_tool(
     indexes = _with_credentials(of_file, [each.url for each in user_indexes(folder, os.environ)])
     if not indexes.default:
         indexes = replace(indexes, default=default_index(tool, folder, os.environ))
+        indexes = with_not_followed(indexes, named_defaults(tool, folder, os.environ)[:1])
     if tool.index_choice is IndexChoice.BY_STRATEGY:
         return _as_uv_sync(indexes, project)
     if tool.project_file:
@@ -80,13 +94,16 @@ def with_indexes_of_tool(
         # Among equal files, pip takes that of its last index.
         indexes, of_pip = replace(indexes, extra=indexes.extra[::-1]), of_pip[::-1]
         indexes = replace(indexes, installer=Installer.PIP_INSTALL, of_tool=ToolIndexes(PIP_RULE))
-    return _with_configured(indexes, project, [*of_pip, *(each.url for each in settings.indexes)])
+    # A flat index in a folder is like --find-links, beside which the other indexes are asked.
+    of_uv = (each.url for each in settings.indexes if index_root(each.url) or not each.is_flat)
+    return _with_configured(indexes, project, [*of_pip, *of_uv])
 
 
 def _with_configured(
     indexes: IndexSettings, project: LocalProject, urls: Sequence[str]
 ) -> IndexSettings:
     """Add the indexes in a tool's settings. A lock file leaves only the builds to them."""
+    indexes = with_not_followed(indexes, urls)
     if is_lock(project.path.name):
         return replace(indexes, for_builds=index_roots(urls))
     return with_extra_indexes(indexes, urls)
@@ -131,7 +148,8 @@ def _as_uv_sync(indexes: IndexSettings, project: LocalProject) -> IndexSettings:
         settings = UvSettings({script: own, **settings.files}, os.environ)
     named = settings.default_index
     default = (named and index_root(named.url)) or default_index(UV, folder, os.environ)
-    urls = index_roots(each.url for each in settings.indexes if not each.is_flat)
+    written = [each.url for each in settings.indexes if not each.is_flat]
+    urls = index_roots(written)
     # The default index is not asked last if it is also an earlier one, as PyPI often is.
     order = urls if default in urls[:-1] else ()
     indexes = replace(
@@ -140,7 +158,7 @@ def _as_uv_sync(indexes: IndexSettings, project: LocalProject) -> IndexSettings:
         extra=(),
         of_tool=ToolIndexes(IndexRule(uv_strategy(settings) or "first-index"), order),
     )
-    return _with_configured(indexes, project, urls)
+    return _with_configured(indexes, project, written)
 
 
 def _as_other_tool(indexes: IndexSettings, project: LocalProject) -> IndexSettings:

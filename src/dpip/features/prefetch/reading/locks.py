@@ -1,15 +1,19 @@
-"""Reads a lock file, and finds out whether its tool would have to update it first."""
+"""Reads a lock file, and notices if it lacks a requirement or has another hash of its project.
+
+A tool has many more reasons to lock again, and only the tool itself knows them: `uv lock --check`.
+"""
 
 from __future__ import annotations
 
 import os
 from contextlib import suppress
+from itertools import filterfalse
 from typing import TYPE_CHECKING, Any
 
+from msgspec.structs import replace
 from packaging.specifiers import SpecifierSet
 
 from dpip.base.errors import UsageError
-from dpip.base.http.urls import index_root
 from dpip.base.requires_python import RequiresPython
 from dpip.client.command.project_indexes import project_indexes
 from dpip.features.prefetch.concerns import Concern, ConcernKind, missing, unbuilt, uncertain
@@ -17,8 +21,6 @@ from dpip.features.prefetch.reading.indexes import with_extra_indexes
 from dpip.features.prefetch.reading.lock_hashes import has_project_changed
 from dpip.features.prefetch.reading.needs import IndexSettings, Needs
 from dpip.features.prefetch.reading.pythons import (
-    about_early_release,
-    early_release_of,
     minor,
     without_stand_ins,
 )
@@ -28,26 +30,19 @@ from dpip.features.prefetch.reading.settings import (
     with_builds,
     with_settings,
 )
-from dpip.features.prefetch.reading.tools import advice_to_lock, script_of, tool_of
-from dpip.features.prefetch.reading.uv_lock import (
-    change_of_script,
-    changes_since_locking,
-    computed_projects,
-    new_own_versions,
-)
+from dpip.features.prefetch.reading.tools import advice_to_lock, metadata_of, script_of, tool_of
 from dpip.resolver.inputs import (
-    PROJECT_FILE,
+    DynamicProject,
     ProjectFolder,
     dependencies_of,
     dependency_group,
     group_names,
     parse_dependency,
-    sources_of_project,
 )
 from dpip.resolver.without_builds import Lock, read_lock
+from dpip.simple.names import normalize
 from dpip.tools.files import array, read_toml, rows, table
 from dpip.tools.uv import UV
-from dpip.tools.uv_settings import settings_file_in, settings_of_uv
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping
@@ -60,6 +55,7 @@ if TYPE_CHECKING:
     from dpip.resolver.search.facts import Requirement
     from dpip.tools import Tool
 
+_FOLDERS = {"editable", "virtual", "directory"}
 _SYSTEMS_OF_PDM = {"linux": "linux", "darwin": "macos", "win32": "windows"}
 _SAME_MACHINES = (("x86_64", "amd64"), ("aarch64", "arm64"), ("x86", "i386", "i686"))
 
@@ -68,7 +64,7 @@ def needs_of_lock(project: LocalProject, files: ProjectFiles, target: Target, pi
     """Return what a lock file needs. `pip` has the settings of pip that count. Raises DpipError."""
     path = project.path
     tool, settings = tool_of(path), settings_for(path, files, pip)
-    beside = read_toml(path.with_name(PROJECT_FILE))
+    beside = ProjectFolder(path.parent, files).document.data
     lock = read_lock(path.name, files.text(path), target, beside, project.members)
     if concern := _about_target(path, target):
         # The folders keep the members of its workspace from being resolved by themselves.
@@ -80,35 +76,32 @@ def needs_of_lock(project: LocalProject, files: ProjectFiles, target: Target, pi
     concerns = [
         unbuilt(f"the build of {name} may fetch more", name, name) for name in lock.source_archives
     ]
+    outdated: list[str] = []
     if tool.locks_again and path.name == tool.lock_name:
-        reasons = list(_why_outdated(path, files, lock, settings, target))
-        if tool.reads_uv_settings and not reasons:
-            reasons += changes_since_locking(path, files, target)
-            concerns += (
-                Concern(ConcernKind.NEW_OWN_VERSION, reason, advice_to_lock(path))
-                for reason in new_own_versions(path, files)
-            )
-        concerns += (Concern(ConcernKind.OUTDATED_LOCK, x, advice_to_lock(path)) for x in reasons)
-    if (script := script_of(path)) and (reason := change_of_script(script, path, files, target)):
-        concerns.append(Concern(ConcernKind.OUTDATED_LOCK, reason, advice_to_lock(path)))
+        outdated += _lacking_requirements(path, files, lock, settings, target)
+    if script := script_of(path):
+        lines = array(metadata_of(script), "dependencies")
+        with suppress(UsageError):  # uv reports an invalid script itself.
+            wanted = [replace(parse_dependency(str(line)), extras=()) for line in lines]
+            outdated += _not_locked(wanted, _local_names(path), lock, settings, target)
     if has_project_changed(path):
-        reason = f"{tool.project_file} has changed since it was locked"
-        concerns.append(Concern(ConcernKind.OUTDATED_LOCK, reason, advice_to_lock(path)))
-    if early := early_release_of(target):
-        # A lock file need not allow that Python at all.
-        with suppress(UsageError):
-            on_early = read_lock(path.name, files.text(path), early, beside).packages
-            more = {each.name for each in on_early} - {each.name for each in lock.packages}
-            concerns += about_early_release(target, more)
-    computed: list[str] = []
+        outdated.append(f"{tool.project_file} has changed since it was locked")
+    concerns += (Concern(ConcernKind.OUTDATED_LOCK, x, advice_to_lock(path)) for x in outdated)
+
+    computed = []
     if path.name == UV.lock_name:
-        computed += computed_projects(path, files)
+        projects = (ProjectFolder(path.parent / name, files) for name in lock.folders)
+        computed = [each.name or each.folder.name for each in projects if _is_computed(each)]
     for name in computed:
         reason = f"only a build can tell whether the dependencies of {name} are still as locked"
         command = project.build_command([minor(target.python)])
         concerns.append(uncertain(reason, f"run `{command}`, which runs its code"))
 
     built = [path.parent / name for name in lock.folders if name not in lock.virtual]
+    for folder in filterfalse(os.path.isdir, built):
+        # As in an early layer of an image, which has only the files of the workspace's root.
+        reason = f"the folder {folder} is missing, so its build requirements are unknown"
+        concerns.append(uncertain(reason, "restore it, unless your install leaves it out"))
     if tool.lock_omits_project and is_package(path, files):
         built.append(path.parent)
     needs = Needs(
@@ -169,33 +162,41 @@ def _fits_target_of_pdm(row: Mapping[str, Any], target: Target) -> bool:
     return not platform or (system in platform and platform.endswith(machines))
 
 
-def _why_outdated(
+def _is_computed(project: ProjectFolder) -> bool:
+    """Return whether a build computes the dependencies of a project."""
+    try:
+        dependencies_of(project)
+    except UsageError as error:
+        return isinstance(error, DynamicProject)  # The tool reports an invalid file itself.
+    return False
+
+
+def _lacking_requirements(
     path: Path, files: ProjectFiles, lock: Lock, settings: Inputs, target: Target
 ) -> Iterator[str]:
-    """Yield each way in which a lock file differs from what its projects say now."""
-    tool = tool_of(path)
+    """Name each requirement of the local projects that their lock file does not meet."""
+    tool, root, local = tool_of(path), ProjectFolder(path.parent, files), _local_names(path)
     folders = [path.parent / name for name in lock.folders]
-    if tool.lock_omits_project:
-        folders.append(path.parent)
-    yield from _limits_not_met(lock, settings, target)
-    for folder in folders:
+    # The root of a workspace may have dependency groups without being a package.
+    for folder in dict.fromkeys([*folders, path.parent]):
         # The dependencies of a dynamic project were known when it was locked.
         with suppress(UsageError):
-            project = ProjectFolder(folder, files)
-            wanted = _to_be_locked(project, ProjectFolder(path.parent, files), tool)
-            local = [ProjectFolder(each, files).name for each in folders]
-            yield from _not_locked(wanted, local, lock, settings, target)
-            if tool.reads_uv_settings:
-                yield from _from_other_sources(project, wanted, lock, settings)
+            wanted = _to_be_locked(ProjectFolder(folder, files), root, tool)
+            if folder not in folders and not tool.lock_omits_project:
+                # dpip reads no extras of such groups from the lock file.
+                wanted = [replace(each, extras=()) for each in wanted]
+            yield from _not_locked(wanted, [root.name, *local], lock, settings, target)
 
 
-def _limits_not_met(lock: Lock, settings: Inputs, target: Target) -> Iterator[str]:
-    """Name each constraint or override of uv that a locked package does not meet."""
-    names = {each.name for each in lock.packages}
-    for given in (*settings.constraints, *settings.overrides):
-        limit = given.requirement
-        if limit.name in names and target.matches(limit.marker) and not _is_locked(limit, lock):
-            yield f"the lock file lacks {limit.name}{limit.specifier}"
+def _local_names(path: Path) -> list[str]:
+    """Return the names of the local projects in a lock file. Their folders may be missing."""
+    names = []
+    for row in rows(read_toml(path), "package"):
+        source = table(row, "source")
+        # As uv, poetry and pdm write it.
+        if source.keys() & _FOLDERS or source.get("type") == "directory" or "path" in row:
+            names.append(normalize(str(row.get("name"))))
+    return names
 
 
 def _to_be_locked(project: ProjectFolder, root: ProjectFolder, tool: Tool) -> list[Requirement]:
@@ -235,30 +236,3 @@ def _not_locked(
 def _is_locked(wanted: Requirement, lock: Lock) -> bool:
     versions = (each.version for each in lock.packages if each.name == wanted.name)
     return any(SpecifierSet(wanted.specifier).contains(v, prereleases=True) for v in versions)
-
-
-def _from_other_sources(
-    project: ProjectFolder, wanted: Iterable[Requirement], lock: Lock, settings: Inputs
-) -> Iterator[str]:
-    """Name each package that uv.lock has from elsewhere than the project now says."""
-    sources = sources_of_project(project, os.environ, group_names(project.document))
-    # A source does not hold for a package that only a dependency requires.
-    limits = (each.requirement for each in (*settings.overrides, *settings.constraints))
-    named = {each.name for each in (*wanted, *limits)}
-    sources = [each for each in sources if each.name in named]
-    of_uv = settings_of_uv((), project.root.folder, os.environ)
-    default = of_uv.default_index
-    has_own_default = default and default.setting.file == settings_file_in(project.root.folder)
-    declared = [each.url for each in of_uv.declared_indexes]
-    declared += (each.url for each in project_indexes(project.root.folder))
-    for package in lock.packages:
-        own = [each for each in sources if each.name == package.name]
-        # With a marker, a source holds for some environments only.
-        if any(not each.marker for each in own):
-            urls = [each.index for each in own]
-        elif has_own_default:
-            urls = [*declared, *settings.find_links]
-        else:
-            continue
-        if package.index and index_root(package.index) not in map(index_root, urls):
-            yield f"the lock file has {package.name} from another source than the project names"

@@ -15,7 +15,7 @@ from dpip.features.prefetch.reading.pythons import minor
 from dpip.features.prefetch.reading.tools import build_command
 from dpip.features.prefetch.recordings import digest_of
 from dpip.resolver import ResolveRequest
-from dpip.resolver.inputs import NEVER, FormatControl, ReleaseControl
+from dpip.resolver.inputs import FormatControl, ReleaseControl
 from dpip.resolver.without_builds import Lock
 
 if TYPE_CHECKING:
@@ -106,8 +106,6 @@ class Requirements:
     """Without any extra or group; None if the project has none."""
     for_other_targets: tuple[Requirement, ...] = ()
     """The requirements on URLs whose marker does not apply."""
-    local_extras: Mapping[str, set[str]] = field(default_factory=dict)
-    """For each local package, the extras whose dependencies are among the requirements."""
     extras: tuple[str, ...] = ()
     universal: str | None = None
     """The `requires-python` of a project whose tool resolves for all platforms and versions."""
@@ -163,6 +161,8 @@ class IndexSettings:
     """Extra indexes in the file that a later --index-url turns off for pip, but not for uv."""
     turned_off_in_settings: frozenset[str] = frozenset()
     """The extra indexes in pip's settings that the file turns off."""
+    not_followed: tuple[str, ...] = ()
+    """Those that the tool may ask for any name, but dpip cannot, such as a folder or `${URL}`."""
     link_pages: tuple[str, ...] = ()
     """The URLs in --find-links."""
     no_index: bool = False
@@ -183,11 +183,6 @@ class ToolLimits:
     build_prefers_binary: bool = False
     inherited_constraints: tuple[UserRequirement, ...] = ()
     """Those in pip's settings. Older versions of pip apply them to builds too."""
-
-    @property
-    def has_cutoff(self) -> bool:
-        """Whether the tool accepts only files that were uploaded before some time."""
-        return self.exclude_newer not in {None, NEVER} or bool(self.exclude_newer_packages)
 
     def build_request(self, build: BuildNeeds, target: Target) -> ResolveRequest:
         """Return the request for the environment of a build."""
@@ -225,6 +220,8 @@ class Needs:
     """The hosts of the requirements files that are included by URL."""
     has_computed_dependencies: bool = False
     """Whether only a build can tell if the lock file is up to date."""
+    has_cutoff: bool = False
+    """Whether its tool may accept only files that were uploaded before some time."""
     digest: str = ""
     """Changes with the files and the settings that decide the install."""
 
@@ -248,6 +245,8 @@ class Machines:
     """Whether they have every version of the target's system; see `platforms.py`."""
     names_version: bool = True
     """Whether the user has chosen the target's version of its system, which then has to work."""
+    python_from: str = field(default="", compare=False)
+    """What has chosen the Python, such as ".venv" or "--python"."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import glob
 import os
+import re
 from contextlib import suppress
 from dataclasses import replace
 from itertools import islice
@@ -23,10 +24,11 @@ from dpip.features.prefetch.reading.needs import Installer, Needs
 from dpip.features.prefetch.reading.requirements import needs_of_requirements
 from dpip.features.prefetch.reading.tools import ignored_settings, tool_of
 from dpip.features.prefetch.recordings import digest_of
-from dpip.resolver.inputs import read_pip_settings
+from dpip.resolver.inputs import PROJECT_FILE, read_pip_settings
 from dpip.resolver.project_files import ProjectFiles
 from dpip.tools import is_lock
 from dpip.tools.pipenv import PIPENV
+from dpip.tools.uv_settings import settings_of_uv
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
@@ -41,6 +43,11 @@ if TYPE_CHECKING:
 
 MAX_DIGESTED = 50
 """Number of files of one kind that count for `Needs.digest` without being named anywhere."""
+_SETTINGS_FILES = sorted(
+    {PROJECT_FILE, PIPENV.project_file, "uv.toml", "poetry.toml", "pdm.toml", ".pdm.toml"}
+)
+_CUTOFF = re.compile(r"(?i)exclude.newer|uploaded.prior.to|min.release.age|cool.down.period")
+"""The names that the tools have for a limit on upload times, as settings and as variables."""
 
 
 def needs_of(project: LocalProject, target: Target, remote: RemoteIncludes) -> Needs | None:
@@ -48,13 +55,18 @@ def needs_of(project: LocalProject, target: Target, remote: RemoteIncludes) -> N
 
     Errors in the project become concerns. Raises UsageError for invalid settings of pip.
     """
-    path = project.path
+    path, files = project.path, files_of(project, remote)
+    # Many steps look up settings in these files, and must not do so through a link out of a clone.
+    for each in (path, *map(path.with_name, _SETTINGS_FILES)):
+        if not files.may_read(each):
+            reason = f"{each} is not read: it is outside of its repository or project"
+            return Needs(concerns=(unsolved(reason),))
     of_pip: tuple[PipSetting, ...] = ()
     if tool_of(path).reads_pip_settings:
         # Not those of a .venv that is not active: it may have come with a stranger's project.
         of_pip = install_settings("", os.environ)
     # The files in pip's settings are the user's own, so they may be anywhere.
-    files, pip_files = files_of(project, remote), ProjectFiles(read_url=remote.read)
+    pip_files = ProjectFiles(read_url=remote.read)
     pip = read_pip_settings(of_pip, pip_files, os.environ)
     needs = _read(project, files, target, pip)
     if not (needs.has_packages or needs.concerns):
@@ -83,6 +95,7 @@ def needs_of(project: LocalProject, target: Target, remote: RemoteIncludes) -> N
         included_files=tuple(path for path in files.texts if path.suffix in {".txt", ".in"}),
         shown_repositories=tuple(_shown_repositories(path, files)),
         remote_hosts=frozenset(urlsplit(url).hostname or "" for url in remote_texts),
+        has_cutoff=_may_have_cutoff(path, [*texts, *settings]),
         digest=digest_of([*sorted(texts), *settings]),
     )
 
@@ -101,6 +114,18 @@ def _read(project: LocalProject, files: ProjectFiles, target: Target, pip: Input
         # Such as a path that is too long, has a null byte, or is a loop of links.
         reason = f"{path} is invalid: {error}"
     return Needs(concerns=(unsolved(reason),))
+
+
+def _may_have_cutoff(path: Path, texts: Iterable[str]) -> bool:
+    """Return whether any file or setting of an install names a limit on upload times.
+
+    This searches the text, so that it also finds a limit that dpip does not obey, such as one in
+    the row of an index. One too many costs only the upload times in a snapshot.
+    """
+    of_uv = settings_of_uv((), path.absolute().parent, os.environ).files
+    of_tool = tool_of(path).settings_beside(path.absolute(), os.environ)
+    variables = (name for name, value in os.environ.items() if value)
+    return any(map(_CUTOFF.search, (*texts, str(of_uv), str(of_tool), *variables)))
 
 
 def _about_ignored(setting: str, installer: Installer) -> Concern:

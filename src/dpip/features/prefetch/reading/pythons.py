@@ -15,7 +15,6 @@ from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from msgspec import structs
 from packaging.version import Version
 
 from dpip.base.errors import UsageError
@@ -23,28 +22,33 @@ from dpip.base.python_versions import NamedPython
 from dpip.base.requires_python import RequiresPython
 from dpip.base.system.places import PYTHON, expand_home, uv_data
 from dpip.base.system.programs import find_program
-from dpip.base.system.venv_file import VENV, venv_in
-from dpip.base.units import short_list
-from dpip.client.environments.target_environment import users_path
-from dpip.features.prefetch.concerns import Concern, ConcernKind
+from dpip.base.system.venv_file import VENV
+from dpip.client.environments.target_environment import (
+    local_version,
+    python_of_first_pip,
+    users_path,
+)
 from dpip.features.prefetch.reading.tools import metadata_of, script_of
 from dpip.resolver.inputs import PROJECT_FILE
 from dpip.resolver.markers.environment import current_target
 from dpip.resolver.project_files import ProjectFiles, repository_of
-from dpip.tools.files import read_toml, table
+from dpip.resolver.without_builds import working_directory
+from dpip.tools.files import table
+from dpip.tools.uv_workspace import workspace_root
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
 
     from dpip.resolver.markers.environment import Target
     from dpip.tools import Tool
+    from dpip.tools.files import Table
 
 ENVIRONMENT = "pyvenv.cfg"
 """The file that marks a virtual environment."""
 _VERSION = r"(\d\.\d{1,2}(?:\.\d{1,2})?)\b"
-_IN_ENVIRONMENT = rf"(?m)^version(?:_info)?\s*=\s*{_VERSION}"
 _IN_VERSION_FILE = rf"(?m)^(?:cpython[-@])?{_VERSION}"
 _IN_PIPFILE = rf"(?m)^python(?:_full)?_version\s*=\s*[\"']{_VERSION}"
+_VERSION_FILE = ".python-version"
 _CURRENT = ".99"
 """Stands in for the third number of a current release, which dpip cannot know."""
 _NAMES_WITH_VERSION = tuple(f"python3.{number}" for number in range(6, 30))
@@ -71,28 +75,6 @@ def without_stand_ins(message: str, target: Target) -> str:
     return message.replace(target.python, target.python.removesuffix(_CURRENT))
 
 
-def early_release_of(target: Target) -> Target | None:
-    """Return a target with 3.11.1 in place of "a current 3.11"; None if it has a whole version.
-
-    Distributions stay on such releases for years: Debian 12 has 3.11.2, where redis needs one more
-    package. It is not 3.11.0, because uv rounds markers about pre-releases of Python to that.
-    """
-    if not target.python.endswith(_CURRENT):
-        return None
-    variables = {**target.variables, "python_full_version": f"{minor(target.python)}.1"}
-    return structs.replace(target, variables=variables)
-
-
-def about_early_release(target: Target, more_names: set[str]) -> list[Concern]:
-    """Return a doubt if there are packages that only `early_release_of` a target needs."""
-    if not more_names:
-        return []
-    python = minor(target.python)
-    reason = f"early releases of Python {python} also need {short_list(sorted(more_names))}"
-    remedy = f"name the whole version that will install it, as in --python {python}.2"
-    return [Concern(ConcernKind.EARLY_PYTHON, reason, remedy)]
-
-
 class Pythons:
     """The Pythons of this machine. Each is asked for its version at most once."""
 
@@ -103,61 +85,79 @@ class Pythons:
         self._programs = {current_target().python: Path(sys.executable)}
         self._versions: dict[Path, str] = {}
 
-    def candidates(self, path: Path, tool: Tool) -> list[str]:
-        """Return the versions with which a tool may install a file, one for each minor version."""
+    def candidates(self, path: Path, tool: Tool, *, is_named: bool = False) -> dict[str, str]:
+        """Return the versions with which a tool may install a file, one for each minor version.
+
+        Each has the place that it comes from, as in {"3.12.4": ".venv"}. `is_named`: the user has
+        named this very file, and may install it from the current folder wherever it lies.
+        """
         if chosen := self.chosen(tool):
-            return [chosen]
+            return {chosen: f"{tool.name.upper()}_PYTHON"}
         if tool.manages_pythons:
             return self._for_uv(path, tool)
-        return self._for_others(path, tool)
+        return self._for_others(path, tool, is_named=is_named)
 
-    def _for_uv(self, path: Path, tool: Tool) -> list[str]:
+    def _for_uv(self, path: Path, tool: Tool) -> dict[str, str]:
         allowed, named = requires_python_of(path), in_version_file(path.parent)
         if named and script_of(path) and not allowed.includes(whole_version(named)):
             named = ""
         # uv ignores an active environment, and replaces one that has another version.
-        existing = self._in_environment(path.parent, tool)
-        is_kept = existing and allowed.includes(whole_version(existing))
-        if is_kept and named in {"", minor(existing)}:
-            return [existing]
+        for existing, place in self._in_environments(path, tool):
+            if allowed.includes(whole_version(existing)) and named in {"", minor(existing)}:
+                return {existing: place}
         if named:
-            return [named]
-        managed = [each for each in self._managed if allowed.includes(each)]
-        return self._fitting([*self._first_on_path_for_uv(allowed), *managed[:1]], allowed)
+            return {named: _VERSION_FILE}
+        usual = [(each, "PATH") for each in self._first_on_path_for_uv(allowed)]
+        usual += [(each, "uv's Pythons") for each in self._managed if allowed.includes(each)][:1]
+        return self._fitting(usual, allowed)
 
-    def _for_others(self, path: Path, tool: Tool) -> list[str]:
-        existing = self._in_environment(path.parent, tool)
-        if existing or self._active:
-            return _one_for_each_minor([existing, self._active])
-        named = in_version_file(path.parent)
+    def _for_others(self, path: Path, tool: Tool, *, is_named: bool) -> dict[str, str]:
+        active = self._active, "the active environment"
+        local = self._in_environments(path, tool, is_named=is_named)
+        if existing := _one_for_each_minor([*local, active]):
+            return existing
+        named, place = in_version_file(path.parent), _VERSION_FILE
         if tool.names_python_in_project:
-            named = _search(path.with_name(tool.project_file), _IN_PIPFILE) or named
+            if in_project := _search(path.with_name(tool.project_file), _IN_PIPFILE):
+                named, place = in_project, tool.project_file
             if named:
-                return [named]
-        usual = [self._first_on_path]
+                return {named: place}
+        usual = [(self._first_on_path, "PATH")]
+        if not tool.project_file and (of_pip := python_of_first_pip(self._environ)):
+            usual.append((self._version_of(of_pip), "the first pip on PATH"))
         # .python-version counts only through pyenv, which then has it.
         if named and self.program(named):
-            usual.append(named)
+            usual.append((named, place))
         return self._fitting(usual, requires_python_of(path))
 
-    def _fitting(self, usual: Iterable[str], allowed: RequiresPython) -> list[str]:
-        fitting = [each for each in usual if each and allowed.includes(whole_version(each))]
-        fitting = fitting or [each for each in self._installed if allowed.includes(each)]
-        return _one_for_each_minor(fitting or [_oldest_of(allowed)])
+    def _fitting(self, usual: Iterable[tuple[str, str]], allowed: RequiresPython) -> dict[str, str]:
+        fitting = [(x, place) for x, place in usual if x and allowed.includes(whole_version(x))]
+        if not fitting:
+            installed = [each for each in self._installed if allowed.includes(each)]
+            fitting = [(each, "requires-python") for each in installed or [_oldest_of(allowed)]]
+        return _one_for_each_minor(fitting)
 
-    def _in_environment(self, folder: Path, tool: Tool) -> str:
-        """Return the version in a project's own environment; "" if it has none."""
-        name = self._environ.get("UV_PROJECT_ENVIRONMENT") if tool.manages_pythons else ""
-        return _search(Path(venv_in(folder, name or VENV), ENVIRONMENT), _IN_ENVIRONMENT)
+    def _in_environments(
+        self, path: Path, tool: Tool, *, is_named: bool = True
+    ) -> list[tuple[str, str]]:
+        """Return the version and the path of each environment that a file may be installed into."""
+        name, folders = VENV, [path.absolute().parent]
+        if tool.manages_pythons:
+            name = self._environ.get("UV_PROJECT_ENVIRONMENT") or VENV
+            folders = [workspace_root(folders[0]) or folders[0]]
+        elif not tool.project_file:
+            folders = _folders_of_installs(path, is_named=is_named)
+        found = ((local_version(each, name), shown_path(each / name)) for each in folders)
+        return [(version, str(place)) for version, place in found if version]
 
-    def is_installed(self, python: str, folder: Path, tool: Tool) -> bool:
+    def is_installed(self, python: str, path: Path, tool: Tool) -> bool:
         """Return whether a tool finds the `whole_version` of one of its `candidates`."""
-        existing = self._in_environment(folder, tool)
+        existing = [version for version, _ in self._in_environments(path, tool)]
         if tool.manages_pythons and not python.endswith(_CURRENT):
             # uv takes no other release in the place of a whole version.
-            usual = (existing, self._first_on_path, *self._programs)
+            usual = (*existing, self._first_on_path, *self._programs)
             return python in usual or python in self._installed
-        return minor(existing) == minor(python) or self.program(python) is not None
+        return minor(python) in map(minor, existing) or self.program(python) is not None
 
     def chosen(self, tool: Tool) -> str | None:
         """Return the version that a variable such as UV_PYTHON names; "" if it is not set.
@@ -268,16 +268,40 @@ def _oldest_of(allowed: RequiresPython) -> str:
     return minor(oldest) if allowed.includes(whole_version(minor(oldest))) else oldest
 
 
-def _one_for_each_minor(versions: Iterable[str]) -> list[str]:
-    by_minor: dict[str, str] = {}
-    for each in filter(None, versions):
-        by_minor.setdefault(minor(each), each)
-    return sorted(by_minor.values(), key=Version)
+def _one_for_each_minor(found: Iterable[tuple[str, str]]) -> dict[str, str]:
+    by_minor: dict[str, tuple[str, str]] = {}
+    for version, place in found:
+        if version:
+            by_minor.setdefault(minor(version), (version, place))
+    return dict(sorted(by_minor.values(), key=lambda each: Version(each[0])))
+
+
+def _folders_of_installs(path: Path, *, is_named: bool) -> list[Path]:
+    """Return the folders in which `dpip install` may be run for a file, and then takes `./.venv`.
+
+    These are the nearest one above the file that has an environment, and the current one.
+    """
+    own, current = path.parent.resolve(), Path.cwd()
+    usual = working_directory(path).resolve()
+    top = repository_of(own, current if usual.is_relative_to(current) else usual)
+    above = (each for each in (own, *own.parents) if each.is_relative_to(top))
+    nearest = [each for each in above if local_version(each)][:1]
+    if is_named or own.is_relative_to(current):
+        return [*nearest, current]
+    # A project that a search has found elsewhere has nothing to do with the current folder.
+    return nearest
+
+
+def shown_path(path: Path) -> Path:
+    """Return an absolute path from the current folder, if it is below that."""
+    if path.is_relative_to(Path.cwd()):
+        return path.relative_to(Path.cwd())
+    return path
 
 
 def _search(path: Path, pattern: str) -> str:
     with suppress(UsageError):
-        if match := re.search(pattern, ProjectFiles().text(path)):
+        if match := re.search(pattern, ProjectFiles(confines_includes=True).text(path)):
             return match[1]
     return ""
 
@@ -287,7 +311,7 @@ def in_version_file(folder: Path, pattern: str = _IN_VERSION_FILE) -> str:
     folder = folder.resolve()
     top = repository_of(folder, folder)
     places = (each for each in (folder, *folder.parents) if each.is_relative_to(top))
-    versions = (_search(each / ".python-version", pattern) for each in places)
+    versions = (_search(each / _VERSION_FILE, pattern) for each in places)
     return next(filter(None, versions), "")
 
 
@@ -300,7 +324,10 @@ def requires_python_of(path: Path) -> RequiresPython:
     """Return the versions that a script accepts, or the project in the folder of a file."""
     if script := script_of(path):
         return RequiresPython.parse(str(metadata_of(script).get("requires-python", "")))
-    document = read_toml((path if path.is_dir() else path.parent) / PROJECT_FILE)
+    document: Table = {}
+    with suppress(UsageError):  # That is reported when the project is read.
+        folder = path if path.is_dir() else path.parent
+        document = ProjectFiles(confines_includes=True).document(folder / PROJECT_FILE).data
     of_poetry = str(table(document, "tool", "poetry", "dependencies").get("python", ""))
     return RequiresPython.of_poetry(
         str(table(document, "project").get("requires-python") or of_poetry)

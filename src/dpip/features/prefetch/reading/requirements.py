@@ -10,7 +10,11 @@ from typing import TYPE_CHECKING
 from dpip.base.http.urls import index_root
 from dpip.features.prefetch.concerns import Concern, ConcernKind, uncertain, unsolved
 from dpip.features.prefetch.reading.index_rules import index_roots
-from dpip.features.prefetch.reading.indexes import credentials_in, with_extra_indexes
+from dpip.features.prefetch.reading.indexes import (
+    credentials_in,
+    with_extra_indexes,
+    with_not_followed,
+)
 from dpip.features.prefetch.reading.needs import IndexSettings, InstallRequest, Needs, Requirements
 from dpip.features.prefetch.reading.other_installer import (
     limits_of_uv_pip,
@@ -94,7 +98,6 @@ def _requirements(
     found = Requirements(
         _selection(everything, target),
         for_other_targets=tuple(everything.for_other_targets),
-        local_extras=everything.local_extras,
     )
     if tool_of(path).project_file:
         found = replace(found, universal=",".join(everything.requires_python.values()))
@@ -135,7 +138,8 @@ def _indexes(parts: Sequence[Inputs], of_pip: Sequence[str]) -> IndexSettings:
         turned_off_in_settings=frozenset(index_roots(turned_off)),
         credentials=credentials_in([*sources, *only_for_uv]),
     )
-    return with_extra_indexes(indexes, [*extra, everything.index_url or ""])
+    urls = [*extra, everything.index_url or ""]
+    return with_extra_indexes(with_not_followed(indexes, urls), urls)
 
 
 def _concerns(
@@ -154,12 +158,6 @@ def _concerns(
             )
     if tool.reads_uv_settings and is_project(project.path) and inputs.requirements:
         yield from _about_workspace(project.path, files)
-    if not inputs.no_index:
-        # The tool may prefer a release on an index, and uv fails if one of them does not answer.
-        for name in inputs.linked:
-            yield uncertain(
-                f"{name} is in a folder of --find-links, but the tool asks the indexes for it too"
-            )
 
 
 def _about_workspace(path: Path, files: ProjectFiles) -> Iterator[Concern]:

@@ -23,6 +23,7 @@ from dpip.resolver.inputs import (
     apply_settings,
     with_pip_settings,
 )
+from dpip.tools.files import table
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -98,7 +99,9 @@ def with_builds(needs: Needs, folders: Iterable[Path], files: ProjectFiles) -> N
     for folder in dict.fromkeys(folders):
         real = folder.resolve()
         try:
-            build = build_needs(build_files(folder, files), real.name)
+            root = ProjectFolder(folder, files).root
+            sourced = table(root.document.data, "tool", "uv", "sources")
+            build = build_needs(build_files(folder, files), real.name, sourced)
         except DpipError as error:
             concerns.append(unsolved(error.message))
             build = BuildNeeds(())

@@ -34,6 +34,7 @@ from dpip.features.prefetch.reading.pythons import (
     Pythons,
     minor,
     other_implementation,
+    shown_path,
     whole_version,
     without_stand_ins,
 )
@@ -74,11 +75,15 @@ class PrefetchRequest:
     """The values of `--with`. Each is resolved by itself, for the Pythons of the projects."""
     excluded: frozenset[str] = frozenset()
 
-    def machines(self, usual_pythons: Sequence[str]) -> Iterator[Machines]:
-        """Yield each Python on each platform. Raises UsageError."""
-        for python in self.pythons or usual_pythons:
+    def machines(self, usual_pythons: Mapping[str, str]) -> Iterator[Machines]:
+        """Yield each Python on each platform. Raises UsageError.
+
+        `usual_pythons` are for a request that names none, as `Pythons.candidates` returns them.
+        """
+        for python, place in (dict.fromkeys(self.pythons, "--python") or usual_pythons).items():
             if not self.platforms:
-                yield Machines(self._target(python, None), all_versions=self.all_versions)
+                target = self._target(python, None)
+                yield Machines(target, all_versions=self.all_versions, python_from=place)
             for platform in self.platforms:
                 names_version = bool(_WITH_VERSION.search(platform))
                 yield Machines(
@@ -86,6 +91,7 @@ class PrefetchRequest:
                     is_this_platform=False,
                     all_versions=self.all_versions or not names_version,
                     names_version=names_version,
+                    python_from=place,
                 )
 
     def _target(self, python: str, platform: str | None) -> Target:
@@ -119,8 +125,9 @@ def read_projects(
     remote, pythons = RemoteIncludes(offline=offline), Pythons(os.environ)
     tasks: list[InstallTask] = []
     for project in found.projects:
-        tasks += _tasks_of(project, request, (), pythons, remote)
-    usual = list({task.python: task.target.python for task in tasks}.values())
+        tasks += _tasks_of(project, request, {}, pythons, remote)
+    by_minor = {task.python: task.machines for task in tasks}
+    usual = {each.target.python: each.python_from for each in by_minor.values()}
     for requirement in dict.fromkeys(request.requirements):
         tasks += _tasks_of(_project_of_argument(requirement), request, usual, pythons, remote)
     tasks = _without_covered_projects(tasks)
@@ -176,13 +183,16 @@ def _project_of_argument(requirement: str) -> LocalProject:
 def _tasks_of(
     project: LocalProject,
     request: PrefetchRequest,
-    usual_pythons: Sequence[str],
+    usual_pythons: Mapping[str, str],
     pythons: Pythons,
     remote: RemoteIncludes,
 ) -> Iterator[InstallTask]:
     # conda brings the Python that its file names.
-    given = request.pythons or conda.pythons_of(project.path)
-    versions = given or usual_pythons or pythons.candidates(project.path, tool_of(project.path))
+    given = dict.fromkeys(request.pythons or conda.pythons_of(project.path), project.path.name)
+    versions = given or usual_pythons
+    if not versions:
+        tool = tool_of(project.path)
+        versions = pythons.candidates(project.path, tool, is_named=project.is_named)
     for machines in request.machines(versions):
         needs = needs_of(project, machines.target, remote)
         if needs is None:
@@ -200,7 +210,7 @@ def _about_python(project: LocalProject, target: Target, pythons: Pythons) -> Co
     if tool.manages_pythons and not chosen and (other := other_implementation(project.folder)):
         reason = f".python-version names {other}, but the files are chosen for CPython"
         return Concern(ConcernKind.OTHER_TOOL, reason)
-    if pythons.is_installed(target.python, project.folder, tool):
+    if pythons.is_installed(target.python, project.path, tool):
         return None
     python = without_stand_ins(target.python, target)
     return Concern(ConcernKind.NO_PYTHON, f"Python {python} is not installed")
@@ -321,7 +331,7 @@ def with_trials(task: InstallTask, recordings: Recordings) -> InstallTask:
 
 
 def _tasks_of_additions(
-    folder: Path, commands: Sequence[Recording], request: PrefetchRequest, usual: Sequence[str]
+    folder: Path, commands: Sequence[Recording], request: PrefetchRequest, usual: Mapping[str, str]
 ) -> Iterator[InstallTask]:
     """Yield the tasks for what the commands in a folder have fetched."""
     filenames = [file.filename for each in commands for file in each.files]
@@ -334,7 +344,8 @@ def _tasks_of_additions(
     used = sorted(set(compiled_for).union(*(each.pythons for each in commands)))
     # Whoever names a Python wants each command to work with it.
     groups = [_pythons_of(each) for each in commands if each.files] if request.pythons else [used]
-    for machines in request.machines(compiled_for or usual or used or [here.python]):
+    recorded = dict.fromkeys(compiled_for or used or [here.python], "the recorded commands")
+    for machines in request.machines(recorded if compiled_for else usual or recorded):
         found = (x for pythons in groups for x in _about_commands(pythons, machines.target))
         concerns = tuple(dict.fromkeys(found))
         needs = Needs(indexes=IndexSettings(credentials=credentials), concerns=concerns)
@@ -356,13 +367,6 @@ def _about_commands(pythons: Sequence[str], target: Target) -> Iterator[Concern]
             f"they were fetched for Python {', '.join(pythons)}, so the command may need more",
             f"run `dpip prefetch -- COMMAND` again in a new, active environment of Python {python}",
         )
-
-
-def shown_path(folder: Path) -> Path:
-    """Return an absolute path from the current folder, if it is below that."""
-    if folder.is_relative_to(Path.cwd()):
-        return folder.relative_to(Path.cwd())
-    return folder
 
 
 def _unread(

@@ -50,7 +50,7 @@ def script_of(path: Path) -> Path | None:
 def metadata_of(script: Path) -> dict[str, Any]:
     """Return the inline metadata of a script; empty if that is missing or invalid."""
     with suppress(UsageError):
-        return script_metadata(ProjectFiles().text(script), script.name).data
+        return script_metadata(ProjectFiles(confines_includes=True).text(script), script.name).data
     return {}
 
 
@@ -98,14 +98,20 @@ def build_command(
     return shlex.join(words)
 
 
-def default_index(tool: Tool, folder: Path, environ: Mapping[str, str]) -> str:
-    """Return the index that a tool asks last."""
+def named_defaults(tool: Tool, folder: Path, environ: Mapping[str, str]) -> list[str]:
+    """Return what a tool's settings put in the place of PyPI, as written. The first one counts."""
     named = tool.default_indexes(folder.absolute(), environ)
     if tool.takes_pip_options:
         named.append(pip_index("", environ))
+    return [str(url) for url in named if url]
+
+
+def default_index(tool: Tool, folder: Path, environ: Mapping[str, str]) -> str:
+    """Return the index that a tool asks last."""
+    named = named_defaults(tool, folder, environ)
     with suppress(PipMissing):
         named.append(public_index_url())
-    return next(filter(None, (index_root(str(url)) for url in named if url)), "")
+    return next(filter(None, map(index_root, named)), "")
 
 
 def ignored_settings(path: Path, environ: Mapping[str, str]) -> Iterator[tuple[str, Any]]:

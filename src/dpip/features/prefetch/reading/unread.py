@@ -2,7 +2,7 @@
 
 Their tools have languages of their own, with conditions, plugins or code, so only the tool can say
 what it needs: `dpip prefetch -- COMMAND` (decision 68). This module just recognizes the common
-ones, so that "ready" does not seem to include them.
+ones, so that "stored" does not seem to include them.
 """
 
 from __future__ import annotations

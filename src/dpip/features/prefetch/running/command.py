@@ -73,7 +73,7 @@ def record(
     # `uvx tox` fetches tox itself, and so seems to have fetched something, even if tox does not.
     reuses = (folder / ".tox").exists() and may_reuse_tox_environments(command)
     # Before the command: afterwards, a Python that is asked for its version may run a new package.
-    usual_pythons = Pythons(os.environ).candidates(Path(PROJECT_FILE), package_tool(command))
+    usual_pythons = list(Pythons(os.environ).candidates(Path(PROJECT_FILE), package_tool(command)))
     with scratch_folder(settings.home) as caches, _output_to_stderr(as_json):
         variables = {name: str(caches / name.lower()) for name in _CACHES} | _FOR_UV
         fallback = "nothing is kept"

@@ -126,7 +126,9 @@ class TrialInstall:
             sources = set(plan.unbuilt_sources).difference(trial.sources)
             if not (sources and trial.has_everything):
                 newer = [each.newer_release for each in plan.concerns if each.newer_release]
-                return replace(recording, trial=replace(trial, newer_releases=tuple(newer)))
+                planned = tuple(sorted(plan.releases))
+                trial = replace(trial, newer_releases=tuple(newer), planned=planned)
+                return replace(recording, trial=trial)
             # With these, the tool's solution takes the place of dpip's, so the plan changes again.
             trial = replace(trial, sources=(*trial.sources, *sorted(sources)))
             recording = replace(recording, trial=trial)

@@ -89,7 +89,8 @@ class StoredRepositories(ExitStack):
             find = self._stored_commit if source.commit else self._stored_ref
         else:
             find = partial(self._fetch_commit if source.commit else self._fetch_ref, self._node)
-        return _once(self._revisions, source.project, partial(find, source))
+        # With the URL: a repository may refuse SSH, or one password, and still answer otherwise.
+        return _once(self._revisions, f"{source.project} {source.url}", partial(find, source))
 
     def tree(self, revision: StoredRevision) -> Path:
         """Return a folder with the files of a commit."""
@@ -116,7 +117,7 @@ class StoredRepositories(ExitStack):
                     self._node.store(source.indirect_project, path, is_public=is_public)
                 )
 
-        return _once(self._indirect, source.indirect_project, record)
+        return _once(self._indirect, f"{source.indirect_project} {source.url}", record)
 
     # With a node
 
