@@ -228,7 +228,7 @@ def carry(a: Machine, closed: Machine) -> None:
     file = f"{SMALL}.car"
     root = a.show("snapshot", "create", "requirements.txt", "-o", file).strip()
     carried = (a.folder / file).rename(closed.folder / file)
-    result(f"one file of {size(carried.stat().st_size)}, {root}")
+    result(f"stored in one file of {size(carried.stat().st_size)}, {root}")
     closed.remove_upstream()
     if closed.show("snapshot", "use", file).strip() != root:
         raise DemoError("X has imported another snapshot than A has made")

@@ -142,7 +142,7 @@ def test_what_is_missing_is_named_and_the_rest_is_fetched(
     good, bad = tmp_path / "good", tmp_path / "bad"
     assert f"{bad / 'requirements.txt'}: missing for Python {PYTHON} (from " in done.stdout
     start = re.escape(f"{good / 'requirements.txt'}: stored for Python {PYTHON}")
-    assert re.search(rf"{start} \(from .+\): 2 files\n", done.stdout)
+    assert re.search(rf"{start} \(from .+\): 1 file\n", done.stdout)
     assert done.stdout.splitlines()[-1].count("--build") == 1
     assert "installs offline" not in done.stdout
 
@@ -227,8 +227,8 @@ def test_a_project_without_a_lock_is_unknown_if_other_platforms_need_more(
     with node(tmp_path / "home", "--index-url", index.url):
         done = dpip("prefetch", str(tmp_path), DPIP_HOME=str(tmp_path / "home"))
     assert done.returncode == 1
-    assert f"unknown for Python {PYTHON}: there is no lock file" in done.stdout
-    assert "1 unknown: `dpip prefetch --build`" in done.stdout
+    assert f"unknown for Python {PYTHON} (from PATH): there is no lock file" in done.stdout
+    assert "1 project: 1 unknown. --build tries" in done.stdout
 
 
 def with_own_backend(folder: Path, code: str) -> Path:

@@ -172,7 +172,7 @@ def test_no_index_stands_in_for_one_that_dpip_cannot_follow(
 
 def test_the_printed_lines_install_from_the_file_alone(machine: Machine) -> None:
     machine.write({"requirements.txt": "lamp"})
-    said = machine.dpip("snapshot", "create", "-o", "a.car").stderr
+    said = machine.dpip("snapshot", "create", "-o", "a.car", "--include-private").stderr
     assert re.search(
         r"requirements.txt: stored for Python \S+ \(from .venv\) on .*: 1 file\n", said
     )

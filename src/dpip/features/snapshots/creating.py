@@ -136,6 +136,8 @@ class _Contents:
             unread_files = () if args.format == "wheelhouse" else self.unread_files
             if results:
                 lines.append(report.counts(results, len(unread_files) + len(self.skipped)))
+            else:  # It has nothing but Python itself.
+                lines.append(f"It is made for {', '.join(self.made_for)}")
         sys.stderr.writelines(f"{line}\n" for line in lines)
 
 

@@ -301,7 +301,7 @@ def shown_path(path: Path) -> Path:
 
 def _search(path: Path, pattern: str) -> str:
     with suppress(UsageError):
-        if match := re.search(pattern, ProjectFiles(confines_includes=True).text(path)):
+        if match := re.search(pattern, ProjectFiles().text(path)):
             return match[1]
     return ""
 

@@ -50,7 +50,7 @@ def script_of(path: Path) -> Path | None:
 def metadata_of(script: Path) -> dict[str, Any]:
     """Return the inline metadata of a script; empty if that is missing or invalid."""
     with suppress(UsageError):
-        return script_metadata(ProjectFiles(confines_includes=True).text(script), script.name).data
+        return script_metadata(ProjectFiles().text(script), script.name).data
     return {}
 
 
