@@ -1,4 +1,5 @@
 # A dpip node: docker build --file Containerfile --tag localhost/dpip .
+# Its clients need a token. For an open cache, run it with DPIP_PUBLIC_SERVICES=public-packages.
 # BASE is any image with Python 3.11 or later and its venv module.
 ARG BASE=python:3.13-slim
 

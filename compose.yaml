@@ -10,6 +10,7 @@ services:
     environment: # without a value: taken from your shell, or from .env
       DPIP_ALLOWED_HOSTS:
       DPIP_INDEX_URL:
+      DPIP_PUBLIC_SERVICES: # public-packages, for a cache whose clients need no token
       DPIP_STORE_SIZE:
     volumes:
       - data:/var/lib/dpip

@@ -1,11 +1,12 @@
-"""How a member fares while a stranger attacks a server that has opened everything. Needs Linux.
+"""How a member fares while a stranger attacks a server. Needs Linux.
 
     make bench-attacks
     python -m benchmarks.attacks --seconds 5 gateway-bomb
 
-Each attack gets a new server on loopback. A member installs a private package with pip, first on
-the quiet server, and then again and again during the attack. The attacker runs in threads of this
-process, on the same processors. The column "attack" shows that it has reached the server.
+Each attack gets a new server on loopback that has opened everything. Some are repeated against a
+closed one. A member installs a private package with pip, first on the quiet server, and then again
+and again during the attack. The attacker runs in threads of this process, on the same processors.
+The column "attack" shows that it has reached the server.
 """
 
 from __future__ import annotations
@@ -19,6 +20,7 @@ import re
 import runpy
 import secrets
 import socket
+import ssl
 import statistics
 import struct
 import subprocess
@@ -38,9 +40,12 @@ from urllib.parse import urlsplit
 from tests.ipfs import costly
 from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import dpip, node_process
+from tests.lib.ports import free_port
 from tests.lib.uploading import token, upload
-from tests.lib.wheels import wheel
+from tests.lib.wheels import Archive, wheel, zip_bytes
+from tests.node.http.serving import with_tls
 
+from dpip.base.system.processes import allow_open_files
 from dpip.features.peers.client import HELLO
 from dpip.settings import PUBLIC_SERVICES
 from dpip.store.archives.content_store import opened
@@ -77,6 +82,8 @@ class Target:
     """A server under attack. `seen` counts the answers to the attacker."""
 
     server: NodeProcess
+    tls_port: int
+    upstream: FixtureIndex
     listed_host: FixtureIndex
     bomb: str
     rid: str
@@ -90,9 +97,27 @@ class Target:
         """Return a connection to the server."""
         return http.client.HTTPConnection(urlsplit(self.server.url).netloc, timeout=timeout)
 
-    def open_socket(self) -> socket.socket:
+    def open_socket(self, source: str = "127.0.0.1") -> socket.socket:
         """Return a socket for requests that `http.client` would not send."""
-        return socket.create_connection(("127.0.0.1", urlsplit(self.server.url).port or 0), 15)
+        address = "127.0.0.1", urlsplit(self.server.url).port or 0
+        return socket.create_connection(address, 15, (source, 0))
+
+    def request_and_stay(
+        self, held: contextlib.ExitStack, path: str, source: str = "127.0.0.1"
+    ) -> None:
+        """Send a request, and read nothing. The connection stays open as long as `held`."""
+        try:
+            client = held.enter_context(self.open_socket(source))
+            client.sendall(f"GET {path} HTTP/1.1\r\nHost: localhost\r\n\r\n".encode())
+            self.seen["sent"] += 1
+        except OSError:
+            self.seen["refused or held up"] += 1
+
+    def publish(self, name: str, archives: list[Archive]) -> list[str]:
+        """Put files on upstream, have a member read their page, and return their paths."""
+        self.upstream.add(name, *archives)
+        self.server.ask(f"/simple/{name}/", authorization=f"Bearer {self.secret}")
+        return [f"/files/{archive.sha256}/{archive.filename}" for archive in archives]
 
     def get(self, path: str, timeout: float, secret: str = "") -> bytes:
         """Return a body, or nothing after hanging up. `secret` is the token of a member."""
@@ -303,6 +328,68 @@ def events_without_contents(target: Target) -> None:
         target.repeat(announce)
 
 
+def faulty_archives(target: Target) -> None:
+    """Have 16 wheels of 65,000 members and no metadata stored, and request their metadata."""
+    content = zip_bytes({str(number): b"" for number in range(65_000)})
+    # The last two bytes of a zip file are the length of its comment, which makes each one differ.
+    archives = [
+        Archive(f"many-{n}-py3-none-any.whl", content[:-2] + bytes([1, 0, n])) for n in range(16)
+    ]
+    target.upstream.switches.metadata = False
+    paths = target.publish("many", archives)
+    for path in paths:
+        target.get(path, timeout=30)
+    target.repeat(lambda: target.get(f"{secrets.choice(paths)}.metadata", timeout=30), threads=32)
+
+
+def https_bodies(target: Target) -> None:
+    """Send a body of 600 kB on each of 1,000 HTTPS connections, read the answer, and stay."""
+    context = ssl.create_default_context()
+    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    head = b"GET /healthz HTTP/1.1\r\nHost: localhost\r\nContent-Length: 600000\r\n\r\n"
+    with contextlib.ExitStack() as held:
+        for _ in range(1000):
+            try:
+                plain = socket.create_connection(("127.0.0.1", target.tls_port), 15)
+                client = held.enter_context(context.wrap_socket(plain))
+                client.sendall(head + bytes(600_000))
+                target.seen[f"status {client.recv(12)[-3:].decode()}"] += 1
+            except OSError:
+                target.seen["broken off"] += 1
+        target.has_ended.wait()
+
+
+def _slow_files(target: Target) -> list[str]:
+    """Return the paths of 60 wheels, each of which takes upstream over a minute to send."""
+    target.upstream.switches.slow_piece = 4.0
+    return target.publish("big", [wheel("big", str(number), size=2**20) for number in range(60)])
+
+
+def abandoned_downloads(target: Target) -> None:
+    """Request 60 slow files, and hang up. Then a member needs a file that is not stored."""
+    small = wheel("small", "1.0")
+    [wanted], paths = target.publish("small", [small]), _slow_files(target)
+    with contextlib.ExitStack() as held:
+        for path in paths:
+            target.request_and_stay(held, path)
+        time.sleep(2)
+    if target.get(wanted, timeout=15, secret=target.secret) != small.content:
+        target.failures.add("a member has not got the file")
+    target.has_ended.wait()
+
+
+def waiting_requests(target: Target) -> None:
+    """Request 60 slow files, then the last one 4,200 times from two addresses, and stay."""
+    paths = _slow_files(target)
+    with contextlib.ExitStack() as held:
+        for path in paths:
+            target.request_and_stay(held, path)
+        for source in ("127.0.0.1", PEER_ADDRESS) * 2100:
+            target.request_and_stay(held, paths[-1], source)
+        target.has_ended.wait()
+
+
+ALSO_WHEN_CLOSED = (faulty_archives, https_bodies, abandoned_downloads, waiting_requests)
 ATTACKS = {
     attack.__name__.replace("_", "-"): attack
     for attack in (
@@ -316,6 +403,7 @@ ATTACKS = {
         many_unfinished_bodies,
         endless_files,
         events_without_contents,
+        *ALSO_WHEN_CLOSED,
     )
 }
 
@@ -354,8 +442,8 @@ def disk_usage(home: Path) -> int:
     return size
 
 
-def start_server(stack: contextlib.ExitStack) -> Target:
-    """Start a server that is open to strangers, and has the blocks of a bomb."""
+def start_server(stack: contextlib.ExitStack, *, is_open: bool) -> Target:
+    """Start a server with all services or with none for strangers. It has the blocks of a bomb."""
     home = Path(stack.enter_context(tempfile.TemporaryDirectory())) / "server"
     upstream, listed_host = (stack.enter_context(FixtureIndex()) for _ in range(2))
     listed_host.add("lamp", PUBLIC)
@@ -363,31 +451,36 @@ def start_server(stack: contextlib.ExitStack) -> Target:
     with opened(home) as archives:
         # A server that deduplicates stores such blocks if they are members of a public wheel.
         bomb = costly.bomb(archives.store)
+    tls_port = free_port()
     settings: dict[str, Any] = {
-        "DPIP_PUBLIC_SERVICES": ",".join(PUBLIC_SERVICES),
+        **with_tls(home.parent, tls_port),
         "DPIP_PUBLIC_HOSTS": listed_host.origin,
         "DPIP_PEER_NETWORKS": f"{PEER_ADDRESS}/32",
-        "DPIP_TRUSTED_NODES": TRUSTED_KEY,
         "DPIP_PUBLIC_URL": "https://pypi.example",
         # No client is in this network. An empty value would mean the default, which is loopback.
         "DPIP_PRIVATE_READERS": "192.0.2.0/24",
     }
+    if is_open:
+        settings["DPIP_PUBLIC_SERVICES"] = ",".join(PUBLIC_SERVICES)
+        settings["DPIP_TRUSTED_NODES"] = TRUSTED_KEY
     server = stack.enter_context(node_process(home, "--index-url", upstream.url, **settings))
     # Its log must not fill the pipe.
     threading.Thread(target=list, args=[server.process.stderr], daemon=True).start()
     status = dpip("peers", "status", "--json", "--home", str(home))
-    return Target(server, listed_host, str(bomb), json.loads(status.stdout)["rid"], token(server))
+    rid = json.loads(status.stdout)["rid"]
+    return Target(server, tls_port, upstream, listed_host, str(bomb), rid, token(server))
 
 
-def measure(name: str, seconds: float) -> tuple[str, bool]:
+def measure(name: str, seconds: float, *, is_open: bool) -> tuple[str, bool]:
     """Return one row of the table, and whether the targets are met."""
     with contextlib.ExitStack() as stack:
-        target = start_server(stack)
+        target = start_server(stack, is_open=is_open)
         server, secret = target.server, target.secret
         assert upload(server, secret, PRIVATE)[0] == 200
         with contextlib.closing(target.connect(timeout=10)) as stranger:
             stranger.request("GET", "/simple/acme-tool/")
-            assert stranger.getresponse().status == 404, "the attacker must not be a reader"
+            status = stranger.getresponse().status
+            assert status == (404 if is_open else 401), "the attacker must not be a reader"
         quiet = statistics.median(install(target, secret) for _ in range(3))
         disk_before, times, growth = disk_usage(server.home), [], 0
         with ThreadPoolExecutor(1) as attacker:
@@ -412,8 +505,9 @@ def measure(name: str, seconds: float) -> tuple[str, bool]:
     missed = [f"{what} missed" for what, is_met in met.items() if not is_met]
     missed += sorted(target.failures)
     seen = ", ".join(f"{count:,} {what}" for what, count in sorted(target.seen.items()))
+    what = name if is_open else f"{name}, closed"
     row = (
-        f"| {name} | {seen} | {quiet:.2f} | {attacked:.2f} | {max(times):.2f} "
+        f"| {what} | {seen} | {quiet:.2f} | {attacked:.2f} | {max(times):.2f} "
         f"| {attacked / quiet:.1f} | {memory:.0f} | {growth / 1e6:.1f} | {idle:.0f} "
         f"| {'; '.join(missed) or 'met'} |"
     )
@@ -430,11 +524,13 @@ def main() -> None:
         parser.error(f"there is no attack {min(unknown)}")
     print(HEADER)
     print("|---" * (HEADER.count("|") - 1) + "|")
+    allow_open_files(5000)
     all_met = True
     for name in args.attacks or ATTACKS:
-        row, is_met = measure(name, args.seconds)
-        print(row, flush=True)
-        all_met &= is_met
+        for is_open in (True, False) if ATTACKS[name] in ALSO_WHEN_CLOSED else (True,):
+            row, is_met = measure(name, args.seconds, is_open=is_open)
+            print(row, flush=True)
+            all_met &= is_met
     sys.exit(0 if all_met else 1)
 
 

@@ -65,6 +65,8 @@ spec:
               value: peers.dpip.svc.cluster.local
             - name: DPIP_ALLOWED_HOSTS
               value: packages.dpip,packages.dpip.svc,packages.dpip.svc.cluster.local
+            - name: DPIP_PUBLIC_SERVICES # pods need no token
+              value: public-packages
             - name: DPIP_STORE_SIZE
               value: 20GB
           ports:

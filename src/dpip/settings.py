@@ -31,7 +31,7 @@ PUBLIC_HOSTS = (
     "github.com/*/*/releases/download", "codeberg.org/*/*/releases/download",
     "gitlab.com/*/*/-/releases", "releases.astral.sh/github/python-build-standalone",
 )  # fmt: skip
-PUBLIC_SERVICES = ("koi-net", "ipfs-gateway", "ipns-publishing")
+PUBLIC_SERVICES = ("public-packages", "koi-net", "ipfs-gateway", "ipns-publishing")
 """What the setting `public_services` may list; see `node/access/public_services.py`."""
 OSV_FEED = "https://osv-vulnerabilities.storage.googleapis.com/PyPI/all.zip"
 """What "on" stands for in the setting `osv_feeds`: the records of osv.dev about PyPI."""
@@ -259,8 +259,8 @@ class Settings(NamedTuple):
     URLs, such as those in a lock file. Default: the index that pip is configured with, which does
     not answer for them."""
     share_upstream: OptionalFlag = None
-    """Whether peers and clients without a token get packages. Default: yes, unless upstream has
-    ever needed credentials."""
+    """Whether upstream's packages are public, so that peers get them, and clients without a token
+    if `public_services` allows that. Default: yes, unless upstream has ever needed credentials."""
     offline: Flag = False
     """Serve only what is stored; never contact upstream."""
     cache_extra_indexes: Flag = True
@@ -295,10 +295,10 @@ class Settings(NamedTuple):
     public_url: Text = ""
     """URL at which others reach this node, with a proxy's path. Default: where it listens."""
     public_services: ServiceList = ()
-    """Services that clients without a token may use, separated by commas: "koi-net",
-    "ipfs-gateway" and "ipns-publishing". Without this setting, KOI-net is open only on a node with
-    `first_contact`, `trusted_nodes` or an added peer, and the gateway only on one that publishes an
-    index."""
+    """Services that clients without a token may use, separated by commas: "public-packages",
+    "koi-net", "ipfs-gateway" and "ipns-publishing". Without this setting, all packages need a token
+    or an address in `private_readers`. KOI-net is then open only on a node with `first_contact`,
+    `trusted_nodes` or an added peer, and the gateway only on one that publishes an index."""
     allowed_hosts: TextList = ()
     """Additional host names that clients may use, such as pypi.example, separated by commas."""
     trusted_proxies: TextList = ()

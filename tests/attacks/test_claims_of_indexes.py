@@ -33,7 +33,12 @@ def world(tmp_path: Path) -> Iterator[LinkedIndexes]:
     with (
         LinkingIndex() as upstream,
         FixtureIndex() as company,
-        node(tmp_path / "dpip-home", "--index-url", upstream.url) as running,
+        node(
+            tmp_path / "dpip-home",
+            "--index-url",
+            upstream.url,
+            DPIP_PUBLIC_SERVICES="public-packages",
+        ) as running,
     ):
         company.add("lamp", LAMP)
         yield LinkedIndexes(running, upstream, company)
@@ -150,7 +155,11 @@ def test_false_hash_of_one_index_does_not_fail_the_download_of_another(
 def test_json_api_of_the_public_index_is_not_asked_for_a_private_name(tmp_path: Path) -> None:
     with (
         LinkingIndex() as upstream,
-        node(tmp_path / "dpip-home", PIP_INDEX_URL=upstream.url) as running,
+        node(
+            tmp_path / "dpip-home",
+            PIP_INDEX_URL=upstream.url,
+            DPIP_PUBLIC_SERVICES="public-packages",
+        ) as running,
     ):
         assert dpip("rules", "route", "set", "lamp", "private").returncode == 0
         world, host = (

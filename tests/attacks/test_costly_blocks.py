@@ -38,7 +38,7 @@ if TYPE_CHECKING:
 
     from dpip.ipfs import WritableBlockstore
 
-OPEN = ("ipfs-gateway",)
+OPEN = ("public-packages", "ipfs-gateway")
 PASSWORD = b"password = 1234\n"
 SECRET = wheel("acme", "1.0", files={"acme/conf.py": PASSWORD})
 

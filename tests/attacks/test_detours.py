@@ -44,7 +44,12 @@ def company() -> Iterator[FixtureIndex]:
 def running(tmp_path_factory: pytest.TempPathFactory, company: FixtureIndex) -> Iterator[AnyNode]:
     with (
         FixtureIndex() as public,
-        node(tmp_path_factory.mktemp("detours") / "home", "--index-url", public.url) as found,
+        node(
+            tmp_path_factory.mktemp("detours") / "home",
+            "--index-url",
+            public.url,
+            DPIP_PUBLIC_SERVICES="public-packages",
+        ) as found,
     ):
         route(found, company)
         yield found

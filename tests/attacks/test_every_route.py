@@ -107,7 +107,14 @@ def test_every_route_is_visited(tmp_path: Path) -> None:
 def test_packages_can_only_be_read(tmp_path: Path) -> None:
     async def main() -> None:
         async with contextlib.aclosing(
-            build(Settings(home=tmp_path, offline=True, timeouts=patient()))
+            build(
+                Settings(
+                    home=tmp_path,
+                    offline=True,
+                    timeouts=patient(),
+                    public_services=("public-packages",),
+                )
+            )
         ) as built:
             for path in PATHS:
                 if path.startswith(("/simple", "/files", "/packages", "/pypi", "/upstream")):

@@ -76,7 +76,11 @@ def answer(address: str, method: str, path: str, name: str) -> str:
 def test_the_relay_answers_alike_for_private_and_unknown_names(tmp_path: Path, manner: str) -> None:
     with Host() as upstream, Host() as listed:
         options = ["--index-url", upstream.url, *["--offline"] * (manner == "offline")]
-        environ = {"DPIP_PRIVATE_READERS": "192.0.2.0/24", "DPIP_PUBLIC_HOSTS": listed.origin}
+        environ = {
+            "DPIP_PRIVATE_READERS": "192.0.2.0/24",
+            "DPIP_PUBLIC_HOSTS": listed.origin,
+            "DPIP_PUBLIC_SERVICES": "public-packages",
+        }
         # Otherwise a back-off or a cached 404 could end between the two requests of a pair.
         environ |= expiring(page_retry=0, confirmed_page=0)
         with node(tmp_path, *options, port=0, **environ) as running:
@@ -115,7 +119,13 @@ def test_a_private_hash_leaves_the_same_trace_as_an_unknown_one(tmp_path: Path) 
     private = wheel(PRIVATE, "1.0")
     with (
         FixtureIndex() as upstream,
-        node(tmp_path, "--index-url", upstream.url, DPIP_PRIVATE_READERS="192.0.2.0/24") as running,
+        node(
+            tmp_path,
+            "--index-url",
+            upstream.url,
+            DPIP_PRIVATE_READERS="192.0.2.0/24",
+            DPIP_PUBLIC_SERVICES="public-packages",
+        ) as running,
     ):
         assert upload(running, token(running), private)[0] == 200
         address, answers = running.url.removeprefix("http://"), set()

@@ -45,7 +45,9 @@ UPSTREAM = "http://127.0.0.1:9/token-in-the-path/simple/"
 @pytest.fixture(scope="module")
 def running(tmp_path_factory: pytest.TempPathFactory) -> Iterator[AnyNode]:
     home, flags = tmp_path_factory.mktemp("port"), ("--index-url", UPSTREAM, "--offline")
-    with node(home, *flags, DPIP_PRIVATE_READERS="192.0.2.0/24") as found:
+    with node(
+        home, *flags, DPIP_PRIVATE_READERS="192.0.2.0/24", DPIP_PUBLIC_SERVICES="public-packages"
+    ) as found:
         yield found
 
 

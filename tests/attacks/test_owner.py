@@ -27,7 +27,13 @@ def running(tmp_path_factory: pytest.TempPathFactory) -> Iterator[AnyNode]:
     home = tmp_path_factory.mktemp("owner") / "home"
     with (
         FixtureIndex() as company,
-        node(home, "--index-url", company.url, DPIP_PRIVATE_READERS="10.9.9.0/24") as found,
+        node(
+            home,
+            "--index-url",
+            company.url,
+            DPIP_PRIVATE_READERS="10.9.9.0/24",
+            DPIP_PUBLIC_SERVICES="public-packages",
+        ) as found,
     ):
         company.add("acme-tool", PRIVATE)
         routed = dpip("rules", "route", "set", "acme-*", company.url, DPIP_HOME=str(home))

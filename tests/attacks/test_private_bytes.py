@@ -28,7 +28,7 @@ pytestmark = pytest.mark.process
 
 NOBODY_HERE: dict[str, Any] = {
     "DPIP_PRIVATE_READERS": "10.9.9.0/24",
-    "DPIP_PUBLIC_SERVICES": "ipfs-gateway",
+    "DPIP_PUBLIC_SERVICES": "public-packages,ipfs-gateway",
 }
 """With this a client on this machine is a stranger."""
 

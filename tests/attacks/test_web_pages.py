@@ -156,7 +156,10 @@ def test_another_site_starts_no_download(tmp_path: Path, headers: dict[str, Any]
     """Else any page could fill the disk, a few images with addresses of large wheels suffice."""
     made = wheel("demo", "1.0")
     path = f"/files/{made.sha256}/{made.filename}"
-    with FixtureIndex() as index, node(tmp_path, "--index-url", index.url) as found:
+    with (
+        FixtureIndex() as index,
+        node(tmp_path, "--index-url", index.url, DPIP_PUBLIC_SERVICES="public-packages") as found,
+    ):
         index.add("demo", made)
         assert ask(found.url, "/simple/demo/", **headers).status == 200
         for suffix in ("", ".metadata"):

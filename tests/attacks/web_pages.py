@@ -34,7 +34,7 @@ def node_with_private_package(
         yield found
 
 
-ALL_SERVICES = "koi-net,ipfs-gateway,ipns-publishing"
+ALL_SERVICES = "public-packages,koi-net,ipfs-gateway,ipns-publishing"
 
 BROWSER = [
     *("--headless", "--disable-gpu", "--disable-quic", "--disable-sync", "--no-first-run"),

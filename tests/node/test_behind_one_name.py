@@ -104,8 +104,18 @@ def test_two_nodes_with_one_key_behind_one_address(tmp_path: Path) -> None:
         first = run("index", "publish", home=tmp_path / "a")
         share_key(tmp_path / "a", tmp_path / "b")
         with (
-            node(tmp_path / "a", "--offline", "--name", "a") as a,
-            node_process(tmp_path / "b", "--offline", "--name", "b", "--first-contact", a.url) as b,
+            node(
+                tmp_path / "a", "--offline", "--name", "a", DPIP_PUBLIC_SERVICES="public-packages"
+            ) as a,
+            node_process(
+                tmp_path / "b",
+                "--offline",
+                "--name",
+                "b",
+                "--first-contact",
+                a.url,
+                DPIP_PUBLIC_SERVICES="public-packages",
+            ) as b,
         ):
             second = run("index", "publish", "--key", "index", home=tmp_path / "b")
             assert (second["name"], second["root"]) == (first["name"], first["root"])

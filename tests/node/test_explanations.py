@@ -58,7 +58,7 @@ def test_links_in_the_json_api_are_no_way_to_reach_files(tmp_path: Path) -> None
     assert dpip("block", "evil==1.0", "--why", "steals", "--home", str(home)).returncode == 0
     with (
         FixtureIndex() as index,
-        node(home, "--index-url", index.url) as running,
+        node(home, "--index-url", index.url, DPIP_PUBLIC_SERVICES="public-packages") as running,
         urllib3.PoolManager() as http,
     ):
 

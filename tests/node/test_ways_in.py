@@ -121,7 +121,11 @@ class IndexInRole:
             )
             invited = dpip("invite", "--json", "--url", server.url, "--home", str(server.home))
             environ["DPIP_TEAM"] = json.loads(invited.stdout)["invitation"]
-        self.node = self.stack.enter_context(node(home, "--index-url", url, port=0, **environ))
+        self.node = self.stack.enter_context(
+            node(
+                home, "--index-url", url, port=0, DPIP_PUBLIC_SERVICES="public-packages", **environ
+            )
+        )
 
     def page(self, name: str = "lamp", way: Way | None = None, **headers: str) -> Answer:
         way = way or self.way

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 P = ParamSpec("P")
 T = TypeVar("T")
-_THREADS = ThreadPoolExecutor(32, "storage")
+STORAGE_THREADS = ThreadPoolExecutor(32, "storage")
 
 
 def to_storage_thread(
@@ -25,5 +25,5 @@ def to_storage_thread(
     """Like `asyncio.to_thread`, in one of these threads."""
     context = contextvars.copy_context()
     return asyncio.get_running_loop().run_in_executor(
-        _THREADS, lambda: context.run(function, *args, **kwargs)
+        STORAGE_THREADS, lambda: context.run(function, *args, **kwargs)
     )

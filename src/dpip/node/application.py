@@ -92,9 +92,11 @@ class NodeApplication:
         self._extensions = extensions
         self._stats = RequestStats(traffic=core.traffic)
         # These settings can change without a restart. Each key names some settings, and its value
-        # is the function that applies them. `public_services`, which says what strangers may use,
-        # is read at each request, so its function has nothing to do.
-        appliers = {("public_services",): lambda _: None, **extensions.live_settings}
+        # is the function that applies them.
+        appliers = {
+            ("public_services",): core.access.apply_public_services,
+            **extensions.live_settings,
+        }
         self._settings = LiveSettings(core.settings, launch, appliers)
         # Other machines may change the rules, through a shared data directory or through the
         # database of a team. These two objects notice that, and call `_reload`.
@@ -182,7 +184,7 @@ class NodeApplication:
         ]
 
     def _require_open(self, service: PublicService) -> None:
-        """Raise ServiceClosed unless strangers may use a service."""
+        """Raise the `refusal` of a service, unless strangers may use it."""
         settings = self._settings.current
         if service not in open_services(settings, self._extensions.owner_choices()):
             raise refusal(service, settings.public_services)

@@ -17,6 +17,7 @@ from dpip.base.system.allocator import use_one_heap
 from dpip.base.system.processes import on_stop_request
 from dpip.home import Home
 from dpip.ipc import process
+from dpip.node.access.public_services import describe_clients, is_reachable
 from dpip.node.http.server import serve
 from dpip.node.monitoring.logs import logging_to
 from dpip.settings import load
@@ -144,6 +145,8 @@ async def serve_until_stopped(node: Node, on_ready: Callable[[str], None]) -> No
             with contextlib.suppress(OSError):
                 Home(settings.home).start_failure.unlink()
             log.info("ready at %s", url)
+            if is_reachable(settings):
+                log.info("%s", describe_clients(settings))
             if node.core.certificate is None:
                 on_ready(url)
             else:

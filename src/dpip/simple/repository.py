@@ -33,13 +33,13 @@ class ProjectDenied(ProjectExcluded):
 
 
 class CredentialsRequired(DpipError):
-    """The node's upstream needs credentials, so its packages are for readers only (HTTP 401)."""
+    """The node gives these packages only to readers, and the request has no token (HTTP 401)."""
 
     slug = "login-required"  # Scripts rely on this name.
     http_status = 401
     default_hint = (
         "authenticate as `__token__` with a token of that node, or have its owner set"
-        " share_upstream"
+        " share_upstream and public_services"
     )
 
 

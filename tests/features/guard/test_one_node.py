@@ -156,8 +156,8 @@ def test_without_upload_times_only_later_files_are_new(
 def test_private_packages_are_not_held_back_and_not_revealed(home: Path, tmp_path: Path) -> None:
     (tmp_path / "feed").write_text(json.dumps(record("MAL-2026-1", "acme", introduced="0")))
     own, feed = wheel("acme", "1.0"), str(tmp_path / "feed")
-    # A closed gateway would refuse a stranger before it looks at the hash.
-    opened = "ipfs-gateway"
+    # A closed service would refuse a stranger before it looks at the hash.
+    opened = "public-packages,ipfs-gateway"
     with node(
         home, DPIP_COOLDOWN="7d", DPIP_OSV_FEEDS=feed, DPIP_PUBLIC_SERVICES=opened
     ) as running:

@@ -47,6 +47,9 @@ def test_peers_learn_only_of_public_files_whose_hash_they_know(
         if obstacle == "private file":
             node.index.private_files.add([OLD.sha256])
         access = access_to(node)
+        # The wheel is stored, but no peer can have the node open it.
+        assert not asyncio.run(access.metadata(*question))
+        node.stored.catalog.put_archive_metadata(OLD.sha256, OLD.metadata or b"").result()
         for ask in (access.find, access.metadata, access.siblings):
             assert bool(asyncio.run(ask(*question))) == (not obstacle)
         assert bool(asyncio.run(access.name_on("", OLD.sha256))) == ("private" not in obstacle)

@@ -65,7 +65,12 @@ def index() -> Iterator[FixtureIndex]:
 
 @pytest.fixture(scope="module")
 def running(index: FixtureIndex, tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalNode]:
-    with node(tmp_path_factory.mktemp("home"), "--index-url", index.url) as running:
+    with node(
+        tmp_path_factory.mktemp("home"),
+        "--index-url",
+        index.url,
+        DPIP_PUBLIC_SERVICES="public-packages",
+    ) as running:
         download(running, index, "pyyaml")
         assert upload(running, token(running), PRIVATE)[0] == 200
         running.wait_until_idle()
@@ -225,7 +230,12 @@ def test_blocks_and_alarms_are_shown(tmp_path: Path) -> None:
     with (
         FixtureIndex() as index,
         node(
-            tmp_path, "--index-url", index.url, DPIP_PAGE_MAX_AGE="0", **expiring(quiet_guard=0)
+            tmp_path,
+            "--index-url",
+            index.url,
+            DPIP_PAGE_MAX_AGE="0",
+            DPIP_PUBLIC_SERVICES="public-packages",
+            **expiring(quiet_guard=0),
         ) as running,
     ):
         index.add("worm", *(release("worm", version) for version in ("1.0", "2.0", "3.0")))

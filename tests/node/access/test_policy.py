@@ -173,7 +173,8 @@ def test_a_restricted_index_is_for_readers_only(gate: Gate, access: Access) -> N
 
 def test_an_index_that_turns_out_to_be_restricted_ends_a_strangers_request(gate: Gate) -> None:
     gate.callers = {"stranger": request(client=STRANGER)}
-    gate.index.is_restricted = iter([False, True]).__next__
+    # The policy asks twice before the handler runs.
+    gate.index.is_restricted = iter([False, False, True]).__next__
     assert not gate.answers(Access.PROJECTS)
 
 

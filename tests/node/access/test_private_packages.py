@@ -34,7 +34,7 @@ pytestmark = pytest.mark.process
 SECRET = "dpip-secret"
 OPEN_TO_STRANGERS: dict[str, Any] = {
     "DPIP_PRIVATE_READERS": "10.9.9.0/24",
-    "DPIP_PUBLIC_SERVICES": "ipfs-gateway",
+    "DPIP_PUBLIC_SERVICES": "public-packages,ipfs-gateway",
 }
 
 
@@ -214,7 +214,11 @@ def test_a_file_that_is_also_public_is_served_to_everybody(tmp_path: Path) -> No
         FixtureIndex() as index,
         FixtureIndex() as inner,
         node(
-            tmp_path / "a", "--index-url", index.url, DPIP_PRIVATE_READERS="10.9.9.0/24"
+            tmp_path / "a",
+            "--index-url",
+            index.url,
+            DPIP_PRIVATE_READERS="10.9.9.0/24",
+            DPIP_PUBLIC_SERVICES="public-packages",
         ) as running,
     ):
         index.add("demo", public)

@@ -30,6 +30,7 @@ SERVER = Settings(home=Path(), host="0.0.0.0")
         ({"first_contact": ("http://office:4747",)}, {}, {"koi-net"}),
         ({}, {"has_trusted_nodes": True}, {"koi-net"}),
         ({}, {"has_added_peers": True}, {"koi-net"}),
+        ({"public_services": ("public-packages",)}, {}, {"public-packages"}),
         ({}, {"publishes_index": True}, {"ipfs-gateway"}),
         ({"public_services": ("ipns-publishing",)}, {}, {"ipns-publishing"}),
     ],
@@ -56,10 +57,14 @@ def test_the_setting_takes_the_names_of_the_services_only() -> None:
         ({"cluster": "127.0.0.1"}, None),
         ({"lan": True, "public_services": ("koi-net",)}, ["peer-port"]),
         ({"lan": True, "cluster_secret": "s" * 32}, []),
-        ({"host": "10.0.0.5"}, ["public-packages", "web-page", "metrics"]),
-        ({"public_url": "https://pypi.example"}, ["public-packages", "web-page", "metrics"]),
-        ({"allowed_hosts": ("pypi.example",)}, ["public-packages", "web-page", "metrics"]),
-        ({"trusted_proxies": ("127.0.0.1",)}, ["public-packages", "web-page", "metrics"]),
+        ({"host": "10.0.0.5"}, ["web-page", "metrics"]),
+        (
+            {"host": "10.0.0.5", "public_services": ("public-packages",)},
+            ["web-page", "metrics", "public-packages"],
+        ),
+        ({"public_url": "https://pypi.example"}, ["web-page", "metrics"]),
+        ({"allowed_hosts": ("pypi.example",)}, ["web-page", "metrics"]),
+        ({"trusted_proxies": ("127.0.0.1",)}, ["web-page", "metrics"]),
     ],
 )
 def test_strangers_may_use_only_the_ports_that_they_reach(

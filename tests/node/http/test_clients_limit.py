@@ -6,16 +6,31 @@ import asyncio
 import contextlib
 import os
 import socket
+import ssl
 import sys
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Any, cast
 
 import pytest
+from starlette.requests import Request
 from tests.lib.systems import needs_limits
-from tests.node.http.serving import body_of, connected, get, hello, loop_factory, running, talk
+from tests.node.http.serving import (
+    body_of,
+    connected,
+    get,
+    hello,
+    loop_factory,
+    running,
+    self_signed,
+    talk,
+)
 
+from dpip.base.handlers.requests import note_reader
 from dpip.base.system.sockets import client_network
-from dpip.node.http.connection import GRACE_PERIOD, ClientConnections
+from dpip.node.http import connection
+from dpip.node.http.certificate import ServerCertificate
+from dpip.node.http.connection import GRACE_PERIOD, LARGE_INPUT, ClientConnections
 from dpip.node.http.limits import FILES_PER_CONNECTION, RESERVED_FILES, Limits, raise_file_limit
 
 if sys.platform != "win32":
@@ -38,10 +53,11 @@ def add(clients: ClientConnections, peer: Peer, now: float = 0.0) -> bool:
 
 
 def filled(clients: ClientConnections, *addresses: bytes) -> list[Peer]:
-    """Add a connection for each address; all wait for their clients to send something."""
+    """Add a reader's connection for each address; all wait for their clients to send something."""
     peers = [Peer(address) for address in addresses]
     for peer in peers:
         assert add(clients, peer)
+        clients.mark_reader(cast("Any", peer))
         clients.mark_idle(cast("Any", peer))
     return peers
 
@@ -167,10 +183,77 @@ async def _ask(sock: socket.socket) -> bytes:
     return answer
 
 
-def test_full_server_returns_503() -> None:
+def test_a_waiting_stranger_makes_room_for_a_reader() -> None:
+    begun, finish = asyncio.Queue[None](), asyncio.Event()
+
+    async def slow(scope: Any, receive: Any, send: Any) -> None:
+        if scope["path"] == "/reader":
+            note_reader(Request(scope))
+        begun.put_nowait(None)
+        await finish.wait()
+        await hello(scope, receive, send)
+
+    async def main() -> None:
+        # One address may have three of them, as a reverse proxy would.
+        async with running(slow, Limits(connections=4)) as port:
+            talks = []
+            for path in (b"/reader", b"/stranger", b"/stranger", b"/reader"):
+                talks.append(asyncio.create_task(talk(port, get(path))))
+                await begun.get()
+            finish.set()
+            bodies = [body_of(answer) for answer in await asyncio.gather(*talks)]
+            assert bodies == [b"hello/reader", b"", b"hello/stranger", b"hello/reader"]
+
+    asyncio.run(main())
+
+
+def test_a_new_connection_outlasts_older_ones_of_strangers() -> None:
+    clients = ClientConnections(3)
+    waiting, idle, new = Peer(b"a"), Peer(b"b"), Peer(b"c")
+    for peer, now in ((waiting, 0.0), (idle, 1.0), (new, 10.0)):
+        add(clients, peer, now)
+    clients.mark_idle(cast("Any", new))
+    clients.mark_idle(cast("Any", idle))
+    assert add(clients, Peer(b"d"), 10.0)
+    assert (waiting.open, idle.open, new.open) == (True, False, True)
+    assert add(clients, Peer(b"e"), 10.0)
+    assert (waiting.open, new.open) == (False, True)
+
+
+def test_few_connections_stay_open_after_large_requests(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(connection, "MAX_GROWN", 2)
+    files = self_signed(tmp_path)
+    context = ssl.create_default_context(cafile=files[0])
+    large = get(b"/", b"content-length: %d" % LARGE_INPUT, close=False) + bytes(LARGE_INPUT)
+
+    async def main() -> None:
+        async with (
+            running(hello, tls=ServerCertificate(*files)) as port,
+            contextlib.AsyncExitStack() as opened,
+        ):
+            streams = []
+            for request in (get(close=False), large, large, large):
+                reader, writer = await asyncio.open_connection("127.0.0.1", port, ssl=context)
+                opened.callback(writer.transport.abort)
+                writer.write(request)
+                await reader.readuntil(b"hello/")
+                streams.append((reader, writer))
+            oldest, _ = streams.pop(1)
+            assert await asyncio.wait_for(oldest.read(), 15) == b""
+            for reader, writer in streams:
+                writer.write(get(close=False))
+                await reader.readuntil(b"hello/")
+
+    asyncio.run(main())
+
+
+def test_a_server_that_is_full_of_readers_returns_503() -> None:
     begun, finish = asyncio.Event(), asyncio.Event()
 
     async def slow(scope: Any, receive: Any, send: Any) -> None:
+        note_reader(Request(scope))
         begun.set()
         await finish.wait()
         await hello(scope, receive, send)

@@ -20,6 +20,9 @@ class Wire(asyncio.Transport):
         self.written = bytearray()
         self._closing = False
 
+    def set_write_buffer_limits(self, high: int | None = None, low: int | None = None) -> None:
+        pass
+
     def write(self, data: Any) -> None:
         assert not self._closing, "written after the end"
         self.written += data

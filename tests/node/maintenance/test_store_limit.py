@@ -72,7 +72,9 @@ def test_the_limit_suits_the_machine(
 
 def catalog_with(totals: dict[str, int]) -> Any:
     """Return a catalog that has only these totals, and no count of additions."""
-    return SimpleNamespace(totals=lambda: {"metadata_bytes": 0} | totals, additions=lambda: 0)
+    return SimpleNamespace(
+        totals=lambda: {"metadata_bytes": 0} | totals, additions=lambda: 0, stored_absences=0
+    )
 
 
 @pytest.mark.parametrize("options", [{"host": "0.0.0.0"}, {"offline": True}])

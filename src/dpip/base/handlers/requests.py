@@ -25,6 +25,8 @@ CROSS_SITE = "dpip.cross_site"
 """Key in a request's scope: whether the request comes from another web site."""
 CLIENT_LABEL = "dpip.client_label"
 """Key in the scope of a request with a valid token: its person or pipeline, for records."""
+ON_READER = "dpip.on_reader"
+"""Key in a request's scope: a function of the server, see `note_reader`."""
 _RESOURCES = "dpip.resources"
 
 
@@ -105,3 +107,9 @@ def open_resources(request: Request) -> contextlib.AsyncExitStack:
     """Give a new request its `resources`. Whoever sends the response closes them afterwards."""
     stack = request.scope[_RESOURCES] = contextlib.AsyncExitStack()
     return stack
+
+
+def note_reader(request: Request) -> None:
+    """Tell the server that a request is a reader's, whose connection it then closes last."""
+    if on_reader := request.get(ON_READER):
+        on_reader()

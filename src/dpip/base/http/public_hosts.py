@@ -12,6 +12,9 @@ An entry is
 
 The last form is for uv, which uses a node only for the indexes that its settings name, each with
 one URL below which all its files are. A host without a path is taken to have its index at /simple/.
+
+On a *forge*, such as GitHub, anybody can publish any bytes under any name. An entry with * is taken
+for one, because that usually stands for an account.
 """
 
 from __future__ import annotations
@@ -29,6 +32,7 @@ if TYPE_CHECKING:
 
 PUBLIC_INDEX = "pypi"
 """The entry for the public index. dpip asks pip where that is."""
+_FORGES = frozenset({"github.com", "codeberg.org", "gitlab.com"})
 _ENTRY = re.compile(r"(?:https?://)?(?:[\w.-]+|\[[0-9a-fA-F:]+\])(?::\d{1,5})?(?:/[\w.~*+/-]*)?")
 
 
@@ -49,6 +53,11 @@ class PublicHost(NamedTuple):
             pass  # a port above 65535
         hint = "write a host, and perhaps a path, such as download.pytorch.org/whl"
         raise UsageError(f"invalid public host: {text!r}", hint=hint)
+
+    @property
+    def is_forge(self) -> bool:
+        """Whether anybody may be able to publish files there."""
+        return "*" in self.segments or self.origin.host in _FORGES
 
     def has(self, segments: list[str]) -> bool:
         """Return whether a path on this host is below the entry."""
@@ -86,10 +95,18 @@ class PublicHosts:
 
     def lists(self, url: str) -> bool:
         """Return whether an entry other than `PUBLIC_INDEX` covers a URL that has no secret."""
+        return bool(self._entries_for(url))
+
+    def is_on_forge(self, url: str) -> bool:
+        """Return whether a URL is listed, but only by the entries of forges."""
+        entries = self._entries_for(url)
+        return bool(entries) and all(entry.is_forge for entry in entries)
+
+    def _entries_for(self, url: str) -> list[PublicHost]:
         if not is_plain_url(url):
-            return False
+            return []
         place, segments = origin_of(url), urlsplit(url).path.split("/")[1:]
-        return any(host.origin == place and host.has(segments) for host in self.hosts)
+        return [host for host in self.hosts if host.origin == place and host.has(segments)]
 
 
 def _with_scheme(text: str) -> str:

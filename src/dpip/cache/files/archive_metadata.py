@@ -1,29 +1,51 @@
 """Read core metadata from archives: METADATA of wheels, PKG-INFO of source distributions.
 
 The METADATA of a wheel can be read over HTTP range requests, without downloading the wheel.
+
+A small archive with very many members takes a second to parse, and tens of megabytes. So all
+archives of a process wait in one queue. Those who want the same one share the work, callers store
+the result, and a fault of the archive is remembered here. A full disk or a time-out is no fault of
+the archive, and the next caller tries again.
 """
 
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING
+import contextlib
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+from typing import TYPE_CHECKING, NamedTuple
 
+from cachetools import LRUCache
+
+from dpip.base.errors import DpipError
+from dpip.base.storage_threads import STORAGE_THREADS
 from dpip.ipfs.errors import InvalidArchive
-from dpip.simple.archive_metadata import read_source, read_wheel, wheel_metadata
+from dpip.simple.archive_metadata import project_inside, read_source, read_wheel, wheel_metadata
 from dpip.simple.repository import FileNotFound, FileUnreadable, UpstreamInvalid
+from dpip.store.archives.content_store import rebuild_archive
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
+    from concurrent.futures import Future
+    from pathlib import Path
 
     from dpip.ipfs.archive import StoredArchive
     from dpip.ipfs.archive.zips import Steps
+    from dpip.ipfs.disk import Archives
 
     Read = Callable[[int, int], Awaitable[bytes]]
     """Return at most so many bytes from an offset: `read(offset, count)`."""
 
 
 QUICK = 256 * 1024
-"""Size up to which a zip directory is parsed in the event loop; larger ones in a thread."""
+"""Size up to which a zip directory is parsed in the event loop; larger ones in the queue."""
+MAX_REMEMBERED = 10_000
+_PROJECT = "project"
+_QUEUE = ThreadPoolExecutor(2, "parse")
+"""More threads would only take the interpreter from the event loop. With two, one slow archive does
+not hold up all others."""
 
 
 class NotAWheel(UpstreamInvalid, FileNotFound):
@@ -44,7 +66,7 @@ async def read_remote_metadata(filename: str, size: int, read: Read) -> bytes:
             if data is None or len(data) <= QUICK:
                 wanted, metadata = _next(steps, data)
             else:
-                wanted, metadata = await asyncio.to_thread(_next, steps, data)
+                wanted, metadata = await asyncio.wrap_future(_QUEUE.submit(_next, steps, data))
             if wanted is None:
                 return metadata
             data = await read(*wanted)
@@ -60,22 +82,25 @@ def _next(steps: Steps[bytes], data: bytes | None) -> tuple[tuple[int, int] | No
         return None, done.value
 
 
-def read_wheel_metadata(filename: str, archive: StoredArchive) -> bytes:
-    """Return the METADATA bytes of a stored wheel. Raises NotAWheel, FileUnreadable. Blocks."""
-    try:
-        with archive.as_file() as path:
-            return read_wheel(path, filename)
-    except InvalidArchive as error:
-        raise NotAWheel(f"{filename}: {error}") from None
-    except OSError as error:
-        # A local error such as too many open files: the wheel may be valid.
-        raise FileUnreadable(f"{filename} cannot be read: {error.strerror or error}") from None
-
-
 class NotAnSdist(UpstreamInvalid):
     """The file is not an archive with one PKG-INFO in its directory."""
 
     slug = "not-an-sdist"
+
+
+async def read_stored_metadata(filename: str, archive: StoredArchive) -> bytes:
+    """Return the METADATA of a stored wheel, or the PKG-INFO of a source distribution.
+
+    Raises NotAWheel, NotAnSdist and FileUnreadable.
+    """
+    # A client that disconnects must not cancel the work for the others.
+    parsed = await asyncio.shield(asyncio.wrap_future(_parse_metadata(filename, archive)))
+    return _metadata_in(parsed, filename)
+
+
+def read_wheel_metadata(filename: str, archive: StoredArchive) -> bytes:
+    """Return the METADATA bytes of a stored wheel. Raises NotAWheel, FileUnreadable. Blocks."""
+    return _metadata_in(_parse_metadata(filename, archive).result(), filename)
 
 
 def read_pkg_info(archive: StoredArchive) -> bytes:
@@ -84,13 +109,86 @@ def read_pkg_info(archive: StoredArchive) -> bytes:
     Its dependencies are often incomplete; the other fields are reliable. Raises NotAnSdist and
     FileUnreadable.
     """
-    name = archive.filename
+    return _metadata_in(_parse(archive, "PKG-INFO", _pkg_info).result(), archive.filename)
+
+
+def project_in_store(archives: Archives, sha256: str) -> str:
+    """Return the project that a stored archive names itself; "" if that cannot be told. Blocks."""
+    with contextlib.suppress(DpipError, OSError):
+        if archive := archives.files.find(sha256) or rebuild_archive(archives, sha256):
+            parsing = _parse(archive, _PROJECT, lambda path: project_inside(path).encode())
+            return parsing.result().body.decode()
+    return ""
+
+
+class _Parsed(NamedTuple):
+    """What an archive has. Errors are text: a traceback would keep all members in memory."""
+
+    body: bytes = b""
+    fault: str = ""
+    """Why the archive is invalid."""
+    local_error: str = ""
+    """Why it cannot be read at the moment, such as too many open files."""
+
+
+_parses: LRUCache[tuple[str, str], Future[_Parsed]] = LRUCache(MAX_REMEMBERED)
+"""The running and the remembered ones, by the archive's SHA-256 and what is asked of it."""
+_parses_lock = threading.Lock()
+
+
+def _parse_metadata(filename: str, archive: StoredArchive) -> Future[_Parsed]:
+    if filename.endswith(".whl"):
+        return _parse(archive, filename, partial(read_wheel, filename=filename))
+    return _parse(archive, "PKG-INFO", _pkg_info)
+
+
+def _pkg_info(path: Path) -> bytes:
+    if (body := read_source(path).get("PKG-INFO")) is None:
+        raise InvalidArchive("it has no PKG-INFO")
+    return body
+
+
+def _metadata_in(parsed: _Parsed, filename: str) -> bytes:
+    if parsed.local_error:
+        raise FileUnreadable(f"{filename} cannot be read: {parsed.local_error}")
+    if parsed.fault and filename.endswith(".whl"):
+        raise NotAWheel(f"{filename}: {parsed.fault}")
+    if parsed.fault:
+        raise NotAnSdist(f"{filename} cannot be read: {parsed.fault}")
+    return parsed.body
+
+
+def _parse(archive: StoredArchive, question: str, read: Callable[[Path], bytes]) -> Future[_Parsed]:
+    """Queue `read` for an archive, unless the same question is in the queue or has an answer."""
+    key = archive.sha256, question
+
+    def run() -> _Parsed:
+        is_remembered = False
+        try:
+            parsed = _read(archive, read)
+            # Callers store metadata in the catalog, but a project's name has no place there.
+            if parsed.fault or question == _PROJECT:
+                # A damaged copy says nothing about the archive with this hash.
+                is_remembered = archive.hash_if_present() == archive.sha256
+        except OSError as error:
+            parsed = _Parsed(local_error=error.strerror or repr(error))
+        finally:
+            if not is_remembered:
+                with _parses_lock:
+                    _parses.pop(key, None)
+        return parsed
+
+    with _parses_lock:
+        if key not in _parses:
+            # A bucket that hangs must not hold up the queue, so other threads wait for its files.
+            _parses[key] = (STORAGE_THREADS if archive.path is None else _QUEUE).submit(run)
+        return _parses[key]
+
+
+def _read(archive: StoredArchive, read: Callable[[Path], bytes]) -> _Parsed:
     try:
         with archive.as_file() as path:
-            return read_source(path)["PKG-INFO"]
-    except KeyError:
-        raise NotAnSdist(f"{name} has no PKG-INFO") from None
+            is_in_queue = archive.path is not None
+            return _Parsed(read(path) if is_in_queue else _QUEUE.submit(read, path).result())
     except InvalidArchive as error:
-        raise NotAnSdist(f"{name} cannot be read: {error}") from None
-    except OSError as error:
-        raise FileUnreadable(f"{name} cannot be read: {error.strerror or error}") from None
+        return _Parsed(fault=str(error))

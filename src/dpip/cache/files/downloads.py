@@ -14,6 +14,10 @@ the tool does not need is put off (`Waiter`):
 Only the tools of a command get a file before it is stored, because only a command can wait for
 that at its end (`store_now`). By then it is mostly done, because the tool has been installing. A
 command that starts meanwhile waits for it too.
+
+A download whose clients have all gone is *abandoned*. It goes on, because a client that has timed
+out will ask again. But a host gets only so many requests at once, so on a busy node it is stopped.
+Its partial file stays, and the next request continues from there.
 """
 
 from __future__ import annotations
@@ -69,6 +73,10 @@ SPARE = 2**20
 """Bytes that a new file must leave free: the catalog has to grow with it."""
 MAX_ATTEMPTS = 3
 """Downloads of a file per request if the hash is wrong."""
+MAX_WITH_ABANDONED = 8
+"""Downloads that may run before abandoned ones are stopped. It is far below `FILE_REQUESTS`."""
+ABANDONED_AFTER = 0.5
+"""Seconds without a client. One that is between waiting and reading is not counted for a moment."""
 STORING_THREADS = 16
 """Threads that wait for the disk or a bucket. A disk commits simultaneous syncs together."""
 MAX_FOLLOW_UP_DELAY = 5.0
@@ -118,6 +126,10 @@ class Downloader:
         """By `download_id`."""
         self._for_commands: set[PartialDownload] = set()
         """The running downloads for which only the tools of commands wait."""
+        self._receiving: dict[PartialDownload, asyncio.Task[None]] = {}
+        """The running downloads that can be stopped, because they do not have all bytes yet."""
+        self._unwanted: dict[PartialDownload, asyncio.TimerHandle | None] = {}
+        """Those whose last client has gone, each with a timer until it counts as abandoned."""
         self._tasks: set[asyncio.Task[None]] = set()
         self._following_up: set[asyncio.Task[None]] = set()
         self._until_received = Postponement(timeouts.quiet_downloads)
@@ -168,10 +180,9 @@ class Downloader:
     ) -> PartialDownload:
         """Return the download of a file, starting it if none is running.
 
-        It continues if all clients disconnect, so that the next one finds the whole file. `origin`
-        is asked in place of upstream. Unless `shareable`, peers and the bucket are neither asked
-        for the file nor offered it. The `reason` for that is logged with the result. The call that
-        starts a download decides all of this, the `waiter`, and whether it `is_for_stranger`.
+        `origin` is asked in place of upstream. Unless `shareable`, peers and the bucket are neither
+        asked for the file nor offered it. The `reason` for that is logged with the result. The call
+        that starts a download decides all of this, the `waiter`, and whether it `is_for_stranger`.
         """
         if self._has_bucket:
             # To read a file again would be another download, and no command waits for uploads.
@@ -231,14 +242,46 @@ class Downloader:
     def _start(self, request: FileRequest, waiter: Waiter) -> PartialDownload:
         """Register a download, and run it in a task. `_run` removes it again."""
         record = request.record
-        download = PartialDownload(record.key)
+        download: PartialDownload = PartialDownload(record.key, lambda: self._on_unwanted(download))
         self._running[download_id(record)] = download
         if waiter is Waiter.COMMAND:
             self._for_commands.add(download)
         self._traffic.start_download(record.key)
         task = asyncio.create_task(self._run(request, download), name=f"fetch {record.filename}")
         self._run_in_background(task)
+        self._receiving[download] = task
+        self._stop_abandoned()
         return download
+
+    def _on_unwanted(self, download: PartialDownload) -> None:
+        """Let a download count as abandoned after a moment, in which its client may come back."""
+
+        def abandon() -> None:
+            self._unwanted[download] = None
+            self._stop_abandoned()
+
+        if timer := self._unwanted.pop(download, None):
+            timer.cancel()
+        if download in self._receiving:
+            loop = asyncio.get_running_loop()
+            self._unwanted[download] = loop.call_later(ABANDONED_AFTER, abandon)
+
+    def _stop_abandoned(self) -> None:
+        """Stop abandoned downloads while too many run, the least advanced ones first."""
+        abandoned = [
+            download
+            for download, timer in self._unwanted.items()
+            if timer is None and not download.clients
+        ]
+        for download in sorted(abandoned, key=lambda each: each.written):
+            if len(self._receiving) > MAX_WITH_ABANDONED:
+                self._receiving[download].cancel()
+                self._end_receiving(download)
+
+    def _end_receiving(self, download: PartialDownload) -> None:
+        self._receiving.pop(download, None)
+        if timer := self._unwanted.pop(download, None):
+            timer.cancel()
 
     def _run_in_background(self, task: asyncio.Task[None]) -> None:
         """Keep a reference to a task until it ends; `close` cancels it."""
@@ -260,7 +303,8 @@ class Downloader:
             self._report_failure(record, download, error)
             download.finish(error)
         except asyncio.CancelledError:
-            # The node is stopping. Clients get an error after which installers try again.
+            # The node is stopping, or the download was abandoned. A client that has come since gets
+            # an error after which installers try again.
             stopped = f"fetching {record.filename} was stopped"
             download.finish(UpstreamUnavailable(stopped, retry_after=0))
             raise
@@ -271,6 +315,7 @@ class Downloader:
             download.finish(UpstreamInvalid(failed, hint="see `dpip node logs`, and report it"))
         finally:
             renewing.cancel()
+            self._end_receiving(download)
             del self._running[download_id(record)]
             self._for_commands.discard(download)
 
@@ -315,6 +360,8 @@ class Downloader:
             try:
                 with self._until_received.busy():
                     result = await transfer.run()
+                # From here on, to stop could leave a file in the store that nothing records.
+                self._end_receiving(download)
                 if isinstance(result, StoredCopy):
                     # Another home has put the file into the shared bucket.
                     await self._record(transfer, result.archive, result.cid)

@@ -21,17 +21,9 @@ import hashlib
 import logging
 from typing import TYPE_CHECKING, Protocol
 
-from cachetools import FIFOCache
-
 from dpip.base.errors import DiskFull, DpipError, HomeNotWritable
 from dpip.base.storage_threads import to_storage_thread
-from dpip.cache.files.archive_metadata import (
-    NotAnSdist,
-    NotAWheel,
-    read_pkg_info,
-    read_remote_metadata,
-    read_wheel_metadata,
-)
+from dpip.cache.files.archive_metadata import NotAWheel, read_remote_metadata, read_stored_metadata
 from dpip.cache.files.fetchers import is_plain_http
 from dpip.ipfs.archive.zips import TAIL
 from dpip.simple.archive_metadata import MAX_METADATA
@@ -39,6 +31,7 @@ from dpip.simple.client import metadata_url
 from dpip.simple.repository import (
     AccessDenied,
     FileNotFound,
+    FileNotListed,
     FileUnreadable,
     UpstreamInvalid,
     UpstreamUnavailable,
@@ -61,8 +54,6 @@ if TYPE_CHECKING:
 
 
 log = logging.getLogger(__name__)
-MAX_CACHED = 100_000
-"""Files for which the result of a check is cached in memory."""
 
 
 class ArchiveSource(Protocol):
@@ -99,8 +90,6 @@ class MetadataFiles:
         self._relays_metadata = False
         self._metadata: dict[tuple[str, str], asyncio.Task[WheelMetadata]] = {}
         """The running searches for metadata, by the key and the URL of the wheel."""
-        self._invalid_sdists: FIFOCache[tuple[str, str], str] = FIFOCache(MAX_CACHED)
-        """Why an archive has no PKG-INFO, by its verified SHA-256 and its name."""
 
     @property
     def _catalog(self) -> Catalog:
@@ -263,21 +252,14 @@ class MetadataFiles:
         record = self._archives.listed_record(key, filename)
         whole = await self._archives.whole_or_upload(record.key, record.filename)
         archive = whole.archive if whole else await self._archives.rebuild_or_download(record)
-        return await self._pkg_info(archive)
+        return await self._pkg_info(filename, archive)
 
-    async def _pkg_info(self, archive: StoredArchive) -> bytes:
+    async def _pkg_info(self, filename: str, archive: StoredArchive) -> bytes:
         """Return the PKG-INFO of a stored archive. Unpacking can take seconds, so it is kept."""
-        key = archive.sha256, archive.filename
-        if (reason := self._invalid_sdists.get(key)) is not None:
-            raise NotAnSdist(reason)
         body = await to_storage_thread(self._catalog.archive_metadata, archive.sha256)
         if body is not None:
             return body
-        try:
-            body = await to_storage_thread(read_pkg_info, archive)
-        except NotAnSdist as error:
-            self._invalid_sdists[key] = error.message
-            raise
+        body = await read_stored_metadata(filename, archive)
         await wait_for_write(self._catalog.put_archive_metadata(archive.sha256, body))
         return body
 
@@ -288,8 +270,12 @@ class MetadataFiles:
             return await self._fetch_metadata(self._archives.listed_record(key, filename))
         record = self._archives.find_record(key, filename)
         claimed = self._catalog.claimed_metadata(record) if record else None
+        stored = self._catalog.archive(whole.archive.sha256)
+        if record is None and filename != (stored or whole.archive).filename:
+            # Otherwise each name that a client makes up would have the archive parsed again.
+            raise FileNotListed(f"no page lists a file {filename!r} with that hash")
         try:
-            body = await to_storage_thread(read_wheel_metadata, filename, whole.archive)
+            body = await read_stored_metadata(filename, whole.archive)
         except FileUnreadable as error:
             # If the wheel is in a bucket that is down, its index can stand in. The result is not
             # compared with the wheel, and so does not count as verified.
@@ -335,7 +321,7 @@ class MetadataFiles:
             return WheelMetadata(body, is_verified=False)
         # Offline, or if its host has deleted it, a wheel may still come from chunks or a peer.
         whole = await self._archives.rebuild_or_download(record)
-        body = await to_storage_thread(read_wheel_metadata, record.filename, whole)
+        body = await read_stored_metadata(record.filename, whole)
         await wait_for_write(self._catalog.put_archive_metadata(whole.sha256, body))
         return WheelMetadata(body, is_verified=True)
 

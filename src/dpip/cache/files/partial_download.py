@@ -37,7 +37,7 @@ from dpip.store.catalog.digest_paths import new_blake2b
 from dpip.store.catalog.file_records import BY_URL, OWN_INDEX, FileRecord
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Callable
+    from collections.abc import AsyncIterator, Callable, Iterator
     from pathlib import Path
     from typing import BinaryIO
 
@@ -52,10 +52,14 @@ class PartialDownload:
 
     `FileTransfer` reports what arrives, and sets the `edition` and the `check_delay`: the seconds
     after the start at which clients get the first bytes. `Downloader` reports the result.
+    `on_unwanted` is called whenever the last client stops waiting or reading.
     """
 
-    def __init__(self, key: str) -> None:
+    def __init__(self, key: str, on_unwanted: Callable[[], object] = lambda: None) -> None:
         self.key = key
+        self._on_unwanted = on_unwanted
+        self.clients = 0
+        """How many wait for the file, or are reading it."""
         self.size: int | None = None
         self.written = 0
         """The bytes at the start of the file that come from trusted sources."""
@@ -119,16 +123,27 @@ class PartialDownload:
             self.written = outcome.size
         self._wake()
 
+    @contextlib.contextmanager
+    def _as_client(self) -> Iterator[None]:
+        self.clients += 1
+        try:
+            yield
+        finally:
+            self.clients -= 1
+            if not self.clients and self._outcome is None:
+                self._on_unwanted()
+
     async def wait_started(self) -> StoredArchive | None:
         """Wait until clients may read (None) or the download has ended; raises its error."""
-        while self._outcome is None:
-            changed, seconds = self._changed, self._seconds_until_readable()
-            if seconds <= 0:
-                self.has_readers = True
-                return None
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(seconds if seconds < inf else None):
-                    await changed.wait()
+        with self._as_client():
+            while self._outcome is None:
+                changed, seconds = self._changed, self._seconds_until_readable()
+                if seconds <= 0:
+                    self.has_readers = True
+                    return None
+                with contextlib.suppress(TimeoutError):
+                    async with asyncio.timeout(seconds if seconds < inf else None):
+                        await changed.wait()
         return await self.wait_finished()
 
     def _seconds_until_readable(self) -> float:
@@ -145,8 +160,9 @@ class PartialDownload:
 
     async def wait_finished(self) -> StoredArchive:
         """Wait for the verified file; raises the error of the download."""
-        while self._outcome is None:
-            await self._changed.wait()
+        with self._as_client():
+            while self._outcome is None:
+                await self._changed.wait()
         if isinstance(self._outcome, DpipError):
             raise self._outcome
         return self._outcome
@@ -154,7 +170,7 @@ class PartialDownload:
     async def chunks(self) -> AsyncIterator[bytes]:
         """Yield the file from its first byte; ends only if the file is complete and verified."""
         position, file = 0, None
-        with contextlib.ExitStack() as opened:
+        with self._as_client(), contextlib.ExitStack() as opened:
             # A released file is right, even if storing it has failed since, as on a full disk.
             while self.is_released or not isinstance(self._outcome, DpipError):
                 changed = self._changed

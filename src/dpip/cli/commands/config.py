@@ -21,6 +21,7 @@ from dpip.client.settings_file import change, checked_value, plain_value, write_
 from dpip.client.setup import service
 from dpip.home import Home
 from dpip.ipc.admin import RELOAD_SETTINGS, Admin
+from dpip.node.access.public_services import describe_clients, is_reachable
 from dpip.store import team_config
 
 if TYPE_CHECKING:
@@ -30,6 +31,8 @@ if TYPE_CHECKING:
 
     from dpip.cli.additions import CommandTable
     from dpip.ipc.process import RunningNode
+
+_DECIDE_ON_CLIENTS = ("host", "public_url", "allowed_hosts", "trusted_proxies", "public_services")
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -77,7 +80,17 @@ def run(args: argparse.Namespace) -> int:
     setting_conflicts.check(home, name, text)
     update(home, name, text, command_table.setting_checks(name))
     print_summary(f"Set {name}" if args.action == "set" else f"Reset {name} to its default")
+    if name in _DECIDE_ON_CLIENTS:
+        _note_clients(home)
     return 0
+
+
+def _note_clients(home: Path) -> None:
+    """Say which clients a node serves, if other machines can reach it."""
+    # Another setting may be invalid. It must be possible to correct them one by one.
+    with contextlib.suppress(UsageError):
+        if is_reachable(config := settings.load({"home": home})):
+            sys.stderr.write(f"note: {describe_clients(config)}\n")
 
 
 def update(

@@ -21,6 +21,7 @@ from dpip.client.setup.record import SetupRecord
 from dpip.home import Home
 from dpip.ipc.admin import LAST_WITHHELD, REFUSED_HOSTS, RESTART_HINT, STORE_USE, STRANGER_ACCESS
 from dpip.ipc.process import read_record
+from dpip.node.access.public_services import describe_clients
 from dpip.store.checks.problems import DAMAGE, ProblemJson
 
 if TYPE_CHECKING:
@@ -164,7 +165,7 @@ def _work_fields(
         text = "only with readers; `dpip config set share_upstream on` lifts that"
         fields.append(Field("sharing", text))
     if access := activity.get("strangers"):
-        fields.append(_stranger_field(access))
+        fields.append(_stranger_field(access, loaded, is_for_readers=is_for_readers))
     savings = facts.get("savings")
     has_team = any(report.has_team for report in reports)
     has_used_peers = facts.get("files_from_peers", 0) > 0
@@ -211,7 +212,9 @@ def is_alone(facts: Health, loaded: settings.Settings) -> bool:
     return not (seeks_peers or facts.get("peers", 0) > 0)
 
 
-def _stranger_field(access: StrangerAccess) -> Field:
+def _stranger_field(
+    access: StrangerAccess, loaded: settings.Settings, *, is_for_readers: bool
+) -> Field:
     names = [
         f"{name} (opened by {opened_by})" if opened_by else name
         for name, opened_by in access["may_use"].items()
@@ -219,6 +222,10 @@ def _stranger_field(access: StrangerAccess) -> Field:
     text = f"may use {', '.join(names) or 'nothing'}"
     if networks := access["reader_networks"]:
         text += f"; clients in {', '.join(networks)} may also read private packages"
+    # A node with nothing but a port for peers has no web page, and no clients to explain.
+    is_closed = "web-page" in access["may_use"] and "public-packages" not in access["may_use"]
+    if is_closed and not is_for_readers:
+        return Field("strangers", text, [f"hint: {describe_clients(loaded)}"])
     return Field("strangers", text)
 
 

@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
-from dpip.cache.files.archive_metadata import read_wheel_metadata
 from dpip.ipfs.errors import IpfsError
 from dpip.store.archives.content_store import rebuild_archive
 from dpip.store.catalog.digest_paths import DIGEST_KEY
@@ -96,16 +94,16 @@ class PeerAccess:
         return None
 
     async def metadata(self, prefix: str, knows: KnowsKey) -> bytes:
-        """Return the metadata file of a shared wheel; nothing if it would have to be fetched."""
-        catalog, archives = self._stored.catalog, self._stored.contents.files
+        """Return the metadata file of a shared wheel; nothing unless the catalog has it.
+
+        No archive is opened for a peer, which can fetch the wheel and read it itself.
+        """
+        catalog = self._stored.catalog
         for record in await asyncio.to_thread(catalog.files_with_prefix, prefix):
             if not (knows(record.key) and await self.shares_file(record.key, record.filename)):
                 continue
             if body := catalog.metadata(record):
                 return body
-            if wheel := archives.find(record.key, record.filename):
-                with contextlib.suppress(DpipError):
-                    return await asyncio.to_thread(read_wheel_metadata, record.filename, wheel)
         return b""
 
     async def siblings(self, prefix: str, knows: KnowsKey) -> list[str]:

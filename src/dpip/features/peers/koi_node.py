@@ -22,10 +22,12 @@ import logging
 from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, NamedTuple
+from urllib.parse import urlsplit
 
 from starlette.responses import Response
 
 from dpip.base.errors import DiskFull, DpipError, HomeNotWritable
+from dpip.base.http.addresses import is_reader_address
 from dpip.base.system.files import make_private
 from dpip.features.peers.added_peers import AddedPeers
 from dpip.features.peers.blocked_nodes import BlockedNodes
@@ -47,7 +49,12 @@ from dpip.features.peers.events.trust import (
 )
 from dpip.features.peers.operations import contact_url
 from dpip.features.peers.recovery import recover_events, recover_identity, recover_state
-from dpip.node.access.public_services import is_reachable
+from dpip.node.access.public_services import (
+    OwnerChoices,
+    PublicService,
+    is_reachable,
+    open_services,
+)
 from dpip.store.checks.damage import REPLACED_KEY
 from dpip.store.state import findings
 from dpip.store.state.findings import Finding
@@ -355,7 +362,7 @@ class KoiNode:
             first_contact=next(map(contact_url, settings.first_contact), None),
             handlers=[*coordinator_handlers, *handlers.handlers, self._signed_rules],
             rid_types_of_interest=(KoiNetNode, KoiNetEdge, *KINDS),
-            policy=TrustPolicy(trust, UnlistedNodeQuota(cache.store)),
+            policy=TrustPolicy(trust, UnlistedNodeQuota(cache.store), may_call=self._may_call),
             is_stranger=lambda sender: not trust.trusts(sender),
             allowed_networks=tuple(settings.peer_networks),
             allow_unsigned=settings.allow_unsigned,
@@ -366,6 +373,25 @@ class KoiNode:
         node.network.undated = frozenset({IpnsName, PypiSignedRule})
         node.network.response_handler.audience = trust
         return node
+
+    def _may_call(self, url: str) -> bool:
+        """Return whether the node with a URL may become a peer, which this node calls and informs.
+
+        A peer stays after its token has been revoked. So while KOI-net is closed, a token lets a
+        client poll, but only a machine that needs no token can be a peer.
+        """
+        settings = self._settings._replace(public_services=self._core.access.public_services)
+        choices = OwnerChoices(
+            has_added_peers=bool(self.added), has_trusted_nodes=bool(self.trust.nodes)
+        )
+        if PublicService.KOI_NET in open_services(settings, choices):
+            return True
+        with contextlib.suppress(ValueError):
+            if is_reader_address(settings.private_readers, urlsplit(url).hostname or ""):
+                return True
+        text = "a node has not become a peer, because koi-net is not in the setting public_services"
+        log.warning(text, extra={"cause": "closed to peers"})
+        return False
 
     def _apply_terms(
         self, node: NodeInterface, importer: EventImporter, blocked: frozenset[str]

@@ -218,6 +218,8 @@ class PrivatePackages:
     def __init__(self, state: State) -> None:
         self._state = state
         self.token_uses = TokenUses(state)
+        self._metadata_hashes: dict[tuple[str, int], str] = {}
+        """By the SHA-256 of a wheel, which decides its metadata, and the length of that."""
 
     # Tokens
 
@@ -462,13 +464,41 @@ class PrivatePackages:
         if not self.has_project(name):
             return None
         rows = self._state.read(
-            "SELECT filename, version, sha256, size, requires_python, metadata, is_wheel, uploaded,"
-            " yanked, attestations FROM uploads WHERE project=? AND deleted=0"
+            "SELECT filename, version, sha256, size, requires_python, length(metadata), is_wheel,"
+            " uploaded, yanked, length(attestations) FROM uploads WHERE project=? AND deleted=0"
             " ORDER BY uploaded, filename",
             name,
         )
         versions = tuple(dict.fromkeys(str(row[1]) for row in rows))
-        return Project(name, tuple(_file(row) for row in rows), versions)
+        return Project(name, tuple(map(self._file, rows)), versions)
+
+    def _file(self, row: Sequence[Any]) -> File:
+        filename, _, sha256, size, requires_python, length, is_wheel, uploaded, yanked, proofs = row
+        core_metadata = None
+        # An imported wheel may be too odd to be read, and then has no metadata.
+        if is_wheel and length:
+            core_metadata = {"sha256": self._hash_of_metadata(filename, sha256, length)}
+        return File(
+            filename=filename,
+            url=f"private:{filename}",
+            hashes={"sha256": sha256},
+            requires_python=requires_python,
+            size=size,
+            upload_time=uploaded,
+            yanked=yanked,
+            core_metadata=core_metadata,
+            provenance=f"../../integrity/{filename}" if proofs else None,
+            unreadable=bool(is_wheel and not length),
+        )
+
+    def _hash_of_metadata(self, filename: str, sha256: str, length: int) -> str:
+        """Read each file's metadata alone, and once: its description may have megabytes."""
+        if (sha256, length) not in self._metadata_hashes:
+            [(metadata,)] = self._state.read(
+                "SELECT metadata FROM uploads WHERE filename=?", filename
+            )
+            self._metadata_hashes[sha256, length] = hashlib.sha256(metadata).hexdigest()
+        return self._metadata_hashes[sha256, length]
 
     def attestations(self, filename: str) -> str | None:
         """Return the attestations (PEP 740) that were uploaded with a file."""
@@ -559,20 +589,3 @@ class PrivatePages:
         """Stream the private project names."""
         for name in await asyncio.to_thread(self._private.projects):
             yield ProjectEntry(name)
-
-
-def _file(row: Sequence[Any]) -> File:
-    filename, _, sha256, size, requires_python, metadata, is_wheel, uploaded, yanked, proofs = row
-    has_metadata = is_wheel and metadata  # an imported wheel may be too odd to be read
-    return File(
-        filename=filename,
-        url=f"private:{filename}",
-        hashes={"sha256": sha256},
-        requires_python=requires_python,
-        size=size,
-        upload_time=uploaded,
-        yanked=yanked,
-        core_metadata={"sha256": hashlib.sha256(metadata).hexdigest()} if has_metadata else None,
-        provenance=f"../../integrity/{filename}" if proofs else None,
-        unreadable=bool(is_wheel and not metadata),
-    )

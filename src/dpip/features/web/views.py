@@ -97,6 +97,7 @@ class Views:
         values = {"problems": problems, **_address(url)}
         values["uv_files"] = await self.run(_uv_files, url, core.defaults.public_hosts)
         values["first_uv"] = FIRST_UV_TEXT
+        values["needs_token"] = not self._core.access.serves_strangers
         values["sign_in_url"] = await self.run(self._sign_in_url, url)
         if visitor.is_reader:
             alarms, members = [], []

@@ -35,9 +35,9 @@ class SignInRequired(DpipError):
 class Visitor:
     """The permissions of one request.
 
-    Everybody sees public packages, and whether the node is ready. Readers also see private packages
-    and the node's activity: traffic, alarms, peers, members and rules. The owner also sees details
-    of problems. If upstream needs credentials, only readers are admitted to any package.
+    Everybody sees whether the node is ready. Readers also see packages, and the node's activity:
+    traffic, alarms, peers, members and rules. The owner also sees details of problems. Strangers
+    are admitted to the public packages if they may also install them.
     """
 
     is_reader: bool

@@ -3,14 +3,14 @@
 No handler decides this by itself. Each route names an `Access` rule, and its handler is built
 over a `View`: the pages and blocks that one kind of caller may have. There are two, for
 readers of private packages and for everybody else. Neither has what the guard withholds.
-If upstream needs credentials, everybody else gets no package at all (`cache/sharing.py`).
-Routes of KOI-net and IPFS are only for readers until the owner opens them (`public_services.py`).
+Packages, KOI-net and IPFS are only for readers until the owner opens them (`public_services.py`).
+If upstream needs credentials, everybody else gets no package even then (`cache/sharing.py`).
 
 A request passes these steps in order, as far as they apply to its rule:
 
 1. `with_valid_credentials`: credentials that are sent must be valid.
 2. `protect_route`: a stranger needs the route's service to be open.
-3. `protect`: the node must have all its rules, and must admit the caller to its packages.
+3. `protect`: the node must admit the caller to its packages, and must have all its rules.
 4. `_under_rule`: the route's own rule, which ends in the handler for the caller's view.
 """
 
@@ -23,9 +23,10 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from dpip.base.errors import DpipError
-from dpip.base.handlers.requests import header
+from dpip.base.handlers.requests import header, note_reader
 from dpip.base.handlers.responses import checked_throughout
 from dpip.node.access.private_packages import PublicPages, without_sharing
+from dpip.node.access.public_services import PublicService
 from dpip.node.access.sessions import has_token, is_admin
 from dpip.simple.names import project_from_filename
 from dpip.simple.page import PageRequest
@@ -42,7 +43,6 @@ if TYPE_CHECKING:
     from dpip.ipc.owner import Owner
     from dpip.ipfs import Blockstore
     from dpip.node.access.private_packages import PackageAccess
-    from dpip.node.access.public_services import PublicService
     from dpip.node.index.pages import Pages
     from dpip.node.interfaces.rules import ReleaseRules
     from dpip.simple.page import PageSource
@@ -108,7 +108,7 @@ class Route:
 class Policy:
     """Applies access rules.
 
-    `require_open` raises ServiceClosed unless strangers may use a service, and `require_rules`
+    `require_open` raises a DpipError unless strangers may use a service, and `require_rules`
     raises while the node's rules may be incomplete. `node/extensions.py` explains the others.
     """
 
@@ -163,6 +163,8 @@ class Policy:
                 raise InvalidCredentials(
                     "the credentials are not `__token__` with a valid token of this node"
                 )
+            if is_valid or self._access.readers.is_allowed(request):
+                note_reader(request)
             return await handler(request)
 
         return checked
@@ -187,11 +189,21 @@ class Policy:
 
         async def protected(request: Request, *args: Any, **parameters: str) -> Response:
             if access in _PACKAGES:
+                self._require_open_packages(request)
                 await self._require_rules()
             answer = partial(endpoint, request, *args, **parameters)
             return await (self._if_admitted(request, answer) if access in _CONTENT else answer())
 
         return protected
+
+    def _require_open_packages(self, request: Request) -> None:
+        """Refuse a stranger on a closed node, before anything has looked at what it asks for."""
+        if self._access.is_admitted(request):
+            return
+        if self._access.index.is_restricted():
+            # To open the service would not help, so this error does not suggest it.
+            raise CredentialsRequired(_NEEDS_CREDENTIALS)
+        self._require_open(PublicService.PUBLIC_PACKAGES)
 
     def _under_rule(self, access: Access, build: Callable[[View], Endpoint]) -> Endpoint:
         full, public = build(self.readers), build(self.everybody)

@@ -23,6 +23,7 @@ from dpip.ipfs import CID, RAW, inline
 from dpip.ipfs.errors import InvalidCid
 from dpip.node.access.access_control import Readers
 from dpip.node.access.decoys import decoy_for, renamed_page, renaming_errors
+from dpip.node.access.public_services import PublicService
 from dpip.node.access.sessions import has_owner_session, has_token, is_admin, member_of_session
 from dpip.node.access.tokens import NodeTokens, TokenSource
 from dpip.simple.repository import FileNotFound
@@ -59,6 +60,8 @@ class PackageAccess:
     ) -> None:
         """Raises UsageError for an invalid network in `private_readers`."""
         self.index = index
+        self.public_services = settings.public_services
+        """The setting of that name, which can change while the node runs."""
         self.tokens = NodeTokens(tokens)
         """The valid tokens besides the owner's."""
         self.readers = Readers(settings.private_readers, self._is_token, self._has_session)
@@ -110,9 +113,19 @@ class PackageAccess:
         except DpipError:
             return False
 
+    def apply_public_services(self, settings: Settings) -> None:
+        """Take over a new value of that setting."""
+        self.public_services = settings.public_services
+
+    @property
+    def serves_strangers(self) -> bool:
+        """Whether the owner has opened the public packages, and upstream is not confidential."""
+        is_open = PublicService.PUBLIC_PACKAGES in self.public_services
+        return is_open and not self.index.is_restricted()
+
     def is_admitted(self, request: Request) -> bool:
-        """Return whether a request may have any package at all; see `cache/sharing.py`."""
-        return not self.index.is_restricted() or self.readers.is_allowed(request)
+        """Return whether a request may have any package at all."""
+        return self.serves_strangers or self.readers.is_allowed(request)
 
     async def file(self, serve: FileHandler, request: Request, key: str, filename: str) -> Response:
         """Have `serve` send a file. For everybody but readers, private files do not exist."""

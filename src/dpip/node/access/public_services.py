@@ -1,8 +1,8 @@
 """Decides what a node offers to strangers, who are all clients except readers. Pure.
 
-KOI-net and the IPFS gateway let a client store data on the node, or make it work hard. So they
-answer only readers, until the owner does something that needs more. `open_services` is the one
-place that says what that is. `Policy` enforces its result, and `dpip status` shows it.
+Packages, KOI-net and the IPFS gateway let a client store data on the node, or make it work hard. So
+they are only for readers, until the owner does something that needs more. `open_services` is the
+one place that says what that is. `Policy` enforces its result, and `dpip status` shows it.
 """
 
 from __future__ import annotations
@@ -15,6 +15,7 @@ from urllib.parse import urlsplit
 from dpip.base.errors import DpipError
 from dpip.base.http.addresses import is_loopback, parse_networks
 from dpip.settings import cluster_address
+from dpip.simple.repository import CredentialsRequired
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -26,6 +27,8 @@ if TYPE_CHECKING:
 class PublicService(enum.StrEnum):
     """A part of a node that is closed by default, by its name in the setting `public_services`."""
 
+    PUBLIC_PACKAGES = "public-packages"
+    """Public projects and their files: `/simple`, `/files`, `/upstream`, and on the web page."""
     KOI_NET = "koi-net"
     """`/koi-net`, and the files that its nodes request from `/peer`."""
     IPFS_GATEWAY = "ipfs-gateway"
@@ -72,10 +75,22 @@ def open_services(settings: Settings, choices: OwnerChoices) -> dict[PublicServi
     return opened
 
 
-def refusal(service: PublicService, listed: Sequence[str]) -> ServiceClosed:
-    """Return the error for a closed service. `listed` is the present `public_services`."""
+def command_to_open(service: PublicService, listed: Sequence[str]) -> str:
+    """Return the command that opens a service. `listed` is the present `public_services`."""
     # `dpip config set` replaces the list, so the command must repeat what it has now.
-    command = f"dpip config set public_services {','.join([*listed, service])}"
+    return f"dpip config set public_services {','.join([*listed, service])}"
+
+
+def refusal(service: PublicService, listed: Sequence[str]) -> DpipError:
+    """Return the error for a closed service. `listed` is the present `public_services`."""
+    command = command_to_open(service, listed)
+    if service is PublicService.PUBLIC_PACKAGES:
+        # After a 401, tools ask their keyring or stop. They show the message, but not the hint.
+        return CredentialsRequired(
+            "packages need a token here: use `dpip join`, or a token as the password of"
+            f" `__token__`; or the owner can open the public ones with `{command}`",
+            hint="the owner makes a token with `dpip private token add NAME --read-only`",
+        )
     error = ServiceClosed(f"{service} needs a token here; the owner can open it with `{command}`")
     # Clients of IPFS and KOI-net show the first line of a text, but do not know dpip's JSON.
     return error.with_headers({"content-type": "text/plain; charset=utf-8"})
@@ -103,11 +118,9 @@ def stranger_access(
     may_use: dict[str, str] = {}
     reader_networks = []
     if is_reachable(settings):
-        if shares_packages:
-            may_use["public-packages"] = ""
         may_use |= {"web-page": "", "metrics": ""}
         for service, opened_by in open_services(settings, choices).items():
-            # Without packages, `Policy` gives strangers nothing of IPFS either.
+            # If upstream is not shared, `Policy` gives strangers no packages, and nothing of IPFS.
             if shares_packages or service is PublicService.KOI_NET:
                 may_use[service.value] = opened_by
         networks = parse_networks(settings.private_readers)
@@ -115,3 +128,17 @@ def stranger_access(
     if has_peer_port and not settings.cluster_secret:
         may_use["peer-port"] = "lan" if settings.lan else "cluster"
     return {"may_use": may_use, "reader_networks": reader_networks}
+
+
+def describe_clients(settings: Settings) -> str:
+    """Return a sentence about who gets packages from a node that other machines can reach."""
+    if PublicService.PUBLIC_PACKAGES not in settings.public_services:
+        command = command_to_open(PublicService.PUBLIC_PACKAGES, settings.public_services)
+        return (
+            "other machines get packages only with a token (`dpip team invite`), or from an address"
+            f" in private_readers; to serve public packages to everybody, run `{command}`"
+        )
+    return (
+        "everybody who can reach this node gets public packages, unless upstream needs credentials"
+        " or share_upstream is off; private packages need a token"
+    )

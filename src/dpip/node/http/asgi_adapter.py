@@ -7,6 +7,7 @@ Beyond what ASGI specifies, applications can rely on this:
 - `client` and `server` are never None. They and `scheme` come from the socket, never from the
   headers of a proxy.
 - A request without a valid token has been charged to the `StrangerBudget`.
+- A request counts as a stranger's until the application calls `note_reader` for it.
 - `send` raises ConnectionError if the client is gone; `receive` does if the body is incomplete.
 - A response that is not finished reaches the client as a broken transfer.
 - A string under the key "reason" of `http.response.start` becomes the reason phrase, which is all
@@ -27,7 +28,7 @@ from aiohttp.http import HttpProcessingError, RawRequestMessage
 from starlette.requests import Request
 from yarl import URL
 
-from dpip.base.handlers.requests import open_resources
+from dpip.base.handlers.requests import ON_READER, open_resources
 from dpip.ipc.relay_protocol import SETUP_PREFIX
 from dpip.node.http.stranger_budget import FREE_HEAD
 
@@ -126,6 +127,7 @@ async def _may_enter(request: web.BaseRequest, scope: Scope, connection: Connect
     # of the scope, because it makes notes there.
     may_cost = head_size > FREE_HEAD or request.body_exists
     if may_cost and await budget.has_valid_token(Request(dict(scope))):
+        connection.note_reader()
         return True
     connection.count_body(request.content)
     if head_size <= FREE_HEAD:
@@ -186,6 +188,7 @@ def _scope(request: web.BaseRequest, connection: Connection) -> Scope:
         "headers": headers,
         "client": connection.ends.client,
         "server": connection.ends.server,
+        ON_READER: connection.note_reader,
     }
 
 

@@ -2,7 +2,8 @@
 
 At any time a connection waits for the application, for the client to send, or for the client to
 read. Only the last two have a deadline, which the server checks from time to time, and only then
-can the connection be closed to make room for another.
+can a reader's connection be closed to make room for another. A stranger's can be closed at any
+time. A connection is a reader's if its latest request was: a reverse proxy uses one for both.
 """
 
 from __future__ import annotations
@@ -29,7 +30,13 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 GRACE_PERIOD = 1.0
-"""Seconds for which a client that does not read its response is not evicted."""
+"""Seconds that a client gets to send a request or to read a response, before it counts as idle."""
+LARGE_INPUT = 2**15
+"""Bytes of one request above which the buffers of a connection have grown. Tools send far less."""
+MAX_GROWN = 128
+"""Connections with grown buffers. TLS never shrinks them, so each may hold about 600 kB."""
+WRITE_BUFFER = 2**16
+"""Bytes that may wait for a client to read them. With TLS, the default is eight times that."""
 PARSE_SIZE = 2**13
 """Bytes that the parser gets at once. The size of a request's head is checked in between."""
 BYTES_PER_CHUNK_BYTE = 32
@@ -133,6 +140,8 @@ class Connection(web.RequestHandler):
         self.first_bytes = b""
         """The beginning of the next request, unless it was sent before the last one had ended."""
         self._sizes = _ParsedSizes()
+        self._received = 0
+        """Bytes since the last request has ended."""
         self._unparsed = b""
         """What has arrived while the parser waits for the application to read a body."""
         self._clients = clients
@@ -161,10 +170,14 @@ class Connection(web.RequestHandler):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Begin to read requests."""
         self._wire = cast("asyncio.Transport", transport)
+        self._wire.set_write_buffer_limits(WRITE_BUFFER)
         super().connection_made(transport)
 
     def data_received(self, data: bytes) -> None:
         """Parse requests, and tell the one that is waiting for its body if that is invalid."""
+        self._received += len(data)
+        if self._received > LARGE_INPUT:
+            self._clients.mark_grown(self)
         if self.request_ended.is_set():
             self.first_bytes += data[: self.limits.line - len(self.first_bytes)]
             # After an error aiohttp drops all that it has parsed in that call, and to it, bytes
@@ -266,7 +279,12 @@ class Connection(web.RequestHandler):
             self._sizes.heads = 0  # The application has got the last of them.
         if not self.is_lost:
             self.request_ended = asyncio.Event()
+            self._clients.mark_stranger(self, self._now())
             self.wait_for_response()
+
+    def note_reader(self) -> None:
+        """Record that the current request has turned out to be a reader's."""
+        self._clients.mark_reader(self)
 
     def count_body(self, body: StreamReader) -> None:
         """Count the body of the current request against the budget, until the request ends."""
@@ -285,6 +303,7 @@ class Connection(web.RequestHandler):
     def end_request(self) -> None:
         """Record that the application has returned."""
         self._release_body()
+        self._received = 0
         self.request_ended.set()
         self.wait_for_client(self.limits.idle_time)
         if self._is_stopping:
@@ -338,8 +357,12 @@ class Connection(web.RequestHandler):
 class ClientConnections:
     """Holds `max_connections` connections, at most three quarters of them from one address.
 
-    A full server must still answer new clients, so it closes the connection that has waited longest
-    for its client. No address may have all connections: it could evict everybody else.
+    A full server must still answer new clients, so it closes another connection for each: a
+    stranger's if there is one, and else the one that has waited longest for its client. No address
+    may have all connections: it could evict everybody else.
+
+    Strangers have no lower limit of their own, because an office may be behind one address, and uv
+    opens fifty connections. Only those that take much memory are limited, by `MAX_GROWN`.
     """
 
     def __init__(self, max_connections: int) -> None:
@@ -350,6 +373,9 @@ class ClientConnections:
         # Longest waiting first: dictionaries keep the order in which connections are marked.
         self._idle: dict[Connection, None] = {}
         self._blocked: dict[Connection, float] = {}
+        self._strangers: dict[Connection, float] = {}
+        """With the time at which each was accepted, or began its latest request."""
+        self._grown: dict[Connection, None] = {}
 
     def __len__(self) -> int:
         return len(self._all)
@@ -367,11 +393,14 @@ class ClientConnections:
             is_admitted = self.evict(now)
         self._all.add(connection)
         self._each[address] += 1
+        self.mark_stranger(connection, now)
         return is_admitted
 
     def remove(self, connection: Connection) -> None:
         """Remove a connection that is closed."""
         self.mark_busy(connection)
+        self._strangers.pop(connection, None)
+        self._grown.pop(connection, None)
         if connection in self._all:
             self._all.remove(connection)
             self._each[connection.address] -= 1
@@ -395,12 +424,39 @@ class ClientConnections:
         self._idle.pop(connection, None)
         self._blocked.pop(connection, None)
 
+    def mark_stranger(self, connection: Connection, now: float) -> None:
+        """Record that nothing is known yet about the client, or about its new request."""
+        self._strangers.pop(connection, None)
+        if connection in self._all:
+            self._strangers[connection] = now
+
+    def mark_reader(self, connection: Connection) -> None:
+        """Record that the latest request is a reader's."""
+        self._strangers.pop(connection, None)
+
+    def mark_grown(self, connection: Connection) -> None:
+        """Record that a client has sent much. If too many have, close the oldest connection."""
+        if connection in self._grown or connection not in self._all:
+            return
+        if len(self._grown) >= MAX_GROWN:
+            # A reader's running upload is never closed, so readers alone can exceed the limit.
+            strangers = (each for each in self._grown if each in self._strangers)
+            unused = (each for each in self._grown if each.request_ended.is_set())
+            self._close_first(chain(strangers, unused))
+        self._grown[connection] = None
+
     def evict(self, now: float, address: bytes | None = None) -> bool:
-        """Close the longest waiting connection (of an address); False if there is none."""
-        blocked = (c for c, since in self._blocked.items() if since <= now - GRACE_PERIOD)
-        for connection in chain(self._idle, blocked):
-            if address is None or connection.address == address:
-                self.remove(connection)
-                connection.abort()
-                return True
-        return False
+        """Close the connection (of an address) that is missed least; False if there is none."""
+        long_ago = now - GRACE_PERIOD
+        # A new connection is idle too, and may be that of a reader who is about to send its token.
+        idle_strangers = (c for c in self._idle if self._strangers.get(c, inf) <= long_ago)
+        blocked = (c for c, since in self._blocked.items() if since <= long_ago)
+        candidates = chain(idle_strangers, self._strangers, self._idle, blocked)
+        return self._close_first(c for c in candidates if address in {None, c.address})
+
+    def _close_first(self, connections: Iterator[Connection]) -> bool:
+        if (connection := next(connections, None)) is None:
+            return False
+        self.remove(connection)
+        connection.abort()
+        return True

@@ -57,12 +57,21 @@ class ReleaseRules:
         return False
 
     async def check_filename(
-        self, filename: str, url: str = "", indexes: Collection[str] = (), sha256: str = ""
+        self,
+        filename: str,
+        url: str = "",
+        indexes: Collection[str] = (),
+        sha256: str = "",
+        *,
+        is_for_stranger: bool = False,
     ) -> None:
         """Raise a DpipError if a file of this name must not be sent.
 
         A block applies whichever host has the file. A quarantine depends on its `url`, on the
         `indexes` that the command uses on that host, and on its hash if that is known.
+
+        A name can be read in several ways. `is_for_stranger` leaves out those that lead to a
+        private project, whose block would show that it exists.
         """
 
     def refusal(self, file: FileRecord) -> DpipError | None:

@@ -17,6 +17,7 @@ from dpip.node.maintenance.default_limit import limit_in_force, note_size
 from dpip.store.archives.content_store import hot_size_of, splits_archives
 from dpip.store.archives.install_cache import InstallCache
 from dpip.store.archives.partial_files import size_of_partial_files
+from dpip.store.catalog.absences import MAX_ABSENCES
 
 if TYPE_CHECKING:
     from dpip.ipc.answers import StoreUse
@@ -40,7 +41,7 @@ class StoreMaintenance:
     """Runs `dpip.node.maintenance.worker` in a separate process.
 
     A round is due when archives came or went and then none for `Timeouts.quiet_store`, once after
-    the start, and while the store is above its limit.
+    the start, while the store is above its limit, and after many 404 answers have been stored.
     """
 
     def __init__(self, settings: Settings, catalog: Catalog) -> None:
@@ -51,6 +52,8 @@ class StoreMaintenance:
         self._correction = 0
         """What the archives take beyond their size in the catalog, after the last round."""
         self._protected = 0
+        self._absences = 0
+        """`Catalog.stored_absences` at the last round."""
 
     def use(self) -> StoreUse:
         """Return the present use, without reading the archives. Raises HomeNotWritable."""
@@ -70,10 +73,13 @@ class StoreMaintenance:
             self._seen, self._seen_at = archives, now
         timeouts = self._settings.timeouts
         is_quiet = archives != self._done and now - self._seen_at >= timeouts.quiet_store
-        if not is_quiet and now - self._done_at < timeouts.store_round:
+        absences = self._catalog.stored_absences
+        is_due = is_quiet or absences - self._absences >= MAX_ABSENCES
+        if not is_due and now - self._done_at < timeouts.store_round:
             return
         use = await asyncio.to_thread(self.use)
-        if is_quiet or 0 < use["limit"] < use["size"]:
+        if is_due or 0 < use["limit"] < use["size"]:
+            self._absences = absences
             result = await self._round(use["limit"])
             self._correction = result["size"] - self._catalog.totals()["archive_bytes"]
             self._done, self._protected = archives, result["protected"]

@@ -26,6 +26,7 @@ from dpip.store.archives import partial_and_metadata
 from dpip.store.archives.content_store import Limit, left_for_archives, maintain, opened
 from dpip.store.archives.install_cache import InstallCache
 from dpip.store.archives.partial_files import delete_partial_files
+from dpip.store.catalog.absences import MAX_ABSENCES
 from dpip.store.databases import Databases
 
 
@@ -38,6 +39,7 @@ def main(home: Path, hot_size: int, store_size: int, *, split: bool = True) -> i
     delete_partial_files(home, time.time(), needs_room=False)
     try:
         with Databases(home) as databases, opened(home) as archives:
+            partial_and_metadata.trim_absences(databases, MAX_ABSENCES)
             of_archives, install_cache = disk.store_size(archives), InstallCache(home)
             partial_and_metadata.trim(
                 databases, store_size, of_archives + sum(install_cache.size()), time.time()

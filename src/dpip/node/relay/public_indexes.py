@@ -7,6 +7,7 @@ withhold:
 
 - Only listed URLs are requested, and only pages and archives. No credentials, cookie, query or
   client certificate goes with the request, neither the caller's nor the node's.
+- Forges are only for readers, because anybody can put any bytes there, under any name.
 - A page that the owner has fetched with credentials is neither sent nor searched.
 - A stored file that is not for everybody is not sent. The host has to send those bytes itself.
 - A name that has another source is not requested, unless its route leads to that very index. For
@@ -17,6 +18,7 @@ from __future__ import annotations
 
 import asyncio
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import TYPE_CHECKING
 from urllib.parse import quote, unquote, urljoin
 
@@ -38,6 +40,7 @@ from dpip.simple.filenames import is_safe_filename
 from dpip.simple.model import is_valid_name
 from dpip.simple.names import normalize
 from dpip.simple.repository import (
+    CredentialsRequired,
     FileNotFound,
     ProjectNotFound,
     UpstreamInvalid,
@@ -123,6 +126,11 @@ class PublicIndexes:
         if not sha256 and self._defaults.is_at_public_index(location):
             return await self._file_of_pypi(http, own) if has_digest else None
         request = await self._request(http, sha256)
+        if request is not None and not self._may_fetch(request.url, own):
+            raise CredentialsRequired(
+                "files from forges such as GitHub need a token here",
+                hint="authenticate as `__token__` with a token, or ask that host itself",
+            )
         if request is not None and request.project:
             kind = RequestKind.MEMBER if sha256 else RequestKind.LISTED_HOST
             answer = self._files.answer if own.is_reader else self._file_for_stranger
@@ -133,6 +141,10 @@ class PublicIndexes:
         if request is None or address is None or address.root in self._defaults.roots:
             return None
         return await self._page(request, address, own)
+
+    def _may_fetch(self, url: str, own: HostPaths) -> bool:
+        """Return whether the caller may have the node fetch a URL, provided that it is listed."""
+        return own.is_reader or not self._defaults.public_hosts.is_on_forge(url)
 
     async def _request(self, http: Request, sha256: str) -> AnonymousRequest | None:
         """Return the request for the host; None unless that is listed. The list has the scheme."""
@@ -154,20 +166,20 @@ class PublicIndexes:
     ) -> Response:
         if request.url != address.url:
             # Each spelling of a name would be a request to the host.
-            return Response(None, 301, {"location": self._link(request, address.url)})
+            return Response(None, 301, {"location": self._link(request, own, address.url)})
         name = address.name
         if self._index.is_private(name) and not own.is_reader:
             address = PageAddress(address.root, decoy_for(name))
         with renaming_errors(address.name, name):
             try:
-                return await self._page_of_host(request, address, name)
+                return await self._page_of_host(request, address, name, own)
             except UpstreamUnavailable:
                 if (response := await self._snapshots.page(request, address.name, own)) is None:
                     raise
                 return response
 
     async def _page_of_host(
-        self, request: AnonymousRequest, address: PageAddress, name: str
+        self, request: AnonymousRequest, address: PageAddress, name: str, own: HostPaths
     ) -> Response:
         """Return the page at an address as that of the project `name`."""
         unknown = ProjectNotFound(f"the index has no project {name!r}")
@@ -180,7 +192,7 @@ class PublicIndexes:
         except IndexRefusal as refusal:
             status, target = refusal.response.status, refusal.response.headers.get("location")
             if status in REDIRECTS and target and not refusal.response.has_credentials:
-                return self._redirect(request, target.replace(address.name, name))
+                return self._redirect(request, target.replace(address.name, name), own)
             # Indexes on object stores, such as PyTorch's, answer 403 for the names that they lack.
             if status in {403, 404}:
                 raise unknown from None
@@ -190,21 +202,20 @@ class PublicIndexes:
         if not (page.is_of_deleted_project or is_anonymous(page.content)):
             # In an outage, the cache falls back on any stored page.
             raise UpstreamUnavailable(f"{address.url} cannot be fetched")
-        response = await self._workers.run(
-            request.http, page, lambda: encoded(request, page, lambda url: self._link(request, url))
-        )
+        link = partial(self._link, request, own)
+        response = await self._workers.run(request.http, page, lambda: encoded(request, page, link))
         return with_notes(relayed(request, response, page.name, is_stale=page.is_stale), page)
 
-    def _redirect(self, request: AnonymousRequest, target: str) -> Response:
+    def _redirect(self, request: AnonymousRequest, target: str, own: HostPaths) -> Response:
         """Pass on the redirect of a page. Raises UpstreamInvalid if it leads past the rules."""
         url = urljoin(request.url, target)
         # Any rule counts, or the answer would tell a private name from its decoy.
-        if self._pages.has_any_rule and not self._defaults.is_public_url(url):
+        if self._pages.has_any_rule and not self._is_relayed(url, own):
             raise UpstreamInvalid(
                 "the rules cannot be applied to this index, which redirects to another host",
                 hint="add that host to the setting public_hosts",
             )
-        return Response(None, 307, {"location": self._link(request, url)})
+        return Response(None, 307, {"location": self._link(request, own, url)})
 
     def _check_room(self, root: str) -> None:
         """Raise UpstreamUnavailable if a new index would exceed the limit for their number."""
@@ -213,9 +224,12 @@ class PublicIndexes:
             hint = "name this one as an index in the setting public_hosts"
             raise UpstreamUnavailable("this node relays too many indexes", hint=hint)
 
-    def _link(self, request: ToolRequest, url: str) -> str:
-        """Return a link to this node for a listed URL. Clients fetch all others themselves."""
-        if not self._defaults.is_public_url(url):
+    def _is_relayed(self, url: str, own: HostPaths) -> bool:
+        return self._defaults.is_public_url(url) and self._may_fetch(url, own)
+
+    def _link(self, request: ToolRequest, own: HostPaths, url: str) -> str:
+        """Return a link to this node for a relayed URL. Clients fetch all others themselves."""
+        if not self._is_relayed(url, own):
             return url
         return relative_prefix(request.http) + location_of(url)
 

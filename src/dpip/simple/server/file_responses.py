@@ -26,7 +26,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, BinaryIO
 
-from starlette.requests import Request
+from starlette.requests import ClientDisconnect, Request
 from starlette.responses import Response
 
 from dpip.base.errors import DpipError
@@ -38,9 +38,10 @@ from dpip.base.handlers.conditions import (
     parse_range,
 )
 from dpip.base.handlers.requests import BadRequest, header, resources
-from dpip.base.handlers.responses import StreamedResponse, closing, holding_back_last
+from dpip.base.handlers.responses import StreamedResponse, begun, closing, holding_back_last
 from dpip.base.http.urls import ONLY_CACHED
 from dpip.base.storage_threads import to_storage_thread
+from dpip.base.turns import while_connected
 from dpip.simple.codecs.rendering import is_file_key
 from dpip.simple.model import is_valid_filename
 from dpip.simple.repository import (
@@ -77,7 +78,7 @@ READ_SIZE = 2**18
 REMOTE_READ_SIZE = 2**16
 """Less, because the connection to a bucket has large buffers of its own."""
 MAX_PART = 8 * 2**20
-"""Bytes of a range that are held in memory. Whoever wants more is downloading the file."""
+"""Bytes of a range that are passed on unverified. Whoever wants more is downloading the file."""
 
 
 class CannotResume(DpipError):
@@ -151,10 +152,21 @@ async def file_response(
         whole = None
     if whole is None and (response := await _without_download(files, request, wanted)):
         return response
-    file = whole or await files.open(key, filename, needs_hash=wanted.needs_hash)
+    file = whole or await _open_while_connected(files, request, wanted)
     if isinstance(file, WholeFile):
         return await _whole_file(request, file, key)
     return await _arriving_file(request, file, key)
+
+
+async def _open_while_connected(
+    files: FileSource, request: Request, wanted: RequestedFile
+) -> WholeFile | ArrivingFile:
+    """Wait for a file until its client has gone, so that the download knows who still wants it."""
+    opening = files.open(wanted.key, wanted.filename, needs_hash=wanted.needs_hash)
+    try:
+        return await while_connected(request.receive, opening)
+    except ClientDisconnect:
+        raise ConnectionResetError("the client is gone") from None
 
 
 async def _without_download(
@@ -231,7 +243,23 @@ async def _unstored_file(request: Request, file: UnstoredFile) -> Response | Non
     if span.length >= min(file.size, MAX_PART):
         # A range that covers the whole file is a download by another name, and must be verified.
         return None
-    return Response(await file.read(span.start, span.length), status, headers | content)
+    if span.length <= READ_SIZE:
+        return Response(await file.read(span.start, span.length), status, headers | content)
+    # If the first piece fails, the caller can still turn to a download.
+    pieces = await begun(request, _pieces(file.read, span))
+    return StreamedResponse(pieces, status, headers | content)
+
+
+async def _pieces(
+    read: Callable[[int, int], Awaitable[bytes]], span: Span
+) -> AsyncGenerator[bytes]:
+    """Yield a range of a file at its host.
+
+    Each piece is a request of its own. With one for all, a client that reads slowly would hold one
+    of the few connections to the host.
+    """
+    for start in range(span.start, span.end, READ_SIZE):
+        yield await read(start, min(READ_SIZE, span.end - start))
 
 
 async def _whole_file(request: Request, whole: WholeFile, key: str) -> Response:

@@ -2,7 +2,7 @@
 
 That is partial downloads, and the metadata in the catalog. Both are cheaper to lose than archives,
 so a store that is above its limit gives them up first. `dpip store gc` and the node's maintenance
-both do that here.
+both do that here. They also forget the 404 answers of indexes that nobody needs.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from dpip.base.errors import DiskFull
 from dpip.simple.names import version_in
 from dpip.store.archives.partial_files import delete_partial_files, size_of_partial_files
-from dpip.store.catalog import cached_metadata
+from dpip.store.catalog import absences, cached_metadata
 from dpip.store.catalog.excerpts import by_project
 from dpip.store.state.prefetched import METADATA_SUFFIX, prefetched_names
 
@@ -57,12 +57,27 @@ def trim(
     if not needs_room:
         return Sizes(partial, 0)
     rows = _metadata_beyond(databases, 0 if delete_all else limit * METADATA_SHARE)
-    if not dry_run:
+    if rows and not dry_run:
         try:
             cached_metadata.delete(databases.catalog, rows)
+            cached_metadata.shrink(databases.catalog)
         except DiskFull:
             return Sizes(partial, 0)
     return Sizes(partial, sum(row.size for row in rows))
+
+
+def trim_absences(databases: Databases, keep: int, *, dry_run: bool = False) -> int:
+    """Forget the 404 answers that nothing needs, but for the `keep` newest; return their number."""
+    state, catalog = databases.state, databases.catalog
+    needed = {name for (name,) in state.read("SELECT project FROM kept_pages")}
+    needed.update(by_project(prefetched_names(state, with_missing=True)))
+    rows = absences.unneeded(catalog, needed, keep)
+    if not dry_run:
+        try:
+            absences.delete(catalog, rows)
+        except DiskFull:
+            return 0
+    return len(rows)
 
 
 def _metadata_beyond(databases: Databases, size: float) -> list[cached_metadata.MetadataRow]:

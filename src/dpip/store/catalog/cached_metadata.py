@@ -56,16 +56,18 @@ def rows_beyond(
 
 
 def delete(catalog: Catalog, rows: list[MetadataRow]) -> None:
-    """Delete rows, and give their space back to the disk. Raises the errors of the catalog."""
-    if not rows:
-        return
+    """Delete rows. Raises the errors of the catalog."""
     for start in range(0, len(rows), ROWS_AT_ONCE):
         catalog.write(partial(_delete_rows, rows[start : start + ROWS_AT_ONCE])).result()
+
+
+def shrink(catalog: Catalog) -> None:
+    """Give the space of deleted rows and of the write-ahead log back to the disk."""
     try:
         # Not by the catalog's writer: a checkpoint cannot run inside its transactions. The file of
         # an older catalog does not shrink, but SQLite reuses its space.
         with open_existing(catalog.path) as connection:
-            connection.executescript("PRAGMA incremental_vacuum; PRAGMA wal_checkpoint(PASSIVE);")
+            connection.executescript("PRAGMA incremental_vacuum; PRAGMA wal_checkpoint(TRUNCATE);")
     except sqlite3.Error as error:
         raise handle_sqlite_error(error, catalog.path) from None
 

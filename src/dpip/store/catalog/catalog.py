@@ -19,6 +19,7 @@ import hashlib
 import json
 import sqlite3
 import zlib
+from collections import Counter
 from typing import TYPE_CHECKING, Any
 
 from dpip.base.errors import DpipError
@@ -98,6 +99,8 @@ class Catalog:
         self._decoded = DecodedPages()
         self.failures = StoreFailures()
         """Of the pages and files of all indexes."""
+        self._counts: Counter[str] = Counter()
+        """Shared with the copies that `for_index` makes."""
         self.index_url = OWN_INDEX
         self._is_present: Callable[[str, str], bool] = lambda *_: True
 
@@ -281,8 +284,14 @@ class Catalog:
                 connection, self.index_url, record, empty, b"", reasons={}, default=(reason, detail)
             )
             connection.execute(f"DELETE FROM pages {OF_PAGE}", page)
+            self._counts["absences"] += 1
 
         return self._writer.submit(write)
+
+    @property
+    def stored_absences(self) -> int:
+        """How often this process has stored an absence, of any index."""
+        return self._counts["absences"]
 
     def confirm_page(self, record: PageRecord, now: float) -> Future[None]:
         """Record that a page is unchanged (304), unless it has been replaced since `record`."""

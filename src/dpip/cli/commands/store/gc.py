@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import shutil
 import sys
 import time
@@ -9,7 +10,7 @@ from dataclasses import asdict
 from typing import TYPE_CHECKING, NamedTuple
 
 from dpip import settings
-from dpip.base.errors import DpipError, NotRunning
+from dpip.base.errors import DiskFull, DpipError, NotRunning
 from dpip.base.units import counted, format_size
 from dpip.cli import team_pins
 from dpip.cli.arguments import add_json, seconds
@@ -23,6 +24,7 @@ from dpip.store import disk_reserve
 from dpip.store.archives import partial_and_metadata
 from dpip.store.archives.content_store import Limit, hot_size_of, left_for_archives, opened
 from dpip.store.archives.install_cache import CacheSize, InstallCache
+from dpip.store.catalog import cached_metadata
 from dpip.store.catalog.tombstones import Reason
 from dpip.store.databases import Databases
 
@@ -45,6 +47,8 @@ class _Result(NamedTuple):
     over_limit: list[Archive]
     of_installs: CacheSize
     others: partial_and_metadata.Sizes
+    absences: int
+    """The number of remembered 404 answers."""
     freed: int
     """Bytes; 0 with --dry-run."""
     store_size: int
@@ -92,6 +96,7 @@ def run(args: argparse.Namespace) -> int:
         disk_reserve.refill(config.home, was_full=was_full)
     answer = asdict(result.unpinned) | {"dry_run": args.dry_run, "freed": result.freed}
     answer |= {"over_limit": [x.filename for x in result.over_limit], "size": result.store_size}
+    answer["absences"] = result.absences
     verb = "Would remove" if args.dry_run else "Removed"
     print_result(answer, *_lines(result, verb), as_json=args.json)
     return 0
@@ -115,8 +120,13 @@ def _collect(config: settings.Settings, args: argparse.Namespace) -> _Result:
         limit = Limit(databases, left_for_archives(size_limit, kept.bytecode, metadata))
         over, of_limit = _keep_limit(limit, archives, args, progress)
         freed = 0 if args.dry_run else of_copies + sum(dropped) + of_limit + _compact(archives)
+        # Last, because on a full disk the catalog cannot change until there is room.
+        absences = partial_and_metadata.trim_absences(databases, keep=0, dry_run=args.dry_run)
+        if not args.dry_run:
+            with contextlib.suppress(DiskFull):
+                cached_metadata.shrink(databases.catalog)
         size = disk.store_size(archives) + sum(kept) + sum(partial_and_metadata.measure(databases))
-    return _Result(unpinned, too_recent, over, cleared, dropped, freed, size)
+    return _Result(unpinned, too_recent, over, cleared, dropped, absences, freed, size)
 
 
 def _compact(archives: Archives) -> int:
@@ -249,6 +259,8 @@ def _lines(result: _Result, verb: str) -> list[str]:
         "metadata": result.others.metadata,
     }
     parts += (f"{format_size(size)} of {kind}" for kind, size in sizes.items() if size > 0)
+    if result.absences:
+        parts.append(counted(result.absences, "cached 404 answer"))
     total = f"{verb} {', and '.join(parts)}" if parts else "Nothing to remove"
     return [*lines, f"{total}; the store has {format_size(result.store_size)}"]
 

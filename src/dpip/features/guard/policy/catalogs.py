@@ -33,18 +33,25 @@ class ExtraIndexGuard(Guard):
 
     def __init__(self, main: Guard, index_url: str) -> None:
         catalog, url = main.catalog.for_index(index_url), index_url.partition("#")[0]
-        super().__init__(main.policy, catalog, main.source_of, lambda: url)
+        super().__init__(main.policy, catalog, main.source_of, lambda: url, main.project_inside)
         self._main = main
         self.warnings = main.warnings
 
     def about_file(
-        self, key: str, filename: str, quarantine_of: QuarantineOf | None = None
+        self,
+        key: str,
+        filename: str,
+        quarantine_of: QuarantineOf | None = None,
+        *,
+        may_open: bool = True,
     ) -> Notice | None:
         """Return the notice of a file. A copy of a file that is blocked upstream is blocked too."""
-        same = self._main.about_file(key, "", quarantine_of or self.quarantines.of_file)
+        same = self._main.about_file(
+            key, "", quarantine_of or self.quarantines.of_file, may_open=may_open
+        )
         if same is not None and same.filename and same.kind is NoticeKind.BLOCKED:
             return same
-        return super().about_file(key, filename, quarantine_of)
+        return super().about_file(key, filename, quarantine_of, may_open=may_open)
 
 
 class GuardsByIndex:
@@ -81,7 +88,13 @@ class GuardsByIndex:
         )
 
     def check_filename(
-        self, filename: str, url: str, indexes: Collection[str], sha256: str
+        self,
+        filename: str,
+        url: str,
+        indexes: Collection[str],
+        sha256: str,
+        *,
+        is_for_stranger: bool = False,
     ) -> None:
         """Raise PackageBlocked if a file of this name is blocked; see `ReleaseRules`."""
         if not _ARCHIVE.fullmatch(filename):
@@ -90,6 +103,8 @@ class GuardsByIndex:
         for name in (
             normalize(filename[: at.start()]) for at in _BEFORE_VERSION.finditer(filename)
         ):
+            if is_for_stranger and not self.main.is_public(name):
+                continue
             quarantine = self.url_quarantines.of_url(name, filename, url, indexes, sha256)
             rules = replace(self.main.rules(name), quarantine=quarantine)
             by_name = rules.block(version_in(filename, name), filename, sha256)

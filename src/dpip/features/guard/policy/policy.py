@@ -17,6 +17,7 @@ import msgspec
 
 from dpip.base.errors import DpipError
 from dpip.base.quantities import parse_duration
+from dpip.base.storage_threads import to_storage_thread
 from dpip.base.times import moment
 from dpip.base.url_secrets import bare_url
 from dpip.features.guard import alarms
@@ -276,13 +277,20 @@ class _FileIdentity(NamedTuple):
     names: Mapping[tuple[str, str], Tombstone | None]
     """Its projects and file names, each with a tombstone if it is not listed there any more."""
     is_stored: bool
+    unlisted: frozenset[tuple[str, str]]
+    """Those of the names that are not from a page of this index. Anybody may have chosen them."""
+
+
+def _is_block(notice: Notice | None) -> bool:
+    return notice is not None and notice.kind is NoticeKind.BLOCKED
 
 
 class Guard:
     """Decides about the files of a catalog. Methods that are not async are thread-safe.
 
     `source_of` returns the source of a project in the routing table, `upstream` the URL of the
-    default one.
+    default one. `project_inside` returns the project that the stored archive with a SHA-256 names
+    itself, or ""; it may block.
     """
 
     def __init__(
@@ -291,7 +299,9 @@ class Guard:
         catalog: Catalog,
         source_of: Callable[[str], str],
         upstream: Callable[[], str] = str,
+        project_inside: Callable[[str], str] = lambda _: "",
     ) -> None:
+        self.project_inside = project_inside
         self.policy = policy
         self.catalog = catalog
         self.source_of = source_of
@@ -394,7 +404,12 @@ class Guard:
             # The next request may find the page of an unknown file stored, or its hash recorded.
             is_final = self._is_listed(key) and not self.depends_on_download(key)
             quarantine_of = self.quarantines.of_file_at_url if by_url else None
-            notice = self.about_file(key, filename, quarantine_of)
+            notice = self.about_file(key, filename, quarantine_of, may_open=False)
+            if _is_block(notice):
+                notice = await to_storage_thread(self.about_file, key, filename, quarantine_of)
+                if self.policy.version != period[0]:
+                    # A rule has changed meanwhile.
+                    return await self.check(key, filename, by_url=by_url)
             if is_final:
                 self._checked[asked] = notice
         if notice is not None and notice.kind is NoticeKind.BLOCKED:
@@ -411,39 +426,68 @@ class Guard:
         return bool(self.policy.by_hash) and key.startswith(("url-", DIGEST_KEY))
 
     def about_file(
-        self, key: str, filename: str, quarantine_of: QuarantineOf | None = None
+        self,
+        key: str,
+        filename: str,
+        quarantine_of: QuarantineOf | None = None,
+        *,
+        may_open: bool = True,
     ) -> Notice | None:
         """Return why a file is blocked, or that it has vanished; under all names that it has.
 
         `quarantine_of` finds the quarantine of a file. The default is `QuarantineScope.of_file`.
+        Unless `may_open`, this never blocks, but may report a block that the archive disproves.
         """
-        return self._judge(self._identify(key, filename), quarantine_of)
+        file = self._identify(key, filename)
+        notice = self._judge(file, quarantine_of)
+        if may_open and _is_block(notice):
+            return self._judge(self._without_false_names(file, filename), quarantine_of)
+        return notice
+
+    def _without_false_names(self, file: _FileIdentity, filename: str) -> _FileIdentity:
+        """Drop the names that the archive itself disproves.
+
+        Anybody can publish lamp's wheel under the name of a blocked project, and have it stored
+        first. Only the content tells that from a blocked file which is requested as lamp's.
+        """
+        requested = project_from_filename(filename)
+        others = {name for name in file.unlisted if name[0] not in {"", requested}}
+        if not (others and file.is_stored and (inside := self.project_inside(file.sha256))):
+            return file
+        false_names = {name for name in others if project_of(name[0]) != inside}
+        names = {name: stone for name, stone in file.names.items() if name not in false_names}
+        return file._replace(names=names or {self._requested_name(filename): None})
+
+    def _requested_name(self, filename: str) -> tuple[str, str]:
+        project = project_from_filename(filename) or ""
+        # Clients choose the file name, and must not learn from it which names are private.
+        return project if self.is_public(project) else "", filename
 
     def _identify(self, key: str, filename: str) -> _FileIdentity:
         """Look up the file with a key. `filename` is the client's word, and counts last."""
         names: dict[tuple[str, str], Tombstone | None] = {}
+        listed: set[tuple[str, str]] = set()
         sha256 = key
         with contextlib.suppress(DpipError):
             sha256 = self.catalog.sha256_of(key) or key
             for file in self.catalog.files_with_hash(sha256):
                 names[file.project, file.filename] = self.catalog.tombstone(file)
                 sha256 = file.sha256 or sha256
-            if not names or self.catalog.index_url in BY_URL:
+            if self.catalog.index_url not in BY_URL:
+                listed.update(names)
+            if not listed:
                 # It is requested by its hash alone, so what any index has done to it counts.
                 for each in deletions.tombstones_with_hash(self.catalog, sha256):
                     names[each.project, each.filename] = each
         if not names:
-            project = project_from_filename(filename) or ""
-            # Clients choose the file name, and must not learn from it which names are private.
-            project = project if self.is_public(project) else ""
-            names[project, filename] = None
+            names[self._requested_name(filename)] = None
         stored = None
         with contextlib.suppress(DpipError):
             # It may have come from another index, under another name than the client uses.
             if stored := self.catalog.archive(sha256):
                 project = project_from_filename(stored.filename) or ""
                 names.setdefault((project, stored.filename), None)
-        return _FileIdentity(sha256, names, is_stored=stored is not None)
+        return _FileIdentity(sha256, names, stored is not None, frozenset(names.keys() - listed))
 
     def _judge(self, file: _FileIdentity, quarantine_of: QuarantineOf | None) -> Notice | None:
         sha256 = file.sha256

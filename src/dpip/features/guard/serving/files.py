@@ -94,13 +94,14 @@ class GuardedFiles:
         self, response: Response, request: Request, key: str, warning: Notice | None
     ) -> None:
         async def record_by_hash() -> None:
-            self._record(request, self._guard.catalog.sha256_of(key) or key, warning)
+            if sha256 := self._guard.catalog.sha256_of(key):
+                self._record(request, sha256, warning)
 
         if not key.startswith(DIGEST_KEY):
             self._record(request, key, warning)
         elif isinstance(response, StreamingResponse):
-            # A file that is known by the digest in its URL has a SHA-256 once it has arrived. Any
-            # response but a stream is a small range, which is how tools read metadata.
+            # A file that is known by the digest in its URL has a SHA-256 once it has arrived. It
+            # has none after a range from its host, which is how tools read metadata.
             response.body_iterator = holding_back_last(response.body_iterator, record_by_hash)
 
     def _record(self, request: Request, key: str, warning: Notice | None) -> None:

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import time
+from functools import partial
 from typing import TYPE_CHECKING
 
+from dpip.cache.files.archive_metadata import project_in_store
 from dpip.features.guard.alarms import vanished
 from dpip.features.guard.policy.catalogs import GuardsByIndex
 from dpip.features.guard.policy.policy import Guard, GuardPolicy
@@ -37,6 +39,7 @@ class GuardRules(ReleaseRules):
             stored.catalog,
             lambda name: index.routes().source_of(name),
             lambda: index.upstream.url,
+            partial(project_in_store, stored.contents),
         )
         self.guards = GuardsByIndex(guard)
         self.page_filter = WithheldFiles(self.guards)
@@ -83,10 +86,23 @@ class GuardRules(ReleaseRules):
         return bool(self._policy.quarantines.of_project(name))
 
     async def check_filename(
-        self, filename: str, url: str = "", indexes: Collection[str] = (), sha256: str = ""
+        self,
+        filename: str,
+        url: str = "",
+        indexes: Collection[str] = (),
+        sha256: str = "",
+        *,
+        is_for_stranger: bool = False,
     ) -> None:
         """Raise PackageBlocked if a file of this name is blocked."""
-        await asyncio.to_thread(self.guards.check_filename, filename, url, indexes, sha256)
+        await asyncio.to_thread(
+            self.guards.check_filename,
+            filename,
+            url,
+            indexes,
+            sha256,
+            is_for_stranger=is_for_stranger,
+        )
 
     def refusal(self, file: FileRecord) -> PackageBlocked | None:
         """Return the error for a file that is blocked, malicious or in quarantine. Blocks."""

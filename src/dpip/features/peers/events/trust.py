@@ -162,12 +162,14 @@ def key_hashes(nodes: Iterable[str]) -> frozenset[str]:
 class TrustPolicy:
     """The KOI-net policy of a dpip node: trusted nodes may change objects of other nodes.
 
-    `quota` limits what nodes that are not listed may store; None is unlimited.
+    `quota` limits what nodes that are not listed may store; None is unlimited. `may_call` returns
+    whether the node with a URL may become a peer.
     """
 
     trust: Trust
     quota: UnlistedNodeQuota | None = None
     others: SourcePolicy = field(default_factory=SourcePolicy)
+    may_call: Callable[[str], bool] = lambda _: True
 
     def admits(self, kobj: KnowledgeObject, facts: Facts) -> bool:
         """Return whether the node processes an object at all."""
@@ -184,7 +186,7 @@ class TrustPolicy:
             # the next nodes.
             is_small = len(wire_form(kobj.contents)) <= MAX_SIGNED_OBJECT
             return wanted and is_small and kobj.event_type != EventType.FORGET
-        if self._is_forbidden_change_of_profile(kobj, facts):
+        if self._is_forbidden_change_of_profile(kobj, facts) or self._has_forbidden_url(kobj):
             return False
         if not isinstance(kobj.rid, PypiProject | PypiFile):
             if not self.others.admits(kobj, facts):
@@ -198,6 +200,12 @@ class TrustPolicy:
         ):
             return False
         return SourcePolicy(frozenset({kobj.sender})).admits(kobj, facts)
+
+    def _has_forbidden_url(self, kobj: KnowledgeObject) -> bool:
+        if not isinstance(kobj.rid, KoiNetNode):
+            return False
+        url = (kobj.contents or {}).get("base_url")
+        return bool(url) and not self.may_call(str(url))
 
     def _is_exempt_from(
         self, quota: UnlistedNodeQuota, kobj: KnowledgeObject, facts: Facts

@@ -109,7 +109,7 @@ class FileLookups:
             case Lookup.QUARANTINE:
                 await self.tool_listings.fetch_pages(request)
             case Lookup.BLOCK:
-                known = replace(known, refusal=await self._block(request))
+                known = replace(known, refusal=await self._block(request, query))
             case Lookup.NAME:
                 known = await self._with_source_of_name(request, query, known)
             case Lookup.HASH_AND_DIGEST:
@@ -152,11 +152,14 @@ class FileLookups:
         is_pypis = origin_of(request.url) == origin_of(f"https://{pypi.files}")
         return path.key if is_pypis and path.filename == request.filename else ""
 
-    async def _block(self, request: ToolRequest) -> DpipError | None:
+    async def _block(self, request: ToolRequest, query: FileQuery) -> DpipError | None:
         await self.rules.wait_until_loaded()
         try:
             await self.rules.check_filename(
-                request.archive_name, request.archive_url, request.context.indexes
+                request.archive_name,
+                request.archive_url,
+                request.context.indexes,
+                is_for_stranger=query.is_stranger,
             )
         except DpipError as error:
             return error

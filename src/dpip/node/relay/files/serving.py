@@ -184,7 +184,11 @@ class RelayedFiles:
         if self.rules.has_quarantine(file.project):
             # Whose quarantine applies depends on the URL, which `guard_files` does not know.
             await self.rules.check_filename(
-                request.archive_name, request.archive_url, job.query.indexes, file.sha256 or ""
+                request.archive_name,
+                request.archive_url,
+                job.query.indexes,
+                file.sha256 or "",
+                is_for_stranger=job.query.is_stranger,
             )
         options = FileOptions(
             uses_store=SourceKind.STORE in download.sources,
