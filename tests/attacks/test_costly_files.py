@@ -25,6 +25,7 @@ from dpip.base.http.async_transport import FILE_REQUESTS
 from dpip.base.timeouts import Timeouts
 from dpip.cache.files import archive_metadata
 from dpip.cache.files.downloads import MAX_WITH_ABANDONED
+from dpip.cache.files.metadata_files import MAX_DOWNLOADS
 from dpip.features.private.packages import PrivatePackages
 from dpip.home import Home
 from dpip.node.maintenance import schedule
@@ -97,6 +98,26 @@ def test_abandoned_downloads_give_way_and_are_resumed(tmp_path: Path) -> None:
             assert running.ask(path_of(archive)).body == archive.content
         resumed = [seen for seen in index.requests if "bytes=50000-" in seen.headers.values()]
         assert len(resumed) >= MAX_WITH_ABANDONED
+
+
+def test_downloads_for_metadata_leave_room_for_files(tmp_path: Path) -> None:
+    large = [wheel("big", str(number), size=200_000) for number in range(FILE_REQUESTS + 5)]
+    with (
+        StallingIndex() as index,
+        node(tmp_path, "--index-url", index.url) as running,
+        contextlib.ExitStack() as clients,
+    ):
+        clients.callback(index.go_on.set)
+        index.switches.metadata = index.switches.ranges = False
+        index.add("big", *large)
+        index.add("lamp", LAMP)
+        assert running.ask("/simple/big/").status == running.ask("/simple/lamp/").status == 200
+        for archive in large:
+            clients.enter_context(requesting(running, f"{path_of(archive)}.metadata"))
+        # Each first tries a range.
+        until(lambda: index.count("/packages/") >= len(large) + MAX_DOWNLOADS)
+        assert running.ask(path_of(LAMP)).body == LAMP.content
+        assert index.count("/packages/") == len(large) + MAX_DOWNLOADS + 1
 
 
 def test_an_abandoned_download_goes_on_while_it_is_in_nobodys_way(tmp_path: Path) -> None:

@@ -42,7 +42,11 @@ OURS = {"acme-1.0", "lamp-1.0"}
 @pytest.fixture
 def server(index: CachedIndex, tmp_path: Path) -> Iterator[AnyNode]:
     index.add("lamp", wheel("lamp", "1.0"))
-    with node(tmp_path / "server", DPIP_PRIVATE_READERS="192.0.2.0/24") as running:
+    with node(
+        tmp_path / "server",
+        DPIP_PRIVATE_READERS="192.0.2.0/24",
+        DPIP_PUBLIC_SERVICES="public-packages",
+    ) as running:
         secret = token(running)
         assert upload(running, secret, wheel("acme", "1.0", requires=["lamp"]))[0] == 200
         index.add("acme", wheel("acme", "99.0"))

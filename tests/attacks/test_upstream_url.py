@@ -66,9 +66,7 @@ class Callers:
         self.index.add("acme", ROUTED)
 
     async def start(self) -> None:
-        self.node = self.office.node(
-            "secret", index_url=self.index.url, public_services=("public-packages",)
-        )
+        self.node = self.office.node("secret", index_url=self.index.url)
         self.url = await self.office.listen(self.node.application)
         self.office.route("acme-*", self.index.url, self.node)
         _, token = PrivatePackages(self.node.stored.state).add_token("ci", None, "2026", None)
@@ -168,9 +166,7 @@ async def test_no_event_has_the_token_of_upstream(office: Office) -> None:
 async def test_others_are_told_the_host_only_if_it_is_public(office: Office) -> None:
     office.index.stop()
     for name, hosts in {"public": (office.index.origin,), "unlisted": ()}.items():
-        url = await office.listen(
-            office.node(name, public_hosts=hosts, public_services=("public-packages",)).application
-        )
+        url = await office.listen(office.node(name, public_hosts=hosts).application)
         async with office.session.get(f"{url}/simple/demo/", headers={"via": "proxy"}) as answer:
             message = (await answer.json())["message"]
         assert ("cannot connect to 127.0.0.1" in message) == bool(hosts), message
@@ -183,8 +179,6 @@ async def test_a_plain_tool_is_told_that_pypi_cannot_be_reached(office: Office) 
     pypi = public_index().url
     dead_proxy = {"https_proxy": office.index.origin, "no_proxy": "127.0.0.1"}
     with patch.dict(os.environ, dead_proxy):
-        url = await office.listen(
-            office.node("plain", index_url=pypi, public_services=("public-packages",)).application
-        )
+        url = await office.listen(office.node("plain", index_url=pypi).application)
         async with office.session.get(f"{url}/simple/six/", headers={"via": "proxy"}) as answer:
             assert f"https://{urlsplit(pypi).hostname}/*** cannot be" in str(answer.reason)

@@ -27,7 +27,10 @@ from dpip.store.feed_times import last_fetch
 from dpip.store.state.state import State
 
 pytestmark = pytest.mark.process
-FOR_TOKENS_ONLY: dict[str, Any] = {"DPIP_PRIVATE_READERS": "192.0.2.1/32"}
+FOR_TOKENS_ONLY: dict[str, Any] = {
+    "DPIP_PRIVATE_READERS": "192.0.2.1/32",
+    "DPIP_PUBLIC_SERVICES": "public-packages",
+}
 
 
 def test_an_upload_takes_its_name_on_every_server(team: PostgresTeam) -> None:

@@ -181,7 +181,15 @@ def test_packages_that_needed_credentials_stay_for_readers(
     if is_pinned:
         team.run("old", "store", "pin", "lamp==1.0")
     team.index.switches.status = 503
-    assert download(team.start("new", DPIP_PRIVATE_READERS="192.0.2.1/32"), LAMP)[0] == 401
+    assert (
+        download(
+            team.start(
+                "new", DPIP_PRIVATE_READERS="192.0.2.1/32", DPIP_PUBLIC_SERVICES="public-packages"
+            ),
+            LAMP,
+        )[0]
+        == 401
+    )
 
 
 @pytest.mark.full

@@ -34,6 +34,7 @@ def test_a_trusted_peer_gets_no_events_and_no_file_of_a_private_package(tmp_path
     with node(tmp_path / "b", *flags) as unknown:
         environ: dict[str, Any] = {"DPIP_TRUSTED_NODES": rid(unknown.url)}
     environ["DPIP_PRIVATE_READERS"] = "10.9.9.0/24"
+    environ["DPIP_PUBLIC_SERVICES"] = "public-packages"
     with FixtureIndex() as index, node(tmp_path / "a", "--index-url", index.url, **environ) as a:
         index.add("demo", wheel("demo", "1.0"))
         contact = ("--first-contact", a.url)

@@ -72,6 +72,8 @@ class Office(contextlib.AsyncExitStack):
     def node(self, name: str, **settings: Any) -> CompleteNode:
         (self.folder / name).mkdir(exist_ok=True)
         settings.setdefault("index_url", self.index.url)
+        # On a closed node, each test that a stranger gets nothing would pass.
+        settings.setdefault("public_services", ("public-packages",))
         settings.setdefault("timeouts", patient())
         node = build(Settings(home=self.folder / name, **settings))
         self.push_async_callback(node.aclose)

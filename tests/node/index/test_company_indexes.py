@@ -155,7 +155,12 @@ def test_credentials_from_the_keyring_serve_no_stranger(company: Company, tmp_pa
     """The node learns only during the stranger's request that upstream needs credentials."""
     (tmp_path / "keyring.py").write_text(KEYRING)
     company.gate.credentials = "me:secret"
-    environ = {"PYTHONPATH": str(tmp_path), "PASSWORD": "secret", "DPIP_PRIVATE_READERS": ","}
+    environ = {
+        "PYTHONPATH": str(tmp_path),
+        "PASSWORD": "secret",
+        "DPIP_PRIVATE_READERS": ",",
+        "DPIP_PUBLIC_SERVICES": "public-packages",
+    }
     with node_process(tmp_path / "home", "--index-url", company.url, port=0, **environ) as running:
         status, body = get(f"{running.simple}lamp/")
         assert (status, json.loads(body)["error"]) == (401, "login-required")

@@ -54,6 +54,9 @@ if TYPE_CHECKING:
 
 
 log = logging.getLogger(__name__)
+MAX_DOWNLOADS = 16
+"""Of whole files for their metadata. A search goes on without its clients, so these downloads never
+count as abandoned, and must leave room for others."""
 
 
 class ArchiveSource(Protocol):
@@ -88,6 +91,7 @@ class MetadataFiles:
         self._offline = offline
         self._metadata_peers = metadata_peers
         self._relays_metadata = False
+        self._downloads = asyncio.Semaphore(MAX_DOWNLOADS)
         self._metadata: dict[tuple[str, str], asyncio.Task[WheelMetadata]] = {}
         """The running searches for metadata, by the key and the URL of the wheel."""
 
@@ -251,8 +255,12 @@ class MetadataFiles:
 
         record = self._archives.listed_record(key, filename)
         whole = await self._archives.whole_or_upload(record.key, record.filename)
-        archive = whole.archive if whole else await self._archives.rebuild_or_download(record)
+        archive = whole.archive if whole else await self._download(record)
         return await self._pkg_info(filename, archive)
+
+    async def _download(self, record: FileRecord) -> StoredArchive:
+        async with self._downloads:
+            return await self._archives.rebuild_or_download(record)
 
     async def _pkg_info(self, filename: str, archive: StoredArchive) -> bytes:
         """Return the PKG-INFO of a stored archive. Unpacking can take seconds, so it is kept."""
@@ -320,7 +328,7 @@ class MetadataFiles:
             await wait_for_write(self._catalog.put_sent_metadata(record, body))
             return WheelMetadata(body, is_verified=False)
         # Offline, or if its host has deleted it, a wheel may still come from chunks or a peer.
-        whole = await self._archives.rebuild_or_download(record)
+        whole = await self._download(record)
         body = await read_stored_metadata(record.filename, whole)
         await wait_for_write(self._catalog.put_archive_metadata(whole.sha256, body))
         return WheelMetadata(body, is_verified=True)

@@ -134,6 +134,9 @@ class Views:
 
     async def search(self, visitor: Visitor, query: Query) -> View:
         """Show one page of the projects that match a query; an empty query matches all."""
+        if not visitor.is_admitted:
+            # There would be no results, and to update the index opens archives.
+            visitor.require_reader()
         is_complete = await self._update_index()
         results, is_truncated = await self.run(self._search.find, visitor, query, PAGE_SIZE + 1)
         return "search", {

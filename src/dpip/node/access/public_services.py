@@ -135,7 +135,7 @@ def describe_clients(settings: Settings) -> str:
     if PublicService.PUBLIC_PACKAGES not in settings.public_services:
         command = command_to_open(PublicService.PUBLIC_PACKAGES, settings.public_services)
         return (
-            "other machines get packages only with a token (`dpip team invite`), or from an address"
+            "other machines get packages only with a token (`dpip invite`), or from an address"
             f" in private_readers; to serve public packages to everybody, run `{command}`"
         )
     return (
