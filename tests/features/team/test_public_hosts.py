@@ -165,10 +165,10 @@ async def test_made_up_indexes_leave_room_for_real_ones(office: Office) -> None:
     first, second = listed_index(office), listed_index(office)
     defaults = office.server.core.defaults
     # With a path, an entry names no index, and those are exempt from the limit.
-    defaults.public_hosts = PublicHosts([f"{each.origin}/*" for each in (first, second)])
+    defaults.public_hosts = PublicHosts([f"{each.origin}/simple" for each in (first, second)])
     with mock.patch.object(public_indexes, "MAX_INDEXES", 1):
         for number in range(3):
-            assert await ask(office, f"{first.origin}/{number}/simple/lamp/") == 404
+            assert await ask(office, f"{first.origin}/simple/{number}/simple/lamp/") == 404
         assert isinstance(await ask(office, f"{first.url}lamp/"), bytes)
         assert await ask(office, f"{second.url}lamp/") == 504
 

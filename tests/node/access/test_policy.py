@@ -19,6 +19,7 @@ from tests.node.access.asking import STRANGER, request, with_token
 from tests.node.built import built_node
 
 from dpip.base.errors import DpipError
+from dpip.base.handlers.requests import ON_READER
 from dpip.base.handlers.requests import CROSS_SITE
 from dpip.compose import CompleteNode
 from dpip.ipc.process import this_process
@@ -185,6 +186,14 @@ def test_packages_wait_for_the_rules_and_stay_out_of_shared_caches(
     assert gate.answers(access)["token"].headers["cache-control"].startswith("private")
     gate.load_rules = raising(DpipError("the rules of the team are missing"))
     assert not gate.answers(access)
+
+
+def test_the_server_is_told_which_requests_are_those_of_readers(gate: Gate) -> None:
+    noted: set[str] = set()
+    for name, asked in gate.callers.items():
+        asked.scope[ON_READER] = functools.partial(noted.add, name)
+    asyncio.run(gate.ask_all(gate.policy.with_valid_credentials(SERVE)))
+    assert noted == READERS
 
 
 def test_wrong_credentials_are_refused_instead_of_getting_public_packages(gate: Gate) -> None:

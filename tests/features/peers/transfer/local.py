@@ -85,6 +85,7 @@ class LocalNetwork(contextlib.AsyncExitStack):
         home = self.folder / str(len(self.urls))
         home.mkdir(exist_ok=True)
         settings.setdefault("cluster", self.urls[0] if self.urls else "127.0.0.1")
+        settings.setdefault("public_services", ("public-packages",))
         settings.setdefault("timeouts", patient())
         node = build(Settings(home=home, index_url=self.index.url, peer_port=0, **settings))
         self.push_async_callback(node.aclose)
