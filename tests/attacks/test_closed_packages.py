@@ -154,6 +154,7 @@ def test_a_false_name_does_not_block_a_good_file(
 ) -> None:
     index.add("lamp", LAMP)
     index.add("evil")
+    host.switches.garbage_pages = True  # A forge has files, but no index.
     host.add("evil", replace(LAMP, filename=EVIL.filename))
     host.add("lamp", LAMP)
     with server(tmp_path, index, DPIP_PUBLIC_HOSTS=host.origin) as running:
@@ -169,6 +170,10 @@ def test_a_false_name_does_not_block_a_good_file(
         assert running.ask(f"{by_url}?sha256={LAMP.sha256}", **member).body == LAMP.content
         assert running.ask("/simple/lamp/", **member).json()["files"]
         assert running.ask(f"/files/{LAMP.sha256}/{LAMP.filename}", **member).body == LAMP.content
+        # Without the archive, the record of the false name is all that is left.
+        command(tmp_path, "store", "gc", "--cache", "--grace", "0")
+        command(tmp_path, "block", "other", "--why", "ends the node's cached decisions")
+        assert running.ask(f"{by_url}?sha256={LAMP.sha256}", **member).body == LAMP.content
         if rule == "block":
             assert running.ask(through_node(host, EVIL.filename), **member).status == 403
 

@@ -48,7 +48,7 @@ from dpip.simple.names import project_from_filename, version_in
 from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, TEAM, project_of, uploads_of
 from dpip.store.catalog import deletions
 from dpip.store.catalog.digest_paths import DIGEST_KEY
-from dpip.store.catalog.file_records import BY_URL
+from dpip.store.catalog.file_records import BY_URL, OWN_INDEX
 from dpip.store.catalog.tombstones import Reason, Tombstone
 from dpip.store.feed_times import last_fetch
 from dpip.store.quarantine import with_report_of_team
@@ -452,11 +452,21 @@ class Guard:
         """
         requested = project_from_filename(filename)
         others = {name for name in file.unlisted if name[0] not in {"", requested}}
-        if not (others and file.is_stored and (inside := self.project_inside(file.sha256))):
+        if not (others and (true_project := self._true_project(file))):
             return file
-        false_names = {name for name in others if project_of(name[0]) != inside}
+        false_names = {name for name in others if project_of(name[0]) != true_project}
         names = {name: stone for name, stone in file.names.items() if name not in false_names}
         return file._replace(names=names or {self._requested_name(filename): None})
+
+    def _true_project(self, file: _FileIdentity) -> str:
+        """Return the project that a file really is of; "" if nothing shows that."""
+        if file.is_stored:
+            return self.project_inside(file.sha256)
+        # The record of a false name outlasts the archive. Then the node's own index is believed.
+        with contextlib.suppress(DpipError):
+            for listed in self.catalog.for_index(OWN_INDEX).files_with_hash(file.sha256):
+                return project_of(listed.project)
+        return ""
 
     def _requested_name(self, filename: str) -> tuple[str, str]:
         project = project_from_filename(filename) or ""
