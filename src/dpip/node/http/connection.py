@@ -249,6 +249,8 @@ class Connection(web.RequestHandler):
     def connection_lost(self, exc: BaseException | None) -> None:
         """Wake everything that waits for this client."""
         self.is_lost = True
+        # Only the garbage collector frees this object, and that must not keep the buffers of TLS.
+        self._wire, self._unparsed = None, b""
         self._clients.remove(self)
         self.request_ended.set()
         super().connection_lost(exc)
