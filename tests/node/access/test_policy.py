@@ -19,8 +19,7 @@ from tests.node.access.asking import STRANGER, request, with_token
 from tests.node.built import built_node
 
 from dpip.base.errors import DpipError
-from dpip.base.handlers.requests import ON_READER
-from dpip.base.handlers.requests import CROSS_SITE
+from dpip.base.handlers.requests import CROSS_SITE, ON_READER
 from dpip.compose import CompleteNode
 from dpip.ipc.process import this_process
 from dpip.ipc.relay_protocol import PUBLIC_ONLY
