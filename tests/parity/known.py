@@ -30,11 +30,6 @@ class Known:
 
 KNOWN: list[Known] = [
     Known(
-        "pdm sends no credentials before a 401, and a node answers 404 to hide its private names",
-        lambda case: case.has(server="dpip", tool="pdm", credentials="keyring"),
-        scenarios="node-with-keyring-of-pdm",
-    ),
-    Known(
         "a stored page of --find-links has no metadata files, so pip reads the wheels, and adds"
         " their hashes to its report",
         lambda case: case.has(
