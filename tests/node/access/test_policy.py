@@ -19,7 +19,7 @@ from tests.node.access.asking import STRANGER, request, with_token
 from tests.node.built import built_node
 
 from dpip.base.errors import DpipError
-from dpip.base.handlers.requests import CROSS_SITE
+from dpip.base.handlers.requests import CROSS_SITE, ON_READER
 from dpip.compose import CompleteNode
 from dpip.ipc.process import this_process
 from dpip.ipc.relay_protocol import PUBLIC_ONLY
@@ -173,7 +173,8 @@ def test_a_restricted_index_is_for_readers_only(gate: Gate, access: Access) -> N
 
 def test_an_index_that_turns_out_to_be_restricted_ends_a_strangers_request(gate: Gate) -> None:
     gate.callers = {"stranger": request(client=STRANGER)}
-    gate.index.is_restricted = iter([False, True]).__next__
+    # The policy asks twice before the handler runs.
+    gate.index.is_restricted = iter([False, False, True]).__next__
     assert not gate.answers(Access.PROJECTS)
 
 
@@ -184,6 +185,14 @@ def test_packages_wait_for_the_rules_and_stay_out_of_shared_caches(
     assert gate.answers(access)["token"].headers["cache-control"].startswith("private")
     gate.load_rules = raising(DpipError("the rules of the team are missing"))
     assert not gate.answers(access)
+
+
+def test_the_server_is_told_which_requests_are_those_of_readers(gate: Gate) -> None:
+    noted: set[str] = set()
+    for name, asked in gate.callers.items():
+        asked.scope[ON_READER] = functools.partial(noted.add, name)
+    asyncio.run(gate.ask_all(gate.policy.with_valid_credentials(SERVE)))
+    assert noted == READERS
 
 
 def test_wrong_credentials_are_refused_instead_of_getting_public_packages(gate: Gate) -> None:
