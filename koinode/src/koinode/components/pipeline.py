@@ -17,7 +17,7 @@ from ..protocol.knowledge_object import KnowledgeObject
 from .objects import CHANGEABLE, for_handler
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Sequence
 
     from ..knowledge import HandlerFunction, StopChain
     from ..node import NodeInterface
@@ -47,16 +47,25 @@ class KnowledgePipeline:
 
     def __init__(self, node: NodeInterface) -> None:
         self._cache = node.cache
+        self._processor = node.processor
+        self._processor.prepare_handlers = self._prepare
         self.context = HandlerContext(node=node)
-        self.knowledge_handlers: list[Any] = node.processor.handlers
-        self._remembering = FunctionHandler(self._remember, HandlerType.Bundle)
+        self._needs_previous = False
         self._previous: Bundle | None = None
+
+    @property
+    def knowledge_handlers(self) -> list[Any]:
+        """The processor's handlers, in order. As in koi-net 2, a node may change this list."""
+        return self._processor.handlers
+
+    @knowledge_handlers.setter
+    def knowledge_handlers(self, handlers: list[Any]) -> None:
+        self._processor.handlers = handlers
 
     def register_handler(self, handler: Any, rid_types: Any = None, event_types: Any = None) -> Any:
         """Add a handler component; or, with a `HandlerType`, decorate a function `(ctx, kobj)`."""
         if not isinstance(handler, HandlerType):
-            func = self._adapt(handler.handle, handler.handler_type)
-            self.knowledge_handlers.append(_Component(handler, handler.handler_type, func))
+            self.knowledge_handlers.append(handler)
             return None
 
         def decorator(func: Any) -> Any:
@@ -72,6 +81,21 @@ class KnowledgePipeline:
             handler = replace(handler, func=func)
         self.knowledge_handlers.append(handler)
 
+    def _prepare(self, handlers: Sequence[Any]) -> list[Any]:
+        """Return the list `knowledge_handlers` in the form that the processor can run."""
+        prepared: list[Any] = []
+        seen: set[int] = set()
+        for handler in handlers:
+            if isinstance(handler, FunctionHandler):
+                prepared.append(handler)
+            elif id(handler) not in seen:  # it registers itself, and a node may add it again
+                seen.add(id(handler))
+                func = self._adapt(handler.handle, handler.handler_type)
+                prepared.append(_Component(handler, handler.handler_type, func))
+        if self._needs_previous:
+            prepared.append(FunctionHandler(self._remember, HandlerType.Bundle))
+        return prepared
+
     def _remember(self, _: Any, kobj: ProcessedObject) -> None:
         """Keep the bundle that is about to be replaced, for `prev_bundle`.
 
@@ -83,8 +107,7 @@ class KnowledgePipeline:
         self, handle: Callable[[KnowledgeObject], Any], phase: HandlerType
     ) -> HandlerFunction:
         is_late = phase in _AFTER_THE_CACHE
-        if is_late and self._remembering not in self.knowledge_handlers:
-            self.knowledge_handlers.append(self._remembering)
+        self._needs_previous |= is_late
 
         def run(_: Any, kobj: ProcessedObject) -> ProcessedObject | StopChain | None:
             is_update = is_late and kobj.normalized_event_type == EventType.UPDATE

@@ -376,6 +376,8 @@ class ProcessorInterface:
             max_bytes=max_bytes,
         )
         self.handlers = list(default_handlers)
+        self.prepare_handlers: Callable[[Sequence[Any]], list[KnowledgeHandler]] = list
+        """Turns `handlers` into those to run. A node class also lists its components there."""
         self._indexed_handlers: list[KnowledgeHandler] = []
         self._by_type: dict[str, _Handlers] = {}
         self.kobj_queue = KnowledgeQueue(self)
@@ -604,7 +606,9 @@ class ProcessorInterface:
             self._by_type.clear()
         kind = type(item.kobj.rid)
         if kind.text not in self._by_type:
-            self._by_type[kind.text] = _Handlers(self._indexed_handlers, kind)
+            self._by_type[kind.text] = _Handlers(
+                self.prepare_handlers(self._indexed_handlers), kind
+            )
         job = _Job(item, self._by_type[kind.text])
         chain = partial(self._chain, job)
         job.run = run(item.kobj, chain, self._effects.admit, stored=item.stored)
