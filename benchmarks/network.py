@@ -1,37 +1,52 @@
 """Nodes beside each other: how fast events are, what an upgrade moves, what a peer is good for.
 
-    make bench-network [NODES=20] [PARTS="events absences installs upgrades"]
+    make bench-network [NODES=20] [PARTS="events absences installs upgrades newcomers"]
+                       [OBJECTS="50000 500000"]
 
 All nodes are real processes on loopback. Events are timed from the moment at which the first
 node shows a page to the moment at which the last one does. Releases are real ones
 (`benchmarks.releases`). Installs are pip's, of twenty small projects, through a node with a
 peer that has them beside a node without one; both have the same upstream, so many
 milliseconds away, which the first is free to turn to.
+
+A newcomer is a new peer of a node with very many objects, at 100 ms and 4 Mbit/s
+(`benchmarks.slow_line`). The node's one block is its latest object. A newcomer that trusts the
+node is stopped when it has 50,000 objects, so that its memory can be compared between the sizes.
 """
 
 from __future__ import annotations
 
+import hashlib
 import json
 import os
+import sqlite3
 import statistics
 import subprocess
 import sys
 import tempfile
 import time
+from contextlib import closing
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from benchmarks.releases import SPANS, Release, fetch
 from benchmarks.report import Row, print_rows
+from benchmarks.slow_line import SlowLine, slow_line
 from tests.features.peers.processes import fetch as get
 from tests.features.peers.processes import filenames, network, rid
 from tests.lib.fixture_index import FixtureIndex
-from tests.lib.nodes import node_process
+from tests.lib.nodes import NodeProcess, dpip, node_process
 from tests.lib.waiting import until
 from tests.lib.wheels import Archive, wheel
 
+from dpip.features.peers.events.publisher import page_cid
+from dpip.features.peers.events.records import events_of
+from dpip.features.peers.events.rids import PypiFile, PypiProject, PypiSignedRule
+from dpip.home import Home
+from dpip.simple.model import File, Project
 from dpip.store.archives.content_store import opened
-from koinode import RID, Bundle, EventType, RIDType
+from koinode import RID, Bundle, Cache, EventType, RIDType
 from koinode.testing import Ring
 
 if TYPE_CHECKING:
@@ -39,10 +54,11 @@ if TYPE_CHECKING:
 
     from tests.features.peers.processes import Network
 
-    from koinode import Cache
-
 NODES = int(os.environ.get("NODES", "20"))
-PARTS = os.environ.get("PARTS", "events absences installs upgrades").split()
+PARTS = os.environ.get("PARTS", "events absences installs upgrades newcomers").split()
+OBJECTS = [int(count) for count in os.environ.get("OBJECTS", "50000 500000").split()]
+ENOUGH = 50_000
+FILES_PER_PROJECT = 99
 NOTE = RIDType.from_string("orn:bench.note")
 ROUNDS = 5
 PROJECTS = 20
@@ -202,9 +218,101 @@ def absences() -> Iterator[Row]:
     yield Row(what, ours[1] * 1000, theirs[1] * 1000, "ms", "listing the type")
 
 
+def fill(home: Path, count: int) -> None:
+    """Give a stopped node the events about so many projects and files."""
+    cache, now = Cache(Home(home).koi), datetime.now(UTC)
+    for number in range(count // (FILES_PER_PROJECT + 1)):
+        name, files = f"large{number}", []
+        for version in range(FILES_PER_PROJECT):
+            filename = f"{name}-1.{version}-cp312-cp312-manylinux_2_28_x86_64.whl"
+            digest = hashlib.sha256(filename.encode()).hexdigest()
+            url = f"https://files.example/packages/{digest}/{filename}"
+            files.append(File(filename=filename, url=url, hashes={"sha256": digest}, size=10**6))
+        project = Project(name=name, files=tuple(files))
+        with cache.store.change():
+            for event in events_of(project, page=page_cid(b""), cids={}, known=[], at=now):
+                assert event.bundle is not None
+                cache.put(event.bundle, source=None, verified=True)
+    cache.store.close()
+
+
+def held(home: Path, kind: RIDType) -> int:
+    """Return how many objects of a type the node of a home has."""
+    with closing(sqlite3.connect(f"{Home(home).koi_database.as_uri()}?mode=ro", uri=True)) as rows:
+        return int(
+            rows.execute("SELECT count(*) FROM bundle WHERE type=?", (str(kind),)).fetchone()[0]
+        )
+
+
+def peak_memory(node: NodeProcess) -> float:
+    """Return the most memory that a node has used, in MB. Linux only."""
+    status = Path(f"/proc/{node.process.pid}/status").read_text("ascii")
+    return int(status.partition("VmHWM:")[2].split()[0]) / 1000
+
+
+def newcomer(home: Path, line: SlowLine, count: int, trusted: str) -> Iterator[Row]:
+    """Let a new peer catch up over a line. It trusts the node with the RID `trusted`, if any."""
+    what = f"newcomer at {count:,} objects, {'trusting' if trusted else 'not trusting'}"
+    projects, begun = count // (FILES_PER_PROJECT + 1), time.perf_counter()
+    line.exchanges.clear()
+
+    def has_enough() -> bool:
+        time.sleep(1)
+        if trusted:
+            return held(home, PypiFile) + held(home, PypiProject) >= min(count, ENOUGH)
+        # It keeps none of them, and takes the projects for hints.
+        return sum(one.request.count(b"orn:pypi.project:") for one in line.exchanges) >= projects
+
+    flags = ("--offline", "--first-contact", line.url)
+    with node_process(home, *flags, DPIP_TRUSTED_NODES=trusted) as peer:
+        rid(peer.url)
+        until(has_enough, 1200)
+        seconds, memory = time.perf_counter() - begun, peak_memory(peer)
+        rules = dpip("rules", DPIP_HOME=str(home), DPIP_TRUSTED_NODES=trusted).stdout
+    exchanges = list(line.exchanges)
+    assert ("steals tokens" in rules) == bool(trusted), rules
+    if trusted:
+        with_rule = next(n for n, one in enumerate(exchanges, 1) if b"pypi.verdict:" in one.request)
+        yield Row(f"{what}: requests until the block", with_rule, 10, "requests", "bound", "≤ 1.0")
+    else:
+        assert not any(b"orn:pypi.file:" in one.request for one in exchanges)
+    large = [one.request.partition(b'"source_node"')[0] for one in exchanges if one.size > 20_000]
+    assert len(large) == len(set(large)), "a large answer was sent twice"
+    largest, total = max(one.size for one in exchanges), sum(one.size for one in exchanges)
+    yield Row(f"{what}: largest answer", largest, 220 * count, "B", "all manifests")
+    yield Row(f"{what}: {len(exchanges)} requests", seconds, total / line.rate, "s", "their bytes")
+    yield Row(f"{what}: peak memory", memory, 200, "MB", "bound", "≤ 1.0")
+
+
+def newcomers() -> Iterator[Row]:
+    """Let new peers catch up with a large node."""
+    for count in OBJECTS:
+        with tempfile.TemporaryDirectory() as folder, slow_line(0.1, 4e6 / 8) as line:
+            home = Path(folder, "large")
+            with node_process(home, "--offline") as large:
+                identity = rid(large.url)
+            fill(home, count)
+            with node_process(
+                home, "--offline", DPIP_PUBLIC_URL=line.url, DPIP_PUBLIC_SERVICES="koi-net"
+            ) as large:
+                line.target = large.url
+                dpip("block", "large0", "--why", "steals tokens", DPIP_HOME=str(home))
+                until(lambda home=home: held(home, PypiSignedRule))  # type: ignore[misc]
+                yield from newcomer(Path(folder, "stranger"), line, count, "")
+                yield from newcomer(Path(folder, "friend"), line, count, identity)
+                what = f"the node with {count:,} objects: peak memory"
+                yield Row(what, peak_memory(large), 200, "MB", "bound", "≤ 1.0")
+
+
 def main() -> None:
     """Measure the parts asked for and print one table."""
-    parts = {"events": spreads, "absences": absences, "installs": installs, "upgrades": upgrades}
+    parts = {
+        "events": spreads,
+        "absences": absences,
+        "installs": installs,
+        "upgrades": upgrades,
+        "newcomers": newcomers,
+    }
     print_rows([row for part in PARTS for row in parts[part]()])
 
 

@@ -10,7 +10,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from koinode import RID, Bundle, Cache, EventType, KoiNetNode, RIDType
-from koinode.journal import NO_CURSOR, ROWS, Cursors, Journal
+from koinode.journal import NO_CURSOR, ROWS, Cursors, Journal, JournalRid
 from koinode.network.caller import Caller
 from koinode.protocol.api_models import FetchBundles, ManifestsPayload
 from koinode.protocol.consts import FETCH_BUNDLES_PATH
@@ -127,16 +127,36 @@ def test_malformed_cursor_is_unknown() -> None:
         assert not journal.page(text).known
 
 
-def test_a_cursor_covers_the_types_that_it_was_read_for() -> None:
+def test_each_type_has_a_cursor_of_its_own() -> None:
     cursors = Cursors(Store(":memory:"))
-    assert cursors.get(NODE, [NOTE]) == NO_CURSOR
+    assert cursors.get(NODE, NOTE) == NO_CURSOR
     cursors.put(NODE, [NOTE, OTHER], "a:1")
-    assert cursors.get(NODE, [NOTE]) == "a:1"
     cursors.put(NODE, [NOTE], "a:2")
-    assert cursors.get(NODE, [NOTE, OTHER]) == "a:1"
-    assert cursors.get(NODE, [NOTE, KoiNetNode]) == NO_CURSOR
+    assert [cursors.get(NODE, kind) for kind in (NOTE, OTHER, KoiNetNode)] == ["a:2", "a:1", "-"]
     cursors.clear()
-    assert cursors.get(NODE, [NOTE]) == NO_CURSOR
+    assert not cursors.has_journal(NODE)
+
+
+def test_pages_for_some_types_have_all_their_changes_and_no_others(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr("koinode.journal.ROWS", 4)
+    cache = Cache(store=Store(":memory:"))
+    journal = Journal(cache.store)
+    cursor, kept, deleted = start(journal), set[str](), set[str]()
+    for number in range(30):
+        kind = ("orn:test.note", "orn:test.notebook", "orn:test.other")[number % 3]
+        rid = cache.write(Bundle.generate(RID.from_string(f"{kind}:{number}"), {})).rid
+        if number % 4 == 0:
+            cache.delete(rid)
+        if type(rid) in {NOTE, OTHER}:
+            (kept if number % 4 else deleted).add(str(rid))
+    pages = [journal.page(JournalRid.since(cursor, [NOTE, OTHER]).reference)]
+    while pages[-1].more:
+        pages.append(journal.page(JournalRid.since(pages[-1].cursor, [NOTE, OTHER]).reference))
+    assert [len(page.changed) + len(page.forgotten) for page in pages] == [4, 4, 4, 4, 4, 0]
+    assert {str(one.rid) for page in pages for one in page.changed} == kept
+    assert {str(one.rid) for page in pages for one in page.forgotten} == deleted
 
 
 @pytest.mark.parametrize(
@@ -154,7 +174,7 @@ def test_a_new_token_deletes_the_cursors(tokens: list[str], is_kept: bool) -> No
     for token in tokens:
         Cursors(store).put(NODE, [NOTE], "a:1")
         Cursors(store).note_token(token)
-    assert Cursors(store).get(NODE, [NOTE]) == ("a:1" if is_kept else NO_CURSOR)
+    assert Cursors(store).get(NODE, NOTE) == ("a:1" if is_kept else NO_CURSOR)
 
 
 steps = st.lists(

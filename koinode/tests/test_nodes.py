@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 from pydantic import SecretStr
 from tests.interop.child import free_port
+from tests.nodes import until
 
 from koinode import RID, STOP_CHAIN, Bundle, Event, entrypoints
 from koinode.components import (
@@ -152,6 +153,59 @@ def test_handlers_are_classes_and_see_the_previous_bundle(nodes: ExitStack, tmp_
     assert not node.cache.exists(HackMDNote("n2"))
 
 
+@pytest.mark.parametrize("way", ["moved", "added again", "in a new list"])
+def test_a_component_can_put_itself_first(nodes: ExitStack, tmp_path: Path, way: str) -> None:
+    order = []
+
+    class Second(KnowledgeHandler):
+        handler_type = HandlerType.Network
+
+        def handle(self, kobj: KnowledgeObject) -> None:
+            if kobj.rid == NOTE:
+                order.append(type(self).__name__)
+
+    class First(Second):
+        def __post_init__(self) -> None:
+            super().__post_init__()
+            handlers = self.pipeline.knowledge_handlers
+            if way == "moved":
+                handlers.remove(self)
+            if way == "in a new list":
+                self.pipeline.knowledge_handlers = [self, *handlers[:-1]]
+            else:
+                handlers.insert(0, self)
+
+    class Node(FullNode):
+        config_schema = Config
+        second = Second
+        first = First
+
+    node = made(nodes, Node, tmp_path)
+    node.start()
+    node.kobj_queue.push(bundle=Bundle.generate(NOTE, {}))
+    node.kobj_queue.wait()
+    assert order == ["First", "Second"]
+    assert node.processor.failures == 0
+
+
+def test_a_poller_does_not_wait_between_the_portions_of_a_burst(
+    nodes: ExitStack, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    class SeldomConfig(PartialNodeConfig):
+        koi_net: KoiNetConfig = KoiNetConfig(node_name="bot", node_profile=PartialNodeProfile())
+        poller: PollerConfig = PollerConfig(polling_interval=3600)
+
+    class Node(PartialNode):
+        config_schema = SeldomConfig
+
+    bundles = [Bundle.generate(HackMDNote(f"n{number}"), {}) for number in range(3)]
+    portions = [[Event.from_bundle(EventType.NEW, bundle)] for bundle in bundles]
+    node = made(nodes, Node, tmp_path)
+    monkeypatch.setattr(node.network, "poll_neighbors", lambda: portions.pop() if portions else [])
+    node.start()
+    until(lambda: all(node.cache.exists(bundle.rid) for bundle in bundles), seconds=SECONDS)
+
+
 def test_handlers_may_be_functions_with_a_context(nodes: ExitStack, tmp_path: Path) -> None:
     """The style of koi-net 1.2."""
     seen = []
@@ -189,7 +243,9 @@ def test_an_attribute_replaces_or_removes_a_default_handler(
         node_contact_handler = None
 
     node = made(nodes, Node, tmp_path)
-    names = [handler.func.__name__ for handler in node.processor.handlers]
+    names = [
+        one.func.__name__ for one in node.processor.handlers if isinstance(one, FunctionHandler)
+    ]
     assert "basic_rid_handler" in names
     assert not {"basic_manifest_handler", "coordinator_contact"} & set(names)
     node.start()

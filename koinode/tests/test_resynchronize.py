@@ -134,7 +134,7 @@ def test_a_passing_error_is_not_the_lack_of_a_journal(
     read_journal(ring)
     provider.status = 0
     wait(ring)
-    assert (ring[1].network.cursors.get(ring[0].identity.rid, [NOTE]) != "-") == is_read_later
+    assert (ring[1].network.cursors.get(ring[0].identity.rid, NOTE) != "-") == is_read_later
 
 
 @pytest.mark.parametrize(("status", "text"), [(404, "RID@URL"), (401, "401"), (502, "502")])

@@ -227,15 +227,15 @@ class Cache:
         )
         return None if row is None else Record(decode(row[0], Manifest), row[1], bool(row[2]))
 
-    def introduced_by(self, source: RID, rid_types: Sequence[RIDType]) -> list[RID]:
-        """Return the RIDs of some types that a node introduced.
+    def introduced_by(self, source: RID, rid_types: Sequence[RIDType]) -> Iterator[RID]:
+        """Yield the RIDs of some types that a node introduced.
 
         Args:
             source: The RID of the node that first sent the objects.
             rid_types: RID classes, such as `KoiNetNode`; if it is empty, so is the result.
         """
         rows = self.scan("rid, source", rid_types)
-        return [RID.from_string(rid) for rid, introducer in rows if introducer == str(source)]
+        return (RID.from_string(rid) for rid, introducer in rows if introducer == str(source))
 
     def scan(
         self,
@@ -293,8 +293,8 @@ class Records(Protocol):
         """Return the metadata of a bundle."""
         ...
 
-    def introduced_by(self, source: RID, rid_types: Sequence[RIDType]) -> list[RID]:
-        """Return the RIDs of some types that a node introduced."""
+    def introduced_by(self, source: RID, rid_types: Sequence[RIDType]) -> Iterator[RID]:
+        """Yield the RIDs of some types that a node introduced."""
         ...
 
     def put(
@@ -329,10 +329,10 @@ class _SeparateRecords:
         row = self._store.row("SELECT node FROM source WHERE rid=?", (str(rid),))
         return Record(bundle.manifest, row[0] if row else None, verified=True)
 
-    def introduced_by(self, source: RID, rid_types: Sequence[RIDType]) -> list[RID]:
+    def introduced_by(self, source: RID, rid_types: Sequence[RIDType]) -> Iterator[RID]:
         rows = self._store.rows("SELECT rid FROM source WHERE node=?", (str(source),))
         rids = (RID.from_string(rid) for (rid,) in rows)
-        return [rid for rid in rids if type(rid) in rid_types]
+        return (rid for rid in rids if type(rid) in rid_types)
 
     def put(
         self, bundle: Bundle, *, source: str | None, verified: bool, later: bool = False

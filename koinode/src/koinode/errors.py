@@ -64,6 +64,18 @@ class UnusableAnswer(KoiError):
         self.code = code
 
 
+class AnswerTooLarge(UnusableAnswer):
+    """A response exceeds the limit for its sender, so the same request would fail again."""
+
+    slug = "answer-too-large"
+
+
+class PeerTooSlow(UnreachablePeer):
+    """Another node was silent for too long, or sent its response too slowly."""
+
+    slug = "peer-too-slow"
+
+
 class ForbiddenAddress(UnreachablePeer):
     """The address policy forbids calling a peer's URL."""
 

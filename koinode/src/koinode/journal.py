@@ -4,6 +4,8 @@ The protocol has no request for changes, and listing a type costs time for every
 of this library answer an additional kind of RID: the bundle of `orn:koi.journal:<cursor>`
 contains the manifests that changed since the cursor, the RIDs that were forgotten, and the next
 cursor. Other implementations report this RID as not found, and are then queried with listings.
+A reader may ask for some types only, as in `orn:koi.journal:<cursor>?type=orn:example.note`, so
+that it need not go through a million other objects to find a few urgent ones.
 
 There is no separate log: every change of a bundle has a number, and the bundle is stored under
 the number of its last change (`schema.py`). So the journal has at most one row for each RID, and
@@ -12,14 +14,16 @@ a reader gets each RID once, in its current state.
 Numbers can be reused: a crash can undo a change that was already read, and a restored backup has
 older numbers. So each start of the process begins an *era* with a unique name, and a cursor
 consists of an era and a number. A cursor beyond the end of its era is invalid, and its owner has
-to do one full comparison.
+to read the journal again from its beginning.
 """
 
 from __future__ import annotations
 
 from datetime import datetime
 from hashlib import sha256
+from itertools import islice
 from typing import TYPE_CHECKING, Any, ClassVar
+from urllib.parse import parse_qs, urlencode
 from uuid import uuid4
 
 import msgspec
@@ -39,6 +43,9 @@ NO_CURSOR = "-"
 ROWS = 500
 """Rows in one page."""
 MAX_ERAS = 1000
+MAX_TYPES = 20
+"""Each type takes a query. A request for more is answered with all types."""
+MAX_CURSOR_LENGTH = 100
 _LAST = "(SELECT seq FROM sqlite_sequence WHERE name='bundle')"
 _BEGIN = f"INSERT INTO era (name, first) VALUES (?, {_LAST} + 1)"
 _REWIND = "UPDATE cursor SET cursor=substr(cursor, 1, instr(cursor, ':')) || '0'"
@@ -48,6 +55,12 @@ class JournalRid(ORN):
     """The changes since a cursor: `orn:koi.journal:<era>:<number>`, or `-` for no cursor."""
 
     namespace: ClassVar[str | None] = "koi.journal"
+
+    @classmethod
+    def since(cls, cursor: str, rid_types: Iterable[RIDType]) -> JournalRid:
+        """Return the RID for the changes of some types only."""
+        query = urlencode([("type", str(kind)) for kind in rid_types], safe=":")
+        return cls(f"{cursor}?{query}")
 
 
 class Forgotten(msgspec.Struct, frozen=True):
@@ -61,7 +74,7 @@ class Page(msgspec.Struct, frozen=True):
     """The contents of a `JournalRid`.
 
     `known` is False if the cursor is invalid: nothing is listed then, and `cursor` is the
-    position from which to continue after a full comparison. `more`: there are further pages.
+    present end of the journal. `more`: there are further pages.
     """
 
     cursor: str
@@ -81,6 +94,8 @@ class Page(msgspec.Struct, frozen=True):
         page = convert(contents, cls)
         if len(page.changed) + len(page.forgotten) > 10 * ROWS:
             raise InvalidContents("the journal page is too long")
+        if len(page.cursor) > MAX_CURSOR_LENGTH:
+            raise InvalidContents("the cursor of the journal is too long")
         return page
 
 
@@ -103,14 +118,22 @@ class Journal:
             self.era = uuid4().hex
             connection.execute(_BEGIN, (self.era,))
 
-    def page(self, cursor: str, hides: Callable[[str], bool] | None = None) -> Page:
-        """Return the changes since a cursor, without the RIDs for which `hides` returns True."""
+    def page(self, reference: str, hides: Callable[[str], bool] | None = None) -> Page:
+        """Return the page for the reference of a `JournalRid`: a cursor, and perhaps types.
+
+        The RIDs for which `hides` returns True are left out.
+        """
+        cursor, _, query = reference.partition("?")
+        types = set(parse_qs(query).get("type", ())) if query.count("&") < MAX_TYPES else set()
         with self._store.lock:
             self._store.commit()
-            since = self._position(cursor)
+            since, end = self._position(cursor), self._last
             if since is None:
-                return Page(f"{self.era}:{self._last}", known=False)
-            rows = self._store.rows(_SINCE, (since, since, ROWS))
+                return Page(f"{self.era}:{end}", known=False)
+            if types:
+                rows = self._changes_of(types, since, end)
+            else:
+                rows = self._store.rows(_SINCE, (since, since, ROWS))
         changed, forgotten = [], []
         for _, rid, stamp, manifest, verified in rows:
             if hides is not None and hides(rid):
@@ -119,9 +142,18 @@ class Journal:
                 forgotten.append(convert({"rid": rid, "timestamp": stamp}, Forgotten))
             elif verified:
                 changed.append(decode(manifest, Manifest))
-        last = rows[-1][0] if rows else since
         more = len(rows) == ROWS
-        return Page(f"{self.era}:{last}", True, more, changed, forgotten)
+        return Page(f"{self.era}:{rows[-1][0] if more else end}", True, more, changed, forgotten)
+
+    def _changes_of(self, types: set[str], since: int, end: int) -> list[Any]:
+        """Return the first `ROWS` changes of some types, with numbers from `since` to `end`."""
+        rows: list[Any] = []
+        for query in (_CHANGED_OF_TYPE, _FORGOTTEN_OF_TYPE):
+            for kind in types:
+                rows = sorted(rows + self._store.rows(query, (kind, since, end, ROWS)))[:ROWS]
+                if len(rows) == ROWS:
+                    end = rows[-1][0]  # later changes cannot get into this page any more
+        return rows
 
     def _position(self, cursor: str) -> int | None:
         """Return the number of a cursor, None if the cursor is invalid."""
@@ -143,28 +175,34 @@ class Journal:
 
 
 class Cursors:
-    """The position of this node in the journals of other nodes, and for which types."""
+    """The position of this node in the journals of other nodes, for each type.
+
+    A journal does not show what its node has lost by a restore, or hides now. So before a journal
+    is read from its beginning, the objects that its node has introduced here are noted as
+    *unlisted*. Each page strikes out those that it lists, and the rest count as deleted. These
+    notes are in the database, so they take no memory, and a read continues after a restart.
+    """
 
     def __init__(self, store: Store) -> None:
         self._store = store
         self.resets = 0
         """How often cursors were set back or deleted."""
 
-    def get(self, node: KoiNetNode, types: Sequence[RIDType]) -> str:
-        """Return the cursor for a node, `-` if it does not cover all the types."""
-        row = self._store.row("SELECT types, cursor FROM cursor WHERE node=?", (str(node),))
-        return row[1] if row and _strings(types) <= set(row[0].split()) else NO_CURSOR
+    def get(self, node: KoiNetNode, kind: RIDType) -> str:
+        """Return the cursor for a type at a node, or `-` if there is none."""
+        query = "SELECT cursor FROM cursor WHERE node=? AND type=?"
+        row = self._store.row(query, (str(node), str(kind)))
+        return row[0] if row else NO_CURSOR
+
+    def has_journal(self, node: KoiNetNode) -> bool:
+        """Return whether there is a cursor for any type at a node."""
+        return self._store.row("SELECT 1 FROM cursor WHERE node=?", (str(node),)) is not None
 
     def put(self, node: KoiNetNode, types: Sequence[RIDType], cursor: str) -> None:
-        """Store the cursor for a node, unless the stored one covers more types."""
-        row = self._store.row("SELECT types FROM cursor WHERE node=?", (str(node),))
-        if row and _strings(types) < set(row[0].split()):
-            return
+        """Store the cursor for some types at a node."""
+        rows = [(str(node), str(kind), cursor) for kind in types]
         with self._store.change() as connection:
-            connection.execute(
-                "REPLACE INTO cursor VALUES (?, ?, ?)",
-                (str(node), " ".join(sorted(_strings(types))), cursor),
-            )
+            connection.executemany("REPLACE INTO cursor VALUES (?, ?, ?)", rows)
 
     def advance(self, node: KoiNetNode, types: Sequence[RIDType], cursor: str, resets: int) -> bool:
         """Store the cursor of a read that began at `resets`; return False if that is outdated."""
@@ -174,11 +212,29 @@ class Cursors:
             self.put(node, types, cursor)
             return True
 
-    def rewind(self) -> None:
-        """Set all cursors to the beginning of their journals.
+    def add_unlisted(self, node: KoiNetNode, rids: Iterable[RID]) -> None:
+        """Note objects that count as deleted unless the journal of a node lists them."""
+        self._change_unlisted("INSERT OR IGNORE INTO unlisted VALUES (?, ?, ?)", node, rids)
 
-        Unlike a comparison, a journal also shows the forgotten objects that other nodes introduced.
-        """
+    def remove_unlisted(self, node: KoiNetNode, rids: Iterable[RID]) -> None:
+        """Strike out objects that the journal has listed, or that have been dealt with."""
+        self._change_unlisted("DELETE FROM unlisted WHERE node=? AND type=? AND rid=?", node, rids)
+
+    def _change_unlisted(self, statement: str, node: KoiNetNode, rids: Iterable[RID]) -> None:
+        rows = ((str(node), str(type(rid)), str(rid)) for rid in rids)
+        # In portions, so that other threads get the database in between.
+        while portion := list(islice(rows, ROWS)):
+            with self._store.change() as connection:
+                connection.executemany(statement, portion)
+
+    def unlisted(self, node: KoiNetNode, kind: RIDType) -> list[RID]:
+        """Return up to `ROWS` of the objects that the journal of a node has not listed."""
+        query = "SELECT rid FROM unlisted WHERE node=? AND type=? LIMIT ?"
+        rows = self._store.rows(query, (str(node), str(kind), ROWS))
+        return [RID.from_string(rid) for (rid,) in rows]
+
+    def rewind(self) -> None:
+        """Set all cursors to the beginning of their journals."""
         self._reset(_REWIND)
 
     def rewind_at_next_start(self, node: KoiNetNode) -> None:
@@ -195,7 +251,7 @@ class Cursors:
                 connection.execute(f"DELETE {noted}")
 
     def remove(self, node: KoiNetNode) -> None:
-        """Delete the cursor for a node, so that all its objects are compared again."""
+        """Delete the cursors for a node, so that all its objects are compared again."""
         self._reset("DELETE FROM cursor WHERE node=?", str(node))
 
     def clear(self) -> None:
@@ -221,14 +277,20 @@ class Cursors:
             connection.execute("REPLACE INTO meta VALUES ('token', ?)", (digest,))
 
 
-def _strings(types: Iterable[RIDType]) -> set[str]:
-    return {str(kind) for kind in types}
-
-
 _SINCE = """
 SELECT id, rid, NULL, manifest, verified FROM bundle WHERE id>?
 UNION ALL
 SELECT seq, rid, forgotten, NULL, NULL FROM gone
   WHERE seq>? AND NOT EXISTS (SELECT 1 FROM bundle WHERE bundle.rid=gone.rid)
 ORDER BY 1 LIMIT ?
+"""
+_CHANGED_OF_TYPE = """
+SELECT id, rid, NULL, manifest, verified FROM bundle INDEXED BY change_of_type
+WHERE type=? AND id>? AND id<=? ORDER BY id LIMIT ?
+"""
+_FORGOTTEN_OF_TYPE = """
+SELECT seq, rid, forgotten, NULL, NULL FROM gone
+WHERE instr(rid, ? || ':')=1 AND seq>? AND seq<=?
+  AND NOT EXISTS (SELECT 1 FROM bundle WHERE bundle.rid=gone.rid)
+ORDER BY seq LIMIT ?
 """

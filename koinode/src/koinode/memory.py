@@ -1,4 +1,4 @@
-"""Limits for the memory that the bodies of requests and responses take."""
+"""Limits for the memory and the time that the bodies of requests and responses take."""
 
 from __future__ import annotations
 
@@ -12,6 +12,8 @@ if TYPE_CHECKING:
 
 MAX_DECODED = 32 << 20
 """The largest `DecodedSize` of a request."""
+LOWEST_RATE = 16 << 10
+"""Bytes per second, on average, below which a transfer is ended."""
 _BYTES_PER_MARK = {b"{": 200, b"[": 100, b",": 50, b":": 50}
 """About what CPython needs for the dictionary, list, item or key that each mark stands for."""
 _OTHER_BYTES = bytes(set(range(256)) - set(b"".join(_BYTES_PER_MARK)))
@@ -50,6 +52,31 @@ class OverBudget(Exception):
     """A transfer was ended, because the bodies of all requests together took too much memory."""
 
 
+class Transfer:
+    """A body that is being received or sent.
+
+    A limit for the whole time would fail every large body on a slow line, and a limit for silence
+    alone would let anybody hold a connection with a byte now and then. So each byte postpones the
+    deadline by the time that it takes at `LOWEST_RATE`, but to no more than `silence` seconds
+    from now.
+    """
+
+    def __init__(
+        self, deadline: asyncio.Timeout, silence: float, resize: Callable[[int], None]
+    ) -> None:
+        self._deadline = deadline
+        self._silence = silence
+        self.resize = resize
+        """To be called with the memory that the body takes, whenever that grows."""
+
+    def moved(self, length: int) -> None:
+        """Count bytes that were received or sent."""
+        now, when = asyncio.get_running_loop().time(), self._deadline.when()
+        # A deadline of 0 is that of a transfer which the budget has ended.
+        if when and not self._deadline.expired():
+            self._deadline.reschedule(min(when + length / LOWEST_RATE, now + self._silence))
+
+
 class BodyBudget:
     """The memory for all bodies that are being received, worked on or sent. For one event loop.
 
@@ -58,21 +85,21 @@ class BodyBudget:
     """
 
     def __init__(self, limit: int) -> None:
-        self._limit = limit
+        self.limit = limit
         self._used = 0
         self._transfers: dict[asyncio.Timeout, int] = {}
 
     @asynccontextmanager
-    async def transfer(self, seconds: float | None) -> AsyncIterator[Callable[[int], None]]:
+    async def transfer(self, silence: float, *, extra: float = 0.0) -> AsyncIterator[Transfer]:
         """Limit a block that waits for another machine. Raises TimeoutError and OverBudget.
 
-        Yields a function that the block calls with the size of its body whenever that grows.
+        It may be silent for `silence` seconds, and for `extra` seconds more before its first byte.
         """
-        deadline = asyncio.timeout(seconds)
+        deadline = asyncio.timeout(silence + extra)
         self._transfers[deadline] = 0
         try:
             async with deadline:
-                yield partial(self._resize, deadline)
+                yield Transfer(deadline, silence, partial(self._resize, deadline))
         except TimeoutError:
             if deadline in self._transfers:
                 raise
@@ -95,7 +122,7 @@ class BodyBudget:
         if deadline in self._transfers:
             self._used += size - self._transfers[deadline]
             self._transfers[deadline] = size
-        while self._used > self._limit and deadline in self._transfers:
+        while self._used > self.limit and deadline in self._transfers:
             largest = max(self._transfers, key=self._transfers.__getitem__)
             self._used -= self._transfers.pop(largest)
             if not largest.expired():

@@ -193,6 +193,7 @@ class NodeInterface:
         interest = rid_types_of_interest
         self.processor.rid_types_of_interest = None if interest is None else list(interest)
         self.network.on_found = self.processor.accept
+        self.network.backlog = self.inbox.size_from
         self.network.delivery.on_gone = self._forget
         self.network.upkeep = Upkeep(
             self.network,
@@ -261,7 +262,7 @@ class NodeInterface:
         incoming = set(self.graph.get_neighbors("in"))
         for node, profile in self.graph.profiles():
             if node in incoming:
-                self.network.catch_up(node, types_of_interest(self.processor, profile))
+                self.network.catch_up(node, types_of_interest(self.processor, node, profile))
             subscribe(self.processor, node, profile)
 
     def stop(self, timeout: float = 5.0) -> None:

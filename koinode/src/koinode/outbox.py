@@ -34,7 +34,7 @@ _MAX_SKIP = 10**15
 MAX_PER_LANE = 100_000
 BATCH_EVENTS = 200
 BATCH_BYTES = 1 << 20
-POLL_BYTES = 4 << 20
+"""The size of the events in one delivery, or in the response to one poll."""
 MAX_QUEUED_BYTES = 256 << 20
 """The disk space for all lanes together, except those of strangers."""
 MAX_QUEUED_FOR_STRANGERS = 16 << 20
@@ -208,7 +208,7 @@ class Outbox:
             sent_up_to, _ = self._lane(target)
             confirmed = sent_up_to if received is None else received
             self._paused_until.pop(str(target), None)
-            rows = self._store.rows_up_to(POLL_BYTES, _AFTER, (str(target), confirmed, max_events))
+            rows = self._store.rows_up_to(BATCH_BYTES, _AFTER, (str(target), confirmed, max_events))
             if confirmed or rows:  # most polls find no events, and should not write
                 with self._store.change() as connection:
                     self._confirm(connection, str(target), confirmed, rows[-1][0] if rows else 0)

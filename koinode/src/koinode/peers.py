@@ -9,13 +9,13 @@ next one not before `INTRODUCTION_SECONDS` have passed.
 from __future__ import annotations
 
 import threading
-from collections import OrderedDict
-from dataclasses import dataclass
+from collections import Counter, OrderedDict
+from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from .rid import RID, KoiNetNode
+    from .rid import RID, KoiNetNode, RIDType
 
 MAX_PEERS = 10_000
 INTRODUCTION_SECONDS = 10.0
@@ -56,6 +56,12 @@ class Peer:
     """The time of the last introduction to the peer, by the runner's clock."""
     problem: str = ""
     """The error of the last delivery to the peer; empty if there was none."""
+    catch_up_problem: str = ""
+    """Why this node keeps failing to fetch what it has missed from the peer; usually empty."""
+    slow_listings: Counter[RIDType] = field(default_factory=Counter)
+    """How often in a row the peer's list of all objects of a type has timed out."""
+    abandoned_listings: dict[RIDType, str] = field(default_factory=dict)
+    """The types whose list cannot arrive, and is no longer requested, each with the reason."""
     message_count: int = 0
     """The number of signed messages from the peer. If it increases, the peer can be reached."""
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import Final
 
-VERSION = 4
+VERSION = 5
 IMPORTED = "?"
 """The source of an object from the files of the original package, until a node changes it."""
 
@@ -53,10 +53,20 @@ CREATE TABLE era (
   name TEXT NOT NULL,
   first INTEGER NOT NULL  -- the number that its first change has
 );
-CREATE TABLE cursor (
-  node TEXT PRIMARY KEY,
-  types TEXT NOT NULL,    -- separated by blanks
-  cursor TEXT NOT NULL
+"""
+_JOURNALS_BY_TYPE = """
+CREATE INDEX change_of_type ON bundle (type); -- in the order of `id`, as every index is
+CREATE TABLE cursor (     -- how far this node has read the journal of another
+  node TEXT NOT NULL,
+  type TEXT NOT NULL,
+  cursor TEXT NOT NULL,
+  PRIMARY KEY (node, type)
+) WITHOUT ROWID;
+CREATE TABLE unlisted (   -- objects of a node that its journal has not listed yet
+  node TEXT NOT NULL,
+  type TEXT NOT NULL,
+  rid TEXT NOT NULL,
+  PRIMARY KEY (node, type, rid)
 ) WITHOUT ROWID;
 """
 _QUEUES = """
@@ -88,8 +98,11 @@ CREATE TABLE mark (source TEXT PRIMARY KEY, seq INTEGER NOT NULL) WITHOUT ROWID;
 CREATE TABLE meta (key TEXT PRIMARY KEY, value TEXT NOT NULL) WITHOUT ROWID;
 """
 
-TABLES: Final = f"{_BUNDLE} {_NUMBERED} {_READERS} {_QUEUES}"
+TABLES: Final = f"{_BUNDLE} {_NUMBERED} {_READERS} {_JOURNALS_BY_TYPE} {_QUEUES}"
 """The statements that set up an empty database."""
+
+UPGRADES: Final = {0: TABLES, 4: f"DROP TABLE cursor; {_JOURNALS_BY_TYPE}"}
+"""The statements that bring a database to `VERSION`, by its present version; 0 is an empty one."""
 
 SOURCE_TABLE: Final = """
 CREATE TABLE IF NOT EXISTS source (rid TEXT PRIMARY KEY, node TEXT) WITHOUT ROWID

@@ -13,7 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from .memory import MAX_DECODED, BodyBudget, DecodedSize, OverBudget
+from .memory import MAX_DECODED, BodyBudget, DecodedSize, OverBudget, Transfer
 from .network.address import is_loopback
 from .network.caller import NODE_PATH, RECEIVED_HEADER, SEQUENCE_HEADER
 from .pages import page
@@ -42,6 +42,7 @@ MAX_BODIES_BYTES = MAX_DECODED + (8 << 20)
 """The memory for all bodies that are arriving, being decoded or being sent; see `memory.py`."""
 MAX_CONCURRENT = 256
 BODY_SECONDS = 30.0
+"""How long a client may pause while it sends or reads a body; it also has to keep a lowest rate."""
 STOP_SECONDS = 3  # for requests in progress, so that no client can keep a node from stopping
 SMALL_BODY = 64 << 10
 _SENDING_OVERHEAD = 3 * SMALL_BODY
@@ -144,8 +145,8 @@ class App:
         if declared.isdecimal() and int(declared) > MAX_BODY_BYTES:
             return TOO_LARGE
         try:
-            async with self._budget.transfer(BODY_SECONDS) as resize:
-                body = await _read(receive, size, resize)
+            async with self._budget.transfer(BODY_SECONDS) as transfer:
+                body = await _read(receive, size, transfer)
         except TimeoutError:
             return TOO_SLOW
         except OverBudget:
@@ -200,16 +201,16 @@ class App:
         """Send a response within the budget: it stays in memory while its client does not read."""
         has_started = False
         try:
-            async with self._budget.transfer(BODY_SECONDS) as resize:
+            async with self._budget.transfer(BODY_SECONDS) as transfer:
                 # The decoded request is needed until the last piece is made.
                 held = request_size + _SENDING_OVERHEAD
-                resize(held + (len(reply.body) if isinstance(reply.body, bytes) else 0))
+                transfer.resize(held + (len(reply.body) if isinstance(reply.body, bytes) else 0))
                 await send(_start(reply))
                 has_started = True
                 if isinstance(reply.body, bytes):
-                    await _send_piece(send, reply.body)
+                    await _send_piece(send, reply.body, transfer)
                 else:
-                    await self._stream(receive, send, reply.body, lambda size: resize(held + size))
+                    await self._stream(receive, send, reply.body, transfer, held)
                 await send({"type": "http.response.body", "body": b""})
         except (TimeoutError, OverBudget):
             # The HTTP server closes the connection of a response that is left incomplete.
@@ -218,7 +219,7 @@ class App:
                 await _send_small(send, BUSY)
 
     async def _stream(
-        self, receive: Receive, send: Send, pieces: Iterator[bytes], resize: Callable[[int], None]
+        self, receive: Receive, send: Send, pieces: Iterator[bytes], transfer: Transfer, held: int
     ) -> None:
         """Make and send pieces until the last one, or until the client has gone."""
         # After the body, the only message is `http.disconnect`. `send` does not report that.
@@ -230,8 +231,8 @@ class App:
                     return
                 # The rows that the piece was made of are still in memory too. The upper limit lets
                 # a node serve its own objects of any size, though only one at a time.
-                resize(min(2 * len(piece), MAX_DECODED))
-                await _send_piece(send, piece)
+                transfer.resize(held + min(2 * len(piece), MAX_DECODED))
+                await _send_piece(send, piece, transfer)
                 # The awaits above may return at once. Let the task `disconnect` run.
                 await asyncio.sleep(0)
         finally:
@@ -301,7 +302,7 @@ def serve(
     server(node, host=host, port=port, prefix=prefix).run()
 
 
-async def _read(receive: Receive, size: DecodedSize, resize: Callable[[int], None]) -> bytes | None:
+async def _read(receive: Receive, size: DecodedSize, transfer: Transfer) -> bytes | None:
     """Return the body, or b"" once `size` is too large; None if the client disconnected."""
     parts: list[bytes] = []
     while True:
@@ -310,12 +311,13 @@ async def _read(receive: Receive, size: DecodedSize, resize: Callable[[int], Non
             return None
         parts.append(message.get("body", b""))
         size.add(parts[-1])
+        transfer.moved(len(parts[-1]))
         if _is_too_large(size):
             return b""
         is_complete = not message.get("more_body")
         # MAX_CONCURRENT limits these, so that large bodies never keep ordinary requests out.
         if not (is_complete and size.length < SMALL_BODY):
-            resize(size.total)
+            transfer.resize(size.total)
         if is_complete:
             return b"".join(parts)
 
@@ -362,11 +364,12 @@ async def _send_small(send: Send, reply: Reply) -> None:
     await send({"type": "http.response.body", "body": reply.body})
 
 
-async def _send_piece(send: Send, piece: bytes) -> None:
+async def _send_piece(send: Send, piece: bytes, transfer: Transfer) -> None:
     # In parts, because the HTTP server would copy all of it into the buffer of the connection.
     for start in range(0, len(piece), SMALL_BODY):
         part = piece[start : start + SMALL_BODY]
         await send({"type": "http.response.body", "body": part, "more_body": True})
+        transfer.moved(len(part))
 
 
 def _page(path: str) -> Reply:

@@ -21,7 +21,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, NoReturn
 
 from .errors import AlreadyRunning, UnreadableState
-from .schema import TABLES, VERSION
+from .schema import UPGRADES, VERSION
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -121,8 +121,8 @@ class Store:
         execute("PRAGMA cache_size=-16000")
         execute("PRAGMA wal_autocheckpoint=4000")  # in pages; each checkpoint takes a disk flush
         version = execute("PRAGMA user_version").fetchone()[0]
-        if version == 0:
-            script = f"BEGIN IMMEDIATE; {TABLES} PRAGMA user_version={VERSION}; COMMIT;"
+        if version in UPGRADES:
+            script = f"BEGIN IMMEDIATE; {UPGRADES[version]} PRAGMA user_version={VERSION}; COMMIT;"
             self._connection.executescript(script)
         elif version != VERSION:
             self._connection.close()

@@ -33,6 +33,3 @@ class Successors:
 
     def __bool__(self) -> bool:
         return bool(self._pairs)
-
-    def __contains__(self, node: object) -> bool:
-        return any(node == successor for _, successor in self._pairs)

@@ -14,7 +14,7 @@ from tests.lib.wheels import wheel
 
 from dpip.client.node import queries
 from dpip.features.peers.blocked_nodes import BlockedNodes
-from dpip.features.peers.events.rids import KINDS
+from dpip.features.peers.events.rids import KINDS, PypiProject
 from dpip.ipc.admin import RELOAD
 from koinode import KoiNetEdge, KoiNetNode, NodeInterface
 from koinode.protocol.api_models import FetchRids
@@ -64,7 +64,7 @@ def refuse_late_project(reader: LocalNode, provider: LocalNode) -> None:
     assert journal is not None
 
     def has_read() -> bool:
-        page = journal.page(ours.cursors.get(theirs.identity.rid, types))
+        page = journal.page(ours.cursors.get(theirs.identity.rid, PypiProject))
         return page.known and not any(type(one.rid) in KINDS for one in page.changed)
 
     ours.catch_up(theirs.identity.rid, types)

@@ -25,6 +25,8 @@ if TYPE_CHECKING:
     from ..protocol.event import Event
 
 START_SECONDS = 10.0
+BURST_INTERVAL = 0.25
+"""Seconds between polls while they return events."""
 MAX_PORTS = 100
 
 
@@ -148,14 +150,18 @@ class NodePoller(ThreadedComponent):
         """Poll until the node stops."""
         while not self.shutdown_signal.is_set():
             begun = time.monotonic()
-            self.poll()
-            delay = self.config.poller.polling_interval - (time.monotonic() - begun)
-            self.shutdown_signal.wait(max(0.0, delay))
+            interval = self.config.poller.polling_interval
+            if self.poll():
+                # A burst comes in portions, so there may be more.
+                interval = min(interval, BURST_INTERVAL)
+            self.shutdown_signal.wait(max(0.0, interval - (time.monotonic() - begun)))
 
-    def poll(self) -> None:
-        """Poll once, and queue the events received."""
+    def poll(self) -> bool:
+        """Poll once, and queue the events received; return whether there were any."""
         events = self._unqueued = self._unqueued or deque(self.node.network.poll_neighbors())
+        has_events = bool(events)
         with suppress(QueueFull):
             while events:
                 self.node.processor.handle(event=events[0], source=KnowledgeSource.External)
                 events.popleft()
+        return has_events

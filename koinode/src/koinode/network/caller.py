@@ -58,6 +58,8 @@ class Endpoint:
     url: str
     rid: KoiNetNode | None = None
     signed: bool = False
+    timeout: float | None = None
+    """The seconds for which the peer may be silent, if that is not the caller's usual limit."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -295,9 +297,10 @@ class Caller:
         self, endpoint: Endpoint, path: str, body: bytes | None, headers: dict[str, str]
     ) -> Answer:
         url, transport = endpoint.url + path, self.transport
+        seconds = endpoint.timeout or self.timeout
         if isinstance(transport, HttpTransport) and self.is_stranger(endpoint.rid):
-            return await transport.send(url, body, headers, self.timeout, to_stranger=True)
-        return await transport.send(url, body, headers, self.timeout)
+            return await transport.send(url, body, headers, seconds, to_stranger=True)
+        return await transport.send(url, body, headers, seconds)
 
     async def broadcast(self, endpoint: Endpoint, events: list[Event]) -> None:
         """Deliver events immediately, without the queue."""

@@ -1,19 +1,23 @@
 """Synchronisation with a provider: fetches missed objects, and forgets deleted ones.
 
-A provider of this library has a journal (`journal.py`). If this node has read it before, it only
-requests the changes since then. Otherwise, the provider's manifests are compared with the cache.
-Unknown and newer objects are fetched in batches of 100; objects that the provider introduced and
-no longer holds are treated as a FORGET from it. Objects of unsigned responses have no known
-source, so only a journal shows that they were deleted.
+A provider of this library has a journal (`journal.py`), which is read in pages: from the beginning
+at the first contact, and later from where the last read has ended. So no response grows with the
+number of objects, and an interrupted read continues. Other providers have no pages. They are asked
+for all manifests of one type at a time.
+
+Either way, unknown and newer objects are fetched in batches of 100; objects that the provider
+introduced and no longer holds are treated as a FORGET from it. Objects of unsigned responses have
+no known source, so only a journal shows that they were deleted.
 """
 
 from __future__ import annotations
 
 import logging
+from dataclasses import replace
 from typing import TYPE_CHECKING, NamedTuple
 
 from ..bundle import Manifest
-from ..errors import KoiError, UnusableAnswer
+from ..errors import AnswerTooLarge, KoiError, PeerTooSlow, UnusableAnswer
 from ..journal import NO_CURSOR, JournalRid, Page
 from ..knowledge import KnowledgeObject, KnowledgeSource
 from ..protocol.api_models import BundlesPayload, FetchBundles, FetchManifests, ManifestsPayload
@@ -36,6 +40,14 @@ BATCH_SIZE = 100
 FIRST_BACKOFF = 0.5
 MAX_BACKOFF = 300.0
 MAX_PAGES = 100_000
+LASTING_FAILURES = 3
+"""After so many failures in a row, a catch-up is reported, and a slow listing is given up."""
+LISTING_TIMEOUT = 120.0
+"""Seconds of silence before a listing: koi-net reads a file for each object before it responds."""
+MAX_BACKLOG = 1000
+"""With so many of a provider's objects queued, no more are added: its new events wait for them."""
+BACKLOG_INTERVAL = 0.05
+MAX_PROBLEM_LENGTH = 300
 
 
 class _Answered(NamedTuple):
@@ -46,74 +58,124 @@ class _Answered(NamedTuple):
 
 
 class CatchUp:
-    """Queues the objects that a provider holds and the cache lacks.
+    """Queues the objects that one provider holds and the cache lacks.
 
-    `cursors` are the positions in the providers' journals.
+    `backlog` returns the number of the provider's objects that `accept` has queued, and that are
+    not processed yet. `cursors` are the positions in the providers' journals.
     For the types in `undated`, times do not show which of two objects is newer, so hashes are
-    compared. If `is_successor` returns True, the whole journal is read after a comparison,
-    because that does not show which objects of its predecessor the provider has forgotten.
+    compared. `urgent` are groups of types that are read one after the other, before all others.
     """
 
     def __init__(
         self,
+        node: KoiNetNode,
         records: Records,
         caller: Caller,
         accept: Callable[[list[KnowledgeObject]], None],
         *,
+        backlog: Callable[[KoiNetNode], int],
         cursors: Cursors,
         tombstones: Tombstones,
-        is_successor: Callable[[KoiNetNode], bool],
         undated: Collection[RIDType] = (),
+        urgent: Sequence[Collection[RIDType]] = (),
     ) -> None:
+        self._node = node
         self._records = records
         self._caller = caller
         self._accept = accept
+        self._backlog = backlog
         self._cursors = cursors
         self._undated = undated
+        self._urgent = urgent
         self._tombstones = tombstones
-        self._is_successor = is_successor
+        self.wanted: set[RIDType] = set()
+        """The types that are still to be synchronised. More may be added during `run`."""
+        self._failures = 0
+        self._backoff = FIRST_BACKOFF
 
-    async def run(self, node: KoiNetNode, wanted: set[RIDType]) -> None:
-        """Synchronise with one node until no types are wanted; others may add some meanwhile.
+    async def run(self) -> None:
+        """Synchronise until no types are wanted.
 
         Failed attempts are repeated, with exponential back-off, until the node is forgotten.
         """
-        backoff = FIRST_BACKOFF
-        while wanted:
-            types = sorted(wanted, key=str)
-            wanted.clear()
+        while self.wanted:
+            types = sorted(self.wanted, key=str)
+            self.wanted.clear()
             try:
-                if not await self._catch_up(node, types):
-                    wanted.update(types)
+                if await self._catch_up(types):
+                    self._note_progress()
+                else:
+                    self.wanted.update(types)
             except KoiError as error:
-                logger.info("cannot catch up with %s: %s", node, error)
-                await self._caller.back_off(node, backoff)
-                backoff = next_delay(backoff, MAX_BACKOFF)
-                if self._caller.graph.get_node_profile(node) is not None:
-                    wanted.update(types)
+                self._note_failure(error)
+                await self._caller.back_off(self._node, self._backoff)
+                self._backoff = next_delay(self._backoff, MAX_BACKOFF)
+                if self._caller.graph.get_node_profile(self._node) is not None:
+                    self.wanted.update(types)
 
-    async def _catch_up(self, node: KoiNetNode, rid_types: Sequence[RIDType]) -> bool:
-        """Synchronise once; return False if cursors were reset meanwhile, so it must start over."""
-        peer = await self._caller.peer(node, None)
+    def _note_progress(self) -> None:
+        self._failures, self._backoff = 0, FIRST_BACKOFF
+        peer = self._caller.peers.record(self._node)
+        peer.catch_up_problem = next(iter(peer.abandoned_listings.values()), "")
+
+    def _note_failure(self, error: KoiError) -> None:
+        self._failures += 1
+        level = logging.WARNING if self._failures == LASTING_FAILURES else logging.INFO
+        logger.log(level, "cannot catch up with %s: %s", self._node, _one_line(error))
+        if self._failures >= LASTING_FAILURES:
+            self._caller.peers.record(self._node).catch_up_problem = _one_line(error)
+
+    async def _catch_up(self, rid_types: Sequence[RIDType]) -> bool:
+        """Synchronise once; return False if it has stopped early, and must be called again."""
+        peer = await self._caller.peer(self._node, None)
         resets = self._cursors.resets
-        answer = await self._page(peer, self._cursors.get(node, rid_types))
-        if answer is None or not answer.page.known:
-            await self._compare(peer, node, rid_types)
-            if answer is not None and self._is_successor(node):
-                answer = await self._page(peer, answer.page.first_cursor)
-        for _ in range(MAX_PAGES):
+        for cursor, types in self._groups(rid_types):
+            answer = await self._page(peer, cursor, types)
             if answer is None:
-                break
-            await self._read(peer, node, rid_types, answer)
-            # The objects must be queued durably before the cursor moves past them.
-            if not self._cursors.advance(node, rid_types, answer.page.cursor, resets):
+                for kind in types:
+                    await self._compare(peer, kind)
+                continue
+            if not answer.page.known:
+                # Noted before the request: objects that arrive during it must not be forgotten.
+                introduced = self._records.introduced_by(self._node, types)
+                self._cursors.add_unlisted(self._node, introduced)
+                answer = await self._next_page(peer, answer.page.first_cursor, types)
+            if not await self._read_journal(peer, types, answer, resets):
                 return False
-            answer = await self._page(peer, answer.page.cursor) if answer.page.more else None
         return True
 
-    async def _page(self, peer: Endpoint, cursor: str) -> _Answered | None:
+    def _groups(self, rid_types: Sequence[RIDType]) -> list[tuple[str, list[RIDType]]]:
+        """Return the types that can be read together, with their cursor; the urgent ones first."""
+        groups: dict[tuple[int, str], list[RIDType]] = {}
+        for kind in rid_types:
+            ranks = (rank for rank, urgent in enumerate(self._urgent) if kind in urgent)
+            key = next(ranks, len(self._urgent)), self._cursors.get(self._node, kind)
+            groups.setdefault(key, []).append(kind)
+        return [(cursor, groups[rank, cursor]) for rank, cursor in sorted(groups)]
+
+    async def _read_journal(
+        self, peer: Endpoint, rid_types: Sequence[RIDType], answer: _Answered, resets: int
+    ) -> bool:
+        """Read a page and those after it; return False if it has stopped early."""
+        for _ in range(MAX_PAGES):
+            await self._read(peer, rid_types, answer)
+            # The objects must be queued durably before the cursor moves past them.
+            if not self._cursors.advance(self._node, rid_types, answer.page.cursor, resets):
+                return False
+            if not answer.page.more:
+                await self._forget_unlisted(rid_types, answer.sender)
+                break
+            self._note_progress()
+            if self.wanted:
+                return False  # a long read must not hold up a request for more urgent types
+            answer = await self._next_page(peer, answer.page.cursor, rid_types)
+        return True
+
+    async def _page(
+        self, peer: Endpoint, cursor: str, rid_types: Sequence[RIDType]
+    ) -> _Answered | None:
         """Return a page of a provider's journal, or None if it has no journal."""
-        rid = JournalRid(cursor or NO_CURSOR)
+        rid = JournalRid.since(cursor, rid_types)
         try:
             answer = await self._caller.ask(
                 peer, FETCH_BUNDLES_PATH, FetchBundles([rid]), BundlesPayload
@@ -127,14 +189,36 @@ class CatchUp:
             logger.debug("%s has no journal: %s", peer.url, error)
         return None
 
-    async def _read(
-        self, peer: Endpoint, node: KoiNetNode, rid_types: Sequence[RIDType], answer: _Answered
-    ) -> None:
+    async def _next_page(
+        self, peer: Endpoint, cursor: str, rid_types: Sequence[RIDType]
+    ) -> _Answered:
+        """Return the page for a cursor that the provider has just given out."""
+        answer = await self._page(peer, cursor, rid_types)
+        if answer is None or not answer.page.known:
+            raise UnusableAnswer(f"{peer.url} does not continue its journal")
+        return answer
+
+    async def _read(self, peer: Endpoint, rid_types: Sequence[RIDType], answer: _Answered) -> None:
         page, sender = answer
         changed = [manifest for manifest in page.changed if type(manifest.rid) in rid_types]
-        await self._fetch(peer, self._wanted(node, changed))
+        await self._fetch(peer, self._wanted(changed))
+        self._cursors.remove_unlisted(self._node, (manifest.rid for manifest in changed))
         gone = [one for one in page.forgotten if type(one.rid) in rid_types]
-        self._accept([event for one in gone for event in self._forget_event(sender, one)])
+        await self._queue([event for one in gone for event in self._forget_event(sender, one)])
+
+    async def _forget_unlisted(
+        self, rid_types: Sequence[RIDType], sender: KoiNetNode | None
+    ) -> None:
+        """Forget the provider's objects that its whole journal has not listed."""
+        for kind in rid_types:
+            while rids := self._cursors.unlisted(self._node, kind):
+                await self._queue([_forget(sender, rid) for rid in rids if self._is_its_own(rid)])
+                self._cursors.remove_unlisted(self._node, rids)
+
+    def _is_its_own(self, rid: RID) -> bool:
+        """Return whether the cache holds an object, and has it from the provider."""
+        record = self._records.record(rid)
+        return record is not None and record.source_node == self._node
 
     def _forget_event(self, sender: KoiNetNode | None, gone: Forgotten) -> list[KnowledgeObject]:
         """Return a FORGET for an object, unless the cache holds a newer version of it.
@@ -151,20 +235,36 @@ class CatchUp:
         # With the time, a version that arrives in the meantime is compared correctly.
         return [_forget(sender, gone.rid, Manifest(gone.rid, gone.timestamp, ""))]
 
-    async def _compare(
-        self, peer: Endpoint, node: KoiNetNode, rid_types: Sequence[RIDType]
-    ) -> None:
+    async def _compare(self, peer: Endpoint, kind: RIDType) -> None:
+        """Synchronise one type with a provider that has no journal."""
+        record = self._caller.peers.record(self._node)
+        if kind in record.abandoned_listings:
+            return
         # Listed before the request: objects that arrive during it must not be forgotten.
-        before = self._records.introduced_by(node, rid_types)
-        request = FetchManifests(rid_types=list(rid_types))
-        answer = await self._caller.ask(peer, FETCH_MANIFESTS_PATH, request, ManifestsPayload)
+        before = list(self._records.introduced_by(self._node, [kind]))
+        patient, request = replace(peer, timeout=LISTING_TIMEOUT), FetchManifests(rid_types=[kind])
+        try:
+            answer = await self._caller.ask(
+                patient, FETCH_MANIFESTS_PATH, request, ManifestsPayload
+            )
+        except (AnswerTooLarge, PeerTooSlow) as error:
+            record.slow_listings[kind] += 1
+            if isinstance(error, PeerTooSlow) and record.slow_listings[kind] < LASTING_FAILURES:
+                raise
+            # Each attempt would fill the line, and keep the provider busy, for nothing.
+            reason = f"its list of {kind} is not requested again until a restart: {error}"
+            record.abandoned_listings[kind] = _one_line(reason)
+            logger.warning("cannot catch up with %s: %s", self._node, _one_line(reason))
+            return
+        del record.slow_listings[kind]
         state = answer.payload
-        await self._fetch(peer, self._wanted(node, state.manifests))
+        await self._fetch(peer, self._wanted(state.manifests))
         # koi-net lists an object as not found while it is writing the object's file.
         listed = {*(manifest.rid for manifest in state.manifests), *state.not_found}
         self._accept([_forget(answer.sender, rid) for rid in before if rid not in listed])
 
-    def _wanted(self, node: KoiNetNode, manifests: Iterable[Manifest]) -> list[RID]:
+    def _wanted(self, manifests: Iterable[Manifest]) -> list[RID]:
+        node = self._node
         wanted = []
         for manifest in manifests:
             mine = self._records.record(manifest.rid)
@@ -188,12 +288,22 @@ class CatchUp:
             return not is_same
         return mine.manifest.timestamp < theirs.timestamp
 
-    async def _fetch(self, peer: Endpoint, rids: list[RID]) -> None:
-        for start in range(0, len(rids), BATCH_SIZE):
-            request = FetchBundles(rids[start : start + BATCH_SIZE])
-            answer = await self._caller.ask(peer, FETCH_BUNDLES_PATH, request, BundlesPayload)
-            asked = set(request.rids)
-            self._accept(
+    async def _fetch(self, peer: Endpoint, rids: list[RID], size: int = BATCH_SIZE) -> None:
+        """Fetch and queue objects, `size` at a time, or fewer if they are too large for that."""
+        for start in range(0, len(rids), size):
+            batch = rids[start : start + size]
+            try:
+                answer = await self._caller.ask(
+                    peer, FETCH_BUNDLES_PATH, FetchBundles(batch), BundlesPayload
+                )
+            except AnswerTooLarge:
+                if len(batch) > 1:
+                    await self._fetch(peer, batch, max(1, len(batch) // 4))
+                else:
+                    logger.warning("skipped %.200s of %s: it is too large", batch[0], self._node)
+                continue
+            asked = set(batch)
+            await self._queue(
                 [
                     KnowledgeObject(
                         bundle.rid,
@@ -207,9 +317,24 @@ class CatchUp:
                 ]
             )
 
+    async def _queue(self, objects: list[KnowledgeObject]) -> None:
+        """Queue objects, once the processor has got through most of the earlier ones."""
+        delay = 0.0  # enough for a processor that takes turns with this task, as in `testing`
+        while objects and self._backlog(self._node) >= MAX_BACKLOG:
+            await self._caller.runner.sleep(delay)
+            delay = BACKLOG_INTERVAL
+        self._accept(objects)
+
+
+def _one_line(problem: KoiError | str) -> str:
+    """Return a short text without control characters: parts of an error come from the peer."""
+    return "".join(filter(str.isprintable, str(problem)[:MAX_PROBLEM_LENGTH]))
+
 
 def _is_passing(error: UnusableAnswer, cursor: str) -> bool:
     """Return whether a failed request for a journal says nothing about the node having one."""
+    if error.status == 0 and not isinstance(error, AnswerTooLarge):
+        return True  # other responses have left no room for this one
     if error.status == 500:
         # The store of another library may fail at a RID type that it does not know.
         return cursor != NO_CURSOR

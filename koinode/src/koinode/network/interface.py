@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import logging
 import time
 from dataclasses import replace
@@ -41,7 +42,7 @@ from .response_handler import ResponseHandler
 from .transport import HttpTransport
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import Callable, Collection, Sequence
     from datetime import datetime
     from pathlib import Path
 
@@ -56,6 +57,10 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 _REACHED_FROM_OUTSIDE = "reached from outside"
 START_DELAY = 0.3
+POLL_LIMIT = 1000
+"""The number of events that one poll asks for. Nodes of this library also limit their size."""
+_Address = tuple[KoiNetNode | None, str | None]
+_Polled = tuple[KoiNetNode | None, list[Event]]
 
 logger = logging.getLogger(__name__)
 
@@ -125,9 +130,15 @@ class NetworkInterface:
         )
         self.cursors = Cursors(self.store)
         self.undated: frozenset[RIDType] = frozenset()
+        self.urgent: Sequence[Collection[RIDType]] = ()
+        """Groups of types that a catch-up reads one after the other, before all other types."""
+        self.wants: Callable[[KoiNetNode, RIDType], bool] = lambda _node, _kind: True
+        """Returns False for a type of interest that is not to be taken from a certain node."""
         self.on_found: Callable[[list[KnowledgeObject]], None] | None = None
+        self.backlog: Callable[[KoiNetNode], int] = lambda _: 0
         self.upkeep: Upkeep | None = None
-        self._wanted: dict[KoiNetNode, set[RIDType]] = {}
+        self._catching_up: dict[KoiNetNode, CatchUp] = {}
+        self._polls: dict[_Address, asyncio.Task[_Polled]] = {}
         self._received: dict[str, str] = {}
 
     def name_first_contact(self, text: str) -> None:
@@ -223,6 +234,7 @@ class NetworkInterface:
             self.runner.call(self.transport.close())
         finally:
             self.runner.close()
+            self._polls.clear()
 
     def push_event_to(self, event: Event, node: KoiNetNode, flush: bool = False) -> None:
         """Queue an event for a node, which is called or polls, according to its edge or profile."""
@@ -330,15 +342,18 @@ class NetworkInterface:
         """Synchronise some types with a node in the background, and queue the differences."""
         if self.on_found is not None:
             work = CatchUp(
+                node,
                 self.records,
                 self.caller,
                 self.on_found,
+                backlog=self.backlog,
                 cursors=self.cursors,
                 tombstones=Tombstones(self.store),
-                is_successor=self._may_be_successor,
                 undated=self.undated,
+                urgent=self.urgent,
             )
-            self.runner.spawn(self._catch_up(work, node, rid_types, after=after))
+            work.wanted.update(kind for kind in rid_types if self.wants(node, kind))
+            self.runner.spawn(self._catch_up(work, node, after=after))
         if self.upkeep is not None:
             self.upkeep.start()
 
@@ -353,43 +368,50 @@ class NetworkInterface:
             if edge is not None and profile.node_type == NodeType.FULL:
                 self.catch_up(node, edge.rid_types)
 
-    def _may_be_successor(self, node: KoiNetNode) -> bool:
-        """Return whether a node was named as a successor, or has the URL of another node."""
-        profile = self.graph.get_node_profile(node)
-        url = profile.base_url if profile else None
-        return node in self.successors or (url is not None and len(self.graph.nodes_at(url)) > 1)
-
-    async def _catch_up(
-        self, work: CatchUp, node: KoiNetNode, rid_types: Sequence[RIDType], *, after: float
-    ) -> None:
+    async def _catch_up(self, work: CatchUp, node: KoiNetNode, *, after: float) -> None:
         if after:
             await self.runner.sleep(after)
-        if node in self._wanted:
+        profile = self.graph.get_node_profile(node)
+        if profile is not None and profile.node_type != NodeType.FULL:
+            return  # it has no server that could be asked
+        if node in self._catching_up:
             # One at a time: a second run could overlook objects that the first one has queued.
-            self._wanted[node].update(rid_types)
+            self._catching_up[node].wanted.update(work.wanted)
             return
-        self._wanted[node] = set(rid_types)
+        self._catching_up[node] = work
         try:
-            await work.run(node, self._wanted[node])
+            await work.run()
         finally:
-            del self._wanted[node]
+            del self._catching_up[node]
 
     def poll_neighbors(self) -> list[Event]:
         """Poll the peers and the first contact, and return their events."""
         return [event for _, events in self.poll() for event in events]
 
     def poll(self) -> list[tuple[KoiNetNode | None, list[Event]]]:
-        """Poll all peers that queue events for this node, and skip those that fail."""
-        return self.runner.call(self._poll_all())
+        """Poll all peers that queue events for this node, and skip those that fail.
 
-    async def _poll_all(self) -> list[tuple[KoiNetNode | None, list[Event]]]:
-        work = [self._poll_one(node, url) for node, url in self._polled()]
-        answers = await self.runner.gather(work)
-        return [answer for answer in answers if answer[1]]
+        Each peer sends one portion of its events. A response that takes longer than the timeout
+        for silence goes on arriving in the background, and a later call returns it.
+        """
+        return [answer for answer in self.runner.call(self._poll_all()) if answer[1]]
 
-    def _polled(self) -> Sequence[tuple[KoiNetNode | None, str | None]]:
+    async def _poll_all(self) -> list[_Polled]:
+        if not isinstance(self.transport, HttpTransport):
+            # Only with this transport is the runner known to be an event loop of asyncio.
+            return await self.runner.gather([self._poll_one(*peer) for peer in self._polled()])
+        for peer in self._polled():
+            if peer not in self._polls:
+                self._polls[peer] = asyncio.create_task(self._poll_one(*peer))
+        if self._polls:
+            # One slow peer must not hold back the events of the others.
+            await asyncio.wait(self._polls.values(), timeout=self.caller.timeout)
+        finished = [peer for peer, poll in self._polls.items() if poll.done()]
+        return [self._polls.pop(peer).result() for peer in finished]
+
+    def _polled(self) -> Sequence[_Address]:
         partial = self.identity.profile.node_type == NodeType.PARTIAL
-        providers: list[tuple[KoiNetNode | None, str | None]] = []
+        providers: list[_Address] = []
         for node in self.graph.get_neighbors():
             profile = self.graph.get_node_profile(node)
             edge = self.graph.get_edge_profile(source=node, target=self.identity.rid)
@@ -406,9 +428,7 @@ class NetworkInterface:
             providers.append((self.contact.rid, self.contact.url))
         return providers
 
-    async def _poll_one(
-        self, node: KoiNetNode | None, url: str | None
-    ) -> tuple[KoiNetNode | None, list[Event]]:
+    async def _poll_one(self, node: KoiNetNode | None, url: str | None) -> _Polled:
         try:
             peer = await self.caller.peer(node, url)
             return peer.rid, await self._poll_peer(peer)
@@ -421,7 +441,7 @@ class NetworkInterface:
     async def _poll_peer(self, peer: Endpoint) -> list[Event]:
         headers = {RECEIVED_HEADER: self._received.get(peer.url, "0")}
         answer = await self.caller.ask(
-            peer, POLL_EVENTS_PATH, PollEvents(), EventsPayload, headers=headers
+            peer, POLL_EVENTS_PATH, PollEvents(limit=POLL_LIMIT), EventsPayload, headers=headers
         )
         numbers = SequenceRange.parse(answer.headers.get(SEQUENCE_HEADER, ""))
         lane, first, last = numbers or ("", 0, 0)

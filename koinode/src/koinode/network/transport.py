@@ -13,8 +13,8 @@ from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Protocol
 
-from ..errors import ForbiddenAddress, UnreachablePeer, UnusableAnswer
-from ..memory import MAX_DECODED, BodyBudget, DecodedSize, OverBudget
+from ..errors import AnswerTooLarge, ForbiddenAddress, PeerTooSlow, UnreachablePeer, UnusableAnswer
+from ..memory import LOWEST_RATE, MAX_DECODED, BodyBudget, DecodedSize, OverBudget, Transfer
 from .address import Address, AddressPolicy, literal
 
 DEFAULT_TIMEOUT = 10.0
@@ -44,7 +44,7 @@ class Transport(Protocol):
     async def send(
         self, url: str, body: bytes | None, headers: Mapping[str, str], seconds: float
     ) -> Answer:
-        """POST the body, or GET if it is None; `seconds` is the timeout for the whole request."""
+        """POST the body, or GET if it is None; the peer may be silent for `seconds`."""
         ...
 
     async def prepare(self) -> None:
@@ -87,39 +87,37 @@ class HttpTransport:
             # Tasks run until their loop ends, and nobody would close a session that they open.
             raise UnreachablePeer(f"{url}: this node is stopping")
         session = self._opened()
+        budget = self._budget_of_strangers if to_stranger else self._budget
+        # The system's buffers hide how far the request has got, so it gets the time that it takes
+        # at the lowest rate.
+        sending_seconds = len(body or b"") / LOWEST_RATE
         try:
-            async with session.request(
-                "GET" if body is None else "POST",
-                url,
-                data=body,
-                headers=headers,
-                allow_redirects=False,
-                timeout=aiohttp.ClientTimeout(total=seconds),
-            ) as response:
+            async with (
+                budget.transfer(seconds, extra=sending_seconds) as transfer,
+                session.request(
+                    "GET" if body is None else "POST",
+                    url,
+                    data=body,
+                    headers=headers,
+                    allow_redirects=False,
+                    timeout=aiohttp.ClientTimeout(sock_connect=seconds),
+                ) as response,
+            ):
                 return Answer(
                     response.status,
-                    await self._read(response, from_stranger=to_stranger),
+                    await _read(response, transfer, budget.limit),
                     {name.lower(): value for name, value in response.headers.items()},
                 )
         except ForbiddenAddress:
             raise
-        except (aiohttp.ClientError, TimeoutError, OSError, ValueError) as error:
+        except OverBudget:
+            raise UnusableAnswer(f"{url}: the response is too large beside the others") from None
+        except (aiohttp.ClientError, OSError, ValueError) as error:
+            # aiohttp's own time-out, for connecting, is a subclass.
+            if type(error) is TimeoutError:
+                raise PeerTooSlow(f"{url}: no response in time, or too slow a one") from None
             cause = str(error) or type(error).__name__
             raise UnreachablePeer(f"{url}: {cause}") from None
-
-    async def _read(self, response: Any, *, from_stranger: bool) -> bytes:
-        budget = self._budget_of_strangers if from_stranger else self._budget
-        parts: list[bytes] = []
-        size = DecodedSize()
-        try:
-            async with budget.transfer(None) as resize:  # the request has its own timeout
-                async for part in response.content.iter_any():
-                    parts.append(part)
-                    size.add(part)
-                    resize(size.total)
-        except OverBudget:
-            raise UnusableAnswer(f"{response.url}: the response is too large") from None
-        return b"".join(parts)
 
     def check_address(self, address: Address, host: str, port: int) -> None:
         """Raise ForbiddenAddress by the present `policy`, which may change after the first call."""
@@ -148,6 +146,20 @@ class HttpTransport:
         if self._session is not None:
             session, self._session = self._session, None
             await session.close()
+
+
+async def _read(response: Any, transfer: Transfer, limit: int) -> bytes:
+    """Return the body of aiohttp's response. `limit` is for its `DecodedSize`."""
+    parts: list[bytes] = []
+    size = DecodedSize()
+    async for part in response.content.iter_any():
+        parts.append(part)
+        size.add(part)
+        if size.total > limit:
+            raise AnswerTooLarge(f"{response.url}: the response is too large")
+        transfer.moved(len(part))
+        transfer.resize(size.total)
+    return b"".join(parts)
 
 
 class Addresses(Protocol):

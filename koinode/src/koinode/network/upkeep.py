@@ -3,8 +3,8 @@
 An event is sent once, along the edges that exist at that time, and not to nodes that get it from
 its sender. So a node can miss an event without noticing: another node fails before it has sent
 the event to its subscribers, or this node rejects the event because a different node introduced
-the object (`policy.py`). Reading the providers' journals closes these gaps. It takes one small
-request, and returns only the changes.
+the object (`policy.py`). Reading the providers' journals closes these gaps. It takes a small
+request for each group of types, and returns only the changes.
 
 A subscription can also be lost: when a node introduces itself again, its peers first forget it
 and its edges. So this node proposes its subscription again to providers that have none for it.
@@ -25,7 +25,6 @@ from typing import TYPE_CHECKING, Protocol
 
 from ..bundle import Bundle
 from ..errors import KoiError
-from ..journal import NO_CURSOR
 from ..protocol.api_models import FetchManifests, ManifestsPayload
 from ..protocol.consts import FETCH_MANIFESTS_PATH
 from ..protocol.edge import EdgeStatus
@@ -101,7 +100,7 @@ class Upkeep:
         network: _Network,
         *,
         clock: Callable[[], datetime],
-        wanted_types: Callable[[NodeProfile], Sequence[RIDType]],
+        wanted_types: Callable[[KoiNetNode, NodeProfile], Sequence[RIDType]],
         subscribe: Callable[[KoiNetNode, NodeProfile], None],
         publish: Callable[[Bundle], None],
     ) -> None:
@@ -186,7 +185,7 @@ class Upkeep:
             for rid, profile in self._graph.profiles()
             if rid != self._me
             and profile.node_type == NodeType.FULL
-            and self._wanted_types(profile)
+            and self._wanted_types(rid, profile)
         ]
 
     def _read_journal(self, provider: KoiNetNode) -> None:
@@ -196,7 +195,7 @@ class Upkeep:
         nodes of other libraries send every event to all subscribers.
         """
         edge = self._graph.get_edge_profile(source=provider, target=self._me)
-        if edge is not None and self._network.cursors.get(provider, edge.rid_types) != NO_CURSOR:
+        if edge is not None and self._network.cursors.has_journal(provider):
             self._network.catch_up(provider, edge.rid_types)
 
     async def _verify(self, provider: KoiNetNode) -> None:

@@ -136,7 +136,8 @@ def _approved(processor: Processor, edge: EdgeProfile) -> None:
     known = processor.network.graph.get_edge_profile(source=edge.source, target=edge.target)
     provider = processor.network.graph.get_node_profile(edge.source)
     if provider and provider.node_type == NodeType.FULL:
-        asked = {*types_of_interest(processor, provider), *(known.rid_types if known else ())}
+        wanted = types_of_interest(processor, edge.source, provider)
+        asked = {*wanted, *(known.rid_types if known else ())}
         rid_types = [kind for kind in edge.rid_types if kind in asked]
         processor.network.catch_up(edge.source, rid_types, after=APPROVAL_DELAY)
 
@@ -164,14 +165,14 @@ def coordinator_contact(processor: Processor, kobj: KnowledgeObject) -> Outcome:
     edge = network.graph.vouched_edge(node, processor.identity.rid)
     if kobj.normalized_event_type == EventType.NEW and edge and edge.status == EdgeStatus.APPROVED:
         # The approval arrived before the profile, when the provider's URL was not known.
-        network.catch_up(node, types_of_interest(processor, profile))
+        network.catch_up(node, types_of_interest(processor, node, profile))
     return None
 
 
 def subscribe(processor: Processor, node: KoiNetNode, profile: NodeProfile) -> None:
     """Propose a subscription, unless there is one for the same types."""
     me = processor.identity
-    wanted = types_of_interest(processor, profile)
+    wanted = types_of_interest(processor, node, profile)
     if node == me.rid or profile.node_type != NodeType.FULL:
         return
     _warn_of_missing_types(processor, node, profile)
@@ -217,10 +218,13 @@ def _propose(
     processor.handle(bundle=bundle, event_type=EventType.NEW)
 
 
-def types_of_interest(processor: Processor, profile: NodeProfile) -> list[RIDType]:
+def types_of_interest(
+    processor: Processor, node: KoiNetNode, profile: NodeProfile
+) -> list[RIDType]:
     """Return the types that a node provides and this one wants; None wants all, [] none."""
     wanted = processor.rid_types_of_interest
-    return [kind for kind in profile.provides.event if wanted is None or kind in wanted]
+    offered = [kind for kind in profile.provides.event if processor.network.wants(node, kind)]
+    return [kind for kind in offered if wanted is None or kind in wanted]
 
 
 @KnowledgeHandler.create(HandlerType.Network)
@@ -283,7 +287,7 @@ def handshake_handler(processor: Processor, kobj: KnowledgeObject) -> Outcome:
     me = processor.identity
     processor.network.push_event_to(Event.from_bundle(EventType.NEW, me.bundle), kobj.rid)
     profile = _node_profile(kobj)
-    wanted = [] if profile is None else types_of_interest(processor, profile)
+    wanted = [] if profile is None else types_of_interest(processor, kobj.rid, profile)
     rid_types = list(dict.fromkeys([*wanted, KoiNetNode, KoiNetEdge]))
     _propose(processor, kobj.rid, rid_types, EdgeType.WEBHOOK)
     return None

@@ -138,6 +138,10 @@ class Inbox:
         """The same for the main lane."""
         return self._main.size
 
+    def size_from(self, sender: KoiNetNode) -> int:
+        """Return the number of queued objects that a node has sent since this one started."""
+        return self._main.of_sender[sender] + self._strangers.of_sender[sender]
+
     # Accepting
 
     def add(

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Protocol
 
 if TYPE_CHECKING:
-    from collections.abc import Container, Sequence
+    from collections.abc import Callable, Container, Sequence
     from datetime import datetime
 
     from ..bundle import Bundle, Manifest
@@ -46,6 +46,11 @@ class Network(Protocol):
     @property
     def undated(self) -> Container[RIDType]:
         """The types for which times do not show which version is newer."""
+        ...
+
+    @property
+    def wants(self) -> Callable[[KoiNetNode, RIDType], bool]:
+        """Returns False for a type of interest that is not to be taken from a certain node."""
         ...
 
     def push_event_to(self, event: Event, node: KoiNetNode) -> None:

@@ -139,11 +139,18 @@ class Ring:
         for _ in range(rounds):
             before = self.network.requests
             self.step()
-            queued = sum(node.processor.queue_size for node in self.up)
-            waiting = sum(len(node.network.outbox.targets()) for node in self.up)
-            if not queued and not waiting and before == self.network.requests:
-                return
-            self.advance(1.0 if before == self.network.requests else 0.0)
+            if self._is_idle(before):
+                self.advance(0.0)  # a catch-up may have waited for the queue that is empty now
+                if self._is_idle(before):
+                    return
+            else:
+                self.advance(1.0 if before == self.network.requests else 0.0)
+
+    def _is_idle(self, requests: int) -> bool:
+        """Return whether all queues are empty, and there were only so many requests."""
+        queued = sum(node.processor.queue_size for node in self.up)
+        waiting = sum(len(node.network.outbox.targets()) for node in self.up)
+        return not queued and not waiting and requests == self.network.requests
 
     def advance(self, seconds: float) -> None:
         """Advance the time of every node."""

@@ -49,6 +49,7 @@ from dpip.features.peers.operations import contact_url
 from dpip.features.peers.recovery import recover_events, recover_identity, recover_state
 from dpip.node.access.public_services import is_reachable
 from dpip.store.checks.damage import REPLACED_KEY
+from dpip.store.checks.problems import Problem
 from dpip.store.state import findings
 from dpip.store.state.findings import Finding
 from dpip.store.team_config import with_team_settings
@@ -173,8 +174,8 @@ class KoiNode:
         """The KOI node, once it has started."""
         return self._connection.node
 
-    def delivery_problems(self) -> dict[str, str]:
-        """Return the other nodes by RID, each with why it gets no events, or an empty string."""
+    def peer_problems(self) -> dict[str, str]:
+        """Return the other nodes by RID, each with why events do not flow, or an empty string."""
         if self.node is None:
             return {}
         # Added peers keep KOI-net open, so the owner must see them even without a profile.
@@ -183,8 +184,30 @@ class KoiNode:
             if rid == self.node.identity.rid:
                 continue
             is_failing = str(rid) in self.node.network.unreachable
-            problems[str(rid)] = "events cannot be delivered" if is_failing else ""
+            reasons = ["events cannot be delivered"] if is_failing else []
+            if reason := _catch_up_problem(self.node, rid):
+                reasons.append(f"cannot catch up with it: {reason}")
+            problems[str(rid)] = "; ".join(reasons)
         return problems
+
+    def missed_events(self) -> Problem | None:
+        """Return a problem if catching up with a trusted peer keeps failing. Thread-safe."""
+        if (node := self.node) is None or not self._joined.is_set():
+            return None
+        reasons = [
+            f"{rid}: {reason}"
+            for rid, _profile in node.graph.profiles()
+            if self.trust.trusts(rid) and (reason := _catch_up_problem(node, rid))
+        ]
+        if not reasons:
+            return None
+        return Problem(
+            "peers",
+            "The node cannot catch up with a trusted peer, so it may lack its blocks and pages.",
+            "Check that the peer runs and can be reached. If it is gone, run `dpip peers remove`.",
+            "; ".join(reasons),
+            is_degraded=True,
+        )
 
     def untrusted_peer(self, name: str) -> str | None:
         """Return the peer that has reported a project, if it is not trusted."""
@@ -364,6 +387,10 @@ class KoiNode:
             # With `https_only`, or behind a proxy, `url` is loopback even on a server.
             node.network.assume_reachable()
         node.network.undated = frozenset({IpnsName, PypiSignedRule})
+        # Pages come last, because there may be millions of their files. Anybody can add profiles,
+        # so rules do not wait for those either.
+        node.network.urgent = ({PypiSignedRule, IpnsName}, {KoiNetNode, KoiNetEdge})
+        node.network.wants = trust.wants
         node.network.response_handler.audience = trust
         return node
 
@@ -396,6 +423,12 @@ class KoiNode:
             application.close()
         with contextlib.suppress(KoiError):
             node.close()
+
+
+def _catch_up_problem(node: NodeInterface, rid: KoiNetNode) -> str:
+    """Return why a node keeps failing to fetch what it has missed from a peer; usually empty."""
+    peer = node.network.peers.get(rid)
+    return "" if peer is None else peer.catch_up_problem
 
 
 def node_profile(base_url: str) -> NodeProfile:

@@ -126,6 +126,7 @@ class PeersService(Service, Explainer):
         supervisor.start("peers", lambda: self.join_network(url))
         supervisor.include(lambda: self.koi_node.problems)
         supervisor.include(lambda: {"peers: local network": self.network.lan_problem})
+        self._core.problems.include(self.koi_node.missed_events)
 
     async def join_network(self, url: str) -> None:
         """Take part in the KOI network until cancelled; `url` is the address of this node."""
@@ -189,7 +190,7 @@ class PeersService(Service, Explainer):
 
     def report(self) -> list[PeerStatus]:
         """Return all known peers."""
-        return self.network.report(self.koi_node.delivery_problems())
+        return self.network.report(self.koi_node.peer_problems())
 
     def health(self, *, for_owner: bool) -> PeerHealth:
         """Return the number of peers, and what has come from them."""

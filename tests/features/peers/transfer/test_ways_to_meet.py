@@ -60,9 +60,7 @@ def test_cold_nodes_take_one_copy(run: Run, way: str, count: int) -> None:
         for node in local.nodes.values():
             assert (
                 len(
-                    node.features.peers.network.report(
-                        node.features.peers.koi_node.delivery_problems()
-                    )
+                    node.features.peers.network.report(node.features.peers.koi_node.peer_problems())
                 )
                 == count - 1
             )

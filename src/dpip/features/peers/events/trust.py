@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 
     from dpip.features.peers.events.database import PeerDatabase
     from dpip.features.peers.events.quota import UnlistedNodeQuota
-    from koinode import RID
+    from koinode import RID, RIDType
 
 MAX_SIGNED_OBJECT = 32 << 10
 """The largest signed rule or IPNS record, in bytes of JSON. Real ones have less than half of it."""
@@ -99,6 +99,11 @@ class Trust:
     def trusts(self, sender: KoiNetNode | None) -> bool:
         """Return whether a node is trusted; unsigned messages never are."""
         return sender is not None and is_listed(sender, self.nodes)
+
+    def wants(self, node: KoiNetNode, kind: RIDType) -> bool:
+        """Return whether to subscribe to a type at a node, and to fetch its objects."""
+        # The files of an untrusted node would all be dropped. Its projects are enough as hints.
+        return kind is not PypiFile or self.trusts(node)
 
     def still_trusts(self, key_hash: str) -> bool:
         """Return whether what the node with a key hash has said before still counts."""
