@@ -16,7 +16,7 @@ def expiring(**seconds: float) -> dict[str, Any]:
     """
     named = [f"{name}={value:f}" for name, value in seconds.items()]
     # A server inside the test's process runs no periodic task, so no change may wait for it.
-    defaults = "all=3600,index_retry=0.01,transport_retry=0.01,silent_server=0"
+    defaults = "all=3600,index_retry=0.01,transport_retry=0.01,silent_server=0,bucket_check=0"
     return {VARIABLE: ",".join([defaults, *named])}
 
 

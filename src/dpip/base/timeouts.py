@@ -37,6 +37,8 @@ class Timeouts(NamedTuple):
     """For a verified file to be stored. Then clients get its last byte, or its command ends."""
     object_store: float = 5.0
     """For an object store to respond. Then the file is requested from upstream."""
+    bucket_check: float = 60.0
+    """For the next check of an object store that answers. Providers bill each request."""
 
     # Pages and outages
     stored_page: float = 5.0

@@ -10,7 +10,8 @@ another home with `adopt`, which checks the hash first.
 
 The list has the ETag that each object had when its hash was right. If a read finds another one, the
 object is hashed again before any byte of it is used: another home may have uploaded the same file,
-or somebody a different one.
+or somebody a different one. While the ETag is the same, a new archive is read from a local copy
+(`bucket_copies.py`).
 
 A bucket has no transactions: one home may delete an archive at the moment when another adopts it. A
 home takes a missing or damaged object off its list, and downloads it again at the next request.
@@ -33,7 +34,7 @@ import logging
 import re
 import secrets
 import time
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, nullcontext, suppress
 from datetime import timedelta
 from functools import cached_property, partial
 from heapq import merge
@@ -68,6 +69,7 @@ if TYPE_CHECKING:
     from obstore.store import ObjectStore
 
     from dpip.ipfs import CID
+    from dpip.store.bucket_copies import BucketCopies
 
 log = logging.getLogger(__name__)
 OPTIONS = ("endpoint", "region", "account_name")
@@ -80,6 +82,8 @@ READ_TIMEOUT = 5.0
 """Seconds to wait for an unresponsive bucket. Installers wait 15, and upstream needs time too."""
 UPLOAD_TIMEOUT = 60.0
 """The same while a part of an archive is sent."""
+UNVERIFIED = "unverified"
+"""In place of the ETag of an object that was never hashed. No object has this one."""
 
 
 class ListEntry(NamedTuple):
@@ -94,8 +98,15 @@ class ListEntry(NamedTuple):
 class BucketArchives:
     """A SharedArchiveStore at `url`, such as s3://bucket/prefix; `root` is its local folder."""
 
-    def __init__(self, root: Path, url: str, timeout: float = READ_TIMEOUT) -> None:
+    def __init__(
+        self,
+        root: Path,
+        url: str,
+        timeout: float = READ_TIMEOUT,
+        copies: BucketCopies | None = None,
+    ) -> None:
         """Raises InvalidArgument for an invalid URL. Does not use the network."""
+        self._copies = copies
         self._bucket = connect(url, timeout)
         self._uploads = connect(url, UPLOAD_TIMEOUT)
         self._url = url.partition("?")[0].rstrip("/")
@@ -123,7 +134,7 @@ class BucketArchives:
         known = self.find(sha256)
         name = known.filename if known else filename
         # A missing source is not the bucket's fault. The local store raises the error for it.
-        if not self._is_backing_off() and source.exists():
+        if not self.is_backing_off() and source.exists():
             try:
                 stored = self._upload(source, sha256, name)
             except OSError as error:
@@ -143,7 +154,7 @@ class BucketArchives:
         # the two. If the entry is gone, another process has just done the same.
         with suppress(FileNotFoundError):
             self._entry_path(sha256).replace(inside(self._pending, f"{sha256}.delete"))
-        if not self._is_backing_off():
+        if not self.is_backing_off():
             try:
                 self._release(sha256)
             except OSError as error:
@@ -167,7 +178,7 @@ class BucketArchives:
             self._pending.mkdir(parents=True, exist_ok=True)
             inside(self._pending, f"{sha256}.share").touch()
             # Without an entry it is still on the local disk. `catch_up` shares it after the upload.
-            if not self._is_backing_off() and self._entry(sha256) is not None:
+            if not self.is_backing_off() and self._entry(sha256) is not None:
                 self._mark_public(sha256)
 
     def adopt(
@@ -180,7 +191,7 @@ class BucketArchives:
         must_be_shared: bool = True,
     ) -> tuple[StoredArchive, CID] | None:
         """Add an archive that another home has shared; None if the bucket has no good copy."""
-        if must_be_shared and self._is_backing_off():
+        if must_be_shared and self.is_backing_off():
             return None
         hasher, digest = FileHasher(), hashlib.blake2b(digest_size=32)
 
@@ -222,6 +233,8 @@ class BucketArchives:
 
     def catch_up(self, stop: Callable[[], bool]) -> None:
         """Upload the archives on the local disk, then do what is pending. Raises OSError."""
+        if self._copies is not None and not stop():
+            self._copies.clear()  # The maintenance that calls this has added their archives.
         for archive in self._local:
             if stop():
                 return
@@ -249,6 +262,8 @@ class BucketArchives:
         size = source.stat().st_size
         with self._errors(may_be_missing=False):
             etag = self._uploads.put(f"{sha256}/archive", source, max_concurrency=4)["e_tag"]
+        if self._copies is not None:
+            self._copies.link(source, sha256, size)
         stored = self._add_entry(
             sha256, ListEntry(filename=filename, size=size, modified=time.time(), etag=etag)
         )
@@ -303,19 +318,53 @@ class BucketArchives:
         with self._errors():
             response = self._bucket.get(f"{sha256}/archive")
             size, etag = response.meta["size"], response.meta["e_tag"]
-            # Anybody with access to the bucket can put a huge object there. It is not downloaded.
-            if size <= max_size:
-                for data in map(bytes, response.stream(MIN_READ)):
+        # Anybody with access to the bucket can put a huge object there. It is not downloaded.
+        pieces = map(bytes, response.stream(MIN_READ)) if size <= max_size else iter(())
+        keeping = self._copies.collecting(sha256, size) if self._copies else nullcontext(None)
+        with keeping as keep:
+            with self._errors():
+                for data in pieces:
                     digest.update(data)
                     on_data(data)
-        if size > max_size or digest.hexdigest() != sha256:
-            problem = f"{filename} in {self._url} has a wrong size or hash"
-            log.error("%s", problem, extra={"fault": "damaged-file"})
-            raise FileNotFoundError(errno.ENOENT, problem)
+                    if keep is not None:
+                        keep(data)
+            if size > max_size or digest.hexdigest() != sha256:
+                problem = f"{filename} in {self._url} has a wrong size or hash"
+                log.error("%s", problem, extra={"fault": "damaged-file"})
+                raise FileNotFoundError(errno.ENOENT, problem)
         return ListEntry(filename=filename, size=size, modified=time.time(), etag=etag)
+
+    def _open_copy(self, sha256: str) -> BinaryIO | None:
+        """Open the local copy of an archive, if there is one and the bucket has the same bytes.
+
+        Otherwise a lost or replaced object would go unnoticed, and nobody would store it again.
+        """
+        entry = self._entry(sha256)
+        if self._copies is None or entry is None:
+            return None
+        if entry.etag == UNVERIFIED:
+            # The first read would hash the object anyway. That leaves a copy.
+            self._request(sha256, 0, 1)
+            entry = self._entry(sha256) or entry
+        if (copy := self._copies.open(sha256)) is None:
+            return None
+        with ExitStack() as on_failure, suppress(FileNotFoundError):
+            on_failure.callback(copy.close)
+            with self._errors():
+                head = self._bucket.head(f"{sha256}/archive")
+            if (head["size"], head["e_tag"]) == (entry.size, entry.etag):
+                on_failure.pop_all()
+                return copy
+        return None
 
     def _read(self, sha256: str, start: int, stop: int) -> Iterator[bytes]:
         """Yield a range of an archive as it arrives, for `RangeReader`."""
+        if (copy := self._open_copy(sha256)) is not None:
+            with copy:
+                copy.seek(start)
+                while piece := copy.read(min(MIN_READ, stop - copy.tell())):
+                    yield piece
+            return
         pieces = map(bytes, self._request(sha256, start, stop).stream(PIECE))
         with self._errors(may_be_missing=False):
             piece = next(pieces, b"")
@@ -401,7 +450,8 @@ class BucketArchives:
             write_atomically(path, secrets.token_hex(16).encode(), only_new=True)
         return path.read_text("ascii")
 
-    def _is_backing_off(self) -> bool:
+    def is_backing_off(self) -> bool:
+        """Return whether a request has failed a short while ago, after the last `check`."""
         return time.monotonic() < self._backoff_until
 
     @contextmanager
@@ -411,7 +461,7 @@ class BucketArchives:
         Pass `may_be_missing=False` for a request that needs no existing object, such as an upload.
         There, "not found" means that the bucket itself is missing, which counts as an outage.
         """
-        if self._outage and self._is_backing_off():
+        if self._outage and self.is_backing_off():
             # Each request would hold a thread until its time-out. A node repeats the check.
             raise RemoteStoreError(errno.EIO, self._outage)
         try:

@@ -186,6 +186,10 @@ class SharedArchiveStore(ArchiveStore, Protocol):
         """Raise RemoteStoreError unless the store answers."""
         ...
 
+    def is_backing_off(self) -> bool:
+        """Return whether a request has failed a short while ago, so that `check` is due."""
+        ...
+
     def catch_up(self, stop: Callable[[], bool]) -> None:
         """Do the uploads and deletions that an outage has left, until `stop`. Raises OSError."""
         ...

@@ -4,7 +4,7 @@
 list, so "ok" means that it is empty. A problem gets here in one of three ways:
 
 - A part of the node has a record of its own health, such as upstream or the database, and a method
-  below reads that.
+  below reads that. A feature passes such a method to `KnownProblems.include`.
 - It is recorded in `state.db`, because a command may have found it (`store/checks/problems.py`).
 - Whoever runs into it calls `KnownProblems.note`, and again with None when the same step succeeds.
 
@@ -35,6 +35,7 @@ from dpip.store.checks.problems import DAMAGE, Problem, problems_of_home, status
 from dpip.store.state.postgres.model import DatabaseIncomplete
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
     from pathlib import Path
 
     from dpip.ipc.answers import Readiness
@@ -46,14 +47,14 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 PARTS = (
-    "background", "bucket", "certificate", "database", "disk", "pins", "restored", "routes",
-    "rules", "sign-in", "store", "upstream", *DAMAGE,
+    "background", "bucket", "certificate", "database", "disk", "peers", "pins", "restored",
+    "routes", "rules", "sign-in", "store", "upstream", *DAMAGE,
 )  # fmt: skip
 """The values of `Problem.part`."""
 CHECK_INTERVAL = 5.0
 """Seconds between checks for the log."""
 BUCKET_INTERVAL = 3.0
-"""The same for the bucket."""
+"""The same for a bucket that fails, and for the marker that reveals a restored database."""
 DISK_INTERVAL = 60.0
 """The same for the disk, which has to be written to."""
 DISK_AGE = 5.0
@@ -76,12 +77,14 @@ class KnownProblems:
         self._stored = stored
         self._losses = losses
         self._noted: dict[str, Problem] = {}
+        self._included: list[Callable[[], Problem | None]] = []
         self._settings = settings
         self._team_database = stored.state.database
         self.forgotten_database = ForgottenDatabase(settings)
         self._archives = stored.contents.files
         self._store_failures = stored.catalog.failures
         self._bucket: Problem | None = None
+        self._bucket_checked_at = -inf
         self._index = index
         self._supervisor = supervisor
         self._logged: tuple[Problem, ...] = ()
@@ -94,6 +97,10 @@ class KnownProblems:
             self._noted.pop(step, None)
         else:
             self._noted[step] = problem
+
+    def include(self, problem: Callable[[], Problem | None]) -> None:
+        """Also report what a function returns. It is called from any thread."""
+        self._included.append(problem)
 
     @property
     def is_bucket_down(self) -> bool:
@@ -123,6 +130,7 @@ class KnownProblems:
         problems = (
             *problems_of_home(self._stored.home, self._stored.state, self._losses.state_damage),
             *list(self._noted.values()),
+            *(problem() for problem in self._included),
             self._database(),
             self._bucket,
             self._marker(),
@@ -147,7 +155,13 @@ class KnownProblems:
             log.info("ready again")
 
     async def check_bucket(self) -> None:
-        """Find out whether the bucket answers, and whose it is."""
+        """Find out whether the bucket answers, and whose it is; seldom while all is well."""
+        is_recent = (
+            time.monotonic() - self._bucket_checked_at < self._settings.timeouts.bucket_check
+        )
+        if is_recent and not self._is_bucket_in_doubt():
+            return
+        self._bucket_checked_at = time.monotonic()
         try:
             if isinstance(self._archives, SharedArchiveStore):
                 await asyncio.to_thread(self._archives.check)
@@ -158,6 +172,13 @@ class KnownProblems:
         else:
             self._bucket = None
             await asyncio.to_thread(self.forgotten_database.check)
+
+    def _is_bucket_in_doubt(self) -> bool:
+        """Return whether the last check of the bucket has found a problem, or a request since."""
+        archives = self._archives
+        if isinstance(archives, SharedArchiveStore) and archives.is_backing_off():
+            return True
+        return bool(self._bucket or self._marker() or self.forgotten_database.error())
 
     def _marker(self) -> Problem | None:
         if self._team_database is None or not (

@@ -60,6 +60,7 @@ from dpip.store.archives.owner_files import OwnerFiles, is_private_archive
 from dpip.store.archives.pin_names import is_of_one_home
 from dpip.store.archives.shared_packages import SecondaryArchives
 from dpip.store.archives.uploads import ObjectStoreUnavailable, UploadStore
+from dpip.store.bucket_copies import BucketCopies
 from dpip.store.sqlite import DatabaseTooNew
 from dpip.store.state.prefetched import prefetched_names, stored_hashes
 
@@ -182,21 +183,23 @@ def open_uploads_at(loaded: settings.Settings) -> UploadStore:
         from dpip.store.bucket import BucketArchives  # noqa: PLC0415 - obstore is optional
 
         timeout = loaded.timeouts.object_store
-        cache = BucketArchives(home.archives, loaded.archive_url, timeout)
+        copies = BucketCopies(home.partial_downloads)
+        cache = BucketArchives(home.archives, loaded.archive_url, timeout, copies)
         if loaded.database_url:
             lists = home.uploads / "buckets" / "pins"
             pinned = PinnedObjects(lists, _uploads_url(loaded, "uploads/pins"), timeout)
-            return TeamUploadStore(home, open_team_bucket(loaded), cache, pinned)
-        return UploadStore(home, BucketArchives(home.uploads, _uploads_url(loaded), timeout), cache)
+            return TeamUploadStore(home, open_team_bucket(loaded, copies), cache, pinned)
+        uploads = BucketArchives(home.uploads, _uploads_url(loaded), timeout, copies)
+        return UploadStore(home, uploads, cache)
 
 
-def open_team_bucket(loaded: settings.Settings) -> TeamBucket:
+def open_team_bucket(loaded: settings.Settings, copies: BucketCopies | None = None) -> TeamBucket:
     """Open the objects of the uploads of a team with several servers. Raises UsageError."""
     with _bucket_setting_errors():
         from dpip.store.archives.team_bucket import TeamBucket  # noqa: PLC0415 - obstore is optional
 
         timeout = loaded.timeouts.object_store
-        return TeamBucket(Home(loaded.home).uploads, _uploads_url(loaded), timeout)
+        return TeamBucket(Home(loaded.home).uploads, _uploads_url(loaded), timeout, copies)
 
 
 def _uploads_url(loaded: settings.Settings, folder: str = "uploads") -> str:

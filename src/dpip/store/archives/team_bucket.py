@@ -27,7 +27,7 @@ from dpip.store.archives.uploads import (
     ObjectStoreUnavailable,
     UploadStore,
 )
-from dpip.store.bucket import PIECE, BucketArchives, ListEntry
+from dpip.store.bucket import PIECE, UNVERIFIED, BucketArchives, ListEntry
 from dpip.store.state.postgres.model import DatabaseUnavailable
 
 if TYPE_CHECKING:
@@ -81,7 +81,7 @@ class TeamBucket(BucketArchives):
             return False
         if self._entry(sha256) is None:
             # No object has this ETag, so it is hashed before it is first read.
-            entry = ListEntry(filename, head["size"], time.time(), etag="unverified")
+            entry = ListEntry(filename, head["size"], time.time(), etag=UNVERIFIED)
             self._add_entry(sha256, entry)
         return True
 

@@ -252,6 +252,10 @@ class CacheAndUploadsInBucket(CacheAndUploads):
         # Both have to learn of an outage, and the status should not wait for two time-outs.
         in_parallel([self._uploads.check, self._cache.check], limit=2)
 
+    def is_backing_off(self) -> bool:
+        """Return whether a request to the bucket has failed a short while ago."""
+        return self._uploads.is_backing_off() or self._cache.is_backing_off()
+
     def catch_up(self, stop: Callable[[], bool]) -> None:
         """Do what an outage has left undone."""
         self._uploads.catch_up(stop)
