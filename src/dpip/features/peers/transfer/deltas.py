@@ -11,6 +11,7 @@ import asyncio
 import contextlib
 import logging
 import struct
+from collections import deque
 from concurrent.futures import ThreadPoolExecutor
 from functools import lru_cache, partial
 from typing import TYPE_CHECKING, BinaryIO
@@ -42,6 +43,8 @@ BATCH = 64
 """Blocks in one request. Their CIDs are in a header, which proxies limit to 8 kB."""
 BATCH_SIZE = 2**21
 """Bytes of blocks after which an answer ends."""
+BATCHES_AT_ONCE = 4
+"""Requests for blocks that are under way at the same time, to save round trips."""
 MAX_UNPACKED = BATCH_SIZE + 2**22
 LEVEL = 6
 REBUILDS_AT_ONCE = 3
@@ -176,13 +179,29 @@ class Delta:
         return below
 
     async def _store(self, cids: list[CID], *, are_leaves: bool = False) -> None:
-        done = 0
-        while batch := cids[done : done + BATCH]:
-            packed = await self._request(batch)
-            self.received += len(packed)
-            done += await asyncio.to_thread(self._unpack, packed, batch)
-            if are_leaves:
-                self._leaves_done = done / len(cids)
+        waiting, done = deque(cids), 0
+        unpacking = asyncio.Lock()  # `_unpack` counts the stored bytes, in a thread
+
+        async def work() -> None:
+            nonlocal done
+            while batch := [waiting.popleft() for _ in range(min(BATCH, len(waiting)))]:
+                packed = await self._request(batch)
+                self.received += len(packed)
+                async with unpacking:
+                    count = await asyncio.to_thread(self._unpack, packed, batch)
+                # An answer ends after `BATCH_SIZE` bytes, so the rest is requested again.
+                waiting.extend(batch[count:])
+                done += count
+                if are_leaves:
+                    self._leaves_done = done / len(cids)
+
+        workers = [asyncio.create_task(work()) for _ in range(BATCHES_AT_ONCE)]
+        try:
+            await asyncio.gather(*workers)
+        finally:
+            for worker in workers:
+                worker.cancel()
+            await asyncio.gather(*workers, return_exceptions=True)
 
     def _unpack(self, packed: bytes, cids: Sequence[CID]) -> int:
         """Verify and store the blocks of an answer; return their number. Raises NotFound for 0."""
