@@ -23,6 +23,7 @@ switches. Requests may come from many threads and processes. What can go wrong:
 
 from __future__ import annotations
 
+import math
 import random
 import socket
 import struct
@@ -71,6 +72,8 @@ class FaultyIndex(FixtureIndex):
     last_byte: threading.Event | None = None
     """The last byte of a file is not sent before this event."""
     failed: Counter[str] = field(default_factory=Counter)
+    _closing: tuple[str, int] | None = None
+    _opens_at: float = 0.0
     _rules: list[_Rule] = field(default_factory=list)
     _lock: threading.Lock = field(default_factory=threading.Lock)
 
@@ -86,6 +89,20 @@ class FaultyIndex(FixtureIndex):
         dice = None if chance is None else random.Random(seed)
         with self._lock:
             self._rules.append(_Rule(kinds, under, dice, chance or 0.0))
+
+    def close_for(self, seconds: int, *, at: str = "/") -> None:
+        """Answer all requests with 429 for some seconds, from the next one below `at` on."""
+        self._closing = at, seconds
+
+    def seconds_closed(self, path: str) -> int:
+        """Return for how many more seconds requests are refused, rounded up; count a refusal."""
+        with self._lock:
+            if self._closing is not None and path.startswith(self._closing[0]):
+                self._opens_at, self._closing = time.monotonic() + self._closing[1], None
+            if (seconds := math.ceil(self._opens_at - time.monotonic())) <= 0:
+                return 0
+            self.failed["429"] += 1
+            return seconds
 
     def calm(self) -> None:
         """Answer everything right from now on."""
@@ -113,6 +130,10 @@ class _Handler(IndexHandler):
 
     def answer(self) -> None:
         path = unquote(urlsplit(self.path).path)
+        if seconds := self.fixture.seconds_closed(path):
+            self.fault = None
+            self.send(429, "text/plain", b"not now", {"Retry-After": str(seconds)})
+            return
         self.fault = self.fixture.next_fault(path)
         if self.fault == "late":
             time.sleep(self.fixture.delay)

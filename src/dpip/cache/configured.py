@@ -22,9 +22,10 @@ from typing import TYPE_CHECKING
 from dpip.base.backoff import backoff
 from dpip.base.cache_directory import state
 from dpip.base.errors import DpipError
-from dpip.base.http.async_transport import AsyncPool, AsyncTransport
+from dpip.base.http.async_transport import AsyncPool, AsyncTransport, is_for_stranger
 from dpip.base.http.connection_settings import Identity
 from dpip.base.http.credentials import RenewedCredentials
+from dpip.base.http.pauses import Pauses
 from dpip.base.http.urls import Origin, filename_in, index_root, origin_of, without_credentials
 from dpip.base.pip.indexes import is_public_index
 from dpip.base.pip.program import configuration
@@ -64,7 +65,8 @@ class ConfiguredIndex:
     A project for which `is_private` is true is never requested to check on the index. With
     `offline`, no page is requested. The index of a route takes no page from another host, and its
     credentials do not concern `sharing`. While `is_optional` returns true, the caller can do
-    without the index, and so does not wait for one that cannot be reached.
+    without the index, and so does not wait for one that cannot be reached. `pauses` are those
+    of another index of the same node, which may be on the same host.
     """
 
     def __init__(
@@ -75,7 +77,9 @@ class ConfiguredIndex:
         is_optional: Callable[[], bool] = lambda: False,
         offline: bool = False,
         is_route: bool = False,
+        pauses: Pauses | None = None,
     ) -> None:
+        self.pauses = pauses or Pauses()
         self.sharing = UpstreamSharing(settings)
         self.health = HostHealth(settings.timeouts, is_optional)
         self.is_offline = offline
@@ -240,6 +244,8 @@ class ConfiguredIndex:
         except UpstreamUnavailable as error:
             health.note_failure(error, time.monotonic())
         health.is_watched = True
+        # The requests that are repeated here may have been a stranger's.
+        is_for_stranger.set(True)
         while True:
             await health.has_failed.wait()
             first = self._settings.timeouts.upstream_check
@@ -321,6 +327,7 @@ class ConfiguredIndex:
             timeout=self._settings.upstream_timeout,
             pool=self._pool,
             credentials=self._credentials,
+            pauses=self.pauses,
         )
         upstream = IndexClient(
             self.url,

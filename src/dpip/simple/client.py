@@ -24,6 +24,7 @@ import asyncio
 import contextlib
 import hashlib
 import http.client
+import math
 import re
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, TypeVar
@@ -32,12 +33,14 @@ import aiohttp
 from msgspec import structs
 
 from dpip.base.errors import DpipError
-from dpip.base.http.async_transport import AsyncTransport
+from dpip.base.http.async_transport import SHORT_PAUSE, AsyncTransport
 from dpip.base.http.credentials import HOW_TO_AUTHENTICATE
-from dpip.base.http.errors import BadAnswer, PrivateAddress, Unreachable
+from dpip.base.http.errors import BadAnswer, Paused, PrivateAddress, Unreachable
+from dpip.base.http.pauses import FIRST_GUESS, requested_pause, retry_after
 from dpip.base.http.urls import (
     DENIES_UNKNOWN_NAMES,
     MAX_REDIRECTS,
+    OWN_ERROR,
     REDIRECTS,
     filename_in,
     index_root,
@@ -54,6 +57,7 @@ from dpip.simple.repository import (
     AccessDenied,
     FileNotFound,
     ForbiddenAddress,
+    HostBusy,
     NoResponse,
     ProjectNotFound,
     UpstreamInvalid,
@@ -64,6 +68,7 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping
 
     from dpip.base.http.connection_settings import ConnectionSettings
+    from dpip.base.http.pauses import Patience
     from dpip.simple.model import Project, ProjectEntry
 
 T = TypeVar("T")
@@ -71,10 +76,6 @@ ACCEPT = f"{MEDIA_PREFIX}v1+json, {MEDIA_PREFIX}v1+html;q=0.2, text/html;q=0.1"
 PIECE = 2**18
 QUICK = 2**18
 """Size of pages that are decoded in the event loop; larger ones in a thread."""
-MAX_BACKOFF = 2.0
-"""Maximum `Retry-After`, in seconds, that is waited for while a client is waiting."""
-MAX_RETRY_AFTER = 60.0
-"""Maximum `Retry-After`, in seconds, that is passed on to clients."""
 TEMPORARY_STATUSES = frozenset(
     {408, 425, 429, 500, 502, 503, 504, 520, 521, 522, 523, 524, 527, 530}
 )
@@ -500,11 +501,12 @@ def _mapped_errors(
         yield
     except PrivateAddress as error:
         raise ForbiddenAddress(str(error)) from None
+    except Paused as error:
+        raise _busy(url, "has asked for a pause", error.retry_after or 0.0) from None
     except BadAnswer as error:
         raise UpstreamInvalid(error.message) from None
     except Unreachable as error:
-        retry_after = None if error.permanent else 0
-        raise failure(error.message, "", retry_after) from None
+        raise failure(error.message, "", None if error.permanent else 0) from None
     except TimeoutError:
         cause = "did not answer in time"
         raise failure(f"{shown} {cause}", cause) from None
@@ -566,7 +568,29 @@ def is_retryable(error: DpipError) -> bool:
     Args:
         error: The failure of a request; its `retry_after` decides.
     """
-    return error.retry_after is not None and error.retry_after <= MAX_BACKOFF
+    return error.retry_after is not None and error.retry_after <= SHORT_PAUSE
+
+
+async def patiently(attempt: Callable[[], Awaitable[T]], patience: Patience) -> T:
+    """Make an attempt, and again after each pause that a host asks for.
+
+    Raises HostBusy if that takes too long, and the other errors of the attempt.
+
+    Args:
+        attempt: Sends one or more requests. It must be safe to repeat.
+        patience: Decides how long to wait, and tells the user.
+    """
+    while True:
+        try:
+            result = await attempt()
+        except HostBusy as busy:
+            seconds = busy.retry_after or FIRST_GUESS
+            if not patience.will_wait(busy.host, seconds):
+                raise
+            await asyncio.sleep(seconds)
+        else:
+            patience.note_answer()
+            return result
 
 
 def metadata_url(url: str) -> str:
@@ -592,7 +616,9 @@ async def _gather(chunks: AsyncIterator[bytes], limit: int, url: str) -> bytes:
 
 
 def _headers(response: aiohttp.ClientResponse) -> dict[str, str]:
-    headers = {name: ", ".join(response.headers.getall(name, ())) for name in HEADERS}
+    # What a node says about its errors shows whether its 503 asks for a pause.
+    names = (*HEADERS, OWN_ERROR) if response.status == 503 else HEADERS
+    headers = {name: ", ".join(response.headers.getall(name, ())) for name in names}
     # aiohttp keeps bytes that are not UTF-8 as surrogates, which cannot be stored.
     return {name: text.encode(errors="replace").decode() for name, text in headers.items() if text}
 
@@ -612,19 +638,37 @@ def _check_status(status: int, headers: Mapping[str, str], url: str) -> None:
             hint=HOW_TO_AUTHENTICATE,
             status=status,
         )
-    cause = f"returned {status} {http.client.responses.get(status, '')}".rstrip()
+    check_not_busy(status, headers, url)
+    cause = _returned(status)
     error = UpstreamUnavailable(f"{url} {cause}")
     error.project, error.cause = _project_at(url), cause
     if status in TEMPORARY_STATUSES:
         # With `retry_after`, even 0, the request is repeated here, and then by the package tool.
-        error.retry_after = _retry_after(headers)
+        error.retry_after = retry_after(headers.get("retry-after", "")) or 0.0
     raise error
 
 
-def _retry_after(headers: Mapping[str, str]) -> float:
-    """Return the seconds in the Retry-After header. Dates are ignored."""
-    value = headers.get("retry-after", "").strip()
-    return min(float(value), MAX_RETRY_AFTER) if value.isascii() and value.isdigit() else 0.0
+def check_not_busy(status: int, headers: Mapping[str, str], url: str) -> None:
+    """Raise HostBusy if a response asks for a pause.
+
+    Args:
+        status: The HTTP status of the response.
+        headers: Its headers, with names in lower case, or in a mapping that ignores their case.
+        url: The URL that was requested.
+    """
+    if (seconds := requested_pause(status, headers)) is not None:
+        raise _busy(url, _returned(status), seconds)
+
+
+def _returned(status: int) -> str:
+    return f"returned {status} {http.client.responses.get(status, '')}".rstrip()
+
+
+def _busy(url: str, cause: str, seconds: float) -> HostBusy:
+    rest = f"; it takes requests again in {math.ceil(seconds)} s" if seconds else ""
+    error = HostBusy(f"{url} {cause}{rest}", retry_after=seconds)
+    error.project, error.cause, error.host = _project_at(url), cause, origin_of(url).host
+    return error
 
 
 def _position(response: aiohttp.ClientResponse, url: str) -> tuple[int, int | None]:

@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Protocol
 
 from dpip.base.errors import DpipError
+from dpip.base.http.errors import Paused
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable
@@ -112,6 +113,14 @@ class NoResponse(UpstreamUnavailable):
         "stored packages can still be installed; check the network, and run `dpip node restart` if"
         " your proxy or certificates have changed"
     )
+
+
+class HostBusy(UpstreamUnavailable):
+    """The index has asked for a pause, with 429 or 503. It ends in `retry_after` seconds."""
+
+    slug = Paused.slug
+    default_hint = Paused.default_hint
+    host = ""
 
 
 class AccessDenied(UpstreamUnavailable):

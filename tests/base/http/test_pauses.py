@@ -7,7 +7,7 @@ from email.utils import formatdate
 
 import pytest
 
-from dpip.base.http.pauses import LONGEST_PAUSE, Pause, Pauses, retry_after
+from dpip.base.http.pauses import LONGEST_PAUSE, Pause, Pauses, requested_pause, retry_after
 
 
 @pytest.mark.parametrize(
@@ -61,3 +61,21 @@ def test_each_host_and_each_set_of_credentials_has_its_own_pause() -> None:
     assert pauses.of("index.example", "alice").remaining() > 0
     assert pauses.of("index.example", "bob").remaining() == 0
     assert pauses.of("files.example", "alice").remaining() == 0
+
+
+@pytest.mark.parametrize(
+    ("status", "headers", "seconds"),
+    [
+        (429, {"retry-after": "30"}, 30),
+        (429, {}, 0),
+        (503, {"retry-after": "30"}, 30),
+        (503, {}, None),
+        (500, {"retry-after": "30"}, None),
+        (503, {"retry-after": "1", "dpip-error": "upstream-unavailable"}, None),
+        (503, {"retry-after": "30", "dpip-error": "host-busy"}, 30),
+    ],
+)
+def test_which_responses_ask_for_a_pause(
+    status: int, headers: dict[str, str], seconds: float | None
+) -> None:
+    assert requested_pause(status, headers) == seconds

@@ -5,6 +5,7 @@ import sys
 import threading
 import time
 from collections.abc import Iterator
+from contextlib import closing
 from dataclasses import dataclass, field
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
@@ -16,6 +17,7 @@ import pytest
 from dpip.base.http.connection_settings import from_environment
 from dpip.base.http.credentials import Credentials, basic
 from dpip.base.http.errors import BadAnswer, HttpFailure, Unreachable
+from dpip.base.http.pauses import Patience
 from dpip.base.http.transport import Request, Transport, get
 from dpip.base.http.urls import redirected, without_credentials
 
@@ -138,7 +140,7 @@ def test_only_temporary_errors_are_retried(site: Site, monkeypatch: pytest.Monke
     monkeypatch.setattr(time, "sleep", waits.append)
     monkeypatch.delenv("DPIP_TIMEOUTS")
     transport = Transport()
-    site.on("/busy", 503, Retry_After="3")
+    site.on("/busy", 500, Retry_After="3")
     site.on("/busy", 500)
     site.on("/busy", 200, b"ok")
     assert get(transport, site.url + "/busy", {}, 10) == b"ok"
@@ -148,6 +150,25 @@ def test_only_temporary_errors_are_retried(site: Site, monkeypatch: pytest.Monke
         get(transport, site.url + "/never", {}, 10)
     assert len(waits) == 2
     transport.close()
+
+
+@pytest.mark.parametrize(
+    ("seconds", "is_patient", "requests"), [(20, False, 2), (60, False, 1), (60, True, 6)]
+)
+def test_pauses_are_waited_for_within_a_bound(
+    site: Site, monkeypatch: pytest.MonkeyPatch, seconds: int, is_patient: bool, requests: int
+) -> None:
+    waits: list[float] = []
+    monkeypatch.setattr(time, "sleep", waits.append)
+    monkeypatch.setattr(time, "monotonic", lambda: sum(waits))
+    notes: list[str] = []
+    with closing(Transport()) as transport:
+        transport.patience = Patience(notes.append) if is_patient else None
+        site.on("/busy", 429, Retry_After=str(seconds))
+        with pytest.raises(HttpFailure, match="429"):
+            get(transport, site.url + "/busy", {}, 10)
+    assert waits == [seconds] * (requests - 1)
+    assert notes == ["127.0.0.1 asks for a pause; waiting for 60 s"] * (5 if is_patient else 0)
 
 
 def test_a_netrc_is_read_and_a_broken_one_is_not_fatal(

@@ -42,6 +42,23 @@ async def files_of(member: Member, name: str) -> dict[str, Any]:
 
 
 @in_office()
+async def test_several_projects_are_imported_at_once(office: Office) -> None:
+    old, names = office.enter_context(FixtureIndex()), [f"acme-{n}" for n in range(16)]
+    for name in names:
+        old.add(name, wheel(name, "1.0"))
+    download, all_started = ImportSource.download, asyncio.Barrier(private_import.AT_ONCE)
+
+    async def together(*arguments: Any) -> float:
+        await asyncio.wait_for(all_started.wait(), 20)
+        return await download(*arguments)
+
+    office.enter_context(pytest.MonkeyPatch.context()).setattr(ImportSource, "download", together)
+    results = await run_import(office.server, old.url)
+    assert [len(results[name].imported) for name in names] == [1] * len(names)
+    assert all(office.server.index.is_private(name) for name in names)
+
+
+@in_office()
 async def test_a_member_misses_no_release_while_a_project_moves(office: Office) -> None:
     old, everything = old_index(office), {OLD.filename, NEW.filename, SOURCE.filename}
     office.route("acme-tool", old.url)

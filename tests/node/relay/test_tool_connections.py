@@ -8,6 +8,7 @@ from pathlib import Path
 from tests.lib.timeouts import patient, skip_time
 from tests.simple.asking import request_for
 
+from dpip.base.http.pauses import Pauses
 from dpip.cache.outages import HostHealth
 from dpip.ipc.relay_protocol import RelayContext
 from dpip.node.relay.connections import LOOKUPS, ToolConnections
@@ -17,7 +18,9 @@ from dpip.settings import Settings
 
 class Lookups:
     def __init__(self) -> None:
-        self._hosts = ToolConnections(Settings(Path(), timeouts=patient()), HostHealth(patient()))
+        self._hosts = ToolConnections(
+            Settings(Path(), timeouts=patient()), HostHealth(patient()), Pauses()
+        )
         self._tasks: list[asyncio.Task[None]] = []
         self.begun: list[str] = []
         self.may_end = asyncio.Event()

@@ -13,6 +13,10 @@ A request passes three steps, each of which may repeat the next:
    keyring.
 3. `_send` connects. `_open_socket` refuses a private address; only then is the index's own address
    looked up, and if that is private too, the request is sent again without the check.
+
+With `pauses`, a host that has answered 429 gets no request until the time that it has named. If
+that is more than a moment away, requests fail with `Paused`, and their callers decide whether to
+wait: see `pauses.py`.
 """
 
 from __future__ import annotations
@@ -33,8 +37,9 @@ from yarl import URL
 from dpip.base import debug_log
 from dpip.base.http.connection_settings import ConnectionSettings, from_environment
 from dpip.base.http.credentials import Credentials
-from dpip.base.http.errors import BadAnswer, PrivateAddress, Unreachable
+from dpip.base.http.errors import BadAnswer, Paused, PrivateAddress, Unreachable
 from dpip.base.http.host_lookup import HostLookup
+from dpip.base.http.pauses import Pause, Pauses, requested_pause
 from dpip.base.http.urls import (
     MAX_REDIRECTS,
     REDIRECTS,
@@ -73,6 +78,14 @@ AskedServers = dict[Origin, str]
 """The route to each server, such as "directly", by its scheme, host and port."""
 _asked_servers: ContextVar[AskedServers | None] = ContextVar("asked", default=None)
 """See `noting_asked_servers`."""
+is_for_stranger: ContextVar[bool] = ContextVar("is_for_stranger", default=False)
+"""Whether a stranger has caused the requests of this task, and of those that it starts.
+
+Their refusals begin no pause. Otherwise anybody who knows a URL that the host answers with 429
+could cut a node off from that host.
+"""
+SHORT_PAUSE = 2.0
+"""The longest pause, in seconds, that is waited for while an installer is waiting too."""
 MAX_HEADER = 2**16
 """Bytes in a header of a response, as in pip."""
 
@@ -143,6 +156,7 @@ class AsyncTransport:
     Credentials in `index_url` are used for all requests to the same host, unless there is a
     `credentials`. `headers` are added to each request, `cookie` to those for the index's host.
     `timeout` is the maximum number of seconds without data, not the limit for a whole transfer.
+    Without `pauses`, a host that asks for one is asked again at once.
     """
 
     def __init__(
@@ -155,7 +169,9 @@ class AsyncTransport:
         credentials: FixedCredentials | RenewedCredentials | None = None,
         headers: Mapping[str, str] | None = None,
         cookie: str | None = None,
+        pauses: Pauses | None = None,
     ) -> None:
+        self._pauses = pauses
         self._settings = from_environment() if settings is None else settings
         self.credentials = credentials or Credentials([index_url])
         self._index = urlsplit(without_credentials(index_url))
@@ -179,8 +195,8 @@ class AsyncTransport:
 
         Redirects of a GET are followed unless `follow` is false.
         The body is decompressed unless `raw` is set or `headers` has Accept-Encoding. Raises
-        PrivateAddress, BadAnswer for an invalid redirect, Unreachable for invalid settings, and the
-        errors of aiohttp.
+        PrivateAddress, BadAnswer for an invalid redirect, Unreachable for invalid settings, Paused,
+        and the errors of aiohttp.
         """
         is_secure = url.startswith("https:")
         for _ in range(MAX_REDIRECTS + 1):
@@ -252,6 +268,10 @@ class AsyncTransport:
         # redirect to another one.
         if self._cookie and origin_of(url) == origin_of(self._index.geturl()):
             sent["Cookie"] = self._cookie
+        # A host counts requests by their credentials, or else by the address that they come from.
+        sender = authorization, sent.get("Cookie"), self._settings.client_certificate, proxy
+        pause = Pause() if self._pauses is None else self._pauses.of(origin_of(url), sender)
+        await _wait_briefly(pause, host)
         options: dict[str, Any] = {
             "proxy": proxy or None,
             "data": data,
@@ -279,6 +299,7 @@ class AsyncTransport:
                         method, _as_written(url), headers=sent, **options
                     )
                     logged.status = response.status
+                    _note_response(pause, response)
                     return response
             except aiohttp.ClientConnectorError:
                 # aiohttp reports our own refusal like any other failure to connect.
@@ -300,6 +321,23 @@ class AsyncTransport:
             raise PrivateAddress(
                 f"{url} leads to {address}, a private address, but the index is at a public one"
             )
+
+
+async def _wait_briefly(pause: Pause, host: str) -> None:
+    """Wait for the end of a short pause. Raises Paused for a longer one."""
+    if 0 < (seconds := pause.remaining()) <= SHORT_PAUSE:
+        # A little longer, because timers may end early by the resolution of the clock.
+        await asyncio.sleep(seconds + 0.02)
+    if seconds := pause.remaining():
+        raise Paused(f"{host} has asked for a pause", retry_after=seconds)
+
+
+def _note_response(pause: Pause, response: aiohttp.ClientResponse) -> None:
+    seconds = requested_pause(response.status, response.headers)
+    if seconds is None:
+        pause.note_answer()
+    elif not is_for_stranger.get():
+        pause.begin(seconds)
 
 
 @contextlib.contextmanager

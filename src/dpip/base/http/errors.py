@@ -17,6 +17,14 @@ class Unreachable(DpipError):
         self.permanent = permanent
 
 
+class Paused(DpipError):
+    """A request was not sent, because its host has asked for a pause of `retry_after` seconds."""
+
+    slug = "host-busy"
+    side = "theirs"
+    default_hint = "the host limits the rate of requests; try again later"
+
+
 class HttpFailure(DpipError):
     """A server responded with an unexpected HTTP status."""
 

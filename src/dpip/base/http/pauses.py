@@ -9,11 +9,13 @@ the refused one. Clients that go on asking get banned. So all requests to a host
         pause.begin(retry_after(response.headers.get("retry-after", "")))
 
 This module only keeps the times, and so serves threads as well as coroutines. Whether to wait, and
-for how long at most, is up to the caller: a mirror has more patience than an installer.
+for how long at most, is up to the caller: a mirror has more `Patience` than an installer.
 """
 
 from __future__ import annotations
 
+import math
+import sys
 import threading
 import time
 from email.utils import parsedate_to_datetime
@@ -22,15 +24,21 @@ from typing import TYPE_CHECKING
 from cachetools import LRUCache
 
 from dpip.base.backoff import backoff
+from dpip.base.http.errors import Paused
+from dpip.base.http.urls import OWN_ERROR
 
 if TYPE_CHECKING:
-    from collections.abc import Hashable
+    from collections.abc import Callable, Hashable, Mapping
 
 LONGEST_PAUSE = 3600.0
 """Seconds. A wrong header must not close a host for as long as a node runs."""
 FIRST_GUESS, LONGEST_GUESS = 1.0, 15.0
 """Seconds of the first and of the longest pause, if a host does not say how long to wait."""
 MAX_HOSTS = 1000
+LONGEST_WAIT = 300.0
+"""Seconds for which a mirror, an import or a prefetch waits, while no request is answered."""
+NOTE_INTERVAL = 10.0
+"""The least seconds between two messages about waiting."""
 
 
 def retry_after(header: str) -> float | None:
@@ -47,6 +55,22 @@ def retry_after(header: str) -> float | None:
     except (ValueError, OverflowError):
         return None
     return min(max(seconds, 0.0), LONGEST_PAUSE)
+
+
+def requested_pause(status: int, headers: Mapping[str, str]) -> float | None:
+    """Return the seconds of the pause that a response asks for; None if it asks for none.
+
+    They are 0 for a 429 that does not say how long to wait.
+    `headers` must have its names in lower case, or ignore their case.
+    """
+    seconds = retry_after(headers.get("retry-after", ""))
+    if status == 429:
+        return seconds or 0.0
+    # A node answers 503 for any one page or file that has failed. That means no other request,
+    # unless it passes on the pause of a host.
+    if status == 503 and seconds and headers.get(OWN_ERROR, Paused.slug) == Paused.slug:
+        return seconds
+    return None
 
 
 class Pause:
@@ -93,3 +117,41 @@ class Pauses:
         """Return the pause of a host. Each set of credentials has a limit of its own there."""
         with self._lock:
             return self._pauses.setdefault((host, credentials), Pause())
+
+
+def _print_note(message: str) -> None:
+    sys.stderr.write(f"note: {message}\n")
+
+
+class Patience:
+    """How long a command waits for hosts that ask for pauses. Thread-safe.
+
+    All its requests share `LONGEST_WAIT`, which starts anew whenever one of them is answered. So a
+    long job may be paused any number of times, but ends if a host stays closed. `say` gets a
+    message for the user; by default, that goes to standard error.
+    """
+
+    def __init__(self, say: Callable[[str], object] = _print_note) -> None:
+        self._say = say
+        self._refused_since: float | None = None
+        self._quiet_until = float("-inf")
+        self._lock = threading.Lock()
+
+    def will_wait(self, host: str, seconds: float) -> bool:
+        """Return whether to wait for some seconds and repeat a request. If so, tell the user."""
+        with self._lock:
+            now = time.monotonic()
+            if self._refused_since is None:
+                self._refused_since = now
+            if now + seconds - self._refused_since > LONGEST_WAIT:
+                return False
+            # All requests that were under way are refused at about the same time.
+            if now >= self._quiet_until:
+                self._quiet_until = now + max(seconds, NOTE_INTERVAL)
+                self._say(f"{host} asks for a pause; waiting for {math.ceil(seconds)} s")
+            return True
+
+    def note_answer(self) -> None:
+        """Take note that a request was not refused."""
+        with self._lock:
+            self._refused_since = None

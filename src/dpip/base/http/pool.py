@@ -28,10 +28,17 @@ from typing import TYPE_CHECKING, Any, Self
 
 import urllib3
 from urllib3.connection import HTTPConnection
-from urllib3.exceptions import ClosedPoolError, HTTPError, IncompleteRead, ProtocolError
+from urllib3.exceptions import (
+    ClosedPoolError,
+    HTTPError,
+    IncompleteRead,
+    MaxRetryError,
+    ProtocolError,
+)
 from urllib3.util import SKIP_HEADER
 
 from dpip.base.backoff import backoff
+from dpip.base.http.pauses import requested_pause, retry_after
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping
@@ -79,7 +86,8 @@ class Pool:
     """Sends requests to `endpoint`, and keeps up to `max_idle` connections open. Thread-safe.
 
     After temporary errors, a request is sent up to `attempts` times in all. The back-off begins
-    with `first_delay` seconds.
+    with `first_delay` seconds. A response that asks for a pause is returned at once: it concerns
+    all requests to the host, so the caller waits (`pauses.py`).
     """
 
     def __init__(
@@ -255,6 +263,8 @@ class _Retry(urllib3.Retry):
             raise error
         if isinstance(error, _StaleConnection):
             return self
+        if response is not None and requested_pause(response.status, response.headers):
+            raise MaxRetryError(options["_pool"], url)  # urllib3 then returns the response
         remaining = super().increment(method, url, response, error, **options)
         if response is not None:
             # urllib3 would read the body to its end, which may never come.
@@ -266,7 +276,6 @@ class _Retry(urllib3.Retry):
             # Only a stale connection has failed.
             return
         delay = backoff(len(self.history), first=self.backoff_factor, longest=LONGEST_BACKOFF)
-        retry_after = "" if response is None else response.headers.get("Retry-After", "")
-        if retry_after.isdecimal():
-            delay = max(delay, min(float(retry_after), LONGEST_BACKOFF))
+        if response is not None and (asked := retry_after(response.headers.get("Retry-After", ""))):
+            delay = max(delay, min(asked, LONGEST_BACKOFF))
         time.sleep(delay)

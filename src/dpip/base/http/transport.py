@@ -8,7 +8,9 @@ accepts a truncated gzip stream, and half of a page would look like a project wi
 from __future__ import annotations
 
 import io
+import itertools
 import threading
+import time
 import zlib
 from contextlib import suppress
 from functools import partial
@@ -24,6 +26,7 @@ from dpip.base.http.credentials import Credentials
 from dpip.base.http.errors import BadAnswer, HttpFailure, NotOffline, Unreachable
 from dpip.base.http.host_lookup import HostLookup
 from dpip.base.http.node_proof import owner_token_in, require_proof
+from dpip.base.http.pauses import Patience, Pauses, requested_pause
 from dpip.base.http.pool import (
     NETWORK_ERRORS,
     Endpoint,
@@ -56,6 +59,8 @@ CHUNK = 256 * 1024
 IDLE_PER_ORIGIN = 64
 SMALL_REST = 16384
 """Maximum number of unread bytes that are discarded to reuse a connection."""
+SHORT_WAIT = 30.0
+"""Seconds for which a request without `patience` waits in all, if its host asks for pauses."""
 _HEADERS = {"User-Agent": USER_AGENT, "Accept-Encoding": "identity"}
 
 
@@ -125,6 +130,9 @@ class Transport:
         # A cache that lacks something will still lack it in a moment.
         self._attempts = 1 if only_cached else attempts
         self._first_delay = Timeouts.from_environment().transport_retry
+        self._pauses = Pauses()
+        self.patience: Patience | None = None
+        """Set by a command that waits for longer than `SHORT_WAIT`, and tells its user so."""
         self._hosts = HostLookup()
         self._pools: dict[tuple[Origin, str, str] | None, Pool] = {}
         """By origin, proxy, and the owner's token if the requests carry it; None is the relay."""
@@ -179,11 +187,34 @@ class Transport:
         return self._send(request, from_keyring)
 
     def _send(self, request: Request, authorization: str | None) -> Response:
-        """Send a request to its host, again after temporary errors, and follow no redirect."""
+        """Send a request, and again after each pause that is asked for. Follows no redirect."""
         url = without_credentials(request.url)
         parts = urlsplit(url)
         if parts.scheme not in {"http", "https"} or not parts.hostname:
             raise Unreachable(f"{url!r} is not an HTTP address", permanent=True)
+        pause, waited = self._pauses.of(origin_of(url), authorization), 0.0
+        for attempt in itertools.count(1):
+            if rest := pause.remaining():
+                time.sleep(rest)
+            response = self._send_now(request, url, authorization)
+            seconds = requested_pause(response.status, response.headers)
+            if not seconds:
+                if self.patience is not None:
+                    self.patience.note_answer()
+                break
+            waited += seconds
+            if self.patience is not None:
+                will_wait = self.patience.will_wait(parts.hostname, seconds)
+            else:
+                will_wait = attempt < self._attempts and waited <= SHORT_WAIT
+            if not will_wait:
+                break
+            pause.begin(seconds)
+            response.close()
+        return response
+
+    def _send_now(self, request: Request, url: str, authorization: str | None) -> Response:
+        """Send a request to the relay or to its host, and again after temporary errors."""
         target = request_target(url)
         headers = {**_HEADERS, **self._agent, **request.headers}
         if authorization:

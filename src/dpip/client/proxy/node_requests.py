@@ -17,7 +17,7 @@ from urllib.parse import unquote, urlsplit
 
 from dpip.base import debug_log
 from dpip.base.archive_suffixes import ARCHIVE_SUFFIXES
-from dpip.base.http.urls import REDIRECTS
+from dpip.base.http.urls import OWN_ERROR, REDIRECTS
 from dpip.client.proxy.report import OWN_NODE
 from dpip.ipc.relay_protocol import (
     ASKED_SERVERS,
@@ -27,7 +27,6 @@ from dpip.ipc.relay_protocol import (
     LOCKED_HASHES,
     OLDER_PAGE,
     OLDER_RELEASE,
-    OWN_ERROR,
     OWN_SOURCE,
     PASS_THROUGH,
     PASSED_ON,

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, TypedDict
+from typing import TYPE_CHECKING, NotRequired, TypedDict
 
 import msgspec
 
@@ -18,6 +18,8 @@ class SyncReport(TypedDict):
 
     round: SyncRound
     done: bool
+    notes: NotRequired[list[str]]
+    """New messages for the user, such as why the sync is waiting."""
 
 
 SYNC: AdminStream[SyncReport] = AdminStream(

@@ -20,6 +20,7 @@ from msgspec import structs
 
 from dpip.base.cache_directory import FILE_NAME
 from dpip.base.errors import DpipError
+from dpip.base.http.pauses import Patience
 from dpip.cache.upstream_index import upstream_of
 from dpip.features.mirror.rules.filters import PLATFORM_FAMILIES
 from dpip.home import Home
@@ -77,6 +78,7 @@ def find_closure(
         (upstream.index_url,), connection=upstream.connection, routes=routes, withheld=left_out
     )
     engine = Resolver(places, ResolveCache(directory / FILE_NAME), directory, time.time())
+    engine.transport.patience = Patience()
     with contextlib.closing(engine):
         closure, problems = _find(engine, config, installs)
         if problems and engine.confirm_pages():

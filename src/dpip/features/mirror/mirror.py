@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import contextlib
 import json
+import sys
 from dataclasses import dataclass, replace
 from fnmatch import fnmatchcase
 from functools import partial
@@ -201,6 +202,7 @@ def _sync_in_node(
         for report in node.stream(
             SYNC, workers=limits.workers, max_wait=limits.max_wait, recheck=limits.recheck
         ):
+            sys.stderr.writelines(f"note: {note}\n" for note in report.get("notes", ()))
             progress(state := report["round"])
             if report["done"]:
                 return state

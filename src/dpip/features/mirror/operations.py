@@ -64,7 +64,9 @@ class NodeSync:
         running = asyncio.create_task(work.run())
         try:
             while not running.done():
-                yield {"round": work.round, "done": False}
+                notes = work.notes.copy()
+                work.notes.clear()
+                yield {"round": work.round, "done": False, "notes": notes}
                 await asyncio.wait([running], timeout=REPORT_INTERVAL)
         finally:
             running.cancel()

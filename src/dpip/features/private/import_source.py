@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from email.utils import parsedate_to_datetime
+from functools import partial
 from typing import TYPE_CHECKING
 from urllib.parse import quote
 
@@ -13,10 +14,11 @@ import msgspec
 from dpip import __version__
 from dpip.base.errors import UsageError
 from dpip.base.http.async_transport import AsyncTransport
+from dpip.base.http.pauses import Patience, Pauses
 from dpip.base.http.urls import index_root
 from dpip.base.pip.config import connection_settings
 from dpip.base.system.files import create, sync
-from dpip.simple.client import IndexClient, ask, body
+from dpip.simple.client import IndexClient, ask, body, check_not_busy, patiently
 from dpip.simple.model import File, is_valid_name
 from dpip.simple.names import normalize
 from dpip.simple.repository import (
@@ -28,7 +30,7 @@ from dpip.simple.repository import (
 )
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Iterator, Sequence
+    from collections.abc import Iterator, Sequence
     from pathlib import Path
 
     from dpip.settings import Settings
@@ -56,6 +58,7 @@ class ImportSource:
     """The index of the Simple API at a URL. `name` is that URL without credentials.
 
     Close it with `aclose`. Opening raises UsageError, and methods the errors of `IndexClient`.
+    If the index asks for a pause, they wait for some minutes, and say so on standard error.
     """
 
     def __init__(self, url: str, settings: Settings) -> None:
@@ -64,7 +67,10 @@ class ImportSource:
             shown = "the source" if "@" in url else url
             hint = "upload the files of a folder with twine or `uv publish`"
             raise UsageError(f"{shown} is not the http or https URL of an index", hint=hint)
-        transport = AsyncTransport(url, connection_settings(), timeout=settings.upstream_timeout)
+        transport = AsyncTransport(
+            url, connection_settings(), timeout=settings.upstream_timeout, pauses=Pauses()
+        )
+        self._patience = Patience()
         self.name = root
         self._transport = transport
         self._max_file_size = settings.max_file_size
@@ -77,20 +83,20 @@ class ImportSource:
         """Close all connections."""
         await self._transport.aclose()
 
-    async def names(self) -> AsyncIterator[str]:
-        """Yield the normalized names of the projects; of devpi, not those that it mirrors."""
+    async def names(self) -> set[str]:
+        """Return the normalized names of the projects; of devpi, not those that it mirrors."""
         with self._explaining_errors():
-            if (uploaded := await self._uploaded_to_devpi()) is not None:
-                for name in filter(is_valid_name, uploaded):
-                    yield normalize(name)
-                return
-            async for entry in self._client.projects():
-                yield entry.key
+            return await patiently(self._names, self._patience)
+
+    async def _names(self) -> set[str]:
+        if (uploaded := await self._uploaded_to_devpi()) is not None:
+            return set(map(normalize, filter(is_valid_name, uploaded)))
+        return {entry.key async for entry in self._client.projects()}
 
     async def files(self, project: str) -> Sequence[File]:
         """Return the files on the page of a project."""
         with self._explaining_errors():
-            return (await self._client.project(project)).files
+            return (await patiently(partial(self._client.project, project), self._patience)).files
 
     async def has_own_files(self, project: str) -> bool:
         """Return whether a project has a page, with files that are not mirrored."""
@@ -104,6 +110,9 @@ class ImportSource:
 
         devpi and pypiserver say when a file was uploaded only in its headers.
         """
+        return await patiently(partial(self._download, file, path), self._patience)
+
+    async def _download(self, file: File, path: Path) -> float:
         try:
             async with self._client.open_file(file.url) as stream:
                 with create(path, 0o600) as target:
@@ -179,6 +188,8 @@ class ImportSource:
     async def _ask_devpi(self, url: str) -> _DevpiIndex | None:
         answer = bytearray()
         async with ask(self._transport, url, _DEVPI_HEADERS) as response:
+            # The refusal of a proxy before devpi lacks its header, and says nothing about it.
+            check_not_busy(response.status, response.headers, url)
             if "x-devpi-api-version" not in response.headers:
                 return None
             async for chunk in body(response, url):

@@ -13,6 +13,7 @@ import asyncio
 import contextlib
 import hashlib
 import secrets
+from collections import deque
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from functools import partial
@@ -20,6 +21,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DiskFull, DpipError, HomeNotWritable, NotRunning, UsageError
+from dpip.base.storage_threads import to_storage_thread
 from dpip.base.system.files import remove
 from dpip.base.times import parse_time
 from dpip.features.private.import_source import CHECK_URL
@@ -39,7 +41,7 @@ if TYPE_CHECKING:
     from dpip.store.databases import Databases
 
 AT_ONCE = 8
-"""Number of pages or files that are read at the same time."""
+"""Number of projects that are imported, and of pages or files that are read, at the same time."""
 MAX_PROJECTS = 5_000
 """An index with more probably includes the public one, whose names must not all become private."""
 HASHES = ("sha256", "sha512", "sha384", "sha224", "sha1", "md5")
@@ -81,7 +83,7 @@ async def choose_projects(source: ImportSource, patterns: Sequence[str]) -> list
     table = dict(normalize_route(pattern, PRIVATE) for pattern in patterns or ["*"])
     routes = Routes.from_patterns(table)
     try:
-        listed = {name async for name in source.names()}
+        listed = await source.names()
     except (UpstreamUnavailable, UpstreamInvalid, AccessDenied):
         if len(routes.names) < len(table):
             raise
@@ -141,13 +143,27 @@ class PackageImporter:
         has_others = any(one.present or one.deleted or one.problems for one in results)
         if results and not (self._total or has_others):
             raise _has_no_packages(self._source)
-        for result, new in zip(results, plans, strict=True):
-            if dry_run:
+        if dry_run:
+            for result, new in zip(results, plans, strict=True):
                 result.imported = [file.filename for file in new]
-            elif new:
+            return results
+        waiting = deque((result, new) for result, new in zip(results, plans, strict=True) if new)
+        # After an error, the other projects in progress are finished: the node may be taking them.
+        workers = [asyncio.create_task(self._import_all(waiting)) for _ in range(AT_ONCE)]
+        await asyncio.gather(*workers, return_exceptions=True)
+        for worker in workers:
+            worker.result()
+        return results
+
+    async def _import_all(self, waiting: deque[tuple[ProjectResult, list[File]]]) -> None:
+        """Import projects, each with its new files, until none is waiting."""
+        try:
+            while waiting:
+                result, new = waiting.popleft()
                 with _noting_problem(result), contextlib.ExitStack() as copies:
                     await self._import(result, new, copies)
-        return results
+        finally:
+            waiting.clear()  # An error that ends the import ends it for all workers.
 
     async def _plan(self, result: ProjectResult) -> list[File]:
         """Return the files of a project that are new."""
@@ -188,7 +204,7 @@ class PackageImporter:
         await asyncio.gather(*tasks, return_exceptions=True)
         collected = [task.result() for task in tasks]
         sizes = {each.filename: Path(each.path).stat().st_size for each in collected}
-        result.at_upstream = await asyncio.to_thread(self._accept, result.name, collected)
+        result.at_upstream = await to_storage_thread(self._accept, result.name, collected)
         result.imported = [name for name in sizes if name not in result.at_upstream]
         result.bytes = sum(sizes[name] for name in result.imported)
         result.undated = sum(each.uploaded is None for each in collected)

@@ -13,8 +13,8 @@ import msgspec
 
 from dpip.base.errors import DpipError
 from dpip.base.handlers.responses import NOT_CACHED, ErrorResponse
+from dpip.base.http.urls import OWN_ERROR
 from dpip.base.url_secrets import hide_urls
-from dpip.ipc.relay_protocol import OWN_ERROR
 from dpip.simple.repository import CredentialsRequired, status_of
 from dpip.simple.server import agent_of
 
@@ -22,6 +22,9 @@ if TYPE_CHECKING:
     from collections.abc import Container
 
     from starlette.requests import Request
+
+MAX_RETRY_AFTER = 60
+"""The most seconds that a client is told to wait."""
 
 
 class PoetryCredentialsRequired(DpipError):
@@ -47,7 +50,7 @@ def error_response(
     if isinstance(error, CredentialsRequired):
         headers["www-authenticate"] = 'Basic realm="dpip"'
     if error.retry_after is not None:
-        headers["retry-after"] = str(max(1, math.ceil(error.retry_after)))
+        headers["retry-after"] = str(min(max(1, math.ceil(error.retry_after)), MAX_RETRY_AFTER))
     if headers["content-type"].startswith("text/plain"):
         body = (f"{message} ({error.slug})\n" + (f"hint: {hint}\n" if hint else "")).encode()
     else:

@@ -25,6 +25,7 @@ from typing import TYPE_CHECKING, Any
 from dpip.base.errors import DpipError
 from dpip.base.handlers.requests import header
 from dpip.base.handlers.responses import checked_throughout
+from dpip.base.http.async_transport import is_for_stranger
 from dpip.node.access.private_packages import PublicPages, without_sharing
 from dpip.node.access.sessions import has_token, is_admin
 from dpip.simple.names import project_from_filename
@@ -163,6 +164,7 @@ class Policy:
                 raise InvalidCredentials(
                     "the credentials are not `__token__` with a valid token of this node"
                 )
+            is_for_stranger.set(not (is_admin or self._access.readers.is_allowed(request)))
             return await handler(request)
 
         return checked

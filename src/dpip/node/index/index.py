@@ -198,7 +198,9 @@ class Index:
             return None
         if source not in self._routed:
             settings = self._settings._replace(index_url=source)
-            self._routed[source] = ConfiguredIndex(settings, is_route=True)
+            self._routed[source] = ConfiguredIndex(
+                settings, is_route=True, pauses=self.upstream.pauses
+            )
         return self._routed[source]
 
     @property

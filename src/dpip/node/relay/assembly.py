@@ -44,7 +44,9 @@ def build_own_index(core: NodeCore, view: View, serve_file: ServeFile) -> HostPa
 
 def build_relay(core: NodeCore, own: HostPaths) -> Relay:
     """Return the relay. `own` is the node's own index as readers see it."""
-    connections = ToolConnections(core.settings, core.index.upstream.health)
+    connections = ToolConnections(
+        core.settings, core.index.upstream.health, core.index.upstream.pauses
+    )
     pages = RelayedPages(
         core.settings,
         index=core.index,

@@ -26,6 +26,7 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator
 
     from dpip.base.http.connection_settings import ConnectionSettings
+    from dpip.base.http.pauses import Pauses
     from dpip.node.relay.tool_request import ToolRequest
     from dpip.settings import Settings
     from dpip.simple.client import FileStream, Range
@@ -51,10 +52,12 @@ class _Host:
 class ToolConnections:
     """Sends the requests of tools. Close it with `aclose`.
 
-    `upstream` is the health of the node's upstream, which the tools that reach it share.
+    `upstream` is the health of the node's upstream, which the tools that reach it share. `pauses`
+    are those of the whole node.
     """
 
-    def __init__(self, settings: Settings, upstream: HostHealth) -> None:
+    def __init__(self, settings: Settings, upstream: HostHealth, pauses: Pauses) -> None:
+        self._pauses = pauses
         self._upstream = upstream
         self._settings = settings
         self._hosts: dict[tuple[Origin, ConnectionSettings], _Host] = {}
@@ -119,11 +122,13 @@ class ToolConnections:
 
     def client(self, request: ToolRequest, *, accept: str = "") -> IndexClient:
         """Return a client with the credentials and the connection settings of a tool."""
-        transport = self.transport(request, accept=accept)
+        transport = self.transport(request, accept=accept, pauses=self._pauses)
         return _ToolIndexClient(request.url, transport, self.health(request), self._settings)
 
-    def transport(self, request: ToolRequest, *, accept: str = "") -> AsyncTransport:
-        """Return the HTTP client of `client`, for a URL that is neither a page nor a package."""
+    def transport(
+        self, request: ToolRequest, *, accept: str = "", pauses: Pauses | None = None
+    ) -> AsyncTransport:
+        """Return the HTTP client of `client`, for a request that the tool might send itself."""
         headers = {"Accept": accept} if accept else {}
         if agent := header(request.http, b"user-agent"):
             headers["User-Agent"] = agent
@@ -135,6 +140,7 @@ class ToolConnections:
             credentials=FixedCredentials(request.url, request.authorization),
             headers=headers,
             cookie=request.cookie,
+            pauses=pauses,
         )
 
     def _host(self, request: ToolRequest) -> _Host:

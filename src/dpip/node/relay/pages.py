@@ -32,7 +32,7 @@ from dpip.simple.client import received
 from dpip.simple.model import is_valid_name
 from dpip.simple.names import normalize
 from dpip.simple.page import Freshness, PageRequest
-from dpip.simple.repository import ProjectNotFound, UpstreamInvalid, UpstreamUnavailable
+from dpip.simple.repository import HostBusy, ProjectNotFound, UpstreamInvalid, UpstreamUnavailable
 from dpip.simple.server import page_request
 from dpip.store.catalog.file_records import OWN_INDEX, UNVERIFIED
 from dpip.store.catalog.url_contents import LINKS
@@ -222,6 +222,8 @@ class RelayedPages:
             if has_rules:
                 # If the proxy asked the host itself, the tool would see the blocked releases.
                 raise
+            if isinstance(error, HostBusy) and request.context.is_own_command:
+                raise  # It waits, and asks the node again.
             is_outage = isinstance(error, UpstreamUnavailable)
             if is_outage:
                 # That needs no wait for a host which is known to be absent.

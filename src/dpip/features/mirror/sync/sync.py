@@ -3,6 +3,8 @@
 A project is done when its page and all its files are stored. If the sync is interrupted, the next
 one continues with the remaining projects and partial downloads. An upstream error only fails one
 project, which is retried later; only local errors (disk full, permissions) stop the sync.
+If upstream asks for a pause, the sync waits and repeats the request; if that takes too long, the
+rest is left to the next sync.
 
 `plan.py` puts the projects that have changed into a queue on disk (`queue.py`). For each, `Sync`
 then
@@ -20,9 +22,11 @@ from __future__ import annotations
 import asyncio
 from asyncio import FIRST_COMPLETED
 from dataclasses import dataclass, field
+from functools import partial
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
+from dpip.base.http.pauses import Patience
 from dpip.cache.pages.storing import store_page
 from dpip.features.mirror.mirrored_pages import MirroredPages
 from dpip.features.mirror.sync.due import PageSummary, is_absence_confirmed, judge_page, retry_delay
@@ -33,7 +37,8 @@ from dpip.features.mirror.sync.plan import (
     queue_changes,
 )
 from dpip.features.mirror.sync.queue import SyncQueue
-from dpip.simple.repository import ProjectNotFound, UpstreamInvalid
+from dpip.simple.client import patiently
+from dpip.simple.repository import HostBusy, ProjectNotFound, UpstreamInvalid
 from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store.catalog.records import ArchiveRecord, PageRecord
 from dpip.store.catalog.tombstones import QUARANTINED
@@ -123,11 +128,17 @@ class Sync:
         # For all projects together: one alone may have thousands of files.
         self._files = asyncio.Semaphore(self._limits.workers)
         self.round = SyncRound()
+        self.notes: list[str] = []
+        """Messages for the user that nobody has taken yet."""
+        self._patience = Patience(self.notes.append)
 
     async def run(self) -> SyncRound:
         """Plan, and update until nothing is due. Raises errors that stop the whole sync."""
-        await self.plan()
-        await self.work()
+        await patiently(self.plan, self._patience)
+        try:
+            await self.work()
+        except HostBusy as busy:
+            self.round.problems.append(f"{busy.message}; the next sync continues")
         # They store attestations, for example, and the node may be stopped right after the sync.
         await self._downloader.wait_for_follow_ups()
         return self.round
@@ -188,19 +199,25 @@ class Sync:
             return
         try:
             problem = await self._page(one) or await self._all_files(one.name)
+        except HostBusy as busy:
+            # Perhaps only this project is refused, so the next sync starts with the others.
+            await self._note_failure(one, busy.message)
+            raise
         except DpipError as error:
             # A full disk, say. Every other project would fail in the same way.
             if error.side == "ours":
                 raise
             problem = error.message
-        now = self._now()
-        if not problem:
+        if problem:
+            await self._note_failure(one, problem)
+        else:
             self.round.done += 1
-            await asyncio.wrap_future(self._queue.mark_done(one.name, now))
-            return
+            await asyncio.wrap_future(self._queue.mark_done(one.name, self._now()))
+
+    async def _note_failure(self, one: FollowedProject, problem: str) -> None:
         self.round.failed += 1
         failures = one.failures + 1
-        again = now + retry_delay(failures)
+        again = self._now() + retry_delay(failures)
         await asyncio.wrap_future(self._queue.mark_failed(one.name, failures, again, problem))
 
     async def _page(self, one: FollowedProject) -> str:
@@ -210,7 +227,9 @@ class Sync:
             known = record.validators
             before = PageSummary(record.serial, empty=not self._catalog.files(one.name))
         try:
-            fetched = await self._upstream.fetch(one.name, known)
+            fetched = await patiently(
+                partial(self._upstream.fetch, one.name, known), self._patience
+            )
         except ProjectNotFound:
             # Upstream caches its list and its pages apart, so they can contradict each other for a
             # while. One 404 must not delete a project from the mirror.
@@ -253,7 +272,13 @@ class Sync:
         record = self._catalog.page_record(name)
         if record is None or record.absent or record.status == QUARANTINED:
             return ""
-        outcomes = await asyncio.gather(*map(self._file, self._catalog.files(name)))
+        tasks = [asyncio.create_task(self._file(file)) for file in self._catalog.files(name)]
+        try:
+            outcomes = await asyncio.gather(*tasks)
+        finally:
+            # After an error that ends the sync, the other files must not go on without it.
+            for task in tasks:
+                task.cancel()
         return next(filter(None, outcomes), "")
 
     async def _file(self, file: FileRecord) -> str:
@@ -269,12 +294,12 @@ class Sync:
         async with self._files:
             if not is_owners and await self._recover(file):
                 return ""
+            origin = self._origin if is_owners else None
+            fetch = partial(self._downloader.fetch, file, origin=origin, shareable=not is_owners)
             try:
-                origin = self._origin if is_owners else None
-                download = self._downloader.fetch(file, origin=origin, shareable=not is_owners)
-                whole = await download.wait_finished()
+                whole = await patiently(lambda: fetch().wait_finished(), self._patience)
             except DpipError as error:
-                if error.side == "ours":
+                if error.side == "ours" or isinstance(error, HostBusy):
                     raise
                 return f"{file.filename}: {error.message}"
         self.round.files += 1

@@ -18,6 +18,7 @@ from urllib.parse import quote
 from dpip.base.archive_suffixes import ARCHIVE_SUFFIXES
 from dpip.base.cache_directory import default_directory
 from dpip.base.errors import DpipError
+from dpip.base.http.pauses import Patience
 from dpip.base.http.transport import Request, get
 from dpip.base.http.urls import split_credentials, without_credentials
 from dpip.base.threads import in_parallel
@@ -71,6 +72,7 @@ class PrefetchClient:
         self._credentials = credentials
         self._reading = Progress("resolving", quiet=quiet)
         self._loading = Progress("downloading", unit="B", quiet=quiet)
+        self._patience = Patience()
         self._resolvers: dict[tuple[object, ...], Resolver] = {}
         self._as_written: dict[str, str] = {}
         """The URLs of archives with their credentials, which no plan has."""
@@ -123,6 +125,7 @@ class PrefetchClient:
             # A cache of its own would hide from the node which pages are needed.
             cache, folder = ResolveCache(None), Path(default_directory())
             resolver = Resolver(config, cache, folder, time.time(), self._reading.show)
+            resolver.transport.patience = self._patience
             self._resolvers[key] = resolver
         return self._resolvers[key]
 

@@ -24,6 +24,7 @@ from dpip.simple.repository import (
     AccessDenied,
     FileNotFound,
     ForbiddenAddress,
+    HostBusy,
     NotStored,
     ProjectNotFound,
     UpstreamInvalid,
@@ -123,6 +124,9 @@ class RelayedFiles:
             case SourceKind.PAGE:
                 query = replace(job.query, digest_key="")
                 return await self._answer(job.request, job.own, query, job.known)
+            case SourceKind.TOOL if isinstance(error, HostBusy) and job.query.is_own_command:
+                # It waits, and asks again. From the host, it would get a file that is not stored.
+                return error
             case SourceKind.TOOL:
                 reason = job.plan.reason if error is None else error.message
                 log.info("%s is left to its host, and not stored: %s", job.request.filename, reason)
