@@ -13,7 +13,7 @@ from tests.lib.nodes import node
 from tests.lib.wheels import wheel
 
 from dpip.base.http.async_transport import AsyncTransport
-from dpip.base.http.errors import Paused
+from dpip.base.http.errors import HostPaused
 from dpip.base.http.pauses import Pauses
 from dpip.features.mirror.sync.sync import SyncLimits
 from dpip.features.private.importing import AT_ONCE
@@ -147,5 +147,5 @@ def test_each_set_of_credentials_has_a_pause_of_its_own(index: FaultyIndex) -> N
 
     assert asyncio.run(status("alice", "lamp0")) == 429
     assert asyncio.run(status("bob", "lamp1")) == 200
-    with pytest.raises(Paused):
+    with pytest.raises(HostPaused):
         asyncio.run(status("alice", "lamp1"))

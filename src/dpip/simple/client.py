@@ -35,7 +35,7 @@ from msgspec import structs
 from dpip.base.errors import DpipError
 from dpip.base.http.async_transport import SHORT_PAUSE, AsyncTransport
 from dpip.base.http.credentials import HOW_TO_AUTHENTICATE
-from dpip.base.http.errors import BadAnswer, Paused, PrivateAddress, Unreachable
+from dpip.base.http.errors import BadAnswer, HostPaused, PrivateAddress, Unreachable
 from dpip.base.http.pauses import FIRST_GUESS, requested_pause, retry_after
 from dpip.base.http.urls import (
     DENIES_UNKNOWN_NAMES,
@@ -501,7 +501,7 @@ def _mapped_errors(
         yield
     except PrivateAddress as error:
         raise ForbiddenAddress(str(error)) from None
-    except Paused as error:
+    except HostPaused as error:
         raise _busy(url, "has asked for a pause", error.retry_after or 0.0) from None
     except BadAnswer as error:
         raise UpstreamInvalid(error.message) from None

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Protocol
 
 from dpip.base.errors import DpipError
-from dpip.base.http.errors import Paused
+from dpip.base.http.errors import HostPaused
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable
@@ -118,8 +118,8 @@ class NoResponse(UpstreamUnavailable):
 class HostBusy(UpstreamUnavailable):
     """The index has asked for a pause, with 429 or 503. It ends in `retry_after` seconds."""
 
-    slug = Paused.slug
-    default_hint = Paused.default_hint
+    slug = HostPaused.slug
+    default_hint = HostPaused.default_hint
     host = ""
 
 

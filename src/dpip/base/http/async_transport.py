@@ -15,8 +15,8 @@ A request passes three steps, each of which may repeat the next:
    looked up, and if that is private too, the request is sent again without the check.
 
 With `pauses`, a host that has answered 429 gets no request until the time that it has named. If
-that is more than a moment away, requests fail with `Paused`, and their callers decide whether to
-wait: see `pauses.py`.
+that is more than a moment away, requests fail with `HostPaused`, and their callers decide whether
+to wait: see `pauses.py`.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ from yarl import URL
 from dpip.base import debug_log
 from dpip.base.http.connection_settings import ConnectionSettings, from_environment
 from dpip.base.http.credentials import Credentials
-from dpip.base.http.errors import BadAnswer, Paused, PrivateAddress, Unreachable
+from dpip.base.http.errors import BadAnswer, HostPaused, PrivateAddress, Unreachable
 from dpip.base.http.host_lookup import HostLookup
 from dpip.base.http.pauses import Pause, Pauses, requested_pause
 from dpip.base.http.urls import (
@@ -195,8 +195,8 @@ class AsyncTransport:
 
         Redirects of a GET are followed unless `follow` is false.
         The body is decompressed unless `raw` is set or `headers` has Accept-Encoding. Raises
-        PrivateAddress, BadAnswer for an invalid redirect, Unreachable for invalid settings, Paused,
-        and the errors of aiohttp.
+        PrivateAddress, BadAnswer for an invalid redirect, Unreachable for invalid settings,
+        HostPaused, and the errors of aiohttp.
         """
         is_secure = url.startswith("https:")
         for _ in range(MAX_REDIRECTS + 1):
@@ -324,12 +324,12 @@ class AsyncTransport:
 
 
 async def _wait_briefly(pause: Pause, host: str) -> None:
-    """Wait for the end of a short pause. Raises Paused for a longer one."""
+    """Wait for the end of a short pause. Raises HostPaused for a longer one."""
     if 0 < (seconds := pause.remaining()) <= SHORT_PAUSE:
         # A little longer, because timers may end early by the resolution of the clock.
         await asyncio.sleep(seconds + 0.02)
     if seconds := pause.remaining():
-        raise Paused(f"{host} has asked for a pause", retry_after=seconds)
+        raise HostPaused(f"{host} has asked for a pause", retry_after=seconds)
 
 
 def _note_response(pause: Pause, response: aiohttp.ClientResponse) -> None:

@@ -17,8 +17,8 @@ class Unreachable(DpipError):
         self.permanent = permanent
 
 
-class Paused(DpipError):
-    """A request was not sent, because its host has asked for a pause of `retry_after` seconds."""
+class HostPaused(DpipError):
+    """A host has asked for a pause, with the status 429 or 503, and gets no request until then."""
 
     slug = "host-busy"
     side = "theirs"

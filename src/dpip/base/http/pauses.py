@@ -24,7 +24,7 @@ from typing import TYPE_CHECKING
 from cachetools import LRUCache
 
 from dpip.base.backoff import backoff
-from dpip.base.http.errors import Paused
+from dpip.base.http.errors import HostPaused
 from dpip.base.http.urls import OWN_ERROR
 
 if TYPE_CHECKING:
@@ -70,7 +70,7 @@ def requested_pause(status: int, headers: Mapping[str, str]) -> float | None:
         return seconds or 0.0
     # A node answers 503 for any one page or file that has failed. That means no other request,
     # unless it passes on the pause of a host.
-    if status == 503 and seconds and headers.get(OWN_ERROR, Paused.slug) == Paused.slug:
+    if status == 503 and seconds and headers.get(OWN_ERROR, HostPaused.slug) == HostPaused.slug:
         return seconds
     return None
 
