@@ -17,6 +17,14 @@ class Unreachable(DpipError):
         self.permanent = permanent
 
 
+class HostPaused(DpipError):
+    """A host has asked for a pause, with the status 429 or 503, and gets no request until then."""
+
+    slug = "host-busy"
+    side = "theirs"
+    default_hint = "the host limits the rate of requests; try again later"
+
+
 class HttpFailure(DpipError):
     """A server responded with an unexpected HTTP status."""
 
