@@ -16,15 +16,17 @@ import contextlib
 import logging
 import os
 import time
+from dataclasses import replace
 from functools import cached_property
 from typing import TYPE_CHECKING
 
 from dpip.base.backoff import backoff
 from dpip.base.cache_directory import state
 from dpip.base.errors import DpipError
-from dpip.base.http.async_transport import AsyncPool, AsyncTransport
+from dpip.base.http.async_transport import AsyncPool, AsyncTransport, is_for_stranger
 from dpip.base.http.connection_settings import Identity
 from dpip.base.http.credentials import RenewedCredentials
+from dpip.base.http.pauses import Pauses
 from dpip.base.http.urls import Origin, filename_in, index_root, origin_of, without_credentials
 from dpip.base.pip.indexes import is_public_index
 from dpip.base.pip.program import configuration
@@ -39,6 +41,8 @@ from dpip.simple.repository import (
     NotStored,
     UpstreamUnavailable,
 )
+from dpip.store.catalog.records import UNVERIFIED_SENDER
+from dpip.store.catalog.senders import joint_sender
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
@@ -64,7 +68,8 @@ class ConfiguredIndex:
     A project for which `is_private` is true is never requested to check on the index. With
     `offline`, no page is requested. The index of a route takes no page from another host, and its
     credentials do not concern `sharing`. While `is_optional` returns true, the caller can do
-    without the index, and so does not wait for one that cannot be reached.
+    without the index, and so does not wait for one that cannot be reached. `pauses` are those
+    of another index of the same node, which may be on the same host.
     """
 
     def __init__(
@@ -75,7 +80,9 @@ class ConfiguredIndex:
         is_optional: Callable[[], bool] = lambda: False,
         offline: bool = False,
         is_route: bool = False,
+        pauses: Pauses | None = None,
     ) -> None:
+        self.pauses = pauses or Pauses()
         self.sharing = UpstreamSharing(settings)
         self.health = HostHealth(settings.timeouts, is_optional)
         self.is_offline = offline
@@ -140,7 +147,8 @@ class ConfiguredIndex:
             client = await self.client()
             await self.health.fail_if_absent()
             try:
-                return await client.fetch(name, known, insist=insist)
+                fetched = await client.fetch(name, self.as_condition(known), insist=insist)
+                return self.with_sender(fetched)
             except AccessDenied as error:
                 # Indexes on object stores answer 403 for the names that they lack.
                 if known is not None or error.status != 403:
@@ -174,6 +182,19 @@ class ConfiguredIndex:
     def is_unverified(self) -> bool:
         """Whether the node is known to accept any TLS certificate of the index."""
         return (identity := self.identity()) is not None and not identity.verify_tls
+
+    def with_sender(self, fetched: Fetched) -> Fetched:
+        """Return an answer of the index, with a note that outlasts `is_unverified`."""
+        if not self.is_unverified:
+            return fetched
+        sender = joint_sender(fetched.validators.sender, UNVERIFIED_SENDER)
+        return replace(fetched, validators=replace(fetched.validators, sender=sender))
+
+    def as_condition(self, known: Validators | None) -> Validators | None:
+        """Return stored validators without that note, if a 304 would be no less verified."""
+        if known is not None and known.sender == UNVERIFIED_SENDER and self.is_unverified:
+            return replace(known, sender="")
+        return known
 
     async def projects(self) -> AsyncIterator[ProjectEntry]:
         """Stream the root list."""
@@ -240,6 +261,8 @@ class ConfiguredIndex:
         except UpstreamUnavailable as error:
             health.note_failure(error, time.monotonic())
         health.is_watched = True
+        # The requests that are repeated here may have been a stranger's.
+        is_for_stranger.set(True)
         while True:
             await health.has_failed.wait()
             first = self._settings.timeouts.upstream_check
@@ -321,6 +344,7 @@ class ConfiguredIndex:
             timeout=self._settings.upstream_timeout,
             pool=self._pool,
             credentials=self._credentials,
+            pauses=self.pauses,
         )
         upstream = IndexClient(
             self.url,

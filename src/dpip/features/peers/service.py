@@ -25,7 +25,7 @@ from dpip.node.access.public_services import PublicService
 from dpip.node.interfaces.explainer import Explainer, Refusal
 from dpip.node.interfaces.service import Service
 from dpip.node.routing import AND_BELOW
-from dpip.store.catalog.records import BUCKET_SENDER
+from dpip.store.catalog.records import BUCKET_SENDER, UNVERIFIED_SENDER
 from dpip.store.catalog.senders import PEER_SENDER, TEAM_SENDER, forget_senders
 
 if TYPE_CHECKING:
@@ -126,6 +126,7 @@ class PeersService(Service, Explainer):
         supervisor.start("peers", lambda: self.join_network(url))
         supervisor.include(lambda: self.koi_node.problems)
         supervisor.include(lambda: {"peers: local network": self.network.lan_problem})
+        self._core.problems.include(self.koi_node.missed_events)
 
     async def join_network(self, url: str) -> None:
         """Take part in the KOI network until cancelled; `url` is the address of this node."""
@@ -146,7 +147,7 @@ class PeersService(Service, Explainer):
             if sender.startswith(PEER_SENDER):
                 return self.koi_node.trust.still_trusts(sender.removeprefix(PEER_SENDER))
             # The team decides about the pages from its node.
-            return sender == BUCKET_SENDER or sender.startswith(TEAM_SENDER)
+            return sender in {BUCKET_SENDER, UNVERIFIED_SENDER} or sender.startswith(TEAM_SENDER)
 
         return forget_senders(self._core.stored.catalog, is_trusted)
 
@@ -189,7 +190,7 @@ class PeersService(Service, Explainer):
 
     def report(self) -> list[PeerStatus]:
         """Return all known peers."""
-        return self.network.report(self.koi_node.delivery_problems())
+        return self.network.report(self.koi_node.peer_problems())
 
     def health(self, *, for_owner: bool) -> PeerHealth:
         """Return the number of peers, and what has come from them."""

@@ -103,13 +103,20 @@ class TeamGatewayHttp(GatewayHttp):
     @contextlib.contextmanager
     def open(self, request: HttpRequest) -> Iterator[Answer]:
         """Yield the response after redirects. Raises Unavailable."""
-        if not self._team.is_connected:
+        if not self._team.is_proven:
             raise Unavailable(self._team.why_not().message)
         # Any index can link to the blocks of a private file, which would then be public here.
-        with super().open(
-            replace(request, headers={**request.headers, PUBLIC_ONLY: "1"})
-        ) as answer:
-            yield answer
+        request = replace(request, headers={**request.headers, PUBLIC_ONLY: "1"})
+        is_refusal = False
+        try:
+            with super().open(request) as answer:
+                is_refusal = answer.status != 200
+                yield answer
+        except Unavailable:
+            # The caller also raises this for a status such as 503, which is no failed connection.
+            if not is_refusal:
+                self._team.note_failure()
+            raise
 
     def _connection(self) -> ConnectionSettings:
         return connection_for(self._team.invitation.token, super()._connection())

@@ -25,6 +25,7 @@ from typing import TYPE_CHECKING, Any
 from dpip.base.errors import DpipError
 from dpip.base.handlers.requests import header, note_reader
 from dpip.base.handlers.responses import checked_throughout
+from dpip.base.http.async_transport import is_for_stranger
 from dpip.node.access.private_packages import PublicPages, without_sharing
 from dpip.node.access.public_services import PublicService
 from dpip.node.access.sessions import has_token, is_admin
@@ -163,8 +164,10 @@ class Policy:
                 raise InvalidCredentials(
                     "the credentials are not `__token__` with a valid token of this node"
                 )
-            if is_valid or self._access.readers.is_allowed(request):
+            is_known = is_valid or self._access.readers.is_allowed(request)
+            if is_known:
                 note_reader(request)
+            is_for_stranger.set(not is_known)
             return await handler(request)
 
         return checked

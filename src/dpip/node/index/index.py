@@ -203,7 +203,9 @@ class Index:
             return None
         if source not in self._routed:
             settings = self._settings._replace(index_url=source)
-            self._routed[source] = ConfiguredIndex(settings, is_route=True)
+            self._routed[source] = ConfiguredIndex(
+                settings, is_route=True, pauses=self.upstream.pauses
+            )
         return self._routed[source]
 
     @property
@@ -246,6 +248,11 @@ class Index:
         """Return whether the stored page of a project may come from a closed index."""
         urls = self._stored.catalog.file_urls(name).values() if self.closed_since else ()
         return any(url.startswith("ipfs://") for url in urls)
+
+    def has_unverified_page(self, name: str) -> bool:
+        """Return whether a stored page came while its index's certificate was not checked."""
+        record = self._stored.catalog.page_record(name)
+        return record is not None and record.came_unverified
 
     async def aclose(self) -> None:
         """Close every connection."""
