@@ -125,7 +125,8 @@ def test_the_request_of_a_stranger_begins_no_pause(
 ) -> None:
     index.retry_after = 3000
     index.fail("429", under="/simple/lamp0/")
-    with node(tmp_path / "home", "--index-url", index.url) as running:
+    flags = ("--index-url", index.url)
+    with node(tmp_path / "home", *flags, DPIP_PUBLIC_SERVICES="public-packages") as running:
         # Whoever comes through a proxy is not taken for this machine.
         headers: dict[str, Any] = {"forwarded": "for=203.0.113.7"} if is_stranger else {}
         assert running.ask("/simple/lamp0/", **headers).status == 503
