@@ -233,6 +233,41 @@ def test_a_listing_that_cannot_arrive_is_given_up(
     assert problem(ring).startswith("its list of orn:test.file is not requested again")
 
 
+def test_a_listing_is_not_requested_again_while_its_objects_fail(
+    ring: Ring, provider: Provider
+) -> None:
+    ring[0].network.response_handler.journal = None
+    files = write(ring, FILE, range(150))
+    last = b'"of":"orn:test.file:99"'
+    provider.fault = lambda answer: UnreachablePeer("cut") if last in answer else None
+    ring.add()
+    wait(ring, minutes=3)
+    assert (provider.listings, problem(ring)) == (1, "cut")
+    provider.fault = lambda _: None
+    wait(ring, minutes=6)
+    assert held(ring) == set(files)
+
+
+def test_an_object_that_is_missing_from_a_listing_may_come_back_meanwhile(
+    ring: Ring, provider: Provider
+) -> None:
+    ring[0].network.response_handler.journal = None
+    [rid] = write(ring, FILE, range(1))
+    reader, source = ring.add(), ring[0].identity.rid
+    wait(ring)
+    ring[0].cache.delete(rid)
+
+    def publish_again(_answer: bytes) -> None:
+        if provider.listings == 1:
+            newer = Bundle.generate(rid, {"version": 2}, now=ring.clock())
+            reader.cache.put(newer, source=str(source), verified=True)
+
+    provider.listings, provider.fault = 0, publish_again
+    reader.network.catch_up(source, [FILE])
+    ring.settle()
+    assert (provider.listings, held(ring)) == (1, {rid})
+
+
 def test_a_provider_without_a_journal_gets_time_to_make_its_listing(
     ring: Ring, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -34,7 +34,7 @@ from .model import convert, decode
 from .rid import ORN, RID
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Sequence
+    from collections.abc import Callable, Iterable, Iterator, Sequence
 
     from .rid import KoiNetNode, RIDType
     from .store import Store
@@ -212,26 +212,30 @@ class Cursors:
             self.put(node, types, cursor)
             return True
 
-    def add_unlisted(self, node: KoiNetNode, rids: Iterable[RID]) -> None:
+    def add_unlisted(self, node: KoiNetNode, objects: Iterable[Forgotten]) -> None:
         """Note objects that count as deleted unless the journal of a node lists them."""
-        self._change_unlisted("INSERT OR IGNORE INTO unlisted VALUES (?, ?, ?)", node, rids)
+        rows = (
+            (str(node), str(type(one.rid)), str(one.rid), one.timestamp.isoformat())
+            for one in objects
+        )
+        self._in_portions("REPLACE INTO unlisted VALUES (?, ?, ?, ?)", rows)
 
     def remove_unlisted(self, node: KoiNetNode, rids: Iterable[RID]) -> None:
         """Strike out objects that the journal has listed, or that have been dealt with."""
-        self._change_unlisted("DELETE FROM unlisted WHERE node=? AND type=? AND rid=?", node, rids)
-
-    def _change_unlisted(self, statement: str, node: KoiNetNode, rids: Iterable[RID]) -> None:
         rows = ((str(node), str(type(rid)), str(rid)) for rid in rids)
-        # In portions, so that other threads get the database in between.
+        self._in_portions("DELETE FROM unlisted WHERE node=? AND type=? AND rid=?", rows)
+
+    def _in_portions(self, statement: str, rows: Iterator[tuple[str, ...]]) -> None:
+        """Run a statement for many rows, and let other threads use the database in between."""
         while portion := list(islice(rows, ROWS)):
             with self._store.change() as connection:
                 connection.executemany(statement, portion)
 
-    def unlisted(self, node: KoiNetNode, kind: RIDType) -> list[RID]:
+    def unlisted(self, node: KoiNetNode, kind: RIDType) -> list[Forgotten]:
         """Return up to `ROWS` of the objects that the journal of a node has not listed."""
-        query = "SELECT rid FROM unlisted WHERE node=? AND type=? LIMIT ?"
+        query = "SELECT rid, timestamp FROM unlisted WHERE node=? AND type=? LIMIT ?"
         rows = self._store.rows(query, (str(node), str(kind), ROWS))
-        return [RID.from_string(rid) for (rid,) in rows]
+        return [Forgotten(RID.from_string(rid), datetime.fromisoformat(at)) for rid, at in rows]
 
     def rewind(self) -> None:
         """Set all cursors to the beginning of their journals."""

@@ -66,6 +66,7 @@ CREATE TABLE unlisted (   -- objects of a node that its journal has not listed y
   node TEXT NOT NULL,
   type TEXT NOT NULL,
   rid TEXT NOT NULL,
+  timestamp TEXT NOT NULL,  -- of the version that was cached when the read began
   PRIMARY KEY (node, type, rid)
 ) WITHOUT ROWID;
 """

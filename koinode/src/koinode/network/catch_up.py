@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from ..bundle import Manifest
 from ..errors import AnswerTooLarge, KoiError, PeerTooSlow, UnusableAnswer
-from ..journal import NO_CURSOR, JournalRid, Page
+from ..journal import NO_CURSOR, Forgotten, JournalRid, Page
 from ..knowledge import KnowledgeObject, KnowledgeSource
 from ..protocol.api_models import BundlesPayload, FetchBundles, FetchManifests, ManifestsPayload
 from ..protocol.consts import FETCH_BUNDLES_PATH, FETCH_MANIFESTS_PATH
@@ -27,10 +27,10 @@ from ..protocol.event import EventType
 from .backoff import next_delay
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Iterable, Sequence
+    from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 
     from ..cache import Record, Records, Tombstones
-    from ..journal import Cursors, Forgotten
+    from ..journal import Cursors
     from ..rid import RID, KoiNetNode, RIDType
     from .caller import Caller, Endpoint
 
@@ -40,8 +40,10 @@ BATCH_SIZE = 100
 FIRST_BACKOFF = 0.5
 MAX_BACKOFF = 300.0
 MAX_PAGES = 100_000
-LASTING_FAILURES = 3
-"""After so many failures in a row, a catch-up is reported, and a slow listing is given up."""
+LASTING_FAILURES = 5
+"""After so many failures in a row, a catch-up is reported. They take longer than a restart."""
+MAX_SLOW_LISTINGS = 3
+"""After so many time-outs in a row, a listing is given up."""
 LISTING_TIMEOUT = 120.0
 """Seconds of silence before a listing: koi-net reads a file for each object before it responds."""
 MAX_BACKLOG = 1000
@@ -90,6 +92,10 @@ class CatchUp:
         self._tombstones = tombstones
         self.wanted: set[RIDType] = set()
         """The types that are still to be synchronised. More may be added during `run`."""
+        self._unfinished: set[RIDType] = set()
+        """The types that the present attempt has not got through yet."""
+        self._listings: dict[RIDType, Sequence[Manifest]] = {}
+        """The listings whose objects have not all arrived."""
         self._failures = 0
         self._backoff = FIRST_BACKOFF
 
@@ -99,19 +105,19 @@ class CatchUp:
         Failed attempts are repeated, with exponential back-off, until the node is forgotten.
         """
         while self.wanted:
-            types = sorted(self.wanted, key=str)
+            self._unfinished = set(self.wanted)
             self.wanted.clear()
             try:
-                if await self._catch_up(types):
+                if await self._catch_up(sorted(self._unfinished, key=str)):
                     self._note_progress()
                 else:
-                    self.wanted.update(types)
+                    self.wanted.update(self._unfinished)
             except KoiError as error:
                 self._note_failure(error)
                 await self._caller.back_off(self._node, self._backoff)
                 self._backoff = next_delay(self._backoff, MAX_BACKOFF)
                 if self._caller.graph.get_node_profile(self._node) is not None:
-                    self.wanted.update(types)
+                    self.wanted.update(self._unfinished)
 
     def _note_progress(self) -> None:
         self._failures, self._backoff = 0, FIRST_BACKOFF
@@ -134,11 +140,11 @@ class CatchUp:
             if answer is None:
                 for kind in types:
                     await self._compare(peer, kind)
+                    self._unfinished.remove(kind)
                 continue
             if not answer.page.known:
                 # Noted before the request: objects that arrive during it must not be forgotten.
-                introduced = self._records.introduced_by(self._node, types)
-                self._cursors.add_unlisted(self._node, introduced)
+                self._cursors.add_unlisted(self._node, self._introduced(types))
                 answer = await self._next_page(peer, answer.page.first_cursor, types)
             if not await self._read_journal(peer, types, answer, resets):
                 return False
@@ -211,9 +217,17 @@ class CatchUp:
     ) -> None:
         """Forget the provider's objects that its whole journal has not listed."""
         for kind in rid_types:
-            while rids := self._cursors.unlisted(self._node, kind):
-                await self._queue([_forget(sender, rid) for rid in rids if self._is_its_own(rid)])
-                self._cursors.remove_unlisted(self._node, rids)
+            while lost := self._cursors.unlisted(self._node, kind):
+                await self._queue(
+                    [_forget(sender, one) for one in lost if self._is_its_own(one.rid)]
+                )
+                self._cursors.remove_unlisted(self._node, (one.rid for one in lost))
+
+    def _introduced(self, rid_types: Sequence[RIDType]) -> Iterator[Forgotten]:
+        """Yield the provider's objects in the cache, as they would be forgotten now."""
+        for rid in self._records.introduced_by(self._node, rid_types):
+            if (cached := self._cached(rid)) is not None:
+                yield Forgotten(rid, cached.timestamp)
 
     def _is_its_own(self, rid: RID) -> bool:
         """Return whether the cache holds an object, and has it from the provider."""
@@ -232,16 +246,17 @@ class CatchUp:
             stamp = self._tombstones.stamp(gone.rid, sender)
             if stamp is not None and stamp >= gone.timestamp:
                 return []
-        # With the time, a version that arrives in the meantime is compared correctly.
-        return [_forget(sender, gone.rid, Manifest(gone.rid, gone.timestamp, ""))]
+        return [_forget(sender, gone)]
 
     async def _compare(self, peer: Endpoint, kind: RIDType) -> None:
         """Synchronise one type with a provider that has no journal."""
         record = self._caller.peers.record(self._node)
         if kind in record.abandoned_listings:
             return
+        # First finish an interrupted attempt. Otherwise each failure would cost a whole listing.
+        await self._fetch_listed(peer, kind)
         # Listed before the request: objects that arrive during it must not be forgotten.
-        before = list(self._records.introduced_by(self._node, [kind]))
+        before = list(self._introduced([kind]))
         patient, request = replace(peer, timeout=LISTING_TIMEOUT), FetchManifests(rid_types=[kind])
         try:
             answer = await self._caller.ask(
@@ -249,7 +264,7 @@ class CatchUp:
             )
         except (AnswerTooLarge, PeerTooSlow) as error:
             record.slow_listings[kind] += 1
-            if isinstance(error, PeerTooSlow) and record.slow_listings[kind] < LASTING_FAILURES:
+            if isinstance(error, PeerTooSlow) and record.slow_listings[kind] < MAX_SLOW_LISTINGS:
                 raise
             # Each attempt would fill the line, and keep the provider busy, for nothing.
             reason = f"its list of {kind} is not requested again until a restart: {error}"
@@ -258,10 +273,16 @@ class CatchUp:
             return
         del record.slow_listings[kind]
         state = answer.payload
-        await self._fetch(peer, self._wanted(state.manifests))
         # koi-net lists an object as not found while it is writing the object's file.
         listed = {*(manifest.rid for manifest in state.manifests), *state.not_found}
-        self._accept([_forget(answer.sender, rid) for rid in before if rid not in listed])
+        self._accept([_forget(answer.sender, one) for one in before if one.rid not in listed])
+        self._listings[kind] = state.manifests
+        await self._fetch_listed(peer, kind)
+
+    async def _fetch_listed(self, peer: Endpoint, kind: RIDType) -> None:
+        if kind in self._listings:
+            await self._fetch(peer, self._wanted(self._listings[kind]))
+            del self._listings[kind]
 
     def _wanted(self, manifests: Iterable[Manifest]) -> list[RID]:
         node = self._node
@@ -341,13 +362,12 @@ def _is_passing(error: UnusableAnswer, cursor: str) -> bool:
     return error.status in {429, 502, 503, 504} or error.code == ErrorType.UnknownNode
 
 
-def _forget(
-    sender: KoiNetNode | None, rid: RID, manifest: Manifest | None = None
-) -> KnowledgeObject:
+def _forget(sender: KoiNetNode | None, gone: Forgotten) -> KnowledgeObject:
     """Return an object for a FORGET event that was missed."""
     return KnowledgeObject(
-        rid,
-        manifest,
+        gone.rid,
+        # With the time, it spares a newer version that arrives in the meantime.
+        Manifest(gone.rid, gone.timestamp, ""),
         event_type=EventType.FORGET,
         source=KnowledgeSource.External,
         sender=sender,
