@@ -45,7 +45,9 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
 
 # No time-out of dpip expires, also in fixtures of a module, and a failed request is repeated at
 # once. See `tests/lib/timeouts.py`.
-os.environ["DPIP_TIMEOUTS"] = "all=3600,index_retry=0.01,transport_retry=0.01,silent_server=0"
+os.environ["DPIP_TIMEOUTS"] = (
+    "all=3600,index_retry=0.01,transport_retry=0.01,silent_server=0,bucket_check=0"
+)
 
 _may_start_processes = True
 

@@ -11,9 +11,9 @@ import pytest
 from tests.ipfs.archive.made import wheel
 from tests.ipfs.conformance.archive_store import DATA, NAME, SHA256, ArchiveStoreConformance, put
 from tests.ipfs.s3 import S3Server, s3_server
-from tests.ipfs.stores import leaf_cids
 from tests.lib.stand_ins import recorded_calls
 
+from dpip.ipfs import unixfs
 from dpip.ipfs.archive.store import ArchiveStore, RemoteStoreError
 from dpip.ipfs.disk import leaves
 from dpip.ipfs.disk.archives import Archives
@@ -72,7 +72,8 @@ def test_leaves_of_an_archive_share_requests(
     monkeypatch.setattr(leaves, "WINDOW_AGE", math.inf)
     with closing(DiskBlockstore(tmp_path / "blocks")) as store:
         archives = Archives(store, files)
-        cids = list(leaf_cids(archives, archives.add(put(files, content).sha256)))
+        by_members = archives.member_cid(archives.add(put(files, content).sha256))
+        cids = [extent.cid for extent in unixfs.extents(store, by_members)]
         with recorded_calls(type(files._bucket), "get") as requests:
             assert b"".join(map(leaves.ArchiveBlockstore(archives).get, cids)) == content
     assert 0 < len(requests) < 10 < len(cids)

@@ -580,13 +580,15 @@ async def patiently(attempt: Callable[[], Awaitable[T]], patience: Patience) -> 
         attempt: Sends one or more requests. It must be safe to repeat.
         patience: Decides how long to wait, and tells the user.
     """
+    waited = 0.0
     while True:
         try:
             result = await attempt()
         except HostBusy as busy:
             seconds = busy.retry_after or FIRST_GUESS
-            if not patience.will_wait(busy.host, seconds):
+            if not patience.will_wait(busy.host, seconds, waited):
                 raise
+            waited += seconds
             await asyncio.sleep(seconds)
         else:
             patience.note_answer()

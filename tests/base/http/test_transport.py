@@ -16,7 +16,7 @@ import pytest
 
 from dpip.base.http.connection_settings import from_environment
 from dpip.base.http.credentials import Credentials, basic
-from dpip.base.http.errors import BadAnswer, HttpFailure, Unreachable
+from dpip.base.http.errors import BadAnswer, HostPaused, HttpFailure, Unreachable
 from dpip.base.http.pauses import Patience
 from dpip.base.http.transport import Request, Transport, get
 from dpip.base.http.urls import redirected, without_credentials
@@ -169,6 +169,24 @@ def test_pauses_are_waited_for_within_a_bound(
             get(transport, site.url + "/busy", {}, 10)
     assert waits == [seconds] * (requests - 1)
     assert notes == ["127.0.0.1 asks for a pause; waiting for 60 s"] * (5 if is_patient else 0)
+
+
+def test_a_pause_that_is_not_waited_for_holds_for_later_requests(site: Site) -> None:
+    site.on("/busy", 429, Retry_After="600")
+    site.on("/other", 200)
+    with closing(Transport()) as transport:
+        with pytest.raises(HttpFailure, match="429"):
+            get(transport, site.url + "/busy", {}, 10)
+        with pytest.raises(HostPaused):
+            get(transport, site.url + "/other", {}, 10)
+
+
+def test_answers_to_other_requests_do_not_keep_a_refused_one_waiting() -> None:
+    patience, waited = Patience(lambda _: None), 0
+    while waited < 3600 and patience.will_wait("index.example", 60, waited):
+        patience.note_answer()
+        waited += 60
+    assert waited == 300
 
 
 def test_a_netrc_is_read_and_a_broken_one_is_not_fatal(

@@ -109,14 +109,16 @@ def test_a_file_that_is_also_on_a_public_index_is_public(catalog: Catalog, tmp_p
 def test_files_of_a_private_page_are_private_before_it_is_served(
     catalog: Catalog, tmp_path: Path
 ) -> None:
-    private_files = private_files_by(catalog, tmp_path, {"tool": "private"})
-    private_files.add_page([FileRecord("url-1", "tool-1.tar.gz", "tool", "u", B)])
-    assert private_files.is_private("url-1")
-    assert private_files.is_private(B)
-    block = CID.v1(RAW, bytes.fromhex("1220" + B))
-    assert private_files.is_private_block(block)
-    assert private_files.is_private_block(CID.v1(DAG_PB, block.multihash)), "the same bytes"
-    assert not private_files.is_private_block(CID.v1(RAW, bytes.fromhex("1220" + A)))
+    with opened(tmp_path) as archives, Databases(tmp_path) as databases:
+        databases.catalog = catalog
+        private_files = PrivateFiles(databases, archives, "tool".__eq__, OwnerFiles(tmp_path))
+        private_files.add_page([FileRecord("url-1", "tool-1.tar.gz", "tool", "u", B)])
+        assert private_files.is_private("url-1")
+        assert private_files.is_private(B)
+        block = CID.v1(RAW, bytes.fromhex("1220" + B))
+        assert private_files.is_private_block(block)
+        assert private_files.is_private_block(CID.v1(DAG_PB, block.multihash)), "the same bytes"
+        assert not private_files.is_private_block(CID.v1(RAW, bytes.fromhex("1220" + A)))
 
 
 def test_all_files_are_private_if_the_default_route_is(catalog: Catalog, tmp_path: Path) -> None:

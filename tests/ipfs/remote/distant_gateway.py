@@ -46,7 +46,8 @@ class DistantGateway(ThreadingHTTPServer):
         self.delay = 0.0
         """Seconds before each response."""
         self.retry_after: Callable[[], str | None] = lambda: None
-        """Called for each request. Unless it returns None, the answer is 429 with that header."""
+        """Called for each request. Unless it returns None, it is refused with that header."""
+        self.refusal_status = 429
         self.requests: list[str] = []
         """Of each one that was not refused: "HEAD", "raw", "car" or "ipns-record"."""
         self.refused = 0
@@ -96,7 +97,7 @@ class _Handler(BaseHTTPRequestHandler):
         time.sleep(gateway.delay)
         if (seconds := gateway.retry_after()) is not None:
             gateway.refused += 1
-            self._send(429, [], {"Retry-After": seconds})
+            self._send(self.server.refusal_status, [], {"Retry-After": seconds})
             return
         gateway.requests.append("HEAD" if self.command == "HEAD" else query["format"])
         if query["format"] == "ipns-record":

@@ -134,7 +134,8 @@ def test_a_body_that_trickles_is_given_up(monkeypatch: pytest.MonkeyPatch) -> No
         Body("url", chunks, 1000).read(2 * 10**6)
 
 
-def test_all_requests_share_one_pause() -> None:
+@pytest.mark.parametrize("status", [429, 503])
+def test_all_requests_share_one_pause(status: int) -> None:
     store, said = MemoryBlockstore(), list[str]()
     files = [put_file(store, b"%d" % number).cid for number in range(150)]
     with (
@@ -142,10 +143,12 @@ def test_all_requests_share_one_pause() -> None:
         reading(gateway, limits=RateLimits(3600, said.append)) as fetching,
         ThreadPoolExecutor(8) as threads,
     ):
+        gateway.refusal_status = status
         gateway.allow(100, seconds=1)
         assert list(threads.map(fetching.get, files)) == list(map(store.get, files))
     assert 1 <= gateway.refused <= 8
-    assert said[0] == f"{gateway.url} limits the rate of requests (status 429); waiting for 1 s"
+    limit = f"{gateway.url} limits the rate of requests (status {status})"
+    assert said[0] == f"{limit}; waiting for 1 s"
 
 
 def test_another_gateway_is_asked_during_a_pause() -> None:

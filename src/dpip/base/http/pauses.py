@@ -83,6 +83,8 @@ class Pause:
         self._refusing_since = 0.0
         self._pauses_in_a_row = 0
         self._lock = threading.Lock()
+        self.status = 429
+        """The status of the last refusal, for messages."""
 
     def remaining(self) -> float:
         """Return the seconds until the host may be asked again; 0 if it may be asked now."""
@@ -92,12 +94,13 @@ class Pause:
         """Return the seconds from the first refusal in a row to the end of the present pause."""
         return self._not_before - self._refusing_since if self._pauses_in_a_row else 0.0
 
-    def begin(self, seconds: float | None) -> bool:
+    def begin(self, seconds: float | None, status: int = 429) -> bool:
         """Take note of a refusal, and return whether a new pause begins with it.
 
         Without `seconds`, or with 0, each pause in a row is twice as long as the one before.
         """
         with self._lock:
+            self.status = status
             # Requests that were under way when the pause began are refused too.
             is_new = self.remaining() == 0
             if time.monotonic() > self._not_before + FORGOTTEN_AFTER:
@@ -148,13 +151,17 @@ class Patience:
         self._quiet_until = float("-inf")
         self._lock = threading.Lock()
 
-    def will_wait(self, host: str, seconds: float) -> bool:
-        """Return whether to wait for some seconds and repeat a request. If so, tell the user."""
+    def will_wait(self, host: str, seconds: float, waited: float) -> bool:
+        """Return whether to wait for some seconds and repeat a request. If so, tell the user.
+
+        `waited` are the seconds that this request has waited before.
+        """
         with self._lock:
             now = time.monotonic()
             if self._refused_since is None:
                 self._refused_since = now
-            if now + seconds - self._refused_since > LONGEST_WAIT:
+            # A host may refuse one URL for ever, and answer all others.
+            if max(now - self._refused_since, waited) + seconds > LONGEST_WAIT:
                 return False
             # All requests that were under way are refused at about the same time.
             if now >= self._quiet_until:

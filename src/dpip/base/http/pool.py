@@ -86,7 +86,7 @@ class Pool:
     """Sends requests to `endpoint`, and keeps up to `max_idle` connections open. Thread-safe.
 
     After temporary errors, a request is sent up to `attempts` times in all. The back-off begins
-    with `first_delay` seconds. Responses with `retry_statuses` count as such errors. But one that
+    with `first_delay` seconds. Responses with `RETRY_STATUSES` count as such errors. But one that
     asks for a pause is returned at once: it concerns all requests to the host, so the caller waits
     (`pauses.py`).
     """
@@ -98,14 +98,13 @@ class Pool:
         max_idle: int,
         attempts: int = 1,
         first_delay: float = 0,
-        retry_statuses: frozenset[int] = RETRY_STATUSES,
     ) -> None:
         self._endpoint = endpoint
         self._max_idle = max_idle
         self._retry = _Retry(
             total=attempts - 1,
             allowed_methods=None,
-            status_forcelist=retry_statuses,
+            status_forcelist=RETRY_STATUSES,
             backoff_factor=first_delay,
             raise_on_status=False,
             # Otherwise that header would make status 413 temporary. `_Retry.sleep` obeys it.
@@ -270,7 +269,7 @@ class _Retry(urllib3.Retry):
             raise error
         if isinstance(error, _StaleConnection):
             return self
-        if response is not None and requested_pause(response.status, response.headers):
+        if response is not None and requested_pause(response.status, response.headers) is not None:
             raise MaxRetryError(options["_pool"], url)  # urllib3 then returns the response
         remaining = super().increment(method, url, response, error, **options)
         if response is not None:

@@ -8,7 +8,6 @@ accepts a truncated gzip stream, and half of a page would look like a project wi
 from __future__ import annotations
 
 import io
-import itertools
 import threading
 import time
 import zlib
@@ -23,13 +22,12 @@ from msgspec.structs import replace
 from dpip.base import debug_log
 from dpip.base.http.connection_settings import ConnectionSettings, from_environment
 from dpip.base.http.credentials import Credentials
-from dpip.base.http.errors import BadAnswer, HttpFailure, NotOffline, Unreachable
+from dpip.base.http.errors import BadAnswer, HostPaused, HttpFailure, NotOffline, Unreachable
 from dpip.base.http.host_lookup import HostLookup
 from dpip.base.http.node_proof import owner_token_in, require_proof
-from dpip.base.http.pauses import Patience, Pauses, requested_pause
+from dpip.base.http.pauses import Patience, Pause, Pauses, requested_pause
 from dpip.base.http.pool import (
     NETWORK_ERRORS,
-    RETRY_STATUSES,
     Endpoint,
     Pool,
     Tunnel,
@@ -105,9 +103,10 @@ class Transport:
     """Sends requests. Thread-safe; call `close` after use.
 
     Credentials in `index_urls` are used for all requests to the same host. `attempts` is the
-    maximum number of tries after temporary errors, which include `retry_statuses`. A `relay` is
-    asked before any host. With `only_cached`, it is asked only for what it has stored, and no host
-    is asked. A `user_agent` replaces dpip's, and is also shown to a proxy.
+    maximum number of tries after temporary errors. A request waits for up to `longest_wait` seconds
+    if its host asks for a pause. A `relay` is asked before any host. With `only_cached`, it is
+    asked only for what it has stored, and no host is asked. A `user_agent` replaces dpip's, and is
+    also shown to a proxy.
     """
 
     def __init__(
@@ -117,7 +116,7 @@ class Transport:
         *,
         timeout: float = 30.0,
         attempts: int = 4,
-        retry_statuses: frozenset[int] = RETRY_STATUSES,
+        longest_wait: float = SHORT_WAIT,
         use_keyring: bool = True,
         only_cached: bool = False,
         user_agent: str = "",
@@ -131,7 +130,7 @@ class Transport:
         self._timeout = timeout
         # A cache that lacks something will still lack it in a moment.
         self._attempts = 1 if only_cached else attempts
-        self._retry_statuses = retry_statuses
+        self._longest_wait = longest_wait
         self._first_delay = Timeouts.from_environment().transport_retry
         self._pauses = Pauses()
         self.patience: Patience | None = None
@@ -195,26 +194,30 @@ class Transport:
         parts = urlsplit(url)
         if parts.scheme not in {"http", "https"} or not parts.hostname:
             raise Unreachable(f"{url!r} is not an HTTP address", permanent=True)
-        pause, waited = self._pauses.of(origin_of(url), authorization), 0.0
-        for attempt in itertools.count(1):
-            if rest := pause.remaining():
+        # A node keeps the pause for all its clients, and still answers with what it has stored.
+        pause = Pause() if self._relay else self._pauses.of(origin_of(url), authorization)
+        rest, waited, attempts = pause.remaining(), 0.0, 0
+        if rest and not self._will_wait(parts.hostname, rest, waited, attempts):
+            raise HostPaused(f"{parts.hostname} has asked for a pause", retry_after=rest)
+        while True:
+            if rest:
                 time.sleep(rest)
             response = self._send_now(request, url, authorization)
-            seconds = requested_pause(response.status, response.headers)
-            if not seconds:
+            if (seconds := requested_pause(response.status, response.headers)) is None:
+                pause.note_answer()
                 if self.patience is not None:
                     self.patience.note_answer()
-                break
-            waited += seconds
-            if self.patience is not None:
-                will_wait = self.patience.will_wait(parts.hostname, seconds)
-            else:
-                will_wait = attempt < self._attempts and waited <= SHORT_WAIT
-            if not will_wait:
-                break
+                return response
             pause.begin(seconds)
+            rest, waited, attempts = pause.remaining(), waited + rest, attempts + 1
+            if not self._will_wait(parts.hostname, rest, waited, attempts):
+                return response
             response.close()
-        return response
+
+    def _will_wait(self, host: str, seconds: float, waited: float, attempts: int) -> bool:
+        if self.patience is not None:
+            return self.patience.will_wait(host, seconds, waited)
+        return attempts < self._attempts and waited + seconds <= self._longest_wait
 
     def _send_now(self, request: Request, url: str, authorization: str | None) -> Response:
         """Send a request to the relay or to its host, and again after temporary errors."""
@@ -283,7 +286,6 @@ class Transport:
                     max_idle=IDLE_PER_ORIGIN,
                     attempts=self._attempts,
                     first_delay=self._first_delay,
-                    retry_statuses=self._retry_statuses,
                 )
                 if self._is_closed:
                     self._pools[key].close()

@@ -13,7 +13,6 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
-from dpip.base.http.pool import RETRY_STATUSES
 from dpip.base.http.transport import Request, Transport
 from dpip.base.http.urls import origin_of, without_credentials
 from dpip.base.pip.config import connection_settings
@@ -83,8 +82,8 @@ class GatewayHttp:
                     self._connection(),
                     timeout=TIMEOUT,
                     attempts=ATTEMPTS,
-                    # After 429, all requests wait together: see `RateLimits`.
-                    retry_statuses=RETRY_STATUSES - {429},
+                    # During a pause, other gateways are asked first: see `RateLimits`.
+                    longest_wait=0,
                 )
             return self._transport
 

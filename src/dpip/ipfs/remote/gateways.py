@@ -19,7 +19,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Protocol, TypeVar, runtime_checkable
 from urllib.parse import quote
 
-from dpip.base.http.pauses import Pause, retry_after
+from dpip.base.http.pauses import Pause, requested_pause
 
 from .. import car
 from ..blockstore import Block, Blockstore
@@ -199,8 +199,8 @@ class GatewayClient(Blockstore):
             "Accept-Encoding": "identity",
         }
         with self._http.open(HttpRequest(method, target, headers)) as answer:
-            if answer.status == 429:
-                self._pause.begin(retry_after(answer.headers.get("retry-after", "")))
+            if (seconds := requested_pause(answer.status, answer.headers)) is not None:
+                self._pause.begin(seconds, answer.status)
                 raise Paused(self.url, self._pause)
             self._pause.note_answer()
             if answer.status != 200:

@@ -1,4 +1,4 @@
-"""Waiting for gateways that have answered 429 (Too Many Requests).
+"""Waiting for gateways that have answered 429 (Too Many Requests), or 503 with `Retry-After`.
 
 Public gateways allow a client 100 to 200 requests a minute. After a refusal, a `GatewayClient`
 sends nothing until its `Pause` is over, and raises `Paused` at once. So other gateways are asked
@@ -29,7 +29,7 @@ class Paused(RateLimited):
     """The gateway at `url` takes no requests during `pause`."""
 
     def __init__(self, url: str, pause: Pause, message: str = "") -> None:
-        limit = f"{url} limits the rate of requests (status 429)"
+        limit = f"{url} limits the rate of requests (status {pause.status})"
         super().__init__(message or f"{limit}, and takes none for {_seconds(pause)} s")
         self.url = url
         self.pause = pause
