@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Protocol
 
 from dpip.base.errors import DpipError
+from dpip.base.http.errors import HostPaused
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable
@@ -33,13 +34,13 @@ class ProjectDenied(ProjectExcluded):
 
 
 class CredentialsRequired(DpipError):
-    """The node's upstream needs credentials, so its packages are for readers only (HTTP 401)."""
+    """The node gives these packages only to readers, and the request has no token (HTTP 401)."""
 
     slug = "login-required"  # Scripts rely on this name.
     http_status = 401
     default_hint = (
         "authenticate as `__token__` with a token of that node, or have its owner set"
-        " share_upstream"
+        " share_upstream and public_services"
     )
 
 
@@ -112,6 +113,14 @@ class NoResponse(UpstreamUnavailable):
         "stored packages can still be installed; check the network, and run `dpip node restart` if"
         " your proxy or certificates have changed"
     )
+
+
+class HostBusy(UpstreamUnavailable):
+    """The index has asked for a pause, with 429 or 503. It ends in `retry_after` seconds."""
+
+    slug = HostPaused.slug
+    default_hint = HostPaused.default_hint
+    host = ""
 
 
 class AccessDenied(UpstreamUnavailable):

@@ -28,10 +28,17 @@ from typing import TYPE_CHECKING, Any, Self
 
 import urllib3
 from urllib3.connection import HTTPConnection
-from urllib3.exceptions import ClosedPoolError, HTTPError, IncompleteRead, ProtocolError
+from urllib3.exceptions import (
+    ClosedPoolError,
+    HTTPError,
+    IncompleteRead,
+    MaxRetryError,
+    ProtocolError,
+)
 from urllib3.util import SKIP_HEADER
 
 from dpip.base.backoff import backoff
+from dpip.base.http.pauses import requested_pause, retry_after
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping
@@ -42,7 +49,7 @@ Dial = Callable[[str, int, float], socket.socket]
 """Connects to a host and a port, with a time-out in seconds. Raises OSError."""
 NETWORK_ERRORS = (OSError, http.client.HTTPException, HTTPError)
 """What sending a request or reading a response may raise. `describe` makes a message of it."""
-RETRY_STATUSES = frozenset({408, 429, 500, 502, 503, 504})
+RETRY_STATUSES: frozenset[int] = frozenset({408, 429, 500, 502, 503, 504})
 """Status codes of temporary errors."""
 LONGEST_BACKOFF = 10.0
 """Maximum delay between two attempts, in seconds, whatever `Retry-After` says."""
@@ -79,7 +86,9 @@ class Pool:
     """Sends requests to `endpoint`, and keeps up to `max_idle` connections open. Thread-safe.
 
     After temporary errors, a request is sent up to `attempts` times in all. The back-off begins
-    with `first_delay` seconds. Responses with `retry_statuses` count as such errors.
+    with `first_delay` seconds. Responses with `RETRY_STATUSES` count as such errors. But one that
+    asks for a pause is returned at once: it concerns all requests to the host, so the caller waits
+    (`pauses.py`).
     """
 
     def __init__(
@@ -89,14 +98,13 @@ class Pool:
         max_idle: int,
         attempts: int = 1,
         first_delay: float = 0,
-        retry_statuses: frozenset[int] = RETRY_STATUSES,
     ) -> None:
         self._endpoint = endpoint
         self._max_idle = max_idle
         self._retry = _Retry(
             total=attempts - 1,
             allowed_methods=None,
-            status_forcelist=retry_statuses,
+            status_forcelist=RETRY_STATUSES,
             backoff_factor=first_delay,
             raise_on_status=False,
             # Otherwise that header would make status 413 temporary. `_Retry.sleep` obeys it.
@@ -261,6 +269,8 @@ class _Retry(urllib3.Retry):
             raise error
         if isinstance(error, _StaleConnection):
             return self
+        if response is not None and requested_pause(response.status, response.headers) is not None:
+            raise MaxRetryError(options["_pool"], url)  # urllib3 then returns the response
         remaining = super().increment(method, url, response, error, **options)
         if response is not None:
             # urllib3 would read the body to its end, which may never come.
@@ -272,7 +282,6 @@ class _Retry(urllib3.Retry):
             # Only a stale connection has failed.
             return
         delay = backoff(len(self.history), first=self.backoff_factor, longest=LONGEST_BACKOFF)
-        retry_after = "" if response is None else response.headers.get("Retry-After", "")
-        if retry_after.isdecimal():
-            delay = max(delay, min(float(retry_after), LONGEST_BACKOFF))
+        if response is not None and (asked := retry_after(response.headers.get("Retry-After", ""))):
+            delay = max(delay, min(asked, LONGEST_BACKOFF))
         time.sleep(delay)

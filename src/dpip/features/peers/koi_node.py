@@ -22,10 +22,12 @@ import logging
 from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, NamedTuple
+from urllib.parse import urlsplit
 
 from starlette.responses import Response
 
 from dpip.base.errors import DiskFull, DpipError, HomeNotWritable
+from dpip.base.http.addresses import is_reader_address
 from dpip.base.system.files import make_private
 from dpip.features.peers.added_peers import AddedPeers
 from dpip.features.peers.blocked_nodes import BlockedNodes
@@ -47,8 +49,14 @@ from dpip.features.peers.events.trust import (
 )
 from dpip.features.peers.operations import contact_url
 from dpip.features.peers.recovery import recover_events, recover_identity, recover_state
-from dpip.node.access.public_services import is_reachable
+from dpip.node.access.public_services import (
+    OwnerChoices,
+    PublicService,
+    is_reachable,
+    open_services,
+)
 from dpip.store.checks.damage import REPLACED_KEY
+from dpip.store.checks.problems import Problem
 from dpip.store.state import findings
 from dpip.store.state.findings import Finding
 from dpip.store.team_config import with_team_settings
@@ -173,8 +181,8 @@ class KoiNode:
         """The KOI node, once it has started."""
         return self._connection.node
 
-    def delivery_problems(self) -> dict[str, str]:
-        """Return the other nodes by RID, each with why it gets no events, or an empty string."""
+    def peer_problems(self) -> dict[str, str]:
+        """Return the other nodes by RID, each with why events do not flow, or an empty string."""
         if self.node is None:
             return {}
         # Added peers keep KOI-net open, so the owner must see them even without a profile.
@@ -183,8 +191,30 @@ class KoiNode:
             if rid == self.node.identity.rid:
                 continue
             is_failing = str(rid) in self.node.network.unreachable
-            problems[str(rid)] = "events cannot be delivered" if is_failing else ""
+            reasons = ["events cannot be delivered"] if is_failing else []
+            if reason := _catch_up_problem(self.node, rid):
+                reasons.append(f"cannot catch up with it: {reason}")
+            problems[str(rid)] = "; ".join(reasons)
         return problems
+
+    def missed_events(self) -> Problem | None:
+        """Return a problem if catching up with a trusted peer keeps failing. Thread-safe."""
+        if (node := self.node) is None or not self._joined.is_set():
+            return None
+        reasons = [
+            f"{rid}: {reason}"
+            for rid, _profile in node.graph.profiles()
+            if self.trust.trusts(rid) and (reason := _catch_up_problem(node, rid))
+        ]
+        if not reasons:
+            return None
+        return Problem(
+            "peers",
+            "The node cannot catch up with a trusted peer, so it may lack its blocks and pages.",
+            "Check that the peer runs and can be reached. If it is gone, run `dpip peers remove`.",
+            "; ".join(reasons),
+            is_degraded=True,
+        )
 
     def untrusted_peer(self, name: str) -> str | None:
         """Return the peer that has reported a project, if it is not trusted."""
@@ -355,7 +385,7 @@ class KoiNode:
             first_contact=next(map(contact_url, settings.first_contact), None),
             handlers=[*coordinator_handlers, *handlers.handlers, self._signed_rules],
             rid_types_of_interest=(KoiNetNode, KoiNetEdge, *KINDS),
-            policy=TrustPolicy(trust, UnlistedNodeQuota(cache.store)),
+            policy=TrustPolicy(trust, UnlistedNodeQuota(cache.store), may_call=self._may_call),
             is_stranger=lambda sender: not trust.trusts(sender),
             allowed_networks=tuple(settings.peer_networks),
             allow_unsigned=settings.allow_unsigned,
@@ -364,8 +394,31 @@ class KoiNode:
             # With `https_only`, or behind a proxy, `url` is loopback even on a server.
             node.network.assume_reachable()
         node.network.undated = frozenset({IpnsName, PypiSignedRule})
+        # Pages come last, because there may be millions of their files. Anybody can add profiles,
+        # so rules do not wait for those either.
+        node.network.urgent = ({PypiSignedRule, IpnsName}, {KoiNetNode, KoiNetEdge})
+        node.network.wants = trust.wants
         node.network.response_handler.audience = trust
         return node
+
+    def _may_call(self, url: str) -> bool:
+        """Return whether the node with a URL may become a peer, which this node calls and informs.
+
+        A peer stays after its token has been revoked. So while KOI-net is closed, a token lets a
+        client poll, but only a machine that needs no token can be a peer.
+        """
+        settings = self._settings._replace(public_services=self._core.access.public_services)
+        choices = OwnerChoices(
+            has_added_peers=bool(self.added), has_trusted_nodes=bool(self.trust.nodes)
+        )
+        if PublicService.KOI_NET in open_services(settings, choices):
+            return True
+        with contextlib.suppress(ValueError):
+            if is_reader_address(settings.private_readers, urlsplit(url).hostname or ""):
+                return True
+        text = "a node has not become a peer, because koi-net is not in the setting public_services"
+        log.warning(text, extra={"cause": "closed to peers"})
+        return False
 
     def _apply_terms(
         self, node: NodeInterface, importer: EventImporter, blocked: frozenset[str]
@@ -396,6 +449,12 @@ class KoiNode:
             application.close()
         with contextlib.suppress(KoiError):
             node.close()
+
+
+def _catch_up_problem(node: NodeInterface, rid: KoiNetNode) -> str:
+    """Return why a node keeps failing to fetch what it has missed from a peer; usually empty."""
+    peer = node.network.peers.get(rid)
+    return "" if peer is None else peer.catch_up_problem
 
 
 def node_profile(base_url: str) -> NodeProfile:

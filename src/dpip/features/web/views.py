@@ -97,6 +97,7 @@ class Views:
         values = {"problems": problems, **_address(url)}
         values["uv_files"] = await self.run(_uv_files, url, core.defaults.public_hosts)
         values["first_uv"] = FIRST_UV_TEXT
+        values["needs_token"] = not self._core.access.serves_strangers
         values["sign_in_url"] = await self.run(self._sign_in_url, url)
         if visitor.is_reader:
             alarms, members = [], []
@@ -133,6 +134,9 @@ class Views:
 
     async def search(self, visitor: Visitor, query: Query) -> View:
         """Show one page of the projects that match a query; an empty query matches all."""
+        if not visitor.is_admitted:
+            # There would be no results, and to update the index opens archives.
+            visitor.require_reader()
         is_complete = await self._update_index()
         results, is_truncated = await self.run(self._search.find, visitor, query, PAGE_SIZE + 1)
         return "search", {
