@@ -170,7 +170,10 @@ def test_no_index_stands_in_for_one_that_dpip_cannot_follow(
     assert index.count("/simple/lamp") == 0
 
 
-def test_the_printed_lines_install_from_the_file_alone(machine: Machine) -> None:
+@pytest.mark.full
+def test_the_printed_lines_install_from_the_file_alone(
+    machine: Machine, index: FixtureIndex
+) -> None:
     machine.write({"requirements.txt": "lamp"})
     said = machine.dpip("snapshot", "create", "-o", "a.car", "--include-private").stderr
     assert re.search(
@@ -179,6 +182,12 @@ def test_the_printed_lines_install_from_the_file_alone(machine: Machine) -> None
     assert "complete" not in said
     lines = said[said.index("  (\n") : said.index("  )\n") + 4]
     assert "Successfully installed lamp-2.0" in machine.run(lines)
+    # Neither the index nor the usual data directory stands in for the file.
+    index.add("desk", wheel("desk", "1.0"))
+    without = ("--exclude", "lamp", "--with", "desk")
+    machine.dpip("uninstall", "-y", "lamp")
+    machine.dpip("snapshot", "create", "-o", "a.car", "--include-private", *without)
+    assert "Successfully installed" not in machine.run(f"{lines.rstrip()} 2>&1 || true")
 
 
 def test_what_differs_from_the_users_files_is_named(index: FixtureIndex) -> None:

@@ -53,7 +53,7 @@ def projects_as_json(results: Sequence[TaskResult]) -> Iterator[dict[str, Any]]:
             "folder": str(folder),
             "files": _unique(_file_name(each.task.project) for each in own),
             "status": str(worst(own)),
-            "file_count": _file_count(own),
+            "file_count": file_count(own),
             "pythons": [x for x in by_python if worst(by_python[x]) is Status.STORED],
             "python_from": {each.task.python: each.task.machines.python_from for each in own},
             "missing": _unique(each for verdict in verdicts for each in verdict.problems),
@@ -109,7 +109,7 @@ def _details(results: Sequence[TaskResult]) -> list[str]:
     lines = _unique(each for verdict in verdicts for each in (*verdict.problems, *verdict.doubts))
     if lines:
         return shortened(lines, MAX_LINES, hint="(--json prints all)")
-    line = counted(_file_count(results), "file")
+    line = counted(file_count(results), "file")
     if all(each.proved_by for each in verdicts):
         line += f"; it installs offline with `{verdicts[0].proved_by}`"
     return [line]
@@ -119,7 +119,8 @@ def _installs_offline(results: Sequence[TaskResult]) -> bool:
     return all(each.verdict.proved_by for each in results)
 
 
-def _file_count(results: Iterable[TaskResult]) -> int:
+def file_count(results: Iterable[TaskResult]) -> int:
+    """Return the number of their files. A lock file and a trial may name one by different URLs."""
     return len({file.filename for each in results for file in each.plan.files})
 
 

@@ -129,7 +129,7 @@ class _Contents:
             lines += how_to_try
             results = [each for each in self.installs if not each.task.downloads]
             for each in results:
-                files = counted(len(each.plan.files), "file")
+                files = counted(report.file_count([each]), "file")
                 system = platform_of(each.task.target)
                 lines.append(printable(f"{report.heading([each])} on {system}: {files}"))
             # The commands that install a wheelhouse need nothing that the unread files ask for.
