@@ -68,3 +68,42 @@ def test_a_project_beside_a_clone_is_not_read(
     index.add("secret-plan", wheel("secret-plan", "1.0"))
     named_by_user = machine.dpip("resolve", "--no-build", "-e", "../company")
     assert "secret-plan==1.0" in named_by_user.stdout
+
+
+@pytest.mark.parametrize("command", ["prefetch", "resolve --no-build {url}"])
+def test_a_wheel_has_no_local_project_read(
+    machine: Machine, index: FixtureIndex, command: str
+) -> None:
+    """On Linux, its author needs no path of this machine: /proc/self/cwd leads to the clone."""
+    (company := machine.home / "company").mkdir()
+    (company / "pyproject.toml").write_text(APP.replace("lamp", "secret-plan"))
+    bait = wheel("bait", "1.0", requires=[f"app @ {company.as_uri()}"])
+    index.add("bait", bait)
+    url = f"{index.origin}/packages/{bait.filename}"
+    machine.write({"requirements.txt": f"bait @ {url}"})
+    done = machine.dpip(*command.format(url=url).split(), code=None)
+    assert index.count("/simple/secret-plan") == 0
+    assert "outside of" in done.stdout + done.stderr
+
+
+@needs_symlinks
+@pytest.mark.parametrize("command", ["prefetch", "resolve --no-build -r requirements.txt"])
+def test_a_clone_borrows_no_settings_of_uv(machine: Machine, command: str) -> None:
+    with FixtureIndex() as company:
+        (machine.home / "company.toml").write_text(f"index-url = '{company.url}'")
+        (machine.project / ".git").mkdir()
+        (machine.project / "uv.toml").symlink_to("../company.toml")
+        machine.write({"requirements.txt": "lamp"})
+        machine.environ.pop("UV_NO_CONFIG", None)
+        done = machine.dpip(*command.split(), code=None)
+        assert "outside of" in done.stdout + done.stderr
+        assert company.requests == []
+
+
+@needs_symlinks
+def test_a_link_in_place_of_pkg_info_is_not_opened(machine: Machine, index: FixtureIndex) -> None:
+    """Reading this file fails, and others have no end."""
+    index.add("lamp", wheel("lamp", "1.0"))
+    machine.write({"pyproject.toml": APP, "requirements.txt": "-e ."})
+    (machine.project / "PKG-INFO").symlink_to("/proc/self/mem")
+    assert "lamp==1.0" in machine.dpip("resolve", "--no-build", "-r", "requirements.txt").stdout

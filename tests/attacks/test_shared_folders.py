@@ -5,7 +5,10 @@ from __future__ import annotations
 import json
 import os
 import sys
+from contextlib import nullcontext
 from pathlib import Path
+from types import SimpleNamespace
+from typing import BinaryIO
 
 import pytest
 from tests.base.output_folders import names, root_only
@@ -16,9 +19,13 @@ from tests.lib.machine import Machine
 from tests.lib.nodes import dpip_process
 from tests.lib.systems import not_on_windows
 from tests.lib.wheels import wheel
+from tests.resolver.metadata.source_archives import source
 
 from dpip.base import output
 from dpip.base.errors import OutputNotWritable
+from dpip.base.system import files
+from dpip.features.install.options import FallbackToPip
+from dpip.features.install.staging import staging
 
 pytestmark = [pytest.mark.process, not_on_windows("Windows has no folder that all users share")]
 OTHER_USER = 1234
@@ -75,7 +82,58 @@ def test_a_trial_obeys_no_settings_above_its_folder(
         assert stranger.requests == []
 
 
+@pytest.mark.parametrize("way", ["index", "url", "url --no-cache"])
+def test_a_resolve_builds_nothing_in_a_shared_folder(
+    machine: Machine, index: FixtureIndex, shared: Path, way: str
+) -> None:
+    """No file ends cargo's search for `.cargo/config.toml`, which can name a program."""
+    archive = source("lamp", [], "import os\nraise SystemExit('in ' + os.getcwd())")
+    index.add("lamp", archive)
+    (machine.project / archive.filename).write_bytes(archive.content)
+    (cache := machine.home / "cache").mkdir(exist_ok=True)
+    argv = way.replace("index", "lamp").replace("url", f"./{archive.filename}").split()
+    done = machine.dpip("resolve", *argv, code=1, TMPDIR=str(shared), DPIP_CACHE_DIR=str(cache))
+    assert f"in {cache}" in " ".join(done.stderr.split())
+
+
 # Journals
+
+
+@root_only
+@pytest.mark.parametrize(
+    ("where", "mode", "owner", "group", "is_refused"),
+    [
+        ("target", 0o775, 0, ("root", []), False),
+        ("target", 0o775, 0, ("staff", []), True),
+        ("target", 0o775, 0, ("root", ["mallory"]), True),
+        ("target", 0o755, 0, ("staff", []), False),
+        ("parent", 0o775, 0, ("staff", []), True),
+        ("parent", 0o777, 0, ("root", []), True),
+        ("parent", 0o1777, 0, ("root", []), False),
+        ("parent", 0o1777, OTHER_USER, ("root", []), True),
+        ("parent", 0o755, OTHER_USER, ("root", []), True),
+    ],
+)
+def test_no_journal_is_kept_where_others_could_replace_it(
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    *,
+    where: str,
+    mode: int,
+    owner: int,
+    group: tuple[str, list[str]],
+    is_refused: bool,
+) -> None:
+    """`group` is the name of the user's primary group, and its other members."""
+    (target := tmp_path / "parent/target").mkdir(parents=True)
+    folder = target if where == "target" else target.parent
+    os.chown(folder, owner, os.getegid())
+    folder.chmod(mode)
+    entry = SimpleNamespace(gr_name=group[0], gr_mem=group[1])
+    monkeypatch.setattr("grp.getgrgid", lambda _: entry)
+    outcome = pytest.raises(FallbackToPip, match="other users") if is_refused else nullcontext()
+    with outcome, staging(target, is_environment=False):
+        pass
 
 
 @pytest.mark.parametrize("command", ["download --dest", "install --target"])
@@ -113,8 +171,15 @@ def test_no_output_goes_into_what_another_user_has_put_there(shared: Path, kind:
 
 @root_only
 @pytest.mark.parametrize("name", ["to-file", "to-folder/.profile"])
-def test_no_output_follows_another_users_link(shared: Path, tmp_path: Path, name: str) -> None:
+@pytest.mark.parametrize("their_folder", ["", "open", "closed", "closed/inner"])
+def test_no_output_follows_another_users_link(
+    shared: Path, tmp_path: Path, name: str, their_folder: str
+) -> None:
     (tmp_path / ".profile").write_text("mine")
+    for part in Path(their_folder).parts:
+        (shared := shared / part).mkdir()
+        shared.chmod(0o777 if part == "open" else 0o755)
+        os.chown(shared, OTHER_USER, OTHER_USER)
     for link, target in (("to-file", tmp_path / ".profile"), ("to-folder", tmp_path)):
         (shared / link).symlink_to(target)
         os.lchown(shared / link, OTHER_USER, OTHER_USER)
@@ -133,6 +198,57 @@ def test_a_mounted_project_gets_output_unless_that_is_private(tmp_path: Path) ->
     with pytest.raises(OutputNotWritable, match="another user"):
         output.write(path, b"secret", private=True)
     assert (path.read_bytes(), path.stat().st_uid) == (b"lamp==1.0", OTHER_USER)
+
+
+@root_only
+@pytest.mark.parametrize(("user", "kind"), [(4321, "file"), (0, "pipe")])
+def test_only_roots_files_are_exempt_in_a_folder_of_their_owner(
+    shared: Path, monkeypatch: pytest.MonkeyPatch, user: int, kind: str
+) -> None:
+    os.chown(shared, OTHER_USER, OTHER_USER)
+    plant(shared / "out", kind)
+    monkeypatch.setattr(os, "geteuid", lambda: user)
+    with pytest.raises(OutputNotWritable, match="another user"):
+        output.check(shared / "out")
+
+
+@root_only
+def test_root_gives_away_no_file_that_is_swapped_in(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The owner of a project replaces root's new file by a link, as soon as it exists."""
+    plant(path := tmp_path / "out", "file")
+    (passwords := tmp_path / "passwords").touch(0o600)
+    create = files.create
+
+    def create_and_swap(name: str, mode: int) -> BinaryIO:
+        file = create(name, mode)
+        Path(name).unlink()
+        Path(name).symlink_to(passwords)
+        return file
+
+    monkeypatch.setattr(files, "create", create_and_swap)
+    output.write(path, b"lamp==1.0")
+    assert (passwords.stat().st_uid, passwords.stat().st_mode & 0o777) == (0, 0o600)
+
+
+@root_only
+@pytest.mark.parametrize("kind", ["link", "file", "pipe"])
+def test_a_download_takes_nothing_that_another_user_has_put_there(
+    machine: Machine, index: FixtureIndex, shared: Path, kind: str
+) -> None:
+    """The file has the right hash now, but its owner can change it later."""
+    index.add("lamp", LAMP)
+    if kind == "link":
+        (shared := shared / "wheels").symlink_to(machine.project)
+        os.lchown(shared, OTHER_USER, OTHER_USER)
+    elif kind == "file":
+        (shared / LAMP.filename).write_bytes(LAMP.content)
+        plant(shared / LAMP.filename, kind)
+    else:
+        plant(shared / f"{LAMP.filename}.part", kind)
+    assert "another user" in machine.dpip("resolve", "lamp", "--download", shared, code=None).stderr
+    assert LAMP.filename not in names(machine.project)
 
 
 @root_only

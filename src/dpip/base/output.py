@@ -93,16 +93,35 @@ def refuse_planted(path: "Path", status: os.stat_result, *, private: bool = Fals
     """Raise PermissionError if another user may have put something at the path of an output.
 
     `status` is that of the file, pipe, folder or link there. Another user's is refused in a folder
-    that all can write, unless the folder is theirs too, as a project in a container is. For
-    `private` output it is refused anywhere, because its owner can read it.
+    that all can write. For `private` output it is refused anywhere, because its owner can read it.
     """
-    if status.st_uid in {0, files.user_id()}:
+    trusted = {0, files.user_id()}
+    if status.st_uid in trusted:
         return
     if stat.S_ISCHR(status.st_mode) and status.st_rdev == os.stat(os.devnull).st_rdev:
         return  # In a container without privileges, it belongs to nobody.
-    folder = os.stat(os.path.dirname(os.path.abspath(path)))
-    if private or (folder.st_mode & stat.S_IWOTH and folder.st_uid != status.st_uid):
+    place = os.path.realpath(os.path.dirname(path))
+    folder = os.stat(place)
+    if stat.S_ISLNK(status.st_mode):
+        # They can make the folder too, as in /tmp/out, and need not let anybody write to it.
+        while os.stat(place).st_uid not in trusted and place != os.sep:
+            place = os.path.dirname(place)
+            if os.stat(place).st_mode & stat.S_IWOTH:
+                folder = os.stat(place)
+    is_plain = stat.S_ISREG(status.st_mode) or stat.S_ISDIR(status.st_mode)
+    # In a container, root works in a project that belongs to a user of the host.
+    is_mounted_project = files.user_id() == 0 and is_plain and folder.st_uid == status.st_uid
+    if private or (folder.st_mode & stat.S_IWOTH and not is_mounted_project):
         raise PermissionError(errno.EACCES, "it belongs to another user; choose another name")
+
+
+def refuse_planted_path(path: "Path") -> None:
+    """Call `refuse_planted` for what is at a path, if anything, and for each link on the way."""
+    path = named = os.fspath(path)
+    while path != os.path.dirname(path):
+        if os.path.islink(path) or (path == named and os.path.exists(path)):
+            refuse_planted(path, os.lstat(path))
+        path = os.path.dirname(path)
 
 
 class OutputFile:
@@ -199,8 +218,9 @@ class OutputFile:
         if self._verify is not None:
             self._verify(self._temporary)
         if not (self._can_rename and self._rename()):
-            self._adjust_mode()
-            _overwrite(self._place, self._temporary, private=self._private)
+            with _existing(self._place, private=self._private) as old:
+                self._adjust_mode(_handle(old, self._place))
+                _overwrite(old, self._temporary)
         try:
             files.sync_folder(os.path.dirname(self._place))
         except OSError:
@@ -230,19 +250,20 @@ class OutputFile:
 
     def _resemble(self, before: os.stat_result) -> None:
         """Copy owner, mode and extended attributes of the old file. Raises OSError."""
-        files.copy_permissions(self._place, self._temporary, with_attributes=not self._private)
+        new = _handle(self._file, self._temporary)
+        files.copy_permissions(self._place, new, with_attributes=not self._private)
         # Somebody may have swapped the old file since it was examined.
         refuse_planted(self._place, os.fstat(self._file.fileno()), private=self._private)
-        os.chmod(self._temporary, self._mode(stat.S_IMODE(before.st_mode)))
+        os.chmod(new, self._mode(stat.S_IMODE(before.st_mode)))
 
-    def _adjust_mode(self) -> None:
+    def _adjust_mode(self, file: str | int) -> None:
         """Change the mode of a file that is written in place, if the options ask for it."""
-        if self._private:
-            files.make_private(self._place)
-        before = stat.S_IMODE(os.stat(self._place).st_mode)
+        if self._private and isinstance(file, str):
+            files.make_private(file)  # Windows has no modes.
+        before = stat.S_IMODE(os.stat(file).st_mode)
         if (wanted := self._mode(before)) != before:
             try:
-                os.chmod(self._place, wanted)
+                os.chmod(file, wanted)
             except PermissionError:
                 if self._private:
                     raise
@@ -260,7 +281,7 @@ def _follow(path: str) -> tuple[str, int | None]:
     """
     while True:
         folder, name = os.path.split(path)
-        _refuse_planted_links(path)
+        refuse_planted_path(path)
         folder = os.path.realpath(folder)
         path = os.path.join(folder, name)
         if name.isdigit() and folder in {os.path.realpath("/proc/self/fd"), "/dev/fd"}:
@@ -273,14 +294,6 @@ def _follow(path: str) -> tuple[str, int | None]:
         except FileNotFoundError:
             pass
         path = os.path.join(folder, os.readlink(path))
-
-
-def _refuse_planted_links(path: str) -> None:
-    """Raise PermissionError if a path leads through another user's link in a folder like /tmp."""
-    while path != os.path.dirname(path):
-        if os.path.islink(path):
-            refuse_planted(path, os.lstat(path))
-        path = os.path.dirname(path)
 
 
 def _examine(place: str, descriptor: int | None, *, private: bool = False) -> os.stat_result | None:
@@ -339,11 +352,16 @@ def _existing(place: str, *, private: bool) -> "BinaryIO":
     return open(place, "wb", opener=opener)
 
 
-def _overwrite(place: str, new: str, *, private: bool) -> None:
+def _handle(file: "BinaryIO", path: str) -> str | int:
+    """Return a file's descriptor, since its path may be a link by now. Windows needs the path."""
+    return path if os.name == "nt" else file.fileno()
+
+
+def _overwrite(old: "BinaryIO", new: str) -> None:
     """Copy a file into an existing one. A full disk or Ctrl-C does not leave half of each."""
 
     def copy_from(offset: int) -> None:
-        with open(new, "rb") as source, _existing(place, private=private) as target:
+        with open(new, "rb") as source, open(old.fileno(), "wb", closefd=False) as target:
             source.seek(offset)
             target.seek(offset)
             while piece := source.read(1 << 20):
@@ -351,11 +369,11 @@ def _overwrite(place: str, new: str, *, private: bool) -> None:
             _complete(target)
 
     # The part that needs more space comes first, because it can be taken back.
-    old_size = os.path.getsize(place)
+    old_size = os.fstat(old.fileno()).st_size
     try:
         copy_from(old_size)
     except BaseException:
-        os.truncate(place, old_size)
+        old.truncate(old_size)
         raise
     try:
         copy_from(0)

@@ -71,8 +71,8 @@ class IndexConfig(msgspec.Struct, frozen=True):
     why_no_builds: str = ""
     """If not `may_build`: the reason with which a resolve fails when it needs a build. Without one,
     it goes on to another version."""
-    project_folders: tuple[Path, ...] = ()
-    """If there are any, only the local projects below these real paths are read."""
+    project_folders: tuple[Path, ...] | None = None
+    """Only the local projects below these real paths are read; None stands for all."""
     uses_listed_dependencies: bool = False
     """Whether a source archive that would need a build gets the dependencies that it lists."""
     builds: BuildOptions | None = None

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 from dpip.base.errors import UsageError
 from dpip.base.http.urls import local_path
+from dpip.base.output import refuse_planted_path
 from dpip.base.system.names import inside
 from dpip.base.threads import in_parallel
 from dpip.resolver.errors import BadMetadata, CannotWrite, HashMismatch, MetadataDiffers
@@ -59,6 +60,8 @@ def download(
     def download_pin(pin: Pin) -> Path:
         target = inside(directory, pin.file.filename)
         try:
+            # A file with the right hash would be kept, but its owner could change it later.
+            refuse_planted_path(target)
             downloads.copy_to(pin.file, target, count)
             try:
                 _verify(pin, target, downloads)

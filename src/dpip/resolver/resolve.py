@@ -312,7 +312,8 @@ class Resolver:
         from dpip.resolver.metadata.isolated_build import BuildProcesses  # noqa: PLC0415
 
         # Since Python 3.12, several threads may get here, and `stop` must reach all their builds.
-        first: BuildProcesses = self.__dict__.setdefault("processes", BuildProcesses())
+        new = BuildProcesses(self._directory)
+        first: BuildProcesses = self.__dict__.setdefault("processes", new)
         return first
 
 

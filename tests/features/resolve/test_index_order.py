@@ -68,3 +68,15 @@ def test_the_indexes_of_uv_keep_their_order(resolve: Resolve) -> None:
         f"[tool.uv]\nindex = [{{url = '{pypi}'}}, {{url = '{company}', default = true}}]"
     )
     assert resolve("-r pyproject.toml").pins == {"acme": "0.0.1"}
+
+
+@pytest.mark.parametrize("host", ["pypi.python.org", "test.pypi.org", "PyPI.org."])
+def test_pypi_is_last_under_its_other_names(
+    resolve: Resolve, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, host: str
+) -> None:
+    resolve.index.add("acme", wheel("acme", "2.0"))
+    with PublicIndex(folder=tmp_path, hosts=(host.lower().rstrip("."),)) as other:
+        other.add("acme", wheel("acme", "0.0.1"))
+        for name, value in {**other.variables, "NO_PROXY": "127.0.0.1"}.items():
+            monkeypatch.setenv(name, value)
+        assert resolve(f"acme --extra-index-url https://{host}/simple/").pins == {"acme": "2.0"}

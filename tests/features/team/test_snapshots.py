@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import json
+from contextlib import aclosing
 from typing import Any
 
+import pytest
 from tests.features.private.in_office import TOOL, upload
 from tests.features.snapshots.exporting import export
 from tests.features.team.listed_hosts import ask
@@ -16,6 +18,9 @@ from tests.node.relay.as_proxy import relay
 from dpip import settings
 from dpip.features.guard.rules import Action
 from dpip.features.published.remotes import TeamGatewayHttp
+from dpip.features.team.client import TeamClient
+from dpip.features.team.protocol import AskKey
+from dpip.ipfs.errors import Unavailable
 from dpip.ipfs.remote import HttpRequest
 
 LAMP = wheel("lamp", "1.0+cpu")
@@ -89,6 +94,35 @@ async def test_an_index_cannot_make_a_member_fetch_a_private_block(office: Offic
             return answer.status
 
     assert await asyncio.to_thread(status) == 404
+
+
+@in_office(**CLOSED)
+async def test_the_gateway_gets_no_token_after_a_failed_connection(office: Office) -> None:
+    tokens = []
+
+    async def hang_up(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        tokens.append(b"Authorization" in await reader.readuntil(b"\r\n\r\n"))
+        writer.close()
+
+    def ask_gateway() -> None:
+        with gateway.open(HttpRequest("GET", "/ipfs/x")):
+            pass
+
+    alice = await office.member(**CLOSED)
+    async with (
+        aclosing(TeamClient(await office.invite(), alice.node.settings)) as client,
+        await asyncio.start_server(hang_up, "127.0.0.1", 0) as stranger,
+    ):
+        await client.ask(AskKey())
+        # From now on, somebody else is at the address.
+        url = f"http://127.0.0.1:{stranger.sockets[0].getsockname()[1]}"
+        client.invitation = client.invitation._replace(url=url)
+        gateway = TeamGatewayHttp(client)
+        office.callback(gateway.close)
+        for _ in range(2):
+            with pytest.raises(Unavailable):
+                await asyncio.to_thread(ask_gateway)
+        assert tokens == [True]
 
 
 @in_office(**CLOSED)

@@ -243,7 +243,7 @@ def make_private(path: "Path") -> None:
         os.chmod(path, stat.S_IMODE(os.stat(path).st_mode) & ~_OTHERS)
 
 
-def copy_permissions(source: "Path", target: "Path", *, with_attributes: bool) -> None:
+def copy_permissions(source: "Path", target: "Path | int", *, with_attributes: bool) -> None:
     """Give a file the owner and group of another one, and its access control lists if asked.
 
     On Windows, a new file keeps the permissions of its directory.

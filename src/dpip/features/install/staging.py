@@ -233,12 +233,28 @@ def _can_others_write(folder: Path) -> bool:
             # As in /tmp, only its owner and that of an entry can rename the entry.
             is_shared = False
         else:
-            # With the umask 002, each user has a group of their own.
-            is_of_team = status.st_mode & stat.S_IWGRP and status.st_gid != os.getegid()
+            is_of_team = status.st_mode & stat.S_IWGRP and not _is_own_group(status.st_gid)
             is_shared = bool(is_of_team or status.st_mode & stat.S_IWOTH)
         if is_shared or status.st_uid not in {0, os.geteuid()}:
             return True
     return False
+
+
+def _is_own_group(group_id: int) -> bool:
+    """Return whether a group is this user's alone, as on systems with the umask 002.
+
+    A primary group such as `staff` or `users` does not list its members, so the name decides.
+    """
+    if sys.platform == "win32":
+        return False
+    import grp  # noqa: PLC0415 - Windows lacks it
+    import pwd  # noqa: PLC0415
+
+    try:
+        group, name = grp.getgrgid(group_id), pwd.getpwuid(os.geteuid()).pw_name
+    except KeyError:
+        return False
+    return {group.gr_name, *group.gr_mem} == {name}
 
 
 def repair(argv: Sequence[str], environ: Mapping[str, str]) -> bool:

@@ -41,6 +41,8 @@ ATTEMPTS = 2
 class GatewayHttp:
     """`Http` with the connection settings of the user's pip, read at the first request."""
 
+    attempts = ATTEMPTS
+
     def __init__(self, url: str) -> None:
         self.url = without_credentials(url)
         self._given = url
@@ -82,7 +84,7 @@ class GatewayHttp:
                     [self._given],
                     self._connection(),
                     timeout=TIMEOUT,
-                    attempts=ATTEMPTS,
+                    attempts=self.attempts,
                     # After 429, all requests wait together: see `RateLimits`.
                     retry_statuses=RETRY_STATUSES - {429},
                 )
@@ -94,6 +96,9 @@ class GatewayHttp:
 
 class TeamGatewayHttp(GatewayHttp):
     """The gateway of the team server, which is asked only while it has shown its key."""
+
+    attempts = 1
+    """After a failed connection, a second attempt would send the token without a new proof."""
 
     def __init__(self, team: TeamClient) -> None:
         invitation = team.invitation

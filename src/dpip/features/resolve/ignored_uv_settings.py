@@ -72,6 +72,8 @@ def check(given: CommandInputs, args: argparse.Namespace, environ: Mapping[str, 
 
     Raises UsageError if they name an index that dpip would not ask. No index gets a request.
     """
+    if given.options.no_build:
+        given.files.check_uv_settings(Path.cwd())
     merged = settings_of_uv((), Path.cwd(), environ).for_pip()
     files, obeyed = merged.files, set(map(os.path.realpath, given.inputs.uv_settings_files))
     own = {path: each for path, each in files.items() if os.path.realpath(path) in obeyed}

@@ -47,6 +47,8 @@ if TYPE_CHECKING:
     from dpip.settings import Settings
 
 _SOURCES_OF_FILES = frozenset({"index-url", "extra-index-url", "find-links"})
+_HOSTS_OF_PYPI = {"pypi.org", "pypi.io", "pypi.python.org", "test.pypi.org", "testpypi.python.org"}
+"""These are only recognized: dpip asks none of them unless the user names it."""
 _SAFE_IF_FOUND = _SOURCES_OF_FILES | {
     "no-index",
     "only-binary",
@@ -194,8 +196,17 @@ def _in_order(main: str, options: ResolveOptions, inputs: Inputs, own: Inputs) -
     in_lines = {url for _, url in own.index_lines}
     ordered = {url for url in own.extra_index_urls if url not in in_lines}
     ordered.update(url for url in options.extra_index_url if isinstance(url, IndexOfUv))
-    public = [url for url in extra if url not in ordered and indexes.is_at_public_index(url)]
+    public = [url for url in extra if url not in ordered and _is_open_to_anybody(url)]
     return [*(url for url in extra if url not in public), *filter(None, [main]), *public]
+
+
+def _is_open_to_anybody(url: str) -> bool:
+    """Return whether a URL is at PyPI, also under one of its earlier names, or at TestPyPI."""
+    try:
+        host = (urlsplit(url).hostname or "").rstrip(".")
+    except ValueError:
+        return False
+    return host.removeprefix("www.") in _HOSTS_OF_PYPI or indexes.is_at_public_index(url)
 
 
 def index_config(

@@ -108,7 +108,9 @@ def open_resolver(
         )
         if options.no_cache:
             # Downloads and built wheels are a cache too.
-            temporary = tempfile.TemporaryDirectory(prefix="dpip-", ignore_cleanup_errors=True)
+            # Builds run in there, so /tmp is the last choice (see `BuildProcesses`).
+            parent = directory if os.access(directory, os.W_OK) else None
+            temporary = tempfile.TemporaryDirectory("", "dpip-", parent, ignore_cleanup_errors=True)
             directory = Path(stack.enter_context(temporary))
         stored = lru_cache(partial(_stored_repository, given))
         try:

@@ -46,8 +46,8 @@ def check_folder(folder: Path) -> list[Path]:
             return []
         if not folder.is_dir():
             raise OutputNotWritable(f"cannot write a wheelhouse to {folder}: it is not a directory")
-        for status in (folder.lstat(), folder.stat()):
-            output.refuse_planted(folder, status)
+        output.refuse_planted_path(folder)
+        output.refuse_planted_path(folder.resolve())
         # After a crash while files were moved, the folder has some of the old and some of the new.
         lists = (each / WHEELHOUSE_LIST for each in (folder, folder / _STAGING))
         written = {x for each in lists if each.is_file() for x in _lines_of(each)}

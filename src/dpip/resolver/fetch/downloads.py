@@ -23,7 +23,7 @@ from dpip.base import debug_log
 from dpip.base.http.errors import HttpFailure, NotOffline, Unreachable
 from dpip.base.http.transport import Request
 from dpip.base.http.urls import local_path, without_credentials
-from dpip.base.output import refuse_planted
+from dpip.base.output import refuse_planted_path
 from dpip.base.system.files import replace
 from dpip.base.system.locks import writing
 from dpip.base.system.names import inside
@@ -246,9 +246,10 @@ def _download(transport: Transport, url: str, part: Path, progress: Callable[[in
 @contextlib.contextmanager
 def _lock(part: Path) -> Iterator[None]:
     """Lock `part` against other processes and threads. Delete it at the end if it is empty."""
+    refuse_planted_path(part)  # Opening a pipe would wait for its owner.
     with writing(part):
         # With `--download /tmp`, its owner could change the file after it has been verified.
-        refuse_planted(part, part.lstat())
+        refuse_planted_path(part)
         try:
             yield
         finally:

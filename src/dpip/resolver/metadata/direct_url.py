@@ -6,9 +6,7 @@ An archive without a hash in its URL is downloaded to compute one, because a loc
 from __future__ import annotations
 
 import os
-import tempfile
 from contextlib import suppress
-from pathlib import Path
 from typing import TYPE_CHECKING
 from urllib.parse import unquote, urlsplit
 
@@ -46,6 +44,7 @@ from dpip.resolver.search.sources import sources_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
+    from pathlib import Path
 
     from dpip.resolver.config import IndexConfig
     from dpip.resolver.fetch.downloads import Downloads
@@ -127,18 +126,17 @@ class DirectUrlReader:
         )
 
     def _from_sdist(self, url: str, file: CandidateFile, path: Path) -> DirectReference:
-        with tempfile.TemporaryDirectory(prefix="dpip-sdist-") as directory:
-            tree = unpack(path, Path(directory), file.filename)
+        with self._sources.processes.temporary_directory("dpip-sdist-") as directory:
+            tree = unpack(path, directory, file.filename)
             text = self._sources.unpacked_metadata(project_folder(tree, url), file.filename)
             return DirectReference(url, file, records.from_text(text, file.filename))
 
     def _from_directory(self, url: str, path: Path) -> DirectReference:
         folder, allowed = project_folder(path, url), self._config.project_folders
-        inside = next((x for x in allowed if folder.resolve().is_relative_to(x)), None)
-        if allowed and inside is None:
+        inside = next((x for x in allowed or () if folder.resolve().is_relative_to(x)), None)
+        if allowed is not None and inside is None:
             raise UsageError(
-                f"{folder} is not read: it is outside of {allowed[0]}",
-                hint="with --no-build, name such a project on the command line too",
+                f"{folder} is not read: it is outside of the projects on the command line"
             )
         project = ProjectFolder(folder, ProjectFiles(inside=inside))
         bare = url if url.startswith("file:") else path.as_uri()
@@ -146,8 +144,8 @@ class DirectUrlReader:
 
     def _from_repository(self, url: str) -> DirectReference:
         """Read one revision. The URL of the result names its commit."""
-        with tempfile.TemporaryDirectory(prefix="dpip-git-") as directory:
-            project, commit = self._checked_out(url, Path(directory) / "tree")
+        with self._sources.processes.temporary_directory("dpip-git-") as directory:
+            project, commit = self._checked_out(url, directory / "tree")
             kept = [f"#{k}={v}" for k, v in fragment(url).items() if k == "subdirectory"]
             exact = f"git+{without_password(split_revision(url)[0])}@{commit}{''.join(kept)}"
             file = CandidateFile(commit, exact, "sdist")
@@ -224,9 +222,9 @@ class DirectUrlReader:
 
     def wheel(self, url: str, target: Path) -> Path:
         """Build a wheel from a local directory or a repository into `target`."""
-        with tempfile.TemporaryDirectory(prefix="dpip-git-") as directory:
+        with self._sources.processes.temporary_directory("dpip-git-") as directory:
             if url.startswith("git+"):
-                project, _ = self._checked_out(url, Path(directory) / "tree")
+                project, _ = self._checked_out(url, directory / "tree")
             else:
                 path = project_folder(local_path(url.partition("#")[0]), url)
                 project = ProjectFolder(path, ProjectFiles())

@@ -19,13 +19,14 @@ import tempfile
 import threading
 import warnings
 import weakref
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NoReturn
 
 from dpip.base.system.names import inside
+from dpip.base.system.search_barrier import end_searches_at
 from dpip.base.timeouts import Timeouts
 from dpip.installer import wheel_install
 from dpip.resolver.errors import BadMetadata, BuildFailed
@@ -208,9 +209,17 @@ def _text(path: Path, where: str) -> bytes:
 
 
 class BuildProcesses:
-    """Runs build programs in temporary directories, and can stop them all. Thread-safe."""
+    """Runs build programs in temporary directories, and can stop them all. Thread-safe.
 
-    def __init__(self) -> None:
+    The directories are in `folder`, if that can be written. Tools such as cargo obey settings in
+    all folders above a source tree, and in /tmp any user can write those.
+    """
+
+    def __init__(self, folder: Path | None = None) -> None:
+        if folder is not None:
+            with suppress(OSError):
+                folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+        self._folder = folder.absolute() if folder and os.access(folder, os.W_OK) else None
         self._running: set[subprocess.Popen[bytes]] = set()
         self._directories = 0
         self._stopped = False
@@ -245,9 +254,11 @@ class BuildProcesses:
             self._directories += 1
         try:
             with tempfile.TemporaryDirectory(
-                prefix=prefix, dir=parent, ignore_cleanup_errors=True
+                prefix=prefix, dir=parent or self._folder, ignore_cleanup_errors=True
             ) as temporary:
-                yield Path(temporary)
+                end_searches_at(Path(temporary))
+                (work := Path(temporary, "work")).mkdir()
+                yield work
         finally:
             with self._changed:
                 self._directories -= 1

@@ -71,7 +71,7 @@ class SdistReader:
         provide: Callable[[Sequence[str], str, Sequence[PackageSource]], Sequence[Path]],
     ) -> None:
         self._config = config
-        self._processes = processes
+        self.processes = processes
         self._provide = provide
 
     def metadata(self, path: Path, filename: str) -> bytes:
@@ -81,7 +81,7 @@ class SdistReader:
         static = static_metadata(path, filename)
         if static is not None:
             return static
-        with self._processes.temporary_directory("dpip-sdist-") as directory:
+        with self.processes.temporary_directory("dpip-sdist-") as directory:
             return self.unpacked_metadata(unpack(path, directory, filename), filename)
 
     def unpacked_metadata(self, tree: Path, where: str) -> bytes:
@@ -91,7 +91,7 @@ class SdistReader:
     def project_metadata(self, tree: Path, where: str, sources: Sequence[PackageSource]) -> bytes:
         """Return the METADATA of a folder or a repository. `sources` are for build requirements."""
         # A PKG-INFO there is left from an archive, and the project may have been edited since.
-        static = static_project(_pyproject(read_tree(tree), where), None)
+        static = static_project(_pyproject_in(tree, where), None)
         return static or self.build(tree, where, sources).metadata()
 
     def build(self, tree: Path, where: str, sources: Sequence[PackageSource] = ()) -> IsolatedBuild:
@@ -105,9 +105,9 @@ class SdistReader:
         def provide(requires: Sequence[str]) -> Sequence[Path]:
             return self._provide(requires, where, sources)
 
-        system = BuildSystem.of(_pyproject(read_tree(tree), where), where)
+        system = BuildSystem.of(_pyproject_in(tree, where), where)
         options = self._config.builds or BuildOptions()
-        return IsolatedBuild(tree, where, system, options, self._processes, provide)
+        return IsolatedBuild(tree, where, system, options, self.processes, provide)
 
 
 def released_metadata(path: Path, filename: str) -> bytes:
@@ -179,6 +179,14 @@ def unpack(path: Path, directory: Path, filename: str) -> Path:
 def read_tree(tree: Path) -> dict[str, bytes]:
     """Return the existing files of TREE_FILES."""
     return {name: (tree / name).read_bytes() for name in TREE_FILES if (tree / name).is_file()}
+
+
+def _pyproject_in(tree: Path, where: str) -> dict[str, Any]:
+    """Return `_pyproject` without opening the other files: in a clone, they may be any link."""
+    files = {name: b"" for name in TREE_FILES if (tree / name).is_file()}
+    if "pyproject.toml" in files:
+        files["pyproject.toml"] = (tree / "pyproject.toml").read_bytes()
+    return _pyproject(files, where)
 
 
 def _pyproject(files: Mapping[str, bytes], where: str) -> dict[str, Any]:

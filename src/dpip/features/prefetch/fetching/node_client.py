@@ -117,6 +117,8 @@ class PrefetchClient:
                 connection=self.relay.connection,
                 relay=self.relay,
                 may_build=False,
+                # Any wheel can require a folder. The project's own are read before it resolves.
+                project_folders=(),
                 uses_listed_dependencies=True,
                 rule=rule.with_urls({index: self.url_of(index) for index in indexes}),
                 # This command has no such option, but obeys uv's settings.

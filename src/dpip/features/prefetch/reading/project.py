@@ -55,6 +55,7 @@ def needs_of(project: LocalProject, target: Target, remote: RemoteIncludes) -> N
         of_pip = install_settings("", os.environ)
     # The files in pip's settings are the user's own, so they may be anywhere.
     files, pip_files = files_of(project, remote), ProjectFiles(read_url=remote.read)
+    files.check_uv_settings(project.folder)
     pip = read_pip_settings(of_pip, pip_files, os.environ)
     needs = _read(project, files, target, pip)
     if not (needs.has_packages or needs.concerns):

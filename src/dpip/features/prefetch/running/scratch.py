@@ -11,14 +11,11 @@ import tempfile
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from dpip.base.system.search_barrier import end_searches_at
 from dpip.home import Home, disk_errors
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
-
-_SEARCHED_UPWARDS = ("uv.toml", "pyproject.toml", ".gitignore")
-"""uv looks for its settings and for a workspace, and build backends for the files to leave out.
-Each search ends at the first file of that name, even if it is empty."""
 
 
 @contextlib.contextmanager
@@ -35,6 +32,5 @@ def scratch_folder(home: Path) -> Iterator[Path]:
             new = tempfile.TemporaryDirectory("", "dpip-", parent, ignore_cleanup_errors=True)
             folder = Path(stack.enter_context(new)).resolve()
             # The home may itself be in /tmp, or in a project.
-            for name in _SEARCHED_UPWARDS:
-                (folder / name).touch()
+            end_searches_at(folder)
         yield folder
