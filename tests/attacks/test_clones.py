@@ -88,11 +88,14 @@ def test_a_wheel_has_no_local_project_read(
 
 @needs_symlinks
 @pytest.mark.parametrize("command", ["prefetch", "resolve --no-build -r requirements.txt"])
-def test_a_clone_borrows_no_settings_of_uv(machine: Machine, command: str) -> None:
+@pytest.mark.parametrize(("name", "table"), [("uv.toml", ""), ("pyproject.toml", "[tool.uv]")])
+def test_a_clone_borrows_no_settings_of_uv(
+    machine: Machine, command: str, name: str, table: str
+) -> None:
     with FixtureIndex() as company:
-        (machine.home / "company.toml").write_text(f"index-url = '{company.url}'")
+        (machine.home / "company.toml").write_text(f"{table}\nindex-url = '{company.url}'")
         (machine.project / ".git").mkdir()
-        (machine.project / "uv.toml").symlink_to("../company.toml")
+        (machine.project / name).symlink_to("../company.toml")
         machine.write({"requirements.txt": "lamp"})
         machine.environ.pop("UV_NO_CONFIG", None)
         done = machine.dpip(*command.split(), code=None)

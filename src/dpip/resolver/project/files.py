@@ -101,19 +101,19 @@ class ProjectFiles:
         return self._folder_left_by(path) is None
 
     def check_uv_settings(self, folder: Path) -> None:
-        """Raise UsageError if a uv.toml of a clone is a link out of it.
+        """Raise UsageError if a clone's file with settings of uv is a link out of it.
 
         `tools/uv_settings.py` would follow that link, because it has to agree with uv.
 
         Args:
             folder: The folder from which uv searches upwards.
         """
-        for each in (folder.resolve(), *folder.resolve().parents):
-            is_in_clone = self._inside is None or each.is_relative_to(self._inside)
-            if is_in_clone and (each / "uv.toml").is_symlink():
-                self.text(each / "uv.toml")
-            if each == repository_of(folder, self._inside or folder.resolve()):
-                break
+        folder = folder.resolve()
+        top = self._inside or repository_of(folder, folder)
+        for each in (folder, *folder.parents):
+            for path in (each / "uv.toml", each / PROJECT_FILE):
+                if each.is_relative_to(top) and (limit := self._folder_left_by(path)):
+                    raise UsageError(f"{path} is not read: it is outside of {limit}")
 
     def _folder_left_by(self, path: Path) -> Path | None:
         """Return the folder in which a file has to be, if it is not in there."""
