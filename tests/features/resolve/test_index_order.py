@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from pathlib import Path
+from urllib.parse import urlsplit
 
 import pytest
 from tests.features.resolve.resolving import Resolve
@@ -70,12 +71,13 @@ def test_the_indexes_of_uv_keep_their_order(resolve: Resolve) -> None:
     assert resolve("-r pyproject.toml").pins == {"acme": "0.0.1"}
 
 
-@pytest.mark.parametrize("host", ["pypi.python.org", "test.pypi.org", "PyPI.org."])
+@pytest.mark.parametrize("host", ["pypi.python.org", "test.{pypi}", "{pypi}."])
 def test_pypi_is_last_under_its_other_names(
     resolve: Resolve, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, host: str
 ) -> None:
     resolve.index.add("acme", wheel("acme", "2.0"))
-    with PublicIndex(folder=tmp_path, hosts=(host.lower().rstrip("."),)) as other:
+    host = host.format(pypi=urlsplit(public_index_url()).hostname)
+    with PublicIndex(folder=tmp_path, hosts=(host.rstrip("."),)) as other:
         other.add("acme", wheel("acme", "0.0.1"))
         for name, value in {**other.variables, "NO_PROXY": "127.0.0.1"}.items():
             monkeypatch.setenv(name, value)

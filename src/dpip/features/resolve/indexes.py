@@ -47,8 +47,6 @@ if TYPE_CHECKING:
     from dpip.settings import Settings
 
 _SOURCES_OF_FILES = frozenset({"index-url", "extra-index-url", "find-links"})
-_HOSTS_OF_PYPI = {"pypi.org", "pypi.io", "pypi.python.org", "test.pypi.org", "testpypi.python.org"}
-"""These are only recognized: dpip asks none of them unless the user names it."""
 _SAFE_IF_FOUND = _SOURCES_OF_FILES | {
     "no-index",
     "only-binary",
@@ -201,12 +199,13 @@ def _in_order(main: str, options: ResolveOptions, inputs: Inputs, own: Inputs) -
 
 
 def _is_open_to_anybody(url: str) -> bool:
-    """Return whether a URL is at PyPI, also under one of its earlier names, or at TestPyPI."""
+    """Return whether a URL is at PyPI, at TestPyPI below it, or at their old names."""
     try:
-        host = (urlsplit(url).hostname or "").rstrip(".")
-    except ValueError:
+        host = f".{urlsplit(url).hostname}".rstrip(".")
+        public = urlsplit(indexes.public_index_url()).hostname
+    except (DpipError, ValueError):
         return False
-    return host.removeprefix("www.") in _HOSTS_OF_PYPI or indexes.is_at_public_index(url)
+    return host.endswith((f".{public}", ".python.org"))
 
 
 def index_config(
