@@ -112,8 +112,8 @@ class ProjectFiles:
         top = self._inside or repository_of(folder, folder)
         for each in (folder, *folder.parents):
             for path in (each / "uv.toml", each / PROJECT_FILE):
-                if each.is_relative_to(top) and (limit := self._folder_left_by(path)):
-                    raise UsageError(f"{path} is not read: it is outside of {limit}")
+                if each.is_relative_to(top) and not _is_inside(path, top):
+                    raise UsageError(f"{path} is not read: it is outside of {top}")
 
     def _folder_left_by(self, path: Path) -> Path | None:
         """Return the folder in which a file has to be, if it is not in there."""
