@@ -283,3 +283,40 @@ def test_environments_without_any_of_the_pythons_are_an_error() -> None:
     request = ResolveRequest(indexes.given("a"), LINUX, universal=True, environments=limit)
     with pytest.raises(UsageError, match="none of the environments"):
         LazyIndex().solve(request)
+
+
+@pytest.mark.parametrize(
+    ("roots", "versions"),
+    [
+        (["a<2 ; python_version < '3.13'", "a>=1 ; python_version >= '3.13'"], ["1", "2"]),
+        (["a<2 ; sys_platform == 'win32'", "a>=1 ; sys_platform == 'linux'"], ["1"]),
+    ],
+)
+def test_the_order_of_lines_does_not_change_the_pins(roots: list[str], versions: list[str]) -> None:
+    world = LazyIndex()
+    world.release("a", "1")
+    world.release("a", "2")
+    pins = answer(world, *roots)
+    assert [version for _, version in pins or ()] == versions
+    assert answer(world, *reversed(roots)) == pins
+
+
+def test_a_required_environment_needs_a_wheel_for_its_python() -> None:
+    world = LazyIndex()
+    world.release("a", "1")
+    world.release("a", "2", tags=("cp313-cp313-manylinux_2_17_x86_64",), sdist=False)
+    required = "sys_platform == 'linux' and python_version == '3.12'"
+    assert ("a", "1") in (answer(world, "a", required=(required,)) or {})
+
+
+def test_the_environments_of_the_setting_are_solved_apart() -> None:
+    world = LazyIndex()
+    world.release("a", "1")
+    world.release("a", "2")
+    world.release("b", "1", ["a<2"])
+    world.release("c", "1", ["a>=2"])
+    limit = ("sys_platform == 'linux'", "sys_platform == 'win32'")
+    roots = indexes.given(f"b ; {limit[0]}", f"c ; {limit[1]}")
+    outcome = world.solve(ResolveRequest(roots, LINUX, universal=True, environments=limit))
+    assert isinstance(outcome, Solution)
+    assert [pin.marker for pin in outcome.pins if pin.name == "a"] == list(limit)

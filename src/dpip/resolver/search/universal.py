@@ -21,11 +21,14 @@ The parts never overlap and together cover the whole set, so every environment h
 solution. Later parts prefer the versions of earlier ones. At the end, the marker of each pin is
 computed from the requirements that lead to it.
 
-Splits depend only on the requirements and their order, so that a second run makes the same ones.
+Because later parts prefer earlier versions, the order of parts decides the result. It is uv's:
+newer Pythons first, so that older ones do not hold them back, and then the parts with upper bounds,
+whose versions may suit the others too. It does not depend on the order of the requirements.
 """
 
 from __future__ import annotations
 
+import re
 from dataclasses import dataclass
 from functools import lru_cache
 from typing import TYPE_CHECKING
@@ -65,6 +68,7 @@ class UniversalTarget:
     """Environments for which every version must have a compatible file."""
 
 
+_UPPER_BOUND = re.compile("<|==|~=")
 OTHER_PLATFORM = 1 << 30
 """Rank of wheels for other platforms: after those that fit the target, before source archives."""
 
@@ -128,7 +132,7 @@ class EnvironmentSet:
             meaning = algebra.given_extra(algebra.from_text(each.marker), extra)
             group = groups.setdefault(each.name, {})
             group.setdefault(and_(meaning, self.marker), set()).add((each.specifier, each.url))
-        parts = [self.marker]
+        splits: set[Marker] = set()
         for group in groups.values():
             # Both must differ. `a>=1` and `a<2` under one marker hold together, so a split would
             # not separate them. `a>=1` under two markers is met by one version.
@@ -136,8 +140,22 @@ class EnvironmentSet:
             bounds_differ = len(set.union(*group.values())) > 1
             for meaning in group:
                 if (markers_differ and bounds_differ) or self._is_newer(meaning):
-                    parts = _cut_all(parts, meaning)
-        return self._parts(parts)
+                    splits.add(meaning)
+        parts = [self.marker]
+        for meaning in sorted(splits, key=lambda each: algebra.text(each, self.marker)):
+            parts = _cut_all(parts, meaning)
+
+        def priority(part: EnvironmentSet) -> tuple[Cut, int]:
+            upper_bounds = sum(
+                _UPPER_BOUND.search(specifier) is not None
+                for group in groups.values()
+                for meaning, asked in group.items()
+                if not algebra.is_disjoint(part.marker, meaning)
+                for specifier, _ in asked
+            )
+            return part.oldest, upper_bounds
+
+        return tuple(sorted(self._parts(parts), key=priority, reverse=True))
 
     def _is_newer(self, meaning: Marker) -> bool:
         """Return whether a marker excludes the oldest Pythons of the set.
@@ -164,7 +182,10 @@ class EnvironmentSet:
         if any(file.kind == "sdist" for file in files):
             return ()  # It can be built anywhere.
         wheels = [wheel_name(file.filename) for file in files]
-        covered = algebra.any_of(wheel_tags.platforms(each) if each else TRUE for each in wheels)
+        covered = algebra.any_of(
+            and_(wheel_tags.platforms(each), wheel_tags.pythons(each)) if each else TRUE
+            for each in wheels
+        )
         for required in self.target.required:
             here = and_(self.marker, required)
             # Any overlap will do: `sys_platform == "linux"` does not ask for a wheel for each
@@ -220,14 +241,18 @@ class UniversalSearch:
         # uv's setting `environments` limits what is solved. `self.environments` stays whole,
         # because markers are written relative to it: a lock for Linux alone must say so at each
         # pin.
-        limit = algebra.any_of(map(algebra.from_text, request.environments or [""]))
-        limited = and_(self.environments.marker, limit)
-        if not algebra.is_possible(limited):
+        parts, rest = [], self.environments.marker
+        for limit in map(algebra.from_text, request.environments or [""]):
+            # Each is solved by itself, so that what one needs does not conflict with another.
+            if algebra.is_possible(part := and_(rest, limit)):
+                parts.append(part)
+                rest = and_not(rest, limit)
+        if not parts:
             raise UsageError(
                 f"none of the environments to resolve for has Python {request.pythons}",
                 hint="give the oldest Python of the setting `environments` with --python-version",
             )
-        self.waiting = [EnvironmentSet(self.environments.target, limited)]
+        self.waiting = [EnvironmentSet(self.environments.target, part) for part in parts]
         """The parts that are left. The first is being solved."""
         self.solved: list[Marker] = []
         self.pins: dict[tuple[str, str, str], tuple[Pin, Marker]] = {}
