@@ -373,3 +373,23 @@ def test_an_excluded_package_comes_from_the_system(index: FixtureIndex, tmp_path
     archive = pack(tmp_path, index, "app", "--exclude", "Lib")
     assert not index.count("/simple/lib")
     assert (installs(archive, "3.12.0"), lock_of(archive)["system_packages"]) == ([], True)
+
+
+def test_a_project_s_own_bound_on_the_patch_version_counts(
+    tmp_path: Path, index: FixtureIndex
+) -> None:
+    index.add("app", app())
+    project = tmp_path / "pyproject.toml"
+    project.write_text(
+        '[project]\nname = "p"\nversion = "1"\nrequires-python = ">=3.11.4"\ndependencies = ["app"]'
+    )
+    archive = pack(tmp_path, index, "-r", str(project), "--script", "app")
+    assert (installs(archive, "3.11.3"), installs(archive, "3.11.4")) == (None, [])
+
+
+def test_an_input_is_not_overwritten(tmp_path: Path, index: FixtureIndex, capsys: Capture) -> None:
+    index.add("app", app())
+    (requirements := tmp_path / "app.pyz").write_text("app")
+    assert pack(tmp_path, index, "-r", str(requirements), code=2) == requirements
+    assert "is an input" in capsys.readouterr().err
+    assert requirements.read_text() == "app"

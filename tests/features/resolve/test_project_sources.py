@@ -7,6 +7,7 @@ import inspect
 import re
 import tomllib
 import zipfile
+from pathlib import Path
 
 import pytest
 from tests.cli.projects import Checkout, commit, project
@@ -330,3 +331,20 @@ def test_the_reference_names_every_key_and_option() -> None:
     known |= settings.INDEX_KEYS.union(sources.UV_SOURCE_KEYS, *sources.UV_SOURCE_KEYS.values())
     known |= {f"--{name}" for name in options_of_files().names.values()}
     assert not known - set(re.findall(r"`([\w-]+)`", page))
+
+
+def test_a_member_may_be_in_a_hidden_folder(checkout: Checkout) -> None:
+    root = "# Video encoding: wrappers\n" + project("app", "inhouse", more=WORKSPACE)
+    checkout.write({"pyproject.toml": root, "packages/.a/pyproject.toml": project("inhouse")})
+    assert "-e ./packages/.a" in checkout.pins("-r pyproject.toml")
+
+
+def test_two_members_with_one_name_are_refused(checkout: Checkout) -> None:
+    checkout.write({"pyproject.toml": project("app", "inhouse", more=WORKSPACE), **MEMBER})
+    checkout.write({"packages/other/pyproject.toml": project("inhouse")})
+    assert "are both named inhouse" in checkout.error("-r pyproject.toml")
+
+
+def test_a_project_is_not_named_by_a_url(checkout: Checkout) -> None:
+    checkout.write({"pyproject.toml": project("app", "inhouse")})
+    assert "by its path" in checkout.error(f"-r {Path('pyproject.toml').absolute().as_uri()}")

@@ -13,7 +13,6 @@ from dpip.base import output
 from dpip.base.errors import UsageError
 from dpip.base.file_arguments import refuse_file
 from dpip.base.http.public_hosts import PublicHosts
-from dpip.base.requires_python import RequiresPython
 from dpip.base.units import format_size
 from dpip.cli.output import Progress
 from dpip.features.pack import archive
@@ -25,6 +24,7 @@ from dpip.features.pack.wheels import WheelReader
 from dpip.features.resolve import commands as resolve
 from dpip.features.resolve.indexes import default_index
 from dpip.features.resolve.inputs import make_request, read_inputs
+from dpip.features.resolve.output_file import check_is_no_input
 from dpip.features.resolve.run_resolver import open_resolver
 from dpip.resolver.errors import BuildFailed, CannotWrite
 from dpip.resolver.inputs import is_project, is_script
@@ -68,6 +68,7 @@ def run(args: argparse.Namespace) -> int:
     default = default_index(options)
     given = read_inputs(_for_target(options, f"3.{LAST_MINOR}", None), default)
     lock = None if args.no_lock else ProjectLock.find(given)
+    check_is_no_input(args.output, None, given)
     if lock is not None:
         given = replace(given, index_config=lock.index_config())
     try:
@@ -81,7 +82,10 @@ def run(args: argparse.Namespace) -> int:
             def make_plan() -> PackPlan:
                 wheels = WheelReader(engine, public_hosts, include=args.include, node=given.node)
                 request = partial(_request, given, lock)
-                planner = PackPlanner(engine, wheels, request, program, pythons, lock=lock)
+                bounds = given.inputs.requires_python
+                planner = PackPlanner(
+                    engine, wheels, request, program, pythons, lock=lock, requires_python=bounds
+                )
                 others_if_pure = platforms == [None] and not args.platform
                 return planner.plan(platforms, others_if_pure=others_if_pure)
 
@@ -130,9 +134,6 @@ def _for_target(options: ResolveOptions, python: str, platform: str | None) -> R
 def _request(
     given: CommandInputs, lock: ProjectLock | None, python: str, platform: str | None
 ) -> ResolveRequest:
-    for path, bounds in given.inputs.requires_python.items():
-        if not RequiresPython.parse(bounds).admits(python):
-            raise CannotPack(f"{path} needs Python {bounds}")
     request = make_request(replace(given, options=_for_target(given.options, python, platform)))
     return lock.apply(request) if lock else request
 

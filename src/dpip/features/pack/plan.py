@@ -21,6 +21,7 @@ from msgspec.structs import replace
 
 from dpip.base.errors import UsageError
 from dpip.base.python_versions import NamedPython
+from dpip.base.requires_python import RequiresPython
 from dpip.features.pack.errors import CannotPack
 from dpip.features.pack.program import find_program
 from dpip.installer.compatibility import PlatformTag
@@ -31,7 +32,7 @@ from dpip.resolver.packing import VOLATILE, PythonVersion, SolutionScope, dotted
 from dpip.simple.names import wheel_name
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Sequence
+    from collections.abc import Callable, Iterator, Mapping, Sequence
 
     from dpip.features.pack.program import PackedProgram
     from dpip.features.pack.project_lock import ProjectLock
@@ -122,8 +123,8 @@ class PackPlanner:
     """Plans one archive.
 
     `request_for` returns the request for a Python version and a platform, None being the default.
-    It raises CannotPack for a Python that the user's project does not support. `lock` checks
-    each solution.
+    `lock` checks each solution. `requires_python` has the Pythons that the user's projects support,
+    by the path of the file that says so.
     """
 
     def __init__(
@@ -135,7 +136,9 @@ class PackPlanner:
         pythons: Sequence[NamedPython],
         *,
         lock: ProjectLock | None,
+        requires_python: Mapping[str, str],
     ) -> None:
+        self._requires_python = requires_python
         self._lock = lock
         self._resolver = resolver
         self._wheels = wheels
@@ -248,6 +251,8 @@ class PackPlanner:
     def _environment(
         self, python: PythonVersion, lowest_patch: int, platform: str | None
     ) -> PackedEnvironment:
+        if reason := self._why_unsupported(python):
+            raise CannotPack(reason)
         request = replace(self._request_for(dotted(python), platform), all_files=True)
         solution = self._resolver.solve(request, with_hints=False)
         if not isinstance(solution, Solution):
@@ -274,7 +279,7 @@ class PackPlanner:
             local_project=next(local, ""),
         )
 
-        while patch > lowest_patch and scope.holds_for((3, minor, patch - 1)):
+        while patch > lowest_patch and self._holds(scope, (3, minor, patch - 1)):
             patch -= 1
         below = (3, minor, python[2] + 1)
         if python[2] == LAST_PATCH:
@@ -287,6 +292,15 @@ class PackPlanner:
             f"{first_pin.name} {first_pin.version}" if first_pin else "",
         )  # fmt: skip
 
+    def _why_unsupported(self, python: PythonVersion) -> str:
+        for path, bounds in self._requires_python.items():
+            if not RequiresPython.parse(bounds).admits(dotted(python)):
+                return f"{path} needs Python {bounds}"
+        return ""
+
+    def _holds(self, scope: SolutionScope, python: PythonVersion) -> bool:
+        return scope.holds_for(python) and not self._why_unsupported(python)
+
     def _end(
         self, minor: int, scope: SolutionScope, wheels: list[PackedWheel], target: Target
     ) -> PythonVersion:
@@ -296,7 +310,7 @@ class PackPlanner:
         future = with_python(target, f"3.{LAST_MINOR + 1}")
         fits = all(future.rank(wheel.filename) is not None for wheel in wheels)
         for later in range(minor + 1, LAST_MINOR + 1):
-            holds = scope.holds_for((3, later, 0)) and scope.holds_for((3, later, LAST_PATCH))
+            holds = all(self._holds(scope, (3, later, patch)) for patch in (0, LAST_PATCH))
             if not (fits and holds) or scope.upper_bound_against((3, later, 0)):
                 return (3, later, 0)
         return NO_LIMIT

@@ -80,7 +80,11 @@ class ProjectFiles:
             if is_path and (folder := self._folder_left_by(path)):
                 raise UsageError(f"{name} is not read: it is outside of {folder}")
             if is_path and path.is_file() and path.stat().st_size <= MAX_SIZE:
-                self.texts[path] = decode(path.read_bytes())
+                data = path.read_bytes()
+                # TOML is always UTF-8, whatever a comment at its top seems to say.
+                self.texts[path] = (
+                    data.decode("utf-8-sig") if path.suffix == ".toml" else decode(data)
+                )
                 return self.texts[path]
             if self._read_other is not None:
                 self.has_read_other = True

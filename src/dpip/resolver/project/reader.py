@@ -228,6 +228,8 @@ class ProjectReader:
         """Raise UsageError for a missing file, which `ProjectFolder` takes for an empty one."""
         if is_on_web(path):
             raise UsageError(f"cannot read {path}: a project must be on this machine")
+        if path.startswith("file:"):
+            raise UsageError(f"cannot read {path}: name a project by its path, not by a URL")
         self.files.text(path)
 
     def _limit_python(self, path: str, requires_python: str) -> None:

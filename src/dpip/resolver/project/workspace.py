@@ -103,15 +103,27 @@ class ProjectFolder:
         for keys, pattern in self.document.items(str, *_WORKSPACE, "members"):
             if "**" in pattern and (".." in pattern or Path(pattern).anchor):
                 raise self.document.error(keys, "a pattern with ** must stay inside the workspace")
-            # Unlike `Path.glob`, this takes ".." and skips hidden folders.
-            for name in glob.iglob(pattern, root_dir=self.folder, recursive=True):  # noqa: PTH207
+            # Unlike `Path.glob`, this takes "..". As for uv, `*` matches hidden folders too.
+            for name in glob.iglob(  # noqa: PTH207
+                pattern, root_dir=self.folder, recursive=True, include_hidden=True
+            ):
                 yield Path(os.path.normpath(self.folder / name))
 
     @cached_property
     def members(self) -> dict[str, ProjectFolder]:
         """The projects of the workspace whose root this is, by name."""
-        projects = (ProjectFolder(each, self.files, top=self.top) for each in self.member_folders)
-        return {member.name: member for member in projects if member.name}
+        members: dict[str, ProjectFolder] = {}
+        for folder in self.member_folders:
+            member = ProjectFolder(folder, self.files, top=self.top)
+            if not member.name:
+                continue
+            other = members.setdefault(member.name, member)
+            if other.folder != member.folder and other.is_managed and member.is_managed:
+                both = f"{other.folder} and {member.folder} are both named {member.name}"
+                raise self.document.error((*_WORKSPACE, "members"), both)
+            if member.is_managed:
+                members[member.name] = member
+        return members
 
 
 @lru_cache(maxsize=64)
