@@ -284,3 +284,34 @@ def test_leaving_the_team_on_one_machine_ends_its_rules_on_the_others(
         with Databases(home) as databases:
             Teams(databases.state).choose("")
         assert routes(home) == {}
+
+
+def test_a_rule_that_a_restore_has_taken_back_goes_on_secondaries_too(primary: Path) -> None:
+    def rules_of_secondary() -> tuple[list[str], int]:
+        with Databases(secondary) as databases:
+            [(position,)] = databases.state.read("SELECT max(rowid) FROM rulings")
+            return [
+                topic for (topic,) in databases.state.read("SELECT topic FROM rulings")
+            ], position
+
+    secondary = secondary_of(primary, "one")
+    with closing(sqlite3.connect(Home(primary).state)) as database, database:
+        database.execute("INSERT INTO rulings VALUES ('unblock', 1, x''), ('block', 2, x'')")
+    _, position = rules_of_secondary()
+    with closing(sqlite3.connect(Home(primary).state)) as database, database:
+        database.execute("DELETE FROM rulings WHERE topic = 'unblock'")
+    topics, new_position = rules_of_secondary()
+    assert topics == ["block"]
+    assert new_position > position, "a running node would not notice it"
+
+
+def test_a_secondary_keeps_its_git_records_when_it_copies_the_pages(primary: Path) -> None:
+    secondary = secondary_of(primary, "one")
+    with Databases(secondary) as databases:
+        databases.catalog.set_mark("sources abc", "here").result()
+    with Databases(primary) as databases:
+        databases.catalog.set_mark("of the primary", "yes").result()
+    copy_pages(Home(secondary))
+    with Databases(secondary) as databases:
+        assert databases.catalog.get_mark("of the primary") == "yes"
+        assert databases.catalog.get_mark("sources abc") == "here"

@@ -19,6 +19,8 @@ if TYPE_CHECKING:
 
 MADE_HERE = "here"
 """The source of a record that is not from a snapshot."""
+MARK_PREFIXES = ("sources ", "last ", "removed ")
+"""How the keys of this module's marks in the catalog begin."""
 
 
 def repository_files(catalog: Catalog, project: str) -> list[tuple[str, str]]:

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 from dpip.base.system.databases import copied, version_of
 from dpip.base.system.files import write_atomically
 from dpip.ipfs.archive import LocalArchives
+from dpip.store.archives.repositories import MARK_PREFIXES
 from dpip.store.archives.uploads import CacheAndUploads
 from dpip.store.catalog.schema import IS_NEW
 from dpip.store.feed_times import last_fetch, note_fetch
@@ -67,7 +68,9 @@ def copy_pages(home: Home) -> None:
                 copied(home.shared.catalog, home.root) as source,
                 contextlib.closing(sqlite3.connect(home.catalog)) as database,
             ):
+                own_marks = _marks_of_git_records(database)
                 source.backup(database)
+                database.executemany("REPLACE INTO marks VALUES (?, ?)", own_marks)
                 # It lacks what this machine has downloaded or prefetched, as after a loss.
                 database.execute("REPLACE INTO marks VALUES (?, '')", (IS_NEW,))
                 database.execute("DELETE FROM marks WHERE key=?", (RESTORED,))
@@ -76,6 +79,15 @@ def copy_pages(home: Home) -> None:
     except (OSError, sqlite3.Error) as error:
         # With a network, the node works without them.
         log.warning("cannot copy the stored pages of %s: %s", home.shared.root, error)
+
+
+def _marks_of_git_records(database: sqlite3.Connection) -> list[tuple[str, str]]:
+    """Return where this machine has its git records from. Their files cannot tell that."""
+    try:
+        marks = database.execute("SELECT key, value FROM marks").fetchall()
+    except sqlite3.DatabaseError:
+        return []  # There is no catalog yet, or a damaged one.
+    return [(key, value) for key, value in marks if key.startswith(MARK_PREFIXES)]
 
 
 def _copy_feed(source: Path, target: Path) -> None:

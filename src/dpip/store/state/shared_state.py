@@ -93,10 +93,20 @@ def copy_in(home: Home, database: sqlite3.Connection) -> None:
         changes = _read(home, database)
         with _database_of_primary(home) as source, database:
             database.execute("BEGIN IMMEDIATE")
+            (position,) = database.execute("SELECT max(rowid) FROM rulings").fetchone()
+            has_lost_rules = False
             if source is not None:
                 _copy_rows(source, database)
+                has_lost_rules = _remove_lost_rulings(source, database)
             for change in changes.values():
                 _apply(change, database)
+            if has_lost_rules:
+                # A running node reads the rules again only when the highest rowid has changed.
+                database.execute(
+                    "UPDATE rulings SET rowid = max(rowid, ?) + 1"
+                    " WHERE rowid = (SELECT max(rowid) FROM rulings)",
+                    (position,),
+                )
         home.state_version.write_text(version)
 
 
@@ -272,6 +282,14 @@ def _copy_rows(source: sqlite3.Connection, database: sqlite3.Connection) -> None
         database.execute(f"DELETE FROM {table.name} WHERE {table.key[0]} GLOB '*{OF_PRIMARY}'")
         copy(table, OF_PRIMARY)
     _copy_teams(source, database)
+
+
+def _remove_lost_rulings(source: sqlite3.Connection, database: sqlite3.Connection) -> bool:
+    """Delete the rule entries that the primary lacks, as after a restore; return whether any."""
+    query = "SELECT topic, at FROM rulings"
+    lost = set(database.execute(query)).difference(source.execute(query))
+    database.executemany("DELETE FROM rulings WHERE topic=? AND at=?", lost)
+    return bool(lost)
 
 
 def _copy_teams(source: sqlite3.Connection, database: sqlite3.Connection) -> None:
