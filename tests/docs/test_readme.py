@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 import re
 import signal
 import socket
@@ -15,88 +14,35 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 import pytest
-from tests.docs.tutorial import GUIDES, tutorial_of
+from tests.docs.tutorial import follow
 from tests.lib import programs
 from tests.lib.fixture_index import FixtureIndex
-from tests.lib.nodes import dpip, node
 from tests.lib.programs import ROOT
 from tests.lib.wheels import wheel
-from tests.node.relay.locking_tools import GitProject
 
 pytestmark = pytest.mark.process
 
 DEMO = [sys.executable, "-m", "demo"]
 
 
-def shown(word: str) -> list[str]:
-    """Return the README's commands that begin with a word, without their comments."""
-    blocks = re.findall(r"```sh\n(.*?)```", (ROOT / "README.md").read_text("utf-8"), re.DOTALL)
-    lines = [line.partition(" #")[0].strip() for block in blocks for line in block.splitlines()]
-    return [line for line in lines if line.split()[:1] == [word]]
-
-
-def example(heading: str) -> list[str]:
-    """Return the lines of the README's block of commands after a bold heading."""
-    section = (ROOT / "README.md").read_text("utf-8").partition(f"**{heading}")[2]
-    return list(filter(None, section.split("```")[1].splitlines()[1:]))
-
-
-def test_the_team_example_is_a_part_of_the_tutorial_that_is_run() -> None:
-    steps = iter(tutorial_of(GUIDES / "team.md").splitlines())
-    for line in example("Join a team"):
-        command = line.partition(" #")[0].strip().removesuffix("INVITATION")
-        assert any(step.startswith(command) for step in steps), command
+README = ROOT / "README.md"
 
 
 @pytest.mark.timeout(300)
-@pytest.mark.parametrize(
-    ("heading", "expected"),
-    [
-        ("Install faster", "flask==3.0"),
-        ("Lock files", "demo==1.1"),
-        ("Install on a train", "demo==1.1"),
-        ("One download", "savings"),
-    ],
-)
 @pytest.mark.full
-def test_the_examples(heading: str, expected: str, request: pytest.FixtureRequest) -> None:
-    project: GitProject = request.getfixturevalue("place")
-    project.index.add("flask", wheel("flask", "3.0"))
-    project.index.add("rich", wheel("rich", "14.0"))
-    folders = (programs.require("uv").parent, programs.INSTALLED_DPIP.parent, os.environ["PATH"])
-    # The variable overrides the setting: multicast is tested in network namespaces.
-    environ = {"PATH": os.pathsep.join(map(str, folders)), "DPIP_LAN": "off"}
-    project.run("sh", "-c", "uv lock && uv venv", cache="direct", **environ)
-    project.changes()
-    lines = example(heading)
-    assert len(lines) == 3
-    output = ""
-    for line in lines:
-        if "without a network" in line:
-            project.index.stop()
-        if line.startswith("dpip status"):
-            # It starts no node, and shows savings of zero only where peers are expected.
-            del environ["DPIP_LAN"]
-        output += project.run("sh", "-c", line, **environ)
-    assert expected in output
-    assert not project.changes()
+def test_the_examples_run_from_top_to_bottom_in_one_shell(tmp_path: Path) -> None:
+    # The first block needs a clone and the real index: see tests/release/test_wheels.py.
+    done = follow([README], tmp_path, programs.INSTALLED_DPIP, programs.require("uv"))
+    assert done.returncode == 0, done.stdout
+    for printed in ("+ flask==3.0", "rich-14.0", "flask/", "filelock==3.0", "orn:pypi.verdict:"):
+        assert printed in done.stdout
 
 
-def test_commands_in_the_readme_table_run(index: FixtureIndex) -> None:
-    commands = re.findall(
-        r"^\| \*\*.*?`dpip ([^`]+)`", (ROOT / "README.md").read_text("utf-8"), re.MULTILINE
-    )
-    assert len(commands) == 3
-    with node(Path(os.environ["DPIP_HOME"]), "--index-url", index.url):
-        for command in commands:
-            done = dpip(*command.split())
-            assert done.returncode == 0, done.stderr
-            assert done.stdout
-
-
-def test_targets_of_make_exist() -> None:
-    for command in shown("make"):
-        target = command.split()[1]
+def test_the_readme_is_short_and_its_targets_of_make_exist() -> None:
+    text = README.read_text("utf-8")
+    assert len(text.split()) < 1000
+    assert re.findall(r"^make (\S+)", text, re.MULTILINE) == ["demo", "test"]
+    for target in ("demo", "test"):
         assert re.search(rf"^{target}:", (ROOT / "Makefile").read_text(), re.MULTILINE)
 
 

@@ -1,3 +1,0 @@
-from tests.node.relay.locking_tools import place
-
-__all__ = ["place"]
