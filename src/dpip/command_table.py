@@ -103,7 +103,6 @@ COMMANDS: dict[str, tuple[str, str]] = {
         "features.team.member_commands",
         "Yank a release: installers skip it unless pinned",
     ),
-    "private unyank": ("features.team.member_commands", "Undo a yank"),
     "private trust": (
         "features.identity.commands",
         "Let CI jobs and people sign in with OpenID Connect",
@@ -159,6 +158,7 @@ OTHER_NAMES: dict[str, str] = {
     "sync": "run -- uv sync",
     "compile": "resolve",
     "unblock": "block --undo",
+    "unyank": "private yank --undo",
     "login": "join",
     "logout": "leave",
     "clean": "store gc",

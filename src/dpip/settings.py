@@ -100,6 +100,17 @@ def _parse_flag(text: str) -> bool:
     return _parse_choice(text, _ON | OFF, "on or off") in _ON
 
 
+def _parse_deduplication(text: str) -> str:
+    text = text.strip()
+    if text.lower() in _ON:
+        return "on"
+    if text.lower() in OFF:
+        return "off"
+    if text.isdecimal():
+        raise UsageError(f"{text!r} has no unit", hint=f"add one, as in {text}MB or {text}GB")
+    return _checked_by(parse_size)(text)
+
+
 def _parse_log_level(text: str) -> str:
     return _parse_choice(text, get_args(_Level), _LEVELS)
 
@@ -227,6 +238,7 @@ Timeout = Annotated[float, _Kind("a duration of at most 1d", parse_seconds, high
 Size = Annotated[int, _Kind("a size such as 500MB or 10GB", parse_size)]
 PositiveSize = Annotated[int, _Kind("a size above 0, such as 500MB", parse_size, lowest=1)]
 OptionalSize = Annotated[int | None, _Kind("a size such as 500MB or 10GB", parse_size)]
+Deduplication = Annotated[str, _Kind("on, off or a size such as 2GB", _parse_deduplication)]
 Duration = Annotated[str, _Kind("a duration such as '7 days'", _checked_by(parse_duration))]
 IndexUrl = Annotated[str | None, _Kind("a URL", _parse_index_url)]
 Cluster = Annotated[str, _Kind("a DNS name or a URL", _checked_by(cluster_address))]
@@ -328,11 +340,9 @@ class Settings(NamedTuple):
     """Time without data after which a request to upstream fails."""
     max_file_size: PositiveSize = 16 * 2**30
     """Maximum size of a wheel, a source distribution or a page. Pages never exceed 256MiB."""
-    deduplicate: Flag = True
-    """Off keeps every new package as a complete file, even on a mirror. That is much faster."""
-    deduplicate_beyond: OptionalSize = None
-    """Store new packages as chunks that releases share, and keep only this much of them as complete
-    files too. It takes processor time. Default: 2GiB on a mirror; other nodes do not do it."""
+    deduplicate: Deduplication = ""
+    """Store new packages as chunks that releases share, which takes processor time: on, off, or how
+    much of them to keep as complete files too (on means 2GiB). Default: on only for a mirror."""
     store_size: OptionalSize = None
     """Maximum disk space for all packages, such as 50GB; 0 means no limit. Default: a tenth of the
     disk, but at least 10GB; on a server, until four fifths of the disk are full."""
@@ -545,7 +555,7 @@ def coerce(name: str, value: Any) -> Any:
     check_name(name)
     value_type, kind = get_args(Settings.__annotations__[name])
     try:
-        if kind.parse is _parse_feeds and isinstance(value, bool):
+        if kind.parse in {_parse_feeds, _parse_deduplication} and isinstance(value, bool):
             value = str(value)
         elif kind.parse is _parse_feeds and isinstance(value, list | tuple):
             # In a list too, "on" must not pass for the name of a file.

@@ -112,7 +112,6 @@ COMMANDS: dict[str, list[str]] = {
     "private list": [""],
     "private log": [""],
     "private yank": ["desk==1.0 --url {url} --token none"],
-    "private unyank": ["desk==1.0 --url {url} --token none"],
     "private extend": ["lamp"],
     "private give-back": ["lamp"],
     "private delete": ["{url}"],

@@ -60,6 +60,7 @@ def test_help_begins_with_what_people_look_for(capsys: pytest.CaptureFixture[str
         ("start", "dpip node start"),
         ("yank", "dpip private yank"),
         ("Peers", "dpip peers"),
+        ("poetry", "dpip run -- poetry"),
     ],
 )
 def test_an_unknown_command_suggests_the_nearest(

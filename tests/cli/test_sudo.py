@@ -25,8 +25,11 @@ from tests.lib.uploading import token, upload
 from tests.lib.wheels import wheel
 
 import dpip
+from dpip import command_table
 from dpip.base.errors import OutputNotWritable
+from dpip.base.system.places import default_home
 from dpip.base.system.processes import start_time
+from dpip.cli.as_root import in_own_directories
 from dpip.client.setup import setup
 
 NOBODY = 65534
@@ -464,3 +467,20 @@ def test_a_damaged_data_directory_names_the_owner_and_the_repair(
     laptop.follow(done.stderr.partition("hint:")[2])
     assert laptop.files_of_root() == []
     assert "no node" not in succeeds(laptop.user(*INSTALL)).stderr
+
+
+def test_plain_sudo_looks_only_whether_its_caller_has_a_data_directory(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    pwd = pytest.importorskip("pwd")
+    account = pwd.struct_passwd(("alice", "", 1000, 1000, "", str(tmp_path / "alice"), ""))
+    monkeypatch.setattr(pwd, "getpwuid", lambda _: account)
+    monkeypatch.setenv("HOME", str(tmp_path / "root"))
+    monkeypatch.setenv("SUDO_UID", "1000")
+    monkeypatch.delenv("XDG_DATA_HOME", raising=False)
+    warning = "the team and the rules of alice do not apply"
+    with in_own_directories(command_table):
+        assert warning not in capsys.readouterr().err
+    (tmp_path / "alice" / default_home().relative_to(tmp_path / "root")).mkdir(parents=True)
+    with in_own_directories(command_table):
+        assert warning in capsys.readouterr().err

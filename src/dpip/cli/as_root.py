@@ -24,6 +24,7 @@ from dpip import settings
 from dpip.base.cache_directory import own_cache
 from dpip.base.errors import HomeOfAnotherUser
 from dpip.base.system import users
+from dpip.base.system.places import default_home
 from dpip.home import OWN_HOME_HINT, Home
 
 if TYPE_CHECKING:
@@ -137,6 +138,10 @@ def in_own_directories(table: CommandTable, *, installs: bool = True) -> Iterato
     home = settings.named_home().absolute()
     if (owner := users.other_owner(home)) is None:
         _warn_of_folder_above(home)
+        if installs and (caller := users.sudo_caller_with(default_home())) is not None:
+            sys.stderr.write(
+                f"dpip: warning: under sudo, the team and the rules of {caller} do not apply\n"
+            )
         yield
         return
     from dpip.client.run import temporary_home, without_node  # noqa: PLC0415 - rarely needed

@@ -11,6 +11,7 @@ A module that serves several commands has `add_arguments_for(command, parser)` i
 
 from __future__ import annotations
 
+import shlex
 from typing import TYPE_CHECKING
 
 from dpip.cli.arguments import Parser, subcommands, subparsers, suggestion
@@ -78,6 +79,8 @@ def _walk(
 
 def hint_for(argv: Sequence[str], pip_commands: frozenset[str], table: CommandTable) -> str:
     """Return a hint for an unknown command: `dpip mirror` for `mirrr`, `dpip store gc` for `gc`."""
+    if argv[0] in {"uv", "uvx", "poetry", "pdm", "pipenv", "hatch", "tox", "pipx"}:
+        return f"other tools go through the node with `dpip run -- {shlex.join(argv[:2])}`"
     for typed in (" ".join(argv[:2]), argv[0]):
         if typed in table.OTHER_NAMES:
             return f"did you mean `dpip {table.OTHER_NAMES[typed]}`?"

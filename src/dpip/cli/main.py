@@ -295,6 +295,7 @@ def usage(table: CommandTable) -> str:
         "usage: dpip COMMAND [OPTIONS]",
         "",
         "Install Python packages through a node that caches, verifies and shares them.",
+        "The node is a background process on this machine; dpip starts it when needed.",
     ]
     for section, names in _HELP.items():
         lines += ["", f"{section}:"]

@@ -69,7 +69,7 @@ def test_malicious_release_is_blocked_on_all_nodes(
             # The node may add an archive to its blocks while `block_paths` does; both split it.
             environ: dict[str, Any] = {
                 "DPIP_TRUSTED_NODES": trusted,
-                "DPIP_DEDUPLICATE_BEYOND": "2GiB",
+                "DPIP_DEDUPLICATE": "2GiB",
             }
             return stack.enter_context(node_process(tmp_path / name, *flags, **environ))
 

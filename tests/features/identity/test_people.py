@@ -380,7 +380,10 @@ def test_team_open_starts_a_session_that_ends_with_the_access(company: Company) 
 
 def test_an_uploader_yanks_but_cannot_undo_a_yank_of_the_server(company: Company) -> None:
     reader = company.join()
-    yank, unyank = ("private", "yank", "acme-tool==1.0"), ("private", "unyank", "acme-tool==1.0")
+    yank, unyank = (
+        ("private", "yank", "acme-tool==1.0"),
+        ("private", "yank", "--undo", "acme-tool==1.0"),
+    )
 
     def is_yanked() -> bool:
         return b"data-yanked" in get(company.server, "/simple/acme-tool/", reader)[1]

@@ -132,3 +132,18 @@ def test_of_releases_with_one_upload_time_the_highest_are_kept() -> None:
     imported = datetime(2020, 1, 1, tzinfo=UTC)
     files = [UploadedFile(f"{each}.whl", "acme", each, imported, 1) for each in ("1", "10", "9")]
     assert [file.version for file in narrowed(files, keep=1)] == ["1", "9"]
+
+
+def test_the_release_that_installers_choose_is_kept_beside_a_newer_yanked_one() -> None:
+    now = datetime.now(UTC)
+    files = [UploadedFile(f"{each}.whl", "acme", each, now, 1, each == "2") for each in "012"]
+    assert [file.version for file in narrowed(files, keep=1)] == ["0"]
+    assert narrowed(files, keep=0) == files
+
+
+def test_a_release_is_deleted_whole_however_its_version_is_spelled() -> None:
+    now = datetime.now(UTC)
+    built = UploadedFile("acme-1.0-py3-none-any.whl", "acme", "1.0", now, 1)
+    source = UploadedFile("acme-1.0.0.tar.gz", "acme", "1.0.0", now, 1)
+    files = [built, source, UploadedFile("acme-2.0.tar.gz", "acme", "2.0", now, 1)]
+    assert narrowed(files, versions=["1.0"]) == named_by("Acme==1.0", files) == [built, source]

@@ -232,7 +232,7 @@ def test_a_migration_can_be_undone(tmp_path: Path) -> None:
         assert "no route" in run("rules route remove never-existed", 2)
         for arguments in ("rules route set acme-* upstream", "private extend demo"):
             assert "Nothing has changed" in run(arguments)
-        assert "Nothing has changed" in run(f"private unyank {TOOL.filename}")
+        assert "Nothing has changed" in run(f"private yank --undo {TOOL.filename}")
 
         assert "--delete" in run("private give-back acme-tool", 2)
         run("private give-back acme-tool --delete")

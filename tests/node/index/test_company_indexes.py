@@ -17,8 +17,9 @@ import pytest
 from tests.lib.network import LOOPBACK, Certificates, Network
 from tests.lib.network_index import Gate, Index
 from tests.lib.nodes import dpip, dpip_process, node, node_process
+from tests.lib.uploading import upload
 from tests.lib.waiting import until
-from tests.lib.wheels import Wheel
+from tests.lib.wheels import Wheel, wheel
 
 from dpip.base.http.credentials import RENEWAL_INTERVAL, RenewedCredentials, basic
 
@@ -164,3 +165,26 @@ def test_credentials_from_the_keyring_serve_no_stranger(company: Company, tmp_pa
     with node_process(tmp_path / "home", "--index-url", company.url, port=0, **environ) as running:
         status, body = get(f"{running.simple}lamp/")
         assert (status, json.loads(body)["error"]) == (401, "login-required")
+
+
+@pytest.mark.process
+def test_upstream_does_not_answer_for_another_index_on_its_host(
+    company: Company, tmp_path: Path
+) -> None:
+    company.index.wheels.append(Wheel("simple", "1.0", "company"))
+    with node(tmp_path / "home", "--index-url", company.url) as running:
+        host = f"{running.url}/upstream/{urlsplit(company.url).netloc}"
+        assert get(f"{host}/simple/lamp/")[0] == 200
+        assert get(f"{host}/company/simple/lamp/")[0] == 404
+        assert get(f"{host}/company/pypi/lamp/json")[0] == 404
+        assert b"simple-1.0" in get(f"{running.url}/upstream/lock/simple/simple/")[1]
+
+
+@pytest.mark.process
+def test_an_upload_with_an_invalid_token_is_logged_once_and_without_it(tmp_path: Path) -> None:
+    with node(tmp_path, "--offline") as running:
+        for _ in range(3):
+            assert upload(running, "dpip-revoked", wheel("acme", "1.0"))[0] == 401
+    log = (tmp_path / "node.log").read_text()
+    assert log.count("refused an upload from 127.0.0.1") == 1
+    assert "dpip-revoked" not in log

@@ -81,20 +81,22 @@ def test_an_archive_can_stay_whole(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("beyond", "is_mirror", "hot_size", "whole"),
+    ("setting", "is_mirror", "hot_size", "whole"),
     [
-        (None, False, 2**31, True),
-        (0, False, 0, False),
-        (None, True, 2**31, False),
-        (500, True, 500, False),
+        ("", False, 2**31, True),
+        ("on", False, 2**31, False),
+        ("0B", False, 0, False),
+        ("", True, 2**31, False),
+        ("500MB", True, 500 * 10**6, False),
+        ("off", True, 2**31, True),
     ],
 )
 def test_mirrors_split_archives_and_others_if_set(
-    tmp_path: Path, beyond: int | None, is_mirror: bool, hot_size: int, whole: bool
+    tmp_path: Path, setting: str, is_mirror: bool, hot_size: int, whole: bool
 ) -> None:
     if is_mirror:
         (tmp_path / "mirror.toml").touch()
-    settings = Settings(home=tmp_path, deduplicate_beyond=beyond)
+    settings = Settings(home=tmp_path, deduplicate=setting)
     assert arguments(settings, 0)[1] == str(hot_size)
     assert ("whole" in arguments(settings, 0)) is whole
 

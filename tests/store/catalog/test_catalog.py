@@ -257,3 +257,11 @@ def test_a_disk_that_fills_during_a_write_is_reported_as_full(catalog: Catalog) 
 
     with pytest.raises(DiskFull):
         catalog.write(fill).result(60)
+
+
+def test_damaged_metadata_counts_as_missing_and_is_replaced(catalog: Catalog) -> None:
+    catalog.put_archive_metadata(key(1), b"Name: a").result(60)
+    catalog.write(lambda db: db.execute("UPDATE metadata SET body = x'789c00'")).result(60)
+    assert catalog.archive_metadata(key(1)) is None
+    catalog.put_archive_metadata(key(1), b"Name: a").result(60)
+    assert catalog.archive_metadata(key(1)) == b"Name: a"

@@ -62,6 +62,25 @@ def is_in_session_of(user: int) -> bool:
     return user in map(_owner_unless_root, inherited)
 
 
+def sudo_caller_with(path: "os.PathLike[str]") -> str | None:
+    """Return the name of the user who has run sudo, if they have a path that root has in its home.
+
+    For `/root/.cache`, that is whether `/home/alice/.cache` exists. Nothing there is read.
+    """
+    caller = os.environ.get("SUDO_UID", "")
+    if sys.platform != "win32" and is_root() and caller.isdecimal() and int(caller) != 0:
+        import pwd
+
+        try:
+            account = pwd.getpwuid(int(caller))
+        except (KeyError, OverflowError):
+            return None
+        below_home = os.path.relpath(path, os.path.expanduser("~"))
+        if os.path.lexists(os.path.join(account.pw_dir, below_home)):
+            return account.pw_name
+    return None
+
+
 def _owner_unless_root(path: "str | os.PathLike[str]") -> int | None:
     """Return the owner of a path, or else of the folder in which it would be created."""
     wanted = os.path.abspath(path)

@@ -156,6 +156,12 @@ def _refuse_home_of_sudo_user() -> None:
             f"root would change the settings of {users.name_of(owner)} in {Path.home()}",
             hint="to set up root's own tools, use `sudo -H`",
         )
+    if owner is not None:
+        sys.stderr.write(
+            f"warning: root changes settings in {Path.home()}, which {users.name_of(owner)} may"
+            " then be unable to read. If that account is used later, first run"
+            " `dpip setup --undo` as root\n"
+        )
 
 
 def _summary(plan: SetupPlan) -> dict[str, Any]:

@@ -36,7 +36,7 @@ if TYPE_CHECKING:
 
 _FOR_A_CACHE_ONLY = frozenset({
     "home", "port", "name", "log_level", "link_mode", "page_max_age", "cache_extra_indexes",
-    "store_size", "deduplicate", "deduplicate_beyond", "stop_timeout",
+    "store_size", "deduplicate", "stop_timeout",
 })  # fmt: skip
 """The settings that cannot change what an install gets from a node whose cache is empty."""
 _in_use: set[Path] = set()

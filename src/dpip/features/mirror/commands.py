@@ -23,6 +23,7 @@ from dpip.base.errors import DpipError, UsageError
 from dpip.base.http.urls import index_root, is_on_web
 from dpip.base.units import counted, format_size
 from dpip.cache.upstream_index import upstream_of
+from dpip.cli import setting_conflicts
 from dpip.cli.arguments import add_json, seconds, size
 from dpip.cli.commands.config import apply
 from dpip.cli.output import Progress, print_result
@@ -157,6 +158,8 @@ def _init(config: Settings, args: argparse.Namespace) -> int:
         given["prereleases"] = False
     if args.no_sdists:
         given["sdists"] = False
+    if args.index_url:
+        setting_conflicts.check(config.home, "index_url", args.index_url)
     path = mirror.write(config.home, given)
     if args.index_url:
         apply(config.home, "index_url", change(config.home, "index_url", args.index_url))

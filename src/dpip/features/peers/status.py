@@ -100,7 +100,7 @@ class KoiState:
         """Return the number after which the latest `count` changes begin. Numbers have gaps."""
         query = "SELECT seq FROM journal ORDER BY seq DESC LIMIT 1 OFFSET ?"
         with self._database() as database:
-            row = database.execute(query, (min(count, sys.maxsize),)).fetchone()
+            row = database.execute(query, (min(max(count, 0), sys.maxsize),)).fetchone()
         return 0 if row is None else int(row[0])
 
     def events(self, since: int) -> list[dict[str, Any]]:

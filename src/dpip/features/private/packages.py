@@ -439,10 +439,11 @@ class PrivatePackages:
 
     def files(self, project: str | None = None) -> list[UploadedFile]:
         """Return the files that are not deleted: all, or those of a normalized project."""
-        query = "SELECT filename, project, version, uploaded, size FROM uploads WHERE deleted=0"
+        columns = "filename, project, version, uploaded, size, yanked IS NOT NULL"
+        rows = self._rows_of(project, f"SELECT {columns} FROM uploads WHERE deleted=0")
         return [
-            UploadedFile(filename, project_of(page), version, _parse_time(uploaded), size)
-            for filename, page, version, uploaded, size in self._rows_of(project, query)
+            UploadedFile(name, project_of(page), version, _parse_time(at), size, bool(is_yanked))
+            for name, page, version, at, size, is_yanked in rows
         ]
 
     def _rows_of(self, project: str | None, query: str) -> list[Any]:

@@ -27,6 +27,7 @@ class UploadedFile(NamedTuple):
     version: str
     uploaded: datetime
     size: int
+    is_yanked: bool = False
 
     @property
     def release(self) -> Version | str:
@@ -35,11 +36,13 @@ class UploadedFile(NamedTuple):
 
 
 def named_by(pattern: str, files: Iterable[UploadedFile]) -> list[UploadedFile]:
-    """Return the files whose name or whose project matches a pattern, as in a shell.
+    """Return the files of `NAME==VERSION`, or those whose name or project matches a shell pattern.
 
-    Raises UsageError if it matches some projects, and files of others.
+    Raises UsageError if a pattern matches some projects, and files of others.
     """
     files = list(files)
+    if "==" in pattern:
+        return of_release(pattern, files)
     if any(mark in pattern for mark in "*?["):
         # The pattern is not normalized: `acme_core-*` means the files of acme-core, and must not
         # match the project acme-core-utils.
@@ -81,20 +84,27 @@ def narrowed(
     later: half a release would install on some platforms only.
     """
     for wanted in versions:
-        files = [file for file in files if _has_version(file.version, wanted)]
+        # The wheel may be of "1.0" and the source archive of "1.0.0".
+        matching = {(f.project, f.release) for f in files if _has_version(f.version, wanted)}
+        files = [file for file in files if (file.project, file.release) in matching]
     last_upload: dict[str, dict[Version | str, datetime]] = defaultdict(dict)
+    not_yanked: dict[str, set[Version | str]] = defaultdict(set)
     for file in sorted(files, key=lambda file: file.uploaded):
         last_upload[file.project][file.release] = file.uploaded
+        if not file.is_yanked:
+            not_yanked[file.project].add(file.release)
     chosen = {
         (project, release)
         for project, releases in last_upload.items()
-        for release in releases.keys() - _kept(releases, keep)
+        for release in releases.keys() - _kept(releases, not_yanked[project], keep)
         if before is None or releases[release] < before
     }
     return [file for file in files if (file.project, file.release) in chosen]
 
 
-def _kept(uploaded: dict[Version | str, datetime], keep: int) -> list[Version | str]:
+def _kept(
+    uploaded: dict[Version | str, datetime], not_yanked: set[Version | str], keep: int
+) -> list[Version | str]:
     """Return the `keep` most recently uploaded releases, and the one that installers choose."""
 
     def order(release: Version | str) -> tuple[datetime, Version]:
@@ -102,9 +112,11 @@ def _kept(uploaded: dict[Version | str, datetime], keep: int) -> list[Version | 
         return uploaded[release], release if isinstance(release, Version) else Version("0")
 
     kept = sorted(uploaded, key=order, reverse=True)[:keep]
-    final = [each for each in uploaded if isinstance(each, Version) and not each.is_prerelease]
-    # The last uploads may be nightly builds or backports.
-    return [*kept, max(final)] if kept and final else kept
+    # The last uploads may be nightly builds, backports or yanked.
+    versions = [each for each in not_yanked if isinstance(each, Version)]
+    # Installers take a pre-release only if there is no final one.
+    candidates = [each for each in versions if not each.is_prerelease] or versions
+    return [*kept, max(candidates)] if kept and candidates else kept
 
 
 def _has_version(version: str, wanted: str) -> bool:

@@ -91,7 +91,7 @@ def publish(
         with contextlib.suppress(NotFound):
             known = records.get(key.name).sequence
         head = publisher.publish(
-            _changes(databases, archives, publisher, progress, split=settings.deduplicate),
+            _changes(databases, archives, publisher, progress, split=settings.deduplicate != "off"),
             now,
             above=known,
             only_changed=only_changed,

@@ -17,7 +17,7 @@ from dpip.features.guard.rules import TEAM_ISSUER, Subject, short_line
 from dpip.features.identity.client.renewal import CHECK_INTERVAL
 from dpip.features.identity.protocol import is_from_sign_in
 from dpip.features.private.packages import file_row
-from dpip.features.team.client import TeamClient
+from dpip.features.team.client import InvitationRefused, TeamClient
 from dpip.features.team.membership import Membership
 from dpip.features.team.overview import (
     own_report,
@@ -29,6 +29,7 @@ from dpip.simple.page import PageRequest
 from dpip.simple.repository import ProjectNotFound
 from dpip.simple.routing import TEAM, project_of
 from dpip.store.catalog.senders import TEAM_SENDER, forget_senders
+from dpip.store.checks.problems import Problem
 
 if TYPE_CHECKING:
     from dpip.features.guard.inventory import Holding
@@ -124,6 +125,14 @@ class MemberRole:
         supervisor.start("rules of the team", self.membership.follow)
         if is_from_sign_in(self._client.invitation):
             supervisor.start("renewal of access", self._renew_access, every=CHECK_INTERVAL)
+        else:
+            self._core.problems.include(self._refused_invitation)
+
+    def _refused_invitation(self) -> Problem | None:
+        if not isinstance(refusal := self._client.problem, InvitationRefused):
+            return None
+        message = "The team server refuses this machine, so new blocks and rules do not arrive."
+        return Problem("team", message, refusal.hint, refusal.message, is_degraded=True)
 
     async def aclose(self) -> None:
         """Close the connection to the team server."""

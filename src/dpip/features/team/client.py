@@ -20,6 +20,7 @@ import msgspec
 from dpip.base.errors import DpipError
 from dpip.base.http.async_transport import AsyncPool, AsyncTransport
 from dpip.base.http.credentials import FixedCredentials
+from dpip.base.http.urls import without_credentials
 from dpip.base.pip.config import connection_settings
 from dpip.base.system.clock import clock_offset, is_recent
 from dpip.features.identity.client.renewal import AccessRenewal
@@ -323,6 +324,9 @@ class TeamClient:
             message = f"the team server {base} cannot be reached: {reason or 'timed out'}"
             if isinstance(error, UpstreamUnavailable) and error.is_untrusted:
                 raise TeamCertificateRefused(message) from None
+            if self._connection and (proxy := self._connection.proxy_for(url)[0]):
+                hint = f"check the proxy {without_credentials(proxy)}, or set NO_PROXY"
+                raise TeamUnreachable(message, hint=hint) from None
             raise TeamUnreachable(message) from None
         if response.status != 200:
             # The team server sends 421 for a host name that it does not know as its own.

@@ -2,7 +2,7 @@
 
 dpip team open                  its web page, signed in
 dpip team token                 a short-lived token for uploads
-dpip private yank | unyank      there, unless the package was uploaded to this very node
+dpip private yank               there, unless the package was uploaded to this very node
 """
 
 from __future__ import annotations
@@ -59,20 +59,21 @@ def add_arguments_for(command: str, parser: argparse.ArgumentParser) -> None:
     if command == "open":
         text = "Print the link instead; it works once, within a minute"
         add("--print", action="store_true", help=text)
-    if command in {"yank", "unyank"}:
+    if command == "yank":
         text = "A release with all its files, or a single file"
         add("subject", metavar="NAME==VERSION|FILE", help=text)
         text = f"Upload token for the team server (default: ${TOKEN_VARIABLE}, or your sign-in)"
         add("--token", help=text)
         add("--url", help="URL of the server, on a machine that has not joined its team")
-    if command == "yank":
-        add("--reason", default="", help="Reason, shown when the file is installed all the same")
+        either = parser.add_mutually_exclusive_group().add_argument
+        either("--reason", default="", help="Reason, shown when the file is installed all the same")
+        either("--undo", action="store_true", help="Let installers choose it again")
     add_json(parser)
 
 
 def run(args: argparse.Namespace) -> int:
     """Run one command; returns the exit code. Raises the errors of the team and of signing in."""
-    commands = {"open": _open, "token": _token, "yank": _yank, "unyank": _yank}
+    commands = {"open": _open, "token": _token, "yank": _yank}
     commands[args.command](args, settings.load())
     return 0
 
@@ -102,7 +103,7 @@ def _token(args: argparse.Namespace, loaded: Settings) -> None:
 
 
 def _yank(args: argparse.Namespace, loaded: Settings) -> None:
-    request = YankRequest(args.subject, args.reason if args.command == "yank" else None)
+    request = YankRequest(args.subject, None if args.undo else args.reason)
     result = None if args.url or args.token else _yank_here(request, loaded)
     result = result or _yank_at_server(request, args, loaded)
     is_undone = request.reason is None

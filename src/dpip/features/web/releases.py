@@ -50,6 +50,7 @@ class VersionRow(NamedTuple):
     date: str
     is_stored: bool
     is_yanked: bool
+    filenames: frozenset[str]
 
 
 class DependencyRow(NamedTuple):
@@ -144,6 +145,7 @@ class ReleaseReader:
                 date=(releases[number][0].upload_time or "")[:10],
                 is_stored=any(file_key(file) in stored for file in releases[number]),
                 is_yanked=all(file.yanked is not None for file in releases[number]),
+                filenames=frozenset(file.filename for file in releases[number]),
             )
             for number in sorted(releases, key=_order, reverse=True)
         ]

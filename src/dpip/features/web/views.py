@@ -165,6 +165,7 @@ class Views:
         if visitor.is_reader and self._core.index.routes().extends(name):
             of_uploads = await self.run(self._guard.guard.decisions, uploads_of(name))
             notices += [notice for notice in of_uploads if notice not in notices]
+        withheld = {one.filename: one.kind for one in notices if one.kind in WITHHELD}
         needs = [need.name for need in release.needs]
         readme, is_complete = await asyncio.gather(
             self._readmes.render(release.readme, release.readme_type), self._update_index()
@@ -181,8 +182,13 @@ class Views:
             "release": release,
             "warnings": release.warnings,
             "notices": [notice for notice in notices if visitor.may_see_notice(notice.kind)],
-            "withheld": {one.version: one.kind for one in notices if one.kind in WITHHELD},
-            "withheld_files": {one.filename for one in notices if one.kind in WITHHELD},
+            # A version with a single blocked file can still be installed.
+            "withheld": {
+                row.version: withheld[min(row.filenames)]
+                for row in release.versions
+                if row.filenames <= withheld.keys()
+            },
+            "withheld_files": withheld,
             "uploads": await self.run(self._uploads, name) if visitor.is_reader else [],
             "uploaders": await self.run(private.uploaders, name) if visitor.is_reader else {},
             "publishers": await self.run(self._releases.publishers, release),

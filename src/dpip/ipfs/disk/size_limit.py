@@ -35,7 +35,7 @@ if TYPE_CHECKING:
     from .store import DiskBlockstore
 
 
-# Limit for complete files (`deduplicate_beyond`). The least recently used are deleted, each only
+# Limit for complete files (`deduplicate`). The least recently used are deleted, each only
 # after it was rebuilt from its recipe and compared. Archives without a recipe stay complete.
 
 

@@ -18,12 +18,15 @@ from __future__ import annotations
 
 import contextlib
 import enum
+import logging
 from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
+from cachetools import TTLCache
+
 from dpip.base.errors import DpipError
-from dpip.base.handlers.requests import header, note_reader
+from dpip.base.handlers.requests import client_address, header, note_reader
 from dpip.base.handlers.responses import checked_throughout
 from dpip.base.http.async_transport import is_for_stranger
 from dpip.node.access.private_packages import PublicPages, without_sharing
@@ -51,6 +54,10 @@ if TYPE_CHECKING:
 
     Endpoint = Callable[..., Awaitable[Response]]
     """A handler that takes arguments after the request: what the path says, such as a name."""
+
+log = logging.getLogger(__name__)
+LOGGED_REFUSALS, REFUSALS_PERIOD = 20, 600.0
+"""Uploads with an invalid token are logged for so many addresses in so many seconds, once each."""
 
 
 class Access(enum.Enum):
@@ -124,6 +131,7 @@ class Policy:
         require_rules: Callable[[], Awaitable[None]],
         blockstore_wrappers: Sequence[Callable[[Blockstore], Blockstore]] = (),
     ) -> None:
+        self._refused_uploaders: TTLCache[str, None] = TTLCache(LOGGED_REFUSALS, REFUSALS_PERIOD)
         self._require_rules = require_rules
         self._require_open = require_open
         self._access = access
@@ -161,8 +169,11 @@ class Policy:
             is_admin = has_credentials and self._is_admin(request)
             is_valid = is_admin or await self._access.check_credentials(request)
             if has_credentials and not (is_exempt or is_valid):
+                if request.method == "POST" and request["path"].startswith("/legacy"):
+                    self._log_refused_upload(client_address(request))
                 raise InvalidCredentials(
-                    "the credentials are not `__token__` with a valid token of this node"
+                    "the credentials are not `__token__` with a valid token of this node;"
+                    " it may have expired or been revoked"
                 )
             is_known = is_valid or self._access.readers.is_allowed(request)
             if is_known:
@@ -171,6 +182,17 @@ class Policy:
             return await handler(request)
 
         return checked
+
+    def _log_refused_upload(self, address: str) -> None:
+        # Anybody can send these, and must not push other lines out of the log.
+        if (
+            address not in self._refused_uploaders
+            and len(self._refused_uploaders) < LOGGED_REFUSALS
+        ):
+            self._refused_uploaders[address] = None
+            log.warning(
+                "refused an upload from %s: its token is wrong, expired or revoked", address
+            )
 
     def protect_route(self, route: Route, build: Callable[[View], Endpoint]) -> Endpoint:
         """Return the handler of a route under its access rule, and closed unless it was opened."""

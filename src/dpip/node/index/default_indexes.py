@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from dpip.node.index.index import Index
     from dpip.store.catalog.catalog import Catalog
 
-_PAGE = re.compile(r"(?:.*/)?simple/([^/]*/?)")
+_PAGE = re.compile(r"(?:.*?/)?simple/([^/]*/?)")
 JSON_API = re.compile(r"(?:.*/)?pypi/(?P<name>[^/]+)(?:/(?P<version>[^/]+))?/json")
 _PACKAGES = re.compile(r"/(packages/[0-9a-f]{2}/[0-9a-f]{2}/[0-9a-f]{60}/[^/]+)$")
 """Where the public index has its files, and many mirrors, too."""
@@ -176,9 +176,18 @@ class DefaultIndexes:
         return match and match[1]
 
     def is_page_of_other_index(self, location: str) -> bool:
-        """Return whether a location asks for a project on a host that is none of the `roots`."""
-        is_page = self.project_in(location) is not None or JSON_API.fullmatch(location) is not None
-        return is_page and not self.is_at_own_index(location)
+        """Return whether a location asks for a project of an index that is none of the `roots`."""
+        # Without pip, the node cannot know where the public index is.
+        if self.public is None:
+            return False
+        # One host may have several indexes, so the path counts too.
+        path = _path_in(location)
+        own = [_path_in(decoded_location(url)) for url in self.roots if _is_on_host(location, url)]
+        if (page := self.project_in(location)) is not None:
+            return _path_in(location.removesuffix(page)) not in own
+        if JSON_API.fullmatch(location):
+            return not any(path.startswith(f"{each.rpartition('/')[0]}/pypi/") for each in own)
+        return False
 
     def is_at_own_index(self, location: str) -> bool:
         """Return whether a location is, or may be, on the host of one of the `roots`."""
@@ -252,6 +261,11 @@ def _is_on_host(location: str, url: str) -> bool:
         return origin_of(f"{urlsplit(url).scheme}://{host_in(location)}") == origin_of(url)
     except ValueError:
         return False
+
+
+def _path_in(location: str) -> str:
+    """Return "/simple" for "host/simple/", and "" for "host/"."""
+    return f"/{location.partition('/')[2]}".rstrip("/")
 
 
 def _origin(url: str) -> str:

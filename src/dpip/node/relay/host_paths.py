@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING
 from dpip.base.errors import DpipError
 from dpip.base.handlers.requests import CROSS_SITE
 from dpip.base.http.urls import decoded_location, location_of
-from dpip.ipc.relay_protocol import FOLLOWED_FILES, FOLLOWED_PROJECT
+from dpip.ipc.relay_protocol import FOLLOWED_FILES, FOLLOWED_PROJECT, OWN_SOURCE
 from dpip.node.access.sessions import has_token
 from dpip.node.index.default_indexes import JSON_API
 from dpip.node.index.extended_pages import ExtendedPages
@@ -189,6 +189,9 @@ class HostPaths:
             response.headers[FOLLOWED_PROJECT] = page.name
         has_uploads = self.has_uploads_for(http, location, page.name)
         is_private = self.is_reader and self._index.is_private(page.name)
+        if is_private:
+            # If the page is stale, that is no outage of the index that the tool has asked.
+            response.headers[OWN_SOURCE] = self._index.routes().source_of(page.name)
         if request.started is not None or is_private or has_uploads:
             # For pip, writing a page to its cache takes longer than getting it again.
             # `uv lock --offline` would take a private page for that of the public index.

@@ -39,6 +39,7 @@ from dpip.base.errors import (
     UsageError,
     missing_extra,
 )
+from dpip.base.quantities import parse_size
 from dpip.home import Home, disk_errors, prepare
 from dpip.ipfs import disk
 from dpip.ipfs.archive import LocalArchives, RemoteStoreError, SharedArchiveStore
@@ -289,13 +290,15 @@ def owners_pins(archives: Archives) -> list[ContentPin]:
 
 def splits_archives(config: settings.Settings) -> bool:
     """Return whether new archives are split into chunks: only mirrors do that by default."""
-    is_mirror = Home(config.home).mirror_config.is_file()
-    return config.deduplicate and (is_mirror or config.deduplicate_beyond is not None)
+    if config.deduplicate:
+        return config.deduplicate != "off"
+    return Home(config.home).mirror_config.is_file()
 
 
 def hot_size_of(config: settings.Settings) -> int:
     """Return the bytes of complete files that stay although they are also stored as chunks."""
-    return 2 * 2**30 if config.deduplicate_beyond is None else config.deduplicate_beyond
+    has_size = config.deduplicate not in {"", "on", "off"}
+    return parse_size(config.deduplicate) if has_size else 2 * 2**30
 
 
 @dataclass(frozen=True, slots=True)

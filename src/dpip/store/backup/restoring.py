@@ -45,7 +45,8 @@ class HomeNotEmpty(DpipError):
 
     slug = "home-not-empty"
     default_hint = (
-        "choose another directory with --home, or run `dpip node stop` and move these files away"
+        "restore before any other command, such as `dpip join`; or choose another directory with"
+        " --home; or run `dpip node stop` and move these files away"
     )
 
 

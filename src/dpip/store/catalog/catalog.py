@@ -666,7 +666,7 @@ class Catalog:
     def _metadata_row(self, key: str) -> bytes | None:
         query = "SELECT body FROM metadata WHERE index_url=? AND key=?"
         row = self._one(query, self.index_url, key)
-        return zlib.decompress(row[0]) if row else None
+        return _decompressed(row[0]) if row else None
 
     def keys_with_metadata(self, project: str, files: Mapping[str, File]) -> set[str]:
         """Return the keys of those files whose metadata is stored. `files` is by file key."""
@@ -696,7 +696,7 @@ class Catalog:
         """Return the provenance object (PEP 740) that is stored for the URL on a file's page."""
         query = "SELECT body FROM provenance WHERE key=? AND filename=?"
         row = self._one(query, metadata_keys.of_provenance(file), file.filename)
-        return zlib.decompress(row[0]) if row else None
+        return _decompressed(row[0]) if row else None
 
     def put_provenance(self, file: FileRecord, body: bytes) -> Future[None]:
         """Store the provenance object of a file of the node's own index."""
@@ -780,6 +780,14 @@ WHERE index_url=? AND EXISTS (
 """
 """The listed files, without those of projects that have a source of their own."""
 _PUT_METADATA = "REPLACE INTO metadata VALUES (?,?,?)"
+
+
+def _decompressed(body: bytes) -> bytes | None:
+    """Return None for a damaged row. Like a missing one, it is then fetched and stored again."""
+    try:
+        return zlib.decompress(body)
+    except zlib.error:
+        return None
 
 
 def _pair(file: FileRecord) -> tuple[str, str]:

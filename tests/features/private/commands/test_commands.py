@@ -68,7 +68,7 @@ def test_the_log_names_who_uploaded_yanked_and_deleted(
                 Upload(made, tmp_path, 1, hashlib.sha256(name.encode()).hexdigest(), "ci"),
                 "2020-01-01T00:00:00Z",
             )
-    for argv in (["yank", "--reason", "leaks"], ["unyank"], ["delete"]):
+    for argv in (["yank", "--reason", "leaks"], ["yank", "--undo"], ["delete"]):
         assert main(["private", *argv, "tool-1.tar.gz"]) == 0
     assert main(["private", "log", "Tool"]) == 0
     assert [line.split("  ", 1)[1] for line in capsys.readouterr().out.splitlines()] == [
@@ -106,7 +106,7 @@ def test_a_release_is_yanked_with_all_its_files(
     assert f"warning: installers can still choose acme-core==1.1.0, from {sdist}" in said
     assert "`dpip private yank acme-core==1.1.0`" in said
     assert after("yank", sdist) == ({wheel, sdist}, "")
-    assert after("unyank", "acme-core==1.1.0") == (set(), "")
+    assert after("yank", "--undo", "acme-core==1.1.0") == (set(), "")
     assert after("yank", "Acme_Core==1.1", "--reason", "broken") == ({wheel, sdist}, "")
     assert "already yanked" in after("yank", "acme-core==1.1.0", "--reason", "broken")[1]
     assert main(["private", "yank", "acme-core==3"]) != 0

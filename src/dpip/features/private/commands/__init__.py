@@ -68,13 +68,13 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def _delete(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument
-    text = "A file, a project, or a pattern for either, such as 'acme-*' or '*.dev*'"
+    text = "A file, NAME==VERSION, a project, or a pattern such as 'acme-*' or '*.dev*'"
     add("patterns", nargs="+", metavar="NAME", help=text)
     text = "Only these versions, such as '<2' or '*.dev*'; if repeated, all must match"
     add("--version", action="append", metavar="RANGE", help=text)
     text = "Only releases that were uploaded longer ago than this, such as 90d"
     add("--older-than", type=_age, metavar="DURATION", help=text)
-    text = "Of the matching releases of each project, keep the last N and the highest final one"
+    text = "Of the matching releases of each project, keep the last N and the one installers choose"
     add("--keep", type=int, metavar="N", help=text)
     add("--dry-run", action="store_true", help="List what would be deleted, and change nothing")
     add_json(parser)
@@ -223,6 +223,10 @@ def _add_token(home: Path, args: argparse.Namespace) -> None:
         sys.stderr.write(f"token {token['id']}: {usage}\n")
 
 
+def _expiry(time: str) -> str:
+    return f"{time} (expired)" if datetime.fromisoformat(time) <= datetime.now(UTC) else time
+
+
 def _list_tokens(private: PrivatePackages, args: argparse.Namespace) -> None:
     tokens = private.tokens()
     last_uses: dict[str, str] = {}
@@ -237,7 +241,7 @@ def _list_tokens(private: PrivatePackages, args: argparse.Namespace) -> None:
         unused = "unknown"
     lines = [
         f"{token.id}  {token.name}  {_scope(token.projects)}"
-        + (f"  until {token.expires}" if token.expires else "")
+        + (f"  until {_expiry(token.expires)}" if token.expires else "")
         + f"  last used {last_uses.get(token.id, unused)}"
         for token in tokens
     ]
@@ -246,7 +250,7 @@ def _list_tokens(private: PrivatePackages, args: argparse.Namespace) -> None:
             token.id,
             token.name,
             _scope(token.projects),
-            token.expires or "never",
+            _expiry(token.expires) if token.expires else "never",
             last_uses.get(token.id, unused)[:16].replace("T", " "),
         )
         for token in tokens

@@ -68,7 +68,8 @@ def _choose(files: list[UploadedFile], args: argparse.Namespace) -> list[Uploade
         named.update(matches)
     filenames = {file.filename for file in named}
     emptied = {file.project for file in named} - {f.project for f in files if f not in named}
-    if emptied and not (has_condition or args.dry_run or filenames <= set(args.patterns)):
+    is_explicit = filenames <= set(args.patterns) or all("==" in each for each in args.patterns)
+    if emptied and not (has_condition or args.dry_run or is_explicit):
         raise UsageError(
             f"this would delete every release of {min(emptied)}",
             hint="choose some with --version or --older-than, or confirm it with --keep 0",
