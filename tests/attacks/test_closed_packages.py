@@ -18,7 +18,7 @@ from tests.lib.nodes import LocalNode, dpip, node
 from tests.lib.stand_ins import recorded_calls
 from tests.lib.uploading import token, upload
 from tests.lib.waiting import until
-from tests.lib.wheels import sdist, wheel
+from tests.lib.wheels import Archive, sdist, wheel
 
 from dpip.cache.files import archive_metadata
 from dpip.store.databases import Databases
@@ -167,8 +167,8 @@ def test_a_false_name_does_not_block_a_good_file(
             command(tmp_path, "block", "evil", "--why", "malware")
         running.wait_until_idle()
         by_url = through_node(host, LAMP.filename)
-        assert running.ask(f"{by_url}?sha256={LAMP.sha256}", **member).body == LAMP.content
         assert running.ask("/simple/lamp/", **member).json()["files"]
+        assert running.ask(f"{by_url}?sha256={LAMP.sha256}", **member).body == LAMP.content
         assert running.ask(f"/files/{LAMP.sha256}/{LAMP.filename}", **member).body == LAMP.content
         # Without the archive, the record of the false name is all that is left.
         command(tmp_path, "store", "gc", "--cache", "--grace", "0")
@@ -181,20 +181,29 @@ def test_a_false_name_does_not_block_a_good_file(
         assert running.ask(f"{by_url}?sha256={LAMP.sha256}", **member).status == 403
 
 
+@pytest.mark.parametrize(
+    ("content", "blocked"),
+    [(EVIL, ["evil"]), (LAMP, ["evil"]), (wheel("worm", "1.0"), ["evil", "worm"])],
+    ids=["honest metadata", "false metadata", "metadata of another blocked project"],
+)
 def test_a_blocked_file_is_refused_under_a_harmless_name(
-    tmp_path: Path, index: FixtureIndex, host: FixtureIndex
+    tmp_path: Path, index: FixtureIndex, host: FixtureIndex, content: Archive, blocked: list[str]
 ) -> None:
-    disguised = replace(EVIL, filename=LAMP.filename)
-    index.add("lamp", disguised)
-    host.add("lamp", disguised)
-    host.add("evil", EVIL)
+    index.add("lamp", wheel("lamp", "2.0"))
+    host.switches.garbage_pages = True  # A forge has files, but no index.
+    host.add("lamp", replace(content, filename=LAMP.filename))
+    host.add("evil", replace(content, filename=EVIL.filename))
     with server(tmp_path, index, DPIP_PUBLIC_HOSTS=host.origin) as running:
         member = as_member(running)
         assert running.ask(through_node(host, EVIL.filename), **member).status == 200
-        command(tmp_path, "block", "evil", "--why", "malware")
+        for name in blocked:
+            command(tmp_path, "block", name, "--why", "malware")
         running.ask("/simple/lamp/", **member)
-        by_url = f"{through_node(host, LAMP.filename)}?sha256={EVIL.sha256}"
-        for path in (by_url, f"/files/{EVIL.sha256}/{LAMP.filename}"):
+        for path in (
+            f"{through_node(host, LAMP.filename)}?sha256={content.sha256}",
+            f"/files/{content.sha256}/{LAMP.filename}",
+            f"/files/{content.sha256}/anything-1.0-py3-none-any.whl",
+        ):
             assert running.ask(path, **member).status == 403
 
 

@@ -205,22 +205,6 @@ def read_source(path: Path, names: Collection[str] = ("PKG-INFO",)) -> dict[str,
     return contents
 
 
-def project_inside(path: Path) -> str:
-    """Return the normalized project that a wheel or an sdist names itself; "" if that is not clear.
-
-    Args:
-        path: The archive on disk, under any name.
-    """
-    entries = on_disk(path, zips.read_directory).entries if is_zip(path) else ()
-    tops = {entry.name.partition("/")[0] for entry in entries}
-    folders = [top for top in tops if top.endswith(".dist-info")]
-    if len(folders) > 1:
-        return ""
-    # The field counts, and not the folder: installers refuse a file if that names another project.
-    body = read_wheel(path, folders[0]) if folders else read_source(path).get("PKG-INFO", b"")
-    return normalize(parse_fields(body).get("name", "")[:256])
-
-
 def read_metadata(path: Path, filename: str) -> bytes:
     """Return METADATA or PKG-INFO; nothing for an odd archive, which installers may accept.
 

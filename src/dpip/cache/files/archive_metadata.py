@@ -11,7 +11,6 @@ the archive, and the next caller tries again.
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
@@ -19,12 +18,10 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from cachetools import LRUCache
 
-from dpip.base.errors import DpipError
 from dpip.base.storage_threads import STORAGE_THREADS
 from dpip.ipfs.errors import InvalidArchive
-from dpip.simple.archive_metadata import project_inside, read_source, read_wheel, wheel_metadata
+from dpip.simple.archive_metadata import read_source, read_wheel, wheel_metadata
 from dpip.simple.repository import FileNotFound, FileUnreadable, UpstreamInvalid
-from dpip.store.archives.content_store import rebuild_archive
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -33,7 +30,6 @@ if TYPE_CHECKING:
 
     from dpip.ipfs.archive import StoredArchive
     from dpip.ipfs.archive.zips import Steps
-    from dpip.ipfs.disk import Archives
 
     Read = Callable[[int, int], Awaitable[bytes]]
     """Return at most so many bytes from an offset: `read(offset, count)`."""
@@ -42,7 +38,6 @@ if TYPE_CHECKING:
 QUICK = 256 * 1024
 """Size up to which a zip directory is parsed in the event loop; larger ones in the queue."""
 MAX_REMEMBERED = 10_000
-_PROJECT = "project"
 _QUEUE = ThreadPoolExecutor(2, "parse")
 """More threads would only take the interpreter from the event loop. With two, one slow archive does
 not hold up all others."""
@@ -112,15 +107,6 @@ def read_pkg_info(archive: StoredArchive) -> bytes:
     return _metadata_in(_parse(archive, "PKG-INFO", _pkg_info).result(), archive.filename)
 
 
-def project_in_store(archives: Archives, sha256: str) -> str:
-    """Return the project that a stored archive names itself; "" if that cannot be told. Blocks."""
-    with contextlib.suppress(DpipError, OSError):
-        if archive := archives.files.find(sha256) or rebuild_archive(archives, sha256):
-            parsing = _parse(archive, _PROJECT, lambda path: project_inside(path).encode())
-            return parsing.result().body.decode()
-    return ""
-
-
 class _Parsed(NamedTuple):
     """What an archive has. Errors are text: a traceback would keep all members in memory."""
 
@@ -166,8 +152,7 @@ def _parse(archive: StoredArchive, question: str, read: Callable[[Path], bytes])
         is_remembered = False
         try:
             parsed = _read(archive, read)
-            # Callers store metadata in the catalog, but a project's name has no place there.
-            if parsed.fault or question == _PROJECT:
+            if parsed.fault:
                 # A damaged copy says nothing about the archive with this hash.
                 is_remembered = archive.hash_if_present() == archive.sha256
         except OSError as error:

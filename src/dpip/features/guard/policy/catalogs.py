@@ -33,25 +33,18 @@ class ExtraIndexGuard(Guard):
 
     def __init__(self, main: Guard, index_url: str) -> None:
         catalog, url = main.catalog.for_index(index_url), index_url.partition("#")[0]
-        super().__init__(main.policy, catalog, main.source_of, lambda: url, main.project_inside)
+        super().__init__(main.policy, catalog, main.source_of, lambda: url)
         self._main = main
         self.warnings = main.warnings
 
     def about_file(
-        self,
-        key: str,
-        filename: str,
-        quarantine_of: QuarantineOf | None = None,
-        *,
-        may_open: bool = True,
+        self, key: str, filename: str, quarantine_of: QuarantineOf | None = None
     ) -> Notice | None:
         """Return the notice of a file. A copy of a file that is blocked upstream is blocked too."""
-        same = self._main.about_file(
-            key, "", quarantine_of or self.quarantines.of_file, may_open=may_open
-        )
+        same = self._main.about_file(key, "", quarantine_of or self.quarantines.of_file)
         if same is not None and same.filename and same.kind is NoticeKind.BLOCKED:
             return same
-        return super().about_file(key, filename, quarantine_of, may_open=may_open)
+        return super().about_file(key, filename, quarantine_of)
 
 
 class GuardsByIndex:

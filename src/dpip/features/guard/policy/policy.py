@@ -17,7 +17,6 @@ import msgspec
 
 from dpip.base.errors import DpipError
 from dpip.base.quantities import parse_duration
-from dpip.base.storage_threads import to_storage_thread
 from dpip.base.times import moment
 from dpip.base.url_secrets import bare_url
 from dpip.features.guard import alarms
@@ -277,20 +276,13 @@ class _FileIdentity(NamedTuple):
     names: Mapping[tuple[str, str], Tombstone | None]
     """Its projects and file names, each with a tombstone if it is not listed there any more."""
     is_stored: bool
-    unlisted: frozenset[tuple[str, str]]
-    """Those of the names that are not from a page of this index. Anybody may have chosen them."""
-
-
-def _is_block(notice: Notice | None) -> bool:
-    return notice is not None and notice.kind is NoticeKind.BLOCKED
 
 
 class Guard:
     """Decides about the files of a catalog. Methods that are not async are thread-safe.
 
     `source_of` returns the source of a project in the routing table, `upstream` the URL of the
-    default one. `project_inside` returns the project that the stored archive with a SHA-256 names
-    itself, or ""; it may block.
+    default one.
     """
 
     def __init__(
@@ -299,9 +291,7 @@ class Guard:
         catalog: Catalog,
         source_of: Callable[[str], str],
         upstream: Callable[[], str] = str,
-        project_inside: Callable[[str], str] = lambda _: "",
     ) -> None:
-        self.project_inside = project_inside
         self.policy = policy
         self.catalog = catalog
         self.source_of = source_of
@@ -404,12 +394,7 @@ class Guard:
             # The next request may find the page of an unknown file stored, or its hash recorded.
             is_final = self._is_listed(key) and not self.depends_on_download(key)
             quarantine_of = self.quarantines.of_file_at_url if by_url else None
-            notice = self.about_file(key, filename, quarantine_of, may_open=False)
-            if _is_block(notice):
-                notice = await to_storage_thread(self.about_file, key, filename, quarantine_of)
-                if self.policy.version != period[0]:
-                    # A rule has changed meanwhile.
-                    return await self.check(key, filename, by_url=by_url)
+            notice = self.about_file(key, filename, quarantine_of)
             if is_final:
                 self._checked[asked] = notice
         if notice is not None and notice.kind is NoticeKind.BLOCKED:
@@ -426,57 +411,18 @@ class Guard:
         return bool(self.policy.by_hash) and key.startswith(("url-", DIGEST_KEY))
 
     def about_file(
-        self,
-        key: str,
-        filename: str,
-        quarantine_of: QuarantineOf | None = None,
-        *,
-        may_open: bool = True,
+        self, key: str, filename: str, quarantine_of: QuarantineOf | None = None
     ) -> Notice | None:
         """Return why a file is blocked, or that it has vanished; under all names that it has.
 
         `quarantine_of` finds the quarantine of a file. The default is `QuarantineScope.of_file`.
-        Unless `may_open`, this never blocks, but may report a block that the archive disproves.
         """
-        file = self._identify(key, filename)
-        notice = self._judge(file, quarantine_of)
-        if may_open and _is_block(notice):
-            return self._judge(self._without_false_names(file, filename), quarantine_of)
-        return notice
-
-    def _without_false_names(self, file: _FileIdentity, filename: str) -> _FileIdentity:
-        """Drop the names that the archive itself disproves.
-
-        Anybody can publish lamp's wheel under the name of a blocked project, and have it stored
-        first. Only the content tells that from a blocked file which is requested as lamp's.
-        """
-        requested = project_from_filename(filename)
-        others = {name for name in file.unlisted if name[0] not in {"", requested}}
-        if not (others and (true_project := self._true_project(file))):
-            return file
-        false_names = {name for name in others if project_of(name[0]) != true_project}
-        names = {name: stone for name, stone in file.names.items() if name not in false_names}
-        return file._replace(names=names or {self._requested_name(filename): None})
-
-    def _true_project(self, file: _FileIdentity) -> str:
-        """Return the project that a file really is of; "" if nothing shows that."""
-        if file.is_stored:
-            return self.project_inside(file.sha256)
-        # The record of a false name outlasts the archive. Then the node's own index is believed.
-        with contextlib.suppress(DpipError):
-            for listed in self.catalog.for_index(OWN_INDEX).files_with_hash(file.sha256):
-                return project_of(listed.project)
-        return ""
-
-    def _requested_name(self, filename: str) -> tuple[str, str]:
-        project = project_from_filename(filename) or ""
-        # Clients choose the file name, and must not learn from it which names are private.
-        return project if self.is_public(project) else "", filename
+        return self._judge(self._identify(key, filename), quarantine_of)
 
     def _identify(self, key: str, filename: str) -> _FileIdentity:
         """Look up the file with a key. `filename` is the client's word, and counts last."""
         names: dict[tuple[str, str], Tombstone | None] = {}
-        listed: set[tuple[str, str]] = set()
+        listed: dict[tuple[str, str], Tombstone | None] = {}
         sha256 = key
         with contextlib.suppress(DpipError):
             sha256 = self.catalog.sha256_of(key) or key
@@ -484,20 +430,41 @@ class Guard:
                 names[file.project, file.filename] = self.catalog.tombstone(file)
                 sha256 = file.sha256 or sha256
             if self.catalog.index_url not in BY_URL:
-                listed.update(names)
+                listed = dict(names)
             if not listed:
                 # It is requested by its hash alone, so what any index has done to it counts.
                 for each in deletions.tombstones_with_hash(self.catalog, sha256):
                     names[each.project, each.filename] = each
         if not names:
-            names[self._requested_name(filename)] = None
+            project = project_from_filename(filename) or ""
+            # Clients choose the file name, and must not learn from it which names are private.
+            project = project if self.is_public(project) else ""
+            names[project, filename] = None
         stored = None
         with contextlib.suppress(DpipError):
             # It may have come from another index, under another name than the client uses.
             if stored := self.catalog.archive(sha256):
                 project = project_from_filename(stored.filename) or ""
                 names.setdefault((project, stored.filename), None)
-        return _FileIdentity(sha256, names, stored is not None, frozenset(names.keys() - listed))
+        if names.keys() - listed and (true_names := self._names_on_own_index(sha256)):
+            # Anybody can publish lamp's wheel under the name of a blocked project, and have it
+            # stored first. So a name from a URL gives way to the index, unless the client uses it.
+            # The archive's own metadata is no evidence: its author can write any name there.
+            used = project_from_filename(filename)
+            kept = {name: each for name, each in names.items() if name in listed or name[0] == used}
+            names = dict.fromkeys(true_names) | kept
+        return _FileIdentity(sha256, names, is_stored=stored is not None)
+
+    def _names_on_own_index(self, sha256: str) -> list[tuple[str, str]]:
+        """Return the `listings` on the node's own index, without those that only a lock claims."""
+        own = self.catalog.for_index(OWN_INDEX)
+        with contextlib.suppress(DpipError):
+            return [
+                (file.project, file.filename)
+                for file in own.files_with_hash(sha256)
+                if (tombstone := own.tombstone(file)) is None or tombstone.was_listed
+            ]
+        return []
 
     def _judge(self, file: _FileIdentity, quarantine_of: QuarantineOf | None) -> Notice | None:
         sha256 = file.sha256

@@ -4,10 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import time
-from functools import partial
 from typing import TYPE_CHECKING
 
-from dpip.cache.files.archive_metadata import project_in_store
 from dpip.features.guard.alarms import vanished
 from dpip.features.guard.policy.catalogs import GuardsByIndex
 from dpip.features.guard.policy.policy import Guard, GuardPolicy
@@ -39,7 +37,6 @@ class GuardRules(ReleaseRules):
             stored.catalog,
             lambda name: index.routes().source_of(name),
             lambda: index.upstream.url,
-            partial(project_in_store, stored.contents),
         )
         self.guards = GuardsByIndex(guard)
         self.page_filter = WithheldFiles(self.guards)

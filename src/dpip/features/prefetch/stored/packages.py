@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 from contextlib import contextmanager, suppress
-from functools import partial
 from typing import TYPE_CHECKING
 from urllib.parse import urljoin
 
@@ -14,7 +13,6 @@ from dpip.base.invitation import Invitation
 from dpip.base.pip.indexes import is_public_index, pip_index, public_index_url
 from dpip.base.pip.program import PipMissing
 from dpip.base.pip.variables import user_environment
-from dpip.cache.files.archive_metadata import project_in_store
 from dpip.client.command.project_indexes import MAX_INDEXES
 from dpip.client.node import control
 from dpip.client.node.options import index_url_and_offline
@@ -164,24 +162,16 @@ def stored_packages(
     """Open what a running node stores. Raises HomeNotWritable and StoreDamaged."""
     with opened(settings.home) as archives, Databases(settings.home) as databases:
         routes = databases.routes()
-        guards = _guards(settings, databases, archives, routes)
+        guards = _guards(settings, databases, routes)
         yield StoredPackages(
             databases.catalog, archives, routes, relayed, {upstream}, guards=guards
         )
 
 
-def _guards(
-    settings: Settings, databases: Databases, archives: Archives, routes: Routes
-) -> GuardsByIndex:
+def _guards(settings: Settings, databases: Databases, routes: Routes) -> GuardsByIndex:
     policy = GuardPolicy(settings, databases.state)
     return GuardsByIndex(
-        Guard(
-            policy,
-            databases.catalog,
-            routes.source_of,
-            lambda: settings.index_url or "",
-            partial(project_in_store, archives),
-        )
+        Guard(policy, databases.catalog, routes.source_of, lambda: settings.index_url or "")
     )
 
 
@@ -214,7 +204,7 @@ def offline_packages(
             routes,
             relayed_indexes(tasks, settings, upstream, is_own),
             upstream,
-            guards=_guards(settings, databases, archives, routes),
+            guards=_guards(settings, databases, routes),
             prefetched=prefetched_names(databases.state),
             snapshots=snapshots,
         )
