@@ -180,6 +180,25 @@ def test_uv_gets_an_answer_from_each_index_that_it_asks(
     assert "127.0.0.1:9/new/ about needed" in str(prefetch(home, "--check", code=1))
 
 
+def test_a_package_that_no_index_has_is_installed_offline_after_gc(
+    index: FixtureIndex, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    home, uv = tmp_path / "home", str(programs.require("uv"))
+    monkeypatch.chdir(with_wheels(tmp_path / "project", "inhouse\ndemo\n"))
+    monkeypatch.setenv("UV_DEFAULT_INDEX", index.url)
+    install = (uv, "pip", "install", "--no-cache", "--python", sys.executable)
+    install += ("-r", "requirements.txt", "--target")
+    with node(home, "--index-url", index.url):
+        recorded = dpip("prefetch", "--", *install, "first", DPIP_HOME=str(home))
+        assert Path("first", "inhouse-1.0.dist-info").exists(), recorded.stderr
+        checked = dpip("prefetch", "--check", DPIP_HOME=str(home)).stdout
+        assert "cached 404" in dpip("store", "gc", DPIP_HOME=str(home)).stdout
+        index.stop()
+        assert dpip("prefetch", "--check", DPIP_HOME=str(home)).stdout == checked
+        done = dpip("run", "--", *install, "second", DPIP_HOME=str(home))
+        assert done.returncode == 0, done.stderr
+
+
 def test_what_may_take_a_tool_to_other_files_or_indexes_is_unknown(
     index: FixtureIndex, tmp_path: Path
 ) -> None:
