@@ -8,6 +8,7 @@ import logging
 import socket
 import time
 from functools import partial
+from math import inf
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
@@ -20,6 +21,7 @@ from dpip.node.foundation import TRAFFIC_MARK
 from dpip.node.health.losses import HOME_CHECK_INTERVAL
 from dpip.node.health.problems import BUCKET_INTERVAL, CHECK_INTERVAL
 from dpip.node.http import server
+from dpip.node.http.connection import MAX_TLS_STRANGERS
 from dpip.node.maintenance.schedule import MAINTENANCE_INTERVAL
 from dpip.node.monitoring.logs import write_repeats
 from dpip.node.shared_state.team_database import (
@@ -145,6 +147,7 @@ class Node:
             self.core.serves_https = True
             self.https_tried.set()
 
+        access = self.core.access
         try:
             async with self._serving_https:
                 await server.serve(
@@ -156,6 +159,7 @@ class Node:
                     budget=self.core.stranger_budget,
                     grace=self.settings.stop_timeout,
                     tls=self.core.certificate,
+                    max_strangers=lambda: inf if access.serves_strangers else MAX_TLS_STRANGERS,
                 )
         finally:
             self.core.serves_https = False

@@ -23,7 +23,7 @@ from dpip.base.system.sockets import client_network
 if TYPE_CHECKING:
     import socket
     import ssl
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator
 
     from dpip.node.http.limits import Limits
     from dpip.node.http.stranger_budget import StrangerBudget
@@ -35,6 +35,9 @@ LARGE_INPUT = 2**15
 """Bytes of one request above which the buffers of a connection have grown. Tools send far less."""
 MAX_GROWN = 128
 """Connections with grown buffers. TLS never shrinks them, so each may hold about 600 kB."""
+MAX_TLS_STRANGERS = 1024
+"""Strangers' connections to the HTTPS port of a closed server. A huge handshake, or records of one
+byte each, make TLS hold about 400 kB, and it shows too little of that for `LARGE_INPUT`."""
 WRITE_BUFFER = 2**16
 """Bytes that may wait for a client to read them. With TLS, the default is eight times that."""
 PARSE_SIZE = 2**13
@@ -363,11 +366,14 @@ class ClientConnections:
     stranger's if there is one, and else the one that has waited longest for its client. No address
     may have all connections: it could evict everybody else.
 
-    Strangers have no lower limit of their own, because an office may be behind one address, and uv
-    opens fifty connections. Only those that take much memory are limited, by `MAX_GROWN`.
+    `max_strangers` returns a lower limit for strangers. A server that is open to them has none,
+    because an office may be behind one address, and uv opens fifty connections.
     """
 
-    def __init__(self, max_connections: int) -> None:
+    def __init__(
+        self, max_connections: int, max_strangers: Callable[[], float] = lambda: inf
+    ) -> None:
+        self._max_strangers = max_strangers
         self._max_connections = max_connections
         self._max_per_address = max(1, max_connections * 3 // 4)
         self._all: set[Connection] = set()
@@ -391,7 +397,9 @@ class ClientConnections:
         is_admitted = True
         if self._each[address] >= self._max_per_address:
             is_admitted = self.evict(now, address)
-        elif len(self._all) >= self._max_connections:
+        elif (
+            len(self._all) >= self._max_connections or len(self._strangers) >= self._max_strangers()
+        ):
             is_admitted = self.evict(now)
         self._all.add(connection)
         self._each[address] += 1

@@ -47,6 +47,7 @@ async def serve(
     budget: StrangerBudget | None = None,
     grace: float = GRACE,
     tls: ServerCertificate | None = None,
+    max_strangers: Callable[[], float] = lambda: inf,
 ) -> None:
     """Answer requests until `stop` is set; call `ready` with the base URL once listening.
 
@@ -60,7 +61,7 @@ async def serve(
     max_connections = raise_file_limit(chosen.connections)
     if max_connections < chosen.connections:
         log.warning("at most %d clients at once: the limit of open files is low", max_connections)
-    clients = ClientConnections(max_connections)
+    clients = ClientConnections(max_connections, max_strangers)
     server = aiohttp_server(application)
     stranger_budget = budget or StrangerBudget()
 
