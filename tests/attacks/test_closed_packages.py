@@ -6,6 +6,8 @@ On these nodes `private_readers` leaves out loopback, so the test is a stranger 
 from __future__ import annotations
 
 import contextlib
+import socket
+import ssl
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
@@ -15,12 +17,15 @@ import raw
 from tests.features.guard.records import command
 from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import LocalNode, dpip, node
+from tests.lib.ports import free_port
 from tests.lib.stand_ins import recorded_calls
 from tests.lib.uploading import token, upload
 from tests.lib.waiting import until
 from tests.lib.wheels import Archive, sdist, wheel
+from tests.node.http.serving import with_tls
 
 from dpip.cache.files import archive_metadata
+from dpip.node import lifecycle
 from dpip.store.databases import Databases
 
 if TYPE_CHECKING:
@@ -108,10 +113,13 @@ def test_the_command_in_the_refusal_opens_a_running_server(
         status = command(tmp_path, "status")
         assert "only with a token" in status
         assert OPEN in status
+        recipe = (b"ARG NETRC=", b"RUN --mount=type=secret,id=netrc pip", b"--secret id=netrc")
+        assert all(line in running.ask("/").body for line in recipe)
         assert "everybody who" in dpip(*OPEN.split()[1:], DPIP_HOME=str(tmp_path)).stderr
         assert running.ask("/simple/lamp/").status == 200
         assert running.ask(f"/files/{LAMP.sha256}/{LAMP.filename}").body == LAMP.content
         assert running.ask("/project/lamp/").status == 200
+        assert b"netrc" not in running.ask("/").body
         assert "public-packages (opened by public_services)" in command(tmp_path, "status")
         command(tmp_path, "config", "unset", "public_services")
         assert running.ask("/simple/lamp/").status == 401
@@ -135,6 +143,29 @@ def test_other_services_open_no_packages(
         for path in ("/simple/lamp/", f"/upstream/{urlsplit(index.url).netloc}/simple/lamp/"):
             assert running.ask(path).status == 401
             assert running.ask(path, **member).status == 200
+
+
+def test_a_closed_server_holds_few_unfinished_handshakes(
+    tmp_path: Path, index: FixtureIndex, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(lifecycle, "MAX_TLS_STRANGERS", 3)
+    port = free_port()
+    with (
+        server(tmp_path / "home", index, **with_tls(tmp_path, port)),
+        contextlib.ExitStack() as opened,
+    ):
+
+        def connect() -> socket.socket:
+            return opened.enter_context(socket.create_connection(("127.0.0.1", port), 10))
+
+        oldest, *others = (connect() for _ in range(4))
+        assert oldest.recv(1) == b""
+        command(tmp_path / "home", *OPEN.split()[1:])
+        others += (connect() for _ in range(2))
+        context = ssl.create_default_context()
+        context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+        for each in reversed(others):
+            opened.enter_context(context.wrap_socket(each))
 
 
 def test_forges_need_a_reader(tmp_path: Path, index: FixtureIndex, host: FixtureIndex) -> None:
