@@ -186,8 +186,8 @@ def test_a_package_that_no_index_has_is_installed_offline_after_gc(
     home, uv = tmp_path / "home", str(programs.require("uv"))
     monkeypatch.chdir(with_wheels(tmp_path / "project", "inhouse\ndemo\n"))
     monkeypatch.setenv("UV_DEFAULT_INDEX", index.url)
-    install = (uv, "pip", "install", "--no-cache", "--python", sys.executable)
-    install += ("-r", "requirements.txt", "--target")
+    install = [uv, "pip", "install", "--no-cache", "--python", sys.executable]
+    install += ["-r", "requirements.txt", "--target"]
     with node(home, "--index-url", index.url):
         recorded = dpip("prefetch", "--", *install, "first", DPIP_HOME=str(home))
         assert Path("first", "inhouse-1.0.dist-info").exists(), recorded.stderr
