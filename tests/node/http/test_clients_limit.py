@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import codecs
 import contextlib
 import os
 import socket
@@ -144,6 +145,8 @@ def test_server_survives_running_out_of_file_descriptors(
     limit: Any, loop: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     """An idle connection is closed for a new one; if there is none, the new one waits."""
+    # Connecting imports this codec, which is not possible without a file descriptor.
+    codecs.lookup("idna")
 
     async def main() -> None:
         async with running(hello) as port:
