@@ -6,6 +6,8 @@ On these nodes `private_readers` leaves out loopback, so the test is a stranger 
 from __future__ import annotations
 
 import contextlib
+import socket
+import ssl
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
@@ -15,12 +17,15 @@ import raw
 from tests.features.guard.records import command
 from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import LocalNode, dpip, node
+from tests.lib.ports import free_port
 from tests.lib.stand_ins import recorded_calls
 from tests.lib.uploading import token, upload
 from tests.lib.waiting import until
-from tests.lib.wheels import sdist, wheel
+from tests.lib.wheels import Archive, sdist, wheel
+from tests.node.http.serving import with_tls
 
 from dpip.cache.files import archive_metadata
+from dpip.node import lifecycle
 from dpip.store.databases import Databases
 
 if TYPE_CHECKING:
@@ -108,10 +113,13 @@ def test_the_command_in_the_refusal_opens_a_running_server(
         status = command(tmp_path, "status")
         assert "only with a token" in status
         assert OPEN in status
+        recipe = (b"ARG NETRC=", b"RUN --mount=type=secret,id=netrc pip", b"--secret id=netrc")
+        assert all(line in running.ask("/").body for line in recipe)
         assert "everybody who" in dpip(*OPEN.split()[1:], DPIP_HOME=str(tmp_path)).stderr
         assert running.ask("/simple/lamp/").status == 200
         assert running.ask(f"/files/{LAMP.sha256}/{LAMP.filename}").body == LAMP.content
         assert running.ask("/project/lamp/").status == 200
+        assert b"netrc" not in running.ask("/").body
         assert "public-packages (opened by public_services)" in command(tmp_path, "status")
         command(tmp_path, "config", "unset", "public_services")
         assert running.ask("/simple/lamp/").status == 401
@@ -135,6 +143,29 @@ def test_other_services_open_no_packages(
         for path in ("/simple/lamp/", f"/upstream/{urlsplit(index.url).netloc}/simple/lamp/"):
             assert running.ask(path).status == 401
             assert running.ask(path, **member).status == 200
+
+
+def test_a_closed_server_holds_few_unfinished_handshakes(
+    tmp_path: Path, index: FixtureIndex, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(lifecycle, "MAX_TLS_STRANGERS", 3)
+    port = free_port()
+    with (
+        server(tmp_path / "home", index, **with_tls(tmp_path, port)),
+        contextlib.ExitStack() as opened,
+    ):
+
+        def connect() -> socket.socket:
+            return opened.enter_context(socket.create_connection(("127.0.0.1", port), 10))
+
+        oldest, *others = (connect() for _ in range(4))
+        assert oldest.recv(1) == b""
+        command(tmp_path / "home", *OPEN.split()[1:])
+        others += (connect() for _ in range(2))
+        context = ssl.create_default_context()
+        context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+        for each in reversed(others):
+            opened.enter_context(context.wrap_socket(each))
 
 
 def test_forges_need_a_reader(tmp_path: Path, index: FixtureIndex, host: FixtureIndex) -> None:
@@ -167,8 +198,8 @@ def test_a_false_name_does_not_block_a_good_file(
             command(tmp_path, "block", "evil", "--why", "malware")
         running.wait_until_idle()
         by_url = through_node(host, LAMP.filename)
-        assert running.ask(f"{by_url}?sha256={LAMP.sha256}", **member).body == LAMP.content
         assert running.ask("/simple/lamp/", **member).json()["files"]
+        assert running.ask(f"{by_url}?sha256={LAMP.sha256}", **member).body == LAMP.content
         assert running.ask(f"/files/{LAMP.sha256}/{LAMP.filename}", **member).body == LAMP.content
         # Without the archive, the record of the false name is all that is left.
         command(tmp_path, "store", "gc", "--cache", "--grace", "0")
@@ -181,20 +212,29 @@ def test_a_false_name_does_not_block_a_good_file(
         assert running.ask(f"{by_url}?sha256={LAMP.sha256}", **member).status == 403
 
 
+@pytest.mark.parametrize(
+    ("content", "blocked"),
+    [(EVIL, ["evil"]), (LAMP, ["evil"]), (wheel("worm", "1.0"), ["evil", "worm"])],
+    ids=["honest metadata", "false metadata", "metadata of another blocked project"],
+)
 def test_a_blocked_file_is_refused_under_a_harmless_name(
-    tmp_path: Path, index: FixtureIndex, host: FixtureIndex
+    tmp_path: Path, index: FixtureIndex, host: FixtureIndex, content: Archive, blocked: list[str]
 ) -> None:
-    disguised = replace(EVIL, filename=LAMP.filename)
-    index.add("lamp", disguised)
-    host.add("lamp", disguised)
-    host.add("evil", EVIL)
+    index.add("lamp", wheel("lamp", "2.0"))
+    host.switches.garbage_pages = True  # A forge has files, but no index.
+    host.add("lamp", replace(content, filename=LAMP.filename))
+    host.add("evil", replace(content, filename=EVIL.filename))
     with server(tmp_path, index, DPIP_PUBLIC_HOSTS=host.origin) as running:
         member = as_member(running)
         assert running.ask(through_node(host, EVIL.filename), **member).status == 200
-        command(tmp_path, "block", "evil", "--why", "malware")
+        for name in blocked:
+            command(tmp_path, "block", name, "--why", "malware")
         running.ask("/simple/lamp/", **member)
-        by_url = f"{through_node(host, LAMP.filename)}?sha256={EVIL.sha256}"
-        for path in (by_url, f"/files/{EVIL.sha256}/{LAMP.filename}"):
+        for path in (
+            f"{through_node(host, LAMP.filename)}?sha256={content.sha256}",
+            f"/files/{content.sha256}/{LAMP.filename}",
+            f"/files/{content.sha256}/anything-1.0-py3-none-any.whl",
+        ):
             assert running.ask(path, **member).status == 403
 
 
