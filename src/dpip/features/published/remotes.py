@@ -40,6 +40,8 @@ ATTEMPTS = 2
 class GatewayHttp:
     """`Http` with the connection settings of the user's pip, read at the first request."""
 
+    attempts = ATTEMPTS
+
     def __init__(self, url: str) -> None:
         self.url = without_credentials(url)
         self._given = url
@@ -81,7 +83,7 @@ class GatewayHttp:
                     [self._given],
                     self._connection(),
                     timeout=TIMEOUT,
-                    attempts=ATTEMPTS,
+                    attempts=self.attempts,
                     # During a pause, other gateways are asked first: see `RateLimits`.
                     longest_wait=0,
                 )
@@ -93,6 +95,9 @@ class GatewayHttp:
 
 class TeamGatewayHttp(GatewayHttp):
     """The gateway of the team server, which is asked only while it has shown its key."""
+
+    attempts = 1
+    """After a failed connection, a second attempt would send the token without a new proof."""
 
     def __init__(self, team: TeamClient) -> None:
         invitation = team.invitation

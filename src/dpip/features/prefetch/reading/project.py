@@ -61,6 +61,10 @@ def needs_of(project: LocalProject, target: Target, remote: RemoteIncludes) -> N
         if not files.may_read(each):
             reason = f"{each} is not read: it is outside of its repository or project"
             return Needs(concerns=(unsolved(reason),))
+    try:
+        files.check_uv_settings(project.folder)
+    except DpipError as error:
+        return Needs(concerns=(unsolved(error.message),))
     of_pip: tuple[PipSetting, ...] = ()
     if tool_of(path).reads_pip_settings:
         # Not those of a .venv that is not active: it may have come with a stranger's project.
