@@ -24,7 +24,7 @@ from dpip.features.prefetch.reading.needs import Installer, Needs
 from dpip.features.prefetch.reading.requirements import needs_of_requirements
 from dpip.features.prefetch.reading.tools import ignored_settings, tool_of
 from dpip.features.prefetch.recordings import digest_of
-from dpip.resolver.inputs import PROJECT_FILE, read_pip_settings
+from dpip.resolver.inputs import read_pip_settings
 from dpip.resolver.project_files import ProjectFiles
 from dpip.tools import is_lock
 from dpip.tools.pipenv import PIPENV
@@ -43,9 +43,8 @@ if TYPE_CHECKING:
 
 MAX_DIGESTED = 50
 """Number of files of one kind that count for `Needs.digest` without being named anywhere."""
-_SETTINGS_FILES = sorted(
-    {PROJECT_FILE, PIPENV.project_file, "uv.toml", "poetry.toml", "pdm.toml", ".pdm.toml"}
-)
+_SETTINGS_FILES = (PIPENV.project_file, "poetry.toml", "pdm.toml", ".pdm.toml")
+"""Those of the other tools than uv, besides pyproject.toml."""
 _CUTOFF = re.compile(r"(?i)exclude.newer|uploaded.prior.to|min.release.age|cool.down.period")
 """The names that the tools have for a limit on upload times, as settings and as variables."""
 
