@@ -86,6 +86,19 @@ def test_used_projects_move_to_a_new_root_of_a_sharded_index(archives: Archives)
     assert read(archives, new, f"{DEMO.filename}.metadata") == DEMO.metadata
 
 
+def test_a_page_cannot_make_a_follower_store_metadata_without_end(archives: Archives) -> None:
+    network, archive = MemoryBlockstore(), stored(archives)
+    published = {
+        f"demo-1.{n}-py3-none-any.whl": PublishedFile(archive.root, 1, b"junk %d" % n)
+        for n in range(20)
+    }
+    listed = tuple(File(name, "", {"sha256": DEMO.sha256}) for name in published)
+    link, root = write_project(network, Project("demo", listed), published), Directory(network)
+    root.set("demo", link.cid, link.tsize)
+    replicator(archives, network).keep_files(root.write().cid, "demo")
+    assert sum(archives.store.has(CID.of(b"junk %d" % n)) for n in range(20)) == 1
+
+
 def test_partial_pin_keeps_no_archive(archives: Archives) -> None:
     network, archive = MemoryBlockstore(), stored(archives)
     root = index(network, "1", archive.root)

@@ -3,7 +3,7 @@
 Both `transport.py` and the library `ipfs` use this module, so it knows nothing of dpip's settings,
 credentials or errors. It follows no redirects and decompresses nothing.
 
-`_Connection` and `_Retry` change four things about urllib3:
+`_Connection` and `_Retry` change five things about urllib3:
 
 1. The caller opens the socket, so that it can cache lookups, or refuse an address.
 2. urllib3's pool never sees the URL. It would normalize it (`%2b` to `%2B`, `[` to `%5B`), which
@@ -13,11 +13,14 @@ credentials or errors. It follows no redirects and decompresses nothing.
    attribute during a handshake. urllib3 would also warn about each request to a trusted host.
 4. A server may close an idle connection just when it is used again. That does not count as an
    attempt: the request is repeated on another connection, so all requests must be idempotent.
+5. The time-out holds for the whole head of a response, and for each `read1` (`_Response`).
 """
 
 from __future__ import annotations
 
 import http.client
+import io
+import math
 import socket
 import ssl
 import time
@@ -187,8 +190,60 @@ class _StaleConnection(ProtocolError):
     """A reused connection has failed before the response began."""
 
 
+class _Input(io.RawIOBase):
+    """The bytes that arrive on a socket. Reading fails after `deadline`, a `time.monotonic`."""
+
+    def __init__(self, raw: io.RawIOBase) -> None:
+        self._raw = raw
+        self.deadline = math.inf
+
+    def readable(self) -> bool:
+        return True
+
+    def readinto(self, buffer: Any) -> int | None:
+        if time.monotonic() > self.deadline:
+            raise TimeoutError("timed out")
+        return self._raw.readinto(buffer)
+
+    def close(self) -> None:
+        self._raw.close()
+        super().close()
+
+
+class _Response(http.client.HTTPResponse):
+    """A response that cannot be drawn out with bytes that its caller never sees.
+
+    A socket's time-out begins anew with each byte, and `http.client` skips any amount of
+    "100 Continue" and trailers. Headers and the extensions of chunks can trickle for weeks.
+    """
+
+    def __init__(self, sock: socket.socket, *args: Any, **options: Any) -> None:
+        super().__init__(sock, *args, **options)
+        self._seconds = sock.gettimeout() or math.inf
+        self._input = _Input(self.fp.detach())
+        self.fp = io.BufferedReader(self._input)
+
+    def begin(self) -> None:
+        with self._in_time():
+            super().begin()
+
+    def read1(self, n: int = -1) -> bytes:
+        with self._in_time():
+            return super().read1(n)
+
+    @contextmanager
+    def _in_time(self) -> Iterator[None]:
+        self._input.deadline = time.monotonic() + self._seconds
+        try:
+            yield
+        finally:
+            self._input.deadline = math.inf
+
+
 class _Connection(HTTPConnection):
     """A connection to an endpoint. After it was closed, the pool may open it again."""
+
+    response_class = _Response
 
     def __init__(self, *, endpoint: Endpoint, timeout: float, **_: object) -> None:
         self._endpoint = endpoint

@@ -58,6 +58,8 @@ CHUNK = 256 * 1024
 IDLE_PER_ORIGIN = 64
 SMALL_REST = 16384
 """Maximum number of unread bytes that are discarded to reuse a connection."""
+REST_WAIT = 0.5
+"""Seconds after which no more of them is waited for. A server could send them one by one."""
 SHORT_WAIT = 30.0
 """Seconds for which a request without `patience` waits in all, if its host asks for pauses."""
 _HEADERS = {"User-Agent": USER_AGENT, "Accept-Encoding": "identity"}
@@ -342,8 +344,10 @@ class Response:
         connection = self._raw.connection
         is_reusable = connection is not None and not connection.is_closed
         if is_reusable and unread is not None and unread <= SMALL_REST:
+            until = time.monotonic() + REST_WAIT
             with suppress(*NETWORK_ERRORS):
-                self._raw.read(SMALL_REST)
+                while self._raw.read1(SMALL_REST) and time.monotonic() < until:
+                    pass
         release(self._raw)
 
     def chunks(self, *, at_once: bool = False) -> Iterator[bytes]:

@@ -100,8 +100,10 @@ class Replicator:
         """Make a project's stored archives available by their CIDs, with their metadata files."""
         # A new root may lack the project or have an invalid page. Then there is nothing to keep.
         with contextlib.suppress(NoLink, InvalidPath, DpipError):
-            for file in read_page(self.blocks, root, name).files:
-                if sha256 := self._public_hash(name, file):
+            # Each archive once: a page can list it any number of times, each with other metadata.
+            listed = read_page(self.blocks, root, name).files
+            for sha256, file in {self._public_hash(name, file): file for file in listed}.items():
+                if sha256:
                     with contextlib.suppress(NoLink):
                         self._keep_archive(file, sha256)
 

@@ -9,8 +9,8 @@ from __future__ import annotations
 import contextlib
 import sys
 import threading
-from dataclasses import replace
 from typing import TYPE_CHECKING
+from urllib.parse import parse_qs, urlsplit
 
 from dpip.base.errors import DpipError
 from dpip.base.http.transport import Request, Transport
@@ -50,8 +50,10 @@ class GatewayHttp:
     def open(self, request: HttpRequest) -> Iterator[Answer]:
         """Yield the response after redirects. Raises Unavailable."""
         url = self.url + request.target
+        # Any index can link to the blocks of a private file, which would then be public here.
+        headers = {**request.headers, PUBLIC_ONLY: "1"}
         with self._as_unavailable(url):
-            response = self._opened().send(Request(url, request.headers, request.method))
+            response = self._opened().send(Request(url, headers, request.method))
 
         def chunks() -> Iterator[bytes]:
             # A gateway must not make us repeat the errors of a server in our own network.
@@ -60,6 +62,8 @@ class GatewayHttp:
                     yield from response.chunks(at_once=True)
 
         with response:
+            if response.status == 200 and not _is_at_a_gateway(response.url, url, request.target):
+                raise Unavailable(f"{self.url} redirects to an address that is no gateway")
             yield Answer(response.status, response.headers, chunks())
 
     @contextlib.contextmanager
@@ -91,6 +95,20 @@ class GatewayHttp:
         return connection_settings()
 
 
+def _is_at_a_gateway(final_url: str, url: str, target: str) -> bool:
+    """Return whether redirects have led to the same server, or to the same request at another.
+
+    The CID of a raw block is its SHA-256, which lock files have. So an index could link to a
+    private file, and its gateway could redirect to that file in our own network, with our
+    credentials. It would pass as a block of the index, and this node would serve it.
+    """
+    final, asked = urlsplit(final_url), urlsplit(url)
+    # A gateway with subdomains has the CID in the name of its host, and the path "/".
+    paths = {asked.path, urlsplit(target).path, "/"}
+    is_same_request = final.path in paths and parse_qs(final.query) == parse_qs(asked.query)
+    return is_same_request or origin_of(final_url) == origin_of(url)
+
+
 class TeamGatewayHttp(GatewayHttp):
     """The gateway of the team server, which is asked only while it has shown its key."""
 
@@ -104,8 +122,6 @@ class TeamGatewayHttp(GatewayHttp):
         """Yield the response after redirects. Raises Unavailable."""
         if not self._team.is_proven:
             raise Unavailable(self._team.why_not().message)
-        # Any index can link to the blocks of a private file, which would then be public here.
-        request = replace(request, headers={**request.headers, PUBLIC_ONLY: "1"})
         is_refusal = False
         try:
             with super().open(request) as answer:

@@ -37,7 +37,7 @@ from dpip.base.system.files import open_shared
 
 from ..archive.store import LocalArchives, SharedArchiveStore
 from ..budget import stopping_when
-from ..cid import CID
+from ..cid import CID, DAG_PB, RAW
 from ..errors import ContentMismatch, InvalidArchive, LimitExceeded, NotFound
 from ..recipes import exporter
 from ..recipes.importer import take_apart
@@ -237,6 +237,18 @@ class Archives:
             recipe: The root of the recipe, as in `Archive.recipe`.
         """
         return self._one("recipe", recipe.raw)
+
+    def with_leaf(self, cid: CID) -> set[str]:
+        """Return the SHA-256 of each archive that has a block as a leaf of one of its layouts.
+
+        Args:
+            cid: Of any codec. Blocks are found by their hash, so a client can name any.
+        """
+        rows = self.store.index.read(
+            "SELECT sha256 FROM leaves JOIN archives ON id = archive WHERE hash IN (?, ?)",
+            *(leaf_key(CID.v1(codec, cid.multihash)) for codec in (RAW, DAG_PB)),
+        )
+        return {sha256.hex() for (sha256,) in rows}
 
     def pinned_names(self) -> set[str]:
         """Return the file names of the archives that have a pin besides the automatic one."""

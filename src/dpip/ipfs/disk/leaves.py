@@ -13,7 +13,7 @@ from functools import lru_cache
 from typing import TYPE_CHECKING
 
 from ..blockstore import WritableBlockstore
-from ..cid import CID, DAG_PB, RAW, SHA2_256
+from ..cid import CID, SHA2_256
 from ..errors import ArchiveUnreadable, ContentMismatch, IpfsError, NotFound
 from .layouts import leaf_block, leaf_key, leaf_size
 
@@ -154,10 +154,7 @@ class RestrictedBlockstore(ArchiveBlockstore, ABC):
 
     def _check(self, cid: CID) -> None:
         # The leaf of a hidden archive may also be stored as a block, as after a pin of an index.
-        # Blocks are found by their hash, so a client can ask for it with any codec.
-        slices = super()._slices(CID.v1(RAW, cid.multihash))
-        slices += super()._slices(CID.v1(DAG_PB, cid.multihash))
-        with_it = [sha256 for sha256, _, _ in slices]
+        with_it = self.archives.with_leaf(cid) if cid.hash_code == SHA2_256 else set()
         if (with_it and all(map(self.hides_archive, with_it))) or self.hides_block(cid):
             raise NotFound(f"no block {cid}")
 

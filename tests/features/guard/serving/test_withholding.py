@@ -12,8 +12,11 @@ import pytest
 from starlette.responses import Response
 from tests.features.guard.guarded_home import OLD, YOUNG, GuardedHome, entry, project_with
 from tests.features.guard.records import record
+from tests.ipfs.conformance.archive_store import put
 from tests.ipfs.conformance.blockstore import fill
+from tests.ipfs.costly import repeated
 from tests.lib.stand_ins import async_returning, raising
+from tests.lib.wheels import noise
 from tests.node.access.asking import request
 from tests.node.built import built_node
 
@@ -22,7 +25,8 @@ from dpip.features.guard.serving.files import GuardedFiles
 from dpip.features.guard.serving.gateway import BlockedContent, GuardedBlockstore
 from dpip.features.guard.serving.pages import WithheldFiles
 from dpip.features.guard.serving.release_rules import GuardRules
-from dpip.ipfs.cid import CID
+from dpip.ipfs.cid import CID, DAG_CBOR, RAW
+from dpip.ipfs.disk import ArchiveBlockstore
 from dpip.ipfs.disk.archives import Archive, Archives
 from dpip.ipfs.errors import NotFound
 from dpip.ipfs.unixfs import children
@@ -174,6 +178,28 @@ def test_a_chunk_of_a_blocked_file_is_served_only_as_part_of_a_good_one(
     blocks.get(good)
     assert list(filter(blocks.has, (bad, shared, own))) == [shared]
     assert blocked.reason(bad) == "", "the file is private"
+
+
+@pytest.mark.parametrize("codec", [RAW, DAG_CBOR])
+def test_a_node_of_a_followed_index_releases_no_leaf_of_a_blocked_file(
+    guarded: GuardedHome, archives: Archives, codec: int
+) -> None:
+    start = noise(2**20)
+    bad, good = (
+        archives.add(put(archives.files, start + end, "lamp-1.whl").sha256, split=False)
+        for end in (b"bad", b"good")
+    )
+    shared, own = children(bad.root, archives.store.get(bad.root))
+    # A publisher can link to any leaf, with any codec, and a follower stores what it reads.
+    foreign = repeated(archives.store, CID.v1(codec, own.multihash), 3, 1)
+    guarded.policy.add(entry(bad.sha256))
+    blocked = BlockedContent(guarded.guard, archives, lambda _: False)
+    gateway: Any = blocked.wrap(SERVE)
+    asyncio.run(gateway(request()))
+    blocks = GuardedBlockstore(ArchiveBlockstore(archives), blocked)
+    blocks.get(foreign)
+    blocks.get(good.root)
+    assert list(filter(blocks.has, (shared, own))) == [shared]
 
 
 @pytest.mark.parametrize(

@@ -119,18 +119,20 @@ class _HiddenCids:
     """The CIDs of some blocked archives, by their multihash, each with the reason.
 
     A bad release shares most chunks with good ones. So a chunk is *released* once served content
-    links to it, which is how clients reach the chunks of a good release. Roots never are.
+    links to it, which is how clients reach the chunks of a good release. Roots never are, nor
+    leaves that only blocked archives have: the nodes of a followed index can link to anything.
     """
 
-    def __init__(self, blocked: Mapping[str, _BlockedArchive], store: Blockstore) -> None:
+    def __init__(self, blocked: Mapping[str, _BlockedArchive], archives: Archives) -> None:
         self.blocked = blocked
+        self._archives = archives
         self._roots: dict[bytes, str] = {}
         self._chunks: dict[bytes, str] = {}
         """Those that have not been released."""
         for reason, roots in blocked.values():
             for root in roots:
                 self._roots[root.multihash] = reason
-                self._chunks |= dict.fromkeys(_below(root, store), reason)
+                self._chunks |= dict.fromkeys(_below(root, archives.store), reason)
 
     def reason(self, cid: CID) -> str | None:
         return self._roots.get(cid.multihash, self._chunks.get(cid.multihash))
@@ -139,7 +141,12 @@ class _HiddenCids:
         if self._chunks and cid.codec == DAG_PB:
             with contextlib.suppress(InvalidBlock):
                 for child in children(cid, data):
-                    self._chunks.pop(child.multihash, None)
+                    if child.multihash in self._chunks and not self._is_blocked_leaf(child):
+                        self._chunks.pop(child.multihash, None)
+
+    def _is_blocked_leaf(self, cid: CID) -> bool:
+        with_it = self._archives.with_leaf(cid)
+        return bool(with_it) and with_it <= self.blocked.keys()
 
 
 def _below(root: CID, store: Blockstore) -> set[bytes]:
@@ -210,7 +217,7 @@ class BlockedContent:
         blocked = self._finder.blocked()
         # Only after a change, because the released chunks are then hidden again.
         if self._hidden is None or blocked != self._hidden.blocked:
-            self._hidden = _HiddenCids(blocked, self._archives.store)
+            self._hidden = _HiddenCids(blocked, self._archives)
         self._found_at = version
 
 
