@@ -194,8 +194,18 @@ def _in_order(main: str, options: ResolveOptions, inputs: Inputs, own: Inputs) -
     in_lines = {url for _, url in own.index_lines}
     ordered = {url for url in own.extra_index_urls if url not in in_lines}
     ordered.update(url for url in options.extra_index_url if isinstance(url, IndexOfUv))
-    public = [url for url in extra if url not in ordered and indexes.is_at_public_index(url)]
+    public = [url for url in extra if url not in ordered and _is_open_to_anybody(url)]
     return [*(url for url in extra if url not in public), *filter(None, [main]), *public]
+
+
+def _is_open_to_anybody(url: str) -> bool:
+    """Return whether a URL is at PyPI, at TestPyPI below it, or at their old names."""
+    try:
+        host = f".{urlsplit(url).hostname}".rstrip(".")
+        public = urlsplit(indexes.public_index_url()).hostname
+    except (DpipError, ValueError):
+        return False
+    return host.endswith((f".{public}", ".python.org"))
 
 
 def index_config(

@@ -104,6 +104,21 @@ class ProjectFiles:
         """
         return self._folder_left_by(path) is None
 
+    def check_uv_settings(self, folder: Path) -> None:
+        """Raise UsageError if a clone's file with settings of uv is a link out of it.
+
+        `tools/uv_settings.py` would follow that link, because it has to agree with uv.
+
+        Args:
+            folder: The folder from which uv searches upwards.
+        """
+        folder = folder.resolve()
+        top = self._inside or repository_of(folder, folder)
+        for each in (folder, *folder.parents):
+            for path in (each / "uv.toml", each / PROJECT_FILE):
+                if each.is_relative_to(top) and not _is_inside(path, top):
+                    raise UsageError(f"{path} is not read: it is outside of {top}")
+
     def _folder_left_by(self, path: Path) -> Path | None:
         """Return the folder in which a file has to be, if it is not in there."""
         folder = self._inside
