@@ -88,7 +88,7 @@ def test_every_cell_of_the_comparison_has_its_evidence() -> None:
         return [[cell.strip(" ¹") for cell in line.split("|")[1:-1]] for line in lines]
 
     table = (ROOT / "README.md").read_text("utf-8").partition("\n| | dpip")
-    (_, *tools), *features = rows("".join(table[1:]))
+    (_, *tools), *features = rows("".join(table[1:]).partition("\n\n")[0])
     sections = (REFERENCE / "comparison.md").read_text("utf-8").split("\n## ")[1:]
     # The reference compares more tools and features than the README has room for.
     tables = {section.partition("\n")[0]: rows(section)[1:] for section in sections}

@@ -79,7 +79,9 @@ def _walk(
 
 def hint_for(argv: Sequence[str], pip_commands: frozenset[str], table: CommandTable) -> str:
     """Return a hint for an unknown command: `dpip mirror` for `mirrr`, `dpip store gc` for `gc`."""
-    if argv[0] in {"uv", "uvx", "poetry", "pdm", "pipenv", "hatch", "tox", "pipx"}:
+    from dpip.tools import package_tool  # noqa: PLC0415 - only after a mistake
+
+    if package_tool(argv[:1]).is_known:
         return f"other tools go through the node with `dpip run -- {shlex.join(argv[:2])}`"
     for typed in (" ".join(argv[:2]), argv[0]):
         if typed in table.OTHER_NAMES:

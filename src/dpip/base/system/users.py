@@ -65,7 +65,7 @@ def is_in_session_of(user: int) -> bool:
 def sudo_caller_with(path: "os.PathLike[str]") -> str | None:
     """Return the name of the user who has run sudo, if they have a path that root has in its home.
 
-    For `/root/.cache`, that is whether `/home/alice/.cache` exists. Nothing there is read.
+    For root's `~/.cache`, that is whether `~alice/.cache` exists. Nothing there is read.
     """
     caller = os.environ.get("SUDO_UID", "")
     if sys.platform != "win32" and is_root() and caller.isdecimal() and int(caller) != 0:

@@ -153,6 +153,8 @@ def test_a_skipped_index_is_named_by_the_command_and_by_the_status(
     gateway.store = store
     files, said = download(machine)
     assert LAMP.filename in files
+    # The node has also asked for the page of pip, which only a refresh reads again.
+    machine.dpip("index", "refresh", "--wait")
     assert "was skipped" not in said + machine.dpip("status").stdout
 
 
