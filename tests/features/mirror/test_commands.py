@@ -300,3 +300,10 @@ def test_a_following_sync_outlasts_an_outage(tmp_path: Path) -> None:
                 assert running.poll() is None
             finally:
                 running.kill()
+
+
+def test_a_mirror_is_not_its_own_upstream(tmp_path: Path) -> None:
+    own = "http://127.0.0.1:4999/simple/"
+    made = dpip("mirror", "init", "--home", str(tmp_path), "--index-url", own, DPIP_PORT="4999")
+    assert "the address of this node itself" in made.stderr
+    assert not (tmp_path / "mirror.toml").exists()

@@ -196,7 +196,7 @@ def test_any_first_contact_may_be_in_a_private_network(tmp_path: Path) -> None:
             until(lambda: [row for row in peers(a, "list") if row["rid"] == rid(b.url)])
 
 
-@pytest.mark.parametrize("count", [0, 3, 1100])
+@pytest.mark.parametrize("count", [0, 3, 1100, -(10**20)])
 def test_the_latest_events_are_shown(tmp_path: Path, count: int) -> None:
     with node(tmp_path, "--offline") as a:
         rid(a.url)

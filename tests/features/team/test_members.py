@@ -21,16 +21,21 @@ from tests.lib.wheels import wheel
 from tests.node.operations import operation
 
 from dpip.base.errors import DiskFull
+from dpip.base.http.connection_settings import ConnectionSettings
+from dpip.base.http.urls import location_of
+from dpip.base.invitation import Invitation
 from dpip.cli.output import lines_of
 from dpip.compose import build
 from dpip.features.guard.copies.environments import remember_environments
 from dpip.features.guard.rules import Action, Subject
 from dpip.features.private.packages import ImportedFile, PrivatePackages
-from dpip.features.team.client import TeamError
+from dpip.features.team.client import TeamClient, TeamError
 from dpip.features.team.issuer import RulesIssuer
 from dpip.features.team.members import Contact, Members
+from dpip.features.team.protocol import AskKey
 from dpip.features.team.status import team_field
 from dpip.features.team.stored_rules import Teams
+from dpip.ipc.relay_protocol import OWN_SOURCE, RELAY, RelayContext
 from dpip.node.for_commands.page_explanation import explain_page
 from dpip.settings import Settings
 from dpip.simple.routing import TEAM, Routes, add_team_routes
@@ -560,3 +565,30 @@ def test_own_routes_do_not_take_names_from_the_team(
 ) -> None:
     team = {"acme-*": TEAM, "lib": TEAM, "acme-public": "upstream"}
     assert Routes.from_patterns(add_team_routes(own, team)).source_of(name) == source
+
+
+@in_office()
+async def test_a_dead_proxy_is_not_blamed_on_the_team_server(office: Office) -> None:
+    invitation = await office.invite()
+    elsewhere = Invitation.parse(invitation.text.replace("127.0.0.1", "packages.example"))
+    proxy = ConnectionSettings(http_proxy="http://me:secret@127.0.0.1:9")
+    async with aclosing(TeamClient(elsewhere, Settings(home=office.folder), proxy)) as client:
+        with pytest.raises(TeamError) as refused:
+            await client.ask(AskKey())
+    assert refused.value.hint.startswith("check the proxy http://127.0.0.1:9")
+
+
+@in_office()
+async def test_a_stored_private_page_names_the_team_as_its_source(office: Office) -> None:
+    company_index(office)
+    alice = await office.member()
+    assert await alice.versions("acme-tool") == ["1.0"]
+    pages = f"{alice.url}/upstream/{location_of(office.index.url)}"
+    as_proxy = {
+        "authorization": f"Bearer {alice.node.core.owner.token()}",
+        RELAY: json.dumps(RelayContext("http")),
+        "user-agent": "pip/26.0",
+    }
+    for name, source in (("acme-tool", TEAM), ("demo", None)):
+        async with office.session.get(f"{pages}{name}/", headers=as_proxy) as response:
+            assert (response.status, response.headers.get(OWN_SOURCE)) == (200, source)

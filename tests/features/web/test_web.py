@@ -23,6 +23,7 @@ from tests.lib.nodes import LocalNode, dpip, node
 from tests.lib.stand_ins import recorded_calls
 from tests.lib.timeouts import expiring
 from tests.lib.uploading import token, upload
+from tests.lib.wheels import sdist
 from tests.node.seeded import download, release
 
 from dpip.cache.files.traffic import HOUR, Traffic
@@ -361,3 +362,26 @@ def test_the_link_to_a_server_has_an_address_that_a_browser_can_open(tmp_path: P
     assert addresses(server, "http://0.0.0.0:4747") == (local, local)
     named = server._replace(allowed_hosts=("packages.example",))
     assert addresses(named, "http://0.0.0.0:4747") == (local, "http://packages.example:4747")
+
+
+@in_office()
+async def test_a_version_with_one_blocked_file_is_not_called_blocked(office: Office) -> None:
+    source = sdist("demo", "1.0")
+    office.index.add("demo", source)
+    await office.rule(Action.BLOCK, source.sha256)
+    await office.rule(Action.BLOCK, "demo==1.1")
+    async with office.session.get(f"{office.url}/simple/demo/") as got:
+        assert got.status == 200
+    await asyncio.wrap_future(office.server.stored.catalog.write(lambda _: None))
+    async with office.session.get(f"{office.url}/project/demo/") as got:
+        rows = re.findall(r">(1\.\d)</a>(.*?)</li>", await got.text(), re.DOTALL)
+    assert {version for version, tags in rows if ">blocked<" in tags} == {"1.1"}
+
+
+@in_office()
+async def test_the_owner_is_advised_a_setup_that_can_be_undone(office: Office) -> None:
+    headers = {"Authorization": f"Bearer {office.server.core.owner.token()}"}
+    async with office.session.get(office.url, headers=headers) as got:
+        page = await got.text()
+    assert "dpip setup --undo" in page
+    assert "pip config set" not in page

@@ -118,6 +118,9 @@ class MemberRole:
             self._holdings_for_team,
             lambda: own_report(core.traffic.this_month(time.time())),
         )
+        # After a sign-in, `_renew_access` reports that.
+        if not is_from_sign_in(index.client.invitation):
+            core.problems.include(self._refused_invitation)
 
     def start(self) -> None:
         """Start the background tasks."""
@@ -125,8 +128,6 @@ class MemberRole:
         supervisor.start("rules of the team", self.membership.follow)
         if is_from_sign_in(self._client.invitation):
             supervisor.start("renewal of access", self._renew_access, every=CHECK_INTERVAL)
-        else:
-            self._core.problems.include(self._refused_invitation)
 
     def _refused_invitation(self) -> Problem | None:
         if not isinstance(refusal := self._client.problem, InvitationRefused):
