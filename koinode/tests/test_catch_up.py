@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import shutil
+import sqlite3
 from collections import Counter
 from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from koinode import RID, Bundle, KoiNetNode, NodeInterface, RIDType
-from koinode.errors import AnswerTooLarge, KoiError, PeerTooSlow, UnreachablePeer
+from koinode import RID, Bundle, EventType, KoiNetNode, NodeInterface, RIDType
+from koinode.errors import AnswerTooLarge, KoiError, PeerTooSlow, UnreachablePeer, UnusableAnswer
 from koinode.network import catch_up
+from koinode.protocol.api_models import FetchManifests
 from koinode.protocol.consts import FETCH_BUNDLES_PATH, FETCH_MANIFESTS_PATH
 from koinode.responder import Reply, Responder
 from koinode.testing import Ring
@@ -307,3 +309,128 @@ def test_only_a_lasting_failure_is_reported(ring: Ring, provider: Provider) -> N
     provider.fault = lambda _: None
     wait(ring)
     assert problem(ring) == ""
+
+
+def forge_pages(
+    ring: Ring, monkeypatch: pytest.MonkeyPatch, forge: Callable[[int], dict[str, Any]]
+) -> list[str]:
+    """Let the provider make up the pages about files, by their number. Returns the requests."""
+    journal, asked = ring[0].network.response_handler.journal, []
+    assert journal is not None
+    honest = journal.page
+
+    def page(reference: str, hides: Callable[[str], bool] | None = None) -> Any:
+        if str(FILE) not in reference:
+            return honest(reference, hides)
+        asked.append(reference)
+        assert len(asked) < 200, "the reader does not stop"
+        return {"known": True, **forge(len(asked))}
+
+    monkeypatch.setattr(journal, "page", page)
+    ring[1].network.catch_up(ring[0].identity.rid, [FILE])
+    return asked
+
+
+@pytest.mark.parametrize("cursors", [["a:1"], ["a:1", "a:2"], ["a:1", "b:1"], ["a:x"]])
+def test_a_journal_that_does_not_advance_is_a_failure(
+    ring: Ring, monkeypatch: pytest.MonkeyPatch, cursors: list[str]
+) -> None:
+    ring.add()
+    wait(ring)
+    asked = forge_pages(
+        ring, monkeypatch, lambda count: {"cursor": cursors[count % len(cursors)], "more": True}
+    )
+    wait(ring)
+    assert len(asked) < 30
+    assert "journal" in problem(ring)
+
+
+def test_a_long_read_ends_when_its_provider_is_forgotten(
+    ring: Ring, provider: Provider, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(catch_up, "MAX_BACKLOG", ROWS)
+    files = write(ring, FILE, range(20 * ROWS))
+    reader = ring.add()
+    while not held(ring):
+        ring.step()
+        ring.advance(0.1)
+    ring.network.leave("node1")  # so that the provider cannot introduce itself again
+    reader.processor.handle(rid=ring[0].identity.rid, event_type=EventType.FORGET)
+    wait(ring)
+    assert provider.times_sent(files)[0] > len(files) / 2
+
+
+def test_a_listing_brings_no_objects_of_other_types(
+    ring: Ring, provider: Provider, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    responses = ring[0].network.response_handler
+    responses.journal, honest = None, responses.stream
+
+    def with_files(request: Any, requester: KoiNetNode | None = None) -> Iterator[bytes]:
+        if isinstance(request, FetchManifests) and request.rid_types == [RULE]:
+            request = FetchManifests(rid_types=[RULE, FILE])
+        return honest(request, requester)
+
+    monkeypatch.setattr(responses, "stream", with_files)
+    files, rules = write(ring, FILE, range(3)), write(ring, RULE, range(1))
+    ring.add().network.wants = lambda _node, kind: kind is not FILE
+    wait(ring)
+    assert held(ring, RULE) == set(rules)
+    assert provider.times_sent(files) == {0: len(files)}
+
+
+def test_a_deletion_whose_time_has_no_zone_arrives(
+    ring: Ring, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    [rid] = write(ring, FILE, range(1))
+    ring.add().network.response_handler.audience = NoFiles()
+    wait(ring)
+    gone = {"rid": str(rid), "timestamp": ring.clock().replace(tzinfo=None).isoformat()}
+    forge_pages(ring, monkeypatch, lambda _: {"cursor": "a:1", "forgotten": [gone]})
+    ring.settle()
+    assert not held(ring)
+
+
+def test_a_provider_that_disowns_a_cursor_for_a_moment_loses_no_objects(
+    ring: Ring, provider: Provider, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """It was started with the wrong backup, for example, and then with its true state again."""
+    files = write(ring, FILE, range(3))
+    ring.add()
+    wait(ring)
+    with monkeypatch.context() as wrong_backup:
+        forge_pages(ring, wrong_backup, lambda _: {"cursor": "a:1", "known": False})
+        ring.step()
+    wait(ring)
+    assert held(ring) == set(files)
+    assert provider.listings == 0
+
+
+@pytest.mark.parametrize("status", [400, 403, 404, 408])
+def test_a_provider_with_a_journal_is_not_asked_for_everything_after_an_error(
+    ring: Ring, provider: Provider, status: int
+) -> None:
+    ring.add()
+    wait(ring)
+    files, error = write(ring, FILE, range(3)), UnusableAnswer("from a proxy", status=status)
+    provider.fault = lambda answer: error if b"koi.journal" in answer else None
+    ring[1].network.catch_up(ring[0].identity.rid, [FILE])
+    ring.step()
+    provider.fault = lambda _: None
+    wait(ring)
+    assert (provider.listings, held(ring)) == (0, set(files))
+
+
+def test_a_catch_up_that_the_own_disk_stops_is_reported_and_repeated(
+    ring: Ring, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def fail(*_: object) -> None:
+        raise sqlite3.OperationalError("database or disk is full")
+
+    files = write(ring, FILE, range(3 * ROWS))
+    with monkeypatch.context() as full_disk:
+        full_disk.setattr(ring.add().network.cursors, "put", fail)
+        wait(ring, minutes=2)
+        assert problem(ring) == "database or disk is full"
+    wait(ring, minutes=6)
+    assert (held(ring), problem(ring)) == (set(files), "")

@@ -28,7 +28,7 @@ from uuid import uuid4
 
 import msgspec
 
-from .bundle import Manifest
+from .bundle import Manifest, in_utc
 from .errors import InvalidContents
 from .model import convert, decode
 from .rid import ORN, RID
@@ -51,6 +51,12 @@ _BEGIN = f"INSERT INTO era (name, first) VALUES (?, {_LAST} + 1)"
 _REWIND = "UPDATE cursor SET cursor=substr(cursor, 1, instr(cursor, ':')) || '0'"
 
 
+def number_of(cursor: str) -> int:
+    """Return the number of the change in a cursor, or -1 if it has none."""
+    digits = cursor.partition(":")[2]
+    return int(digits) if digits.isdecimal() and len(digits) <= 18 else -1
+
+
 class JournalRid(ORN):
     """The changes since a cursor: `orn:koi.journal:<era>:<number>`, or `-` for no cursor."""
 
@@ -68,6 +74,9 @@ class Forgotten(msgspec.Struct, frozen=True):
 
     rid: RID
     timestamp: datetime
+
+    def __post_init__(self) -> None:
+        msgspec.structs.force_setattr(self, "timestamp", in_utc(self.timestamp))
 
 
 class Page(msgspec.Struct, frozen=True):
@@ -157,16 +166,14 @@ class Journal:
 
     def _position(self, cursor: str) -> int | None:
         """Return the number of a cursor, None if the cursor is invalid."""
-        name, _, digits = cursor.partition(":")
-        if not digits.isdecimal() or len(digits) > 18:
-            return None
+        name, number = cursor.partition(":")[0], number_of(cursor)
         era = self._store.row("SELECT id FROM era WHERE name=?", (name,))
         if era is None:
             return None
         end = self._store.row("SELECT first FROM era WHERE id>? ORDER BY id LIMIT 1", era)
         # A second process that was refused as AlreadyRunning has begun an era, but not ended ours.
         known = min(self._last, end[0] - 1) if end and name != self.era else self._last
-        return int(digits) if int(digits) <= known else None
+        return number if 0 <= number <= known else None
 
     @property
     def _last(self) -> int:

@@ -34,6 +34,19 @@ def test_a_date_is_counted_from_now(monkeypatch: pytest.MonkeyPatch) -> None:
     assert retry_after(formatdate(1_000_000_040, usegmt=True)) == 40
 
 
+@pytest.mark.skipif(not hasattr(time, "tzset"), reason="the time zone cannot be changed")
+@pytest.mark.parametrize("date", ["Sun Sep  9 01:47:20 2001", "Sun, 09 Sep 2001 01:47:20 -0000"])
+def test_a_date_without_a_zone_is_not_local_time(date: str) -> None:
+    try:
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(time, "time", lambda: 1_000_000_000.0)
+            patch.setenv("TZ", "EST5")
+            time.tzset()
+            assert retry_after(date) == 40
+    finally:
+        time.tzset()
+
+
 def test_refusals_of_parallel_requests_are_one_pause(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(time, "monotonic", lambda: 100.0)
     pause = Pause()

@@ -17,8 +17,8 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, NamedTuple
 
 from ..bundle import Manifest
-from ..errors import AnswerTooLarge, KoiError, PeerTooSlow, UnusableAnswer
-from ..journal import NO_CURSOR, Forgotten, JournalRid, Page
+from ..errors import AnswerTooLarge, PeerTooSlow, UnusableAnswer
+from ..journal import NO_CURSOR, Forgotten, JournalRid, Page, number_of
 from ..knowledge import KnowledgeObject, KnowledgeSource
 from ..protocol.api_models import BundlesPayload, FetchBundles, FetchManifests, ManifestsPayload
 from ..protocol.consts import FETCH_BUNDLES_PATH, FETCH_MANIFESTS_PATH
@@ -110,21 +110,23 @@ class CatchUp:
             try:
                 if await self._catch_up(sorted(self._unfinished, key=str)):
                     self._note_progress()
-                else:
-                    self.wanted.update(self._unfinished)
-            except KoiError as error:
+                    continue
+            except Exception as error:  # also that of a full disk, which must not end the attempts
                 self._note_failure(error)
                 await self._caller.back_off(self._node, self._backoff)
                 self._backoff = next_delay(self._backoff, MAX_BACKOFF)
-                if self._caller.graph.get_node_profile(self._node) is not None:
-                    self.wanted.update(self._unfinished)
+            if not self._is_forgotten():
+                self.wanted.update(self._unfinished)
+
+    def _is_forgotten(self) -> bool:
+        return self._caller.graph.get_node_profile(self._node) is None
 
     def _note_progress(self) -> None:
         self._failures, self._backoff = 0, FIRST_BACKOFF
         peer = self._caller.peers.record(self._node)
         peer.catch_up_problem = next(iter(peer.abandoned_listings.values()), "")
 
-    def _note_failure(self, error: KoiError) -> None:
+    def _note_failure(self, error: Exception) -> None:
         self._failures += 1
         level = logging.WARNING if self._failures == LASTING_FAILURES else logging.INFO
         logger.log(level, "cannot catch up with %s: %s", self._node, _one_line(error))
@@ -143,6 +145,8 @@ class CatchUp:
                     self._unfinished.remove(kind)
                 continue
             if not answer.page.known:
+                # If the old cursor were accepted again, its last page would delete all objects.
+                self._cursors.put(self._node, types, NO_CURSOR)
                 # Noted before the request: objects that arrive during it must not be forgotten.
                 self._cursors.add_unlisted(self._node, self._introduced(types))
                 answer = await self._next_page(peer, answer.page.first_cursor, types)
@@ -172,8 +176,9 @@ class CatchUp:
                 await self._forget_unlisted(rid_types, answer.sender)
                 break
             self._note_progress()
-            if self.wanted:
-                return False  # a long read must not hold up a request for more urgent types
+            # A long read must not hold up more urgent types, or go on after its peer's removal.
+            if self.wanted or self._is_forgotten():
+                return False
             answer = await self._next_page(peer, answer.page.cursor, rid_types)
         return True
 
@@ -186,14 +191,15 @@ class CatchUp:
             answer = await self._caller.ask(
                 peer, FETCH_BUNDLES_PATH, FetchBundles([rid]), BundlesPayload
             )
-            for bundle in answer.payload.bundles:
-                if bundle.rid == rid:
-                    return _Answered(Page.read(bundle.contents), answer.sender)
+            pages = [Page.read(one.contents) for one in answer.payload.bundles if one.rid == rid]
         except (UnusableAnswer, ValueError) as error:
             if isinstance(error, UnusableAnswer) and _is_passing(error, cursor):
                 raise
             logger.debug("%s has no journal: %s", peer.url, error)
-        return None
+            return None
+        if pages and pages[0].more and number_of(pages[0].cursor) <= number_of(cursor):
+            raise UnusableAnswer(f"the journal of {peer.url} does not advance")
+        return _Answered(pages[0], answer.sender) if pages else None
 
     async def _next_page(
         self, peer: Endpoint, cursor: str, rid_types: Sequence[RIDType]
@@ -276,7 +282,7 @@ class CatchUp:
         # koi-net lists an object as not found while it is writing the object's file.
         listed = {*(manifest.rid for manifest in state.manifests), *state.not_found}
         self._accept([_forget(answer.sender, one) for one in before if one.rid not in listed])
-        self._listings[kind] = state.manifests
+        self._listings[kind] = [one for one in state.manifests if type(one.rid) is kind]
         await self._fetch_listed(peer, kind)
 
     async def _fetch_listed(self, peer: Endpoint, kind: RIDType) -> None:
@@ -347,18 +353,18 @@ class CatchUp:
         self._accept(objects)
 
 
-def _one_line(problem: KoiError | str) -> str:
+def _one_line(problem: Exception | str) -> str:
     """Return a short text without control characters: parts of an error come from the peer."""
     return "".join(filter(str.isprintable, str(problem)[:MAX_PROBLEM_LENGTH]))
 
 
 def _is_passing(error: UnusableAnswer, cursor: str) -> bool:
     """Return whether a failed request for a journal says nothing about the node having one."""
+    if cursor != NO_CURSOR:
+        return True  # it has had one, and a listing of all its objects may be enormous
     if error.status == 0 and not isinstance(error, AnswerTooLarge):
         return True  # other responses have left no room for this one
-    if error.status == 500:
-        # The store of another library may fail at a RID type that it does not know.
-        return cursor != NO_CURSOR
+    # Not 500: the store of another library may fail at a RID type that it does not know.
     return error.status in {429, 502, 503, 504} or error.code == ErrorType.UnknownNode
 
 

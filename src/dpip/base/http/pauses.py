@@ -18,6 +18,7 @@ import math
 import sys
 import threading
 import time
+from datetime import UTC
 from email.utils import parsedate_to_datetime
 from typing import TYPE_CHECKING
 
@@ -53,7 +54,9 @@ def retry_after(header: str) -> float | None:
     if header.isascii() and header.isdigit():
         return min(float(header), LONGEST_PAUSE)
     try:
-        seconds = parsedate_to_datetime(header).timestamp() - time.time()
+        date = parsedate_to_datetime(header)
+        # One of HTTP's three formats names no zone, and means GMT like the others.
+        seconds = date.replace(tzinfo=date.tzinfo or UTC).timestamp() - time.time()
     except (ValueError, OverflowError):
         return None
     return min(max(seconds, 0.0), LONGEST_PAUSE)
