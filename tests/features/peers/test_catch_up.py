@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 import pytest
@@ -12,7 +13,8 @@ from tests.lib.waiting import until
 from tests.lib.wheels import wheel
 
 from dpip.features.peers.events.rids import PypiFile, PypiSignedRule
-from koinode.network import catch_up
+from dpip.features.peers.peer import PeerStatus
+from koinode.network import catch_up, contact
 from koinode.network.response_handler import ResponseHandler
 from koinode.protocol.api_models import FetchBundles
 
@@ -116,3 +118,28 @@ def test_a_catch_up_that_keeps_failing_shows(
             broken.undo()
             until(lambda: new.ask("/readyz").json()["status"] == "ok")
             until(lambda: "cannot catch up" not in command(new, "peers"))
+
+
+def test_another_problem_of_a_peer_does_not_hide_a_failing_catch_up(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with node(tmp_path / "new", "--offline") as new:
+        network = new.node.features.peers.network
+        down = PeerStatus(rid="office", problem="it does not answer")
+        monkeypatch.setattr(network.table, "report", lambda: [replace(down)])
+        [line] = network.report({"office": "cannot catch up with it"})
+        assert line.problem == "it does not answer; cannot catch up with it"
+
+
+def test_a_node_that_has_never_reached_its_trusted_peer_is_not_ok(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(contact, "FIRST_BACKOFF", 0.01)
+    with node(tmp_path / "provider", "--offline") as provider:
+        url, source = provider.url, rid(provider.url)
+    flags = ("--offline", "--first-contact", url)
+    with node(tmp_path / "new", *flags, DPIP_TRUSTED_NODES=source) as new:
+        until(lambda: new.ask("/readyz").json()["status"] == "degraded")
+        [problem] = json.loads(command(new, "status", "--json"))["problems"]
+        assert url in problem["detail"]
+        assert "first_contact" in problem["hint"]

@@ -101,6 +101,8 @@ class Caller:
         """Called with the URL when a different node responds there."""
         self.is_stranger: Callable[[KoiNetNode | None], bool] = lambda _: False
         """Returns True for the nodes whose responses share a lower limit."""
+        self.failing_contacts: dict[str, str] = {}
+        """Why introductions to first contacts keep failing, by their URL."""
         self._contact: _FirstContact | None = None
 
     def name_first_contact(self, url: str, node: KoiNetNode | None, token: str) -> None:

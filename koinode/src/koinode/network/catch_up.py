@@ -17,7 +17,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, NamedTuple
 
 from ..bundle import Manifest
-from ..errors import AnswerTooLarge, PeerTooSlow, UnusableAnswer
+from ..errors import AnswerTooLarge, KoiError, PeerTooSlow, UnusableAnswer
 from ..journal import NO_CURSOR, Forgotten, JournalRid, Page, number_of
 from ..knowledge import KnowledgeObject, KnowledgeSource
 from ..protocol.api_models import BundlesPayload, FetchBundles, FetchManifests, ManifestsPayload
@@ -111,7 +111,7 @@ class CatchUp:
                 if await self._catch_up(sorted(self._unfinished, key=str)):
                     self._note_progress()
                     continue
-            except Exception as error:  # also that of a full disk, which must not end the attempts
+            except Exception as error:  # noqa: BLE001 (a full disk must not end the attempts)
                 self._note_failure(error)
                 await self._caller.back_off(self._node, self._backoff)
                 self._backoff = next_delay(self._backoff, MAX_BACKOFF)
@@ -129,9 +129,12 @@ class CatchUp:
     def _note_failure(self, error: Exception) -> None:
         self._failures += 1
         level = logging.WARNING if self._failures == LASTING_FAILURES else logging.INFO
-        logger.log(level, "cannot catch up with %s: %s", self._node, _one_line(error))
+        fault = None if isinstance(error, KoiError) else error
+        logger.log(
+            level, "cannot catch up with %s: %s", self._node, one_line(error), exc_info=fault
+        )
         if self._failures >= LASTING_FAILURES:
-            self._caller.peers.record(self._node).catch_up_problem = _one_line(error)
+            self._caller.peers.record(self._node).catch_up_problem = one_line(error)
 
     async def _catch_up(self, rid_types: Sequence[RIDType]) -> bool:
         """Synchronise once; return False if it has stopped early, and must be called again."""
@@ -274,8 +277,8 @@ class CatchUp:
                 raise
             # Each attempt would fill the line, and keep the provider busy, for nothing.
             reason = f"its list of {kind} is not requested again until a restart: {error}"
-            record.abandoned_listings[kind] = _one_line(reason)
-            logger.warning("cannot catch up with %s: %s", self._node, _one_line(reason))
+            record.abandoned_listings[kind] = one_line(reason)
+            logger.warning("cannot catch up with %s: %s", self._node, one_line(reason))
             return
         del record.slow_listings[kind]
         state = answer.payload
@@ -353,7 +356,7 @@ class CatchUp:
         self._accept(objects)
 
 
-def _one_line(problem: Exception | str) -> str:
+def one_line(problem: Exception | str) -> str:
     """Return a short text without control characters: parts of an error come from the peer."""
     return "".join(filter(str.isprintable, str(problem)[:MAX_PROBLEM_LENGTH]))
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 from dataclasses import dataclass
+from itertools import count
 from typing import TYPE_CHECKING
 
 from ..errors import InvalidRid, KoiError
@@ -14,6 +15,7 @@ from ..protocol.consts import FETCH_BUNDLES_PATH
 from ..protocol.event import EventType
 from ..rid import RID, KoiNetNode
 from .backoff import next_delay
+from .catch_up import LASTING_FAILURES, one_line
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -87,7 +89,7 @@ async def introduce(
     returns True once it is known which node the contact is.
     """
     backoff = FIRST_BACKOFF
-    while True:
+    for attempt in count(1):
         try:
             peer = await caller.peer(contact.rid, contact.url)
             if not is_connected():
@@ -103,9 +105,12 @@ async def introduce(
                 hint,
                 exc_info=fault,
             )
+            if attempt >= LASTING_FAILURES:
+                caller.failing_contacts[contact.url] = one_line(error)
             await runner.sleep(backoff)
             backoff = next_delay(backoff, MAX_BACKOFF)
         else:
+            caller.failing_contacts.pop(contact.url, None)
             return
 
 

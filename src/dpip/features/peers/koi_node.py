@@ -206,12 +206,16 @@ class KoiNode:
             for rid, _profile in node.graph.profiles()
             if self.trust.trusts(rid) and (reason := _catch_up_problem(node, rid))
         ]
+        if self.trust.nodes and not any(map(self.trust.trusts, node.graph.get_neighbors())):
+            # A new node cannot know yet whether its first contact is the one that it trusts.
+            reasons += list(node.network.caller.failing_contacts.values())
         if not reasons:
             return None
         return Problem(
             "peers",
             "The node cannot catch up with a trusted peer, so it may lack its blocks and pages.",
-            "Check that the peer runs and can be reached. If it is gone, run `dpip peers remove`.",
+            "Check that the peer runs and can be reached. If it is gone, run"
+            " `dpip peers remove PEER`, and take it out of the setting first_contact.",
             "; ".join(reasons),
             is_degraded=True,
         )

@@ -140,7 +140,7 @@ class PeerNetwork:
         lines = self.table.report()
         lines += [PeerStatus(rid=rid) for rid in koi_nodes.keys() - {one.rid for one in lines}]
         for line in lines:
-            line.problem = line.problem or koi_nodes.get(line.rid, "")
+            line.problem = "; ".join(filter(None, [line.problem, koi_nodes.get(line.rid)]))
         return lines
 
     async def aclose(self) -> None:
