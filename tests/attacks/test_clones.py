@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import pytest
 from tests.lib.fixture_index import FixtureIndex
 from tests.lib.machine import Machine
 from tests.lib.systems import needs_symlinks
 from tests.lib.wheels import wheel
 
+from dpip.base.errors import UsageError
 from dpip.base.http.credentials import basic
+from dpip.resolver.project.files import ProjectFiles
 
 pytestmark = pytest.mark.process
 APP = "[project]\nname = 'app'\nversion = '1'\ndependencies = ['lamp']\n"
@@ -101,6 +105,20 @@ def test_a_clone_borrows_no_settings_of_uv(
         done = machine.dpip(*command.split(), code=None)
         assert "outside of" in done.stdout + done.stderr
         assert company.requests == []
+
+
+@needs_symlinks
+@pytest.mark.parametrize("is_confined", [False, True])
+def test_a_clone_cannot_end_the_check_of_its_settings_early(
+    tmp_path: Path, *, is_confined: bool
+) -> None:
+    """A repository of git can have a file `.hg`, which does not end uv's search."""
+    (app := tmp_path / "clone/app").mkdir(parents=True)
+    (app.parent / ".git").mkdir()
+    (app / ".hg").touch()
+    (app.parent / "uv.toml").symlink_to("../company.toml")
+    with pytest.raises(UsageError, match="outside of"):
+        ProjectFiles(inside=app if is_confined else None).check_uv_settings(app)
 
 
 @needs_symlinks

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import subprocess
 import sys
 from contextlib import nullcontext
 from pathlib import Path
@@ -26,6 +27,7 @@ from dpip.base.errors import OutputNotWritable
 from dpip.base.system import files
 from dpip.features.install.options import FallbackToPip
 from dpip.features.install.staging import staging
+from dpip.resolver.metadata.isolated_build import BuildProcesses
 
 pytestmark = [pytest.mark.process, not_on_windows("Windows has no folder that all users share")]
 OTHER_USER = 1234
@@ -87,13 +89,41 @@ def test_a_resolve_builds_nothing_in_a_shared_folder(
     machine: Machine, index: FixtureIndex, shared: Path, way: str
 ) -> None:
     """No file ends cargo's search for `.cargo/config.toml`, which can name a program."""
-    archive = source("lamp", [], "import os\nraise SystemExit('in ' + os.getcwd())")
+    backend = "import os\nraise SystemExit(f'in {os.getcwd()} with {os.getenv(\"PYTHONPATH\")}')"
+    archive = source("lamp", [], backend)
     index.add("lamp", archive)
     (machine.project / archive.filename).write_bytes(archive.content)
-    (cache := machine.home / "cache").mkdir(exist_ok=True)
+    cache = machine.home / "new"
     argv = way.replace("index", "lamp").replace("url", f"./{archive.filename}").split()
     done = machine.dpip("resolve", *argv, code=1, TMPDIR=str(shared), DPIP_CACHE_DIR=str(cache))
     assert f"in {cache}" in " ".join(done.stderr.split())
+    # Node.js, which some backends bring, looks for modules above its own files.
+    assert f"with {cache}" in " ".join(done.stderr.split())
+
+
+def test_a_build_finds_no_repository_around_the_cache(
+    machine: Machine, index: FixtureIndex
+) -> None:
+    """CI jobs keep caches in their checkout. Its tag would become the version of a package."""
+    subprocess.run([programs.require("git"), "init", "-q", machine.project], check=True)
+    backend = "import os\nraise SystemExit(f'found: {os.system(\"git rev-parse\") == 0}')"
+    index.add("lamp", source("lamp", [], backend))
+    done = machine.dpip("resolve", "lamp", "--cache-dir", ".cache", code=1)
+    assert "found: False" in " ".join(done.stderr.split())
+
+
+def test_builds_work_if_the_cache_is_no_folder() -> None:
+    with BuildProcesses(Path(os.devnull)).temporary_directory("dpip-") as folder:
+        assert folder.is_dir()
+
+
+def test_a_later_build_removes_what_a_killed_one_has_left(tmp_path: Path) -> None:
+    for name in ("dpip-killed", "dpip-running", "thesis"):
+        (tmp_path / "dpip-tmp" / name / "work").mkdir(parents=True)
+        if name != "dpip-running":
+            os.utime(tmp_path / "dpip-tmp" / name, (0, 0))
+    BuildProcesses(tmp_path)
+    assert names(tmp_path / "dpip-tmp") == ["dpip-running", "thesis"]
 
 
 # Journals
@@ -186,6 +216,50 @@ def test_no_output_follows_another_users_link(
     with pytest.raises(OutputNotWritable, match="another user"):
         output.write(shared / name, b"lamp==1.0")
     assert (tmp_path / ".profile").read_text() == "mine"
+
+
+@root_only
+@pytest.mark.parametrize("target", ["shared/planted", "shared/planted/inner/.."])
+def test_no_output_follows_another_users_link_behind_ones_own(
+    shared: Path, tmp_path: Path, target: str
+) -> None:
+    """The user has ~/scratch as a link into /tmp, which has been emptied since."""
+    (tmp_path / "home/inner").mkdir(parents=True)
+    (tmp_path / "scratch").symlink_to(target)
+    (shared / "planted").symlink_to(tmp_path / "home")
+    output.check(tmp_path / "scratch/out")
+    os.lchown(shared / "planted", OTHER_USER, OTHER_USER)
+    with pytest.raises(OutputNotWritable, match="another user"):
+        output.write(tmp_path / "scratch/out", b"lamp==1.0")
+
+
+def test_no_output_goes_through_a_hard_link_in_a_shared_folder(
+    shared: Path, tmp_path: Path
+) -> None:
+    """On macOS anybody can make one, and it has the owner of the file."""
+    (tmp_path / ".profile").write_text("mine")
+    (shared / "out").hardlink_to(tmp_path / ".profile")
+    with pytest.raises(OutputNotWritable, match="another user"):
+        output.write(shared / "out", b"lamp==1.0")
+    assert (tmp_path / ".profile").read_text() == "mine"
+
+
+def test_a_download_may_be_renamed_while_another_process_examines_it(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (part := tmp_path / "lamp.part").touch()
+    lstat, looks = os.lstat, []
+
+    def rename_before_second_look(path: str) -> os.stat_result:
+        looks.append(path)
+        if looks.count(str(part)) == 2:
+            part.unlink(missing_ok=True)
+        return lstat(path)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "lstat", rename_before_second_look)
+        output.refuse_planted_path(part)
+    assert str(part) in looks
 
 
 @root_only

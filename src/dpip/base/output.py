@@ -96,12 +96,18 @@ def refuse_planted(path: "Path", status: os.stat_result, *, private: bool = Fals
     that all can write. For `private` output it is refused anywhere, because its owner can read it.
     """
     trusted = {0, files.user_id()}
-    if status.st_uid in trusted:
+    # A hard link has the owner of its file, whoever has made it.
+    is_hard_link = status.st_nlink > 1 and not stat.S_ISDIR(status.st_mode)
+    if status.st_uid in trusted and not is_hard_link:
         return
     if stat.S_ISCHR(status.st_mode) and status.st_rdev == os.stat(os.devnull).st_rdev:
         return  # In a container without privileges, it belongs to nobody.
     place = os.path.realpath(os.path.dirname(path))
     folder = os.stat(place)
+    if status.st_uid in trusted:
+        if folder.st_mode & stat.S_ISVTX and folder.st_mode & stat.S_IWOTH:
+            raise PermissionError(errno.EACCES, "another user may have made this hard link")
+        return
     if stat.S_ISLNK(status.st_mode):
         # They can make the folder too, as in /tmp/out, and need not let anybody write to it.
         while os.stat(place).st_uid not in trusted and place != os.sep:
@@ -117,11 +123,22 @@ def refuse_planted(path: "Path", status: os.stat_result, *, private: bool = Fals
 
 def refuse_planted_path(path: "Path") -> None:
     """Call `refuse_planted` for what is at a path, if anything, and for each link on the way."""
-    path = named = os.fspath(path)
-    while path != os.path.dirname(path):
-        if os.path.islink(path) or (path == named and os.path.exists(path)):
-            refuse_planted(path, os.lstat(path))
-        path = os.path.dirname(path)
+    waiting, seen = [os.fspath(path)], set()
+    while waiting:
+        each = waiting.pop()
+        if each != os.path.dirname(each):
+            waiting.append(os.path.dirname(each))
+        try:
+            status = os.lstat(each)
+            target = os.readlink(each) if stat.S_ISLNK(status.st_mode) else ""
+        except OSError:
+            continue
+        if target or each == os.fspath(path):
+            refuse_planted(each, status)
+        # The user's own link may lead to a planted one. Links may also form a loop.
+        if target and (status.st_dev, status.st_ino) not in seen:
+            seen.add((status.st_dev, status.st_ino))
+            waiting.append(os.path.join(os.path.dirname(each), target))
 
 
 class OutputFile:

@@ -187,7 +187,7 @@ def test_builds_stop_when_the_run_ends(index: FixtureIndex, tmp_path: Path, how:
     run.send_signal(signal.Signals[how])
     assert run.wait(PATIENCE) == (130 if how == "SIGINT" else -9)
     until(lambda: not Path(f"/proc/{told.read_text()}").exists())
-    assert how == "SIGKILL" or not [*room.iterdir(), *tmp_path.glob("cache/dpip-*")]
+    assert how == "SIGKILL" or not [*room.iterdir(), *tmp_path.glob("cache/dpip-tmp/*")]
 
 
 def test_archive_bombs_are_not_unpacked(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

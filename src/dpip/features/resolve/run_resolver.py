@@ -23,6 +23,7 @@ from dpip.base.http.urls import is_on_web
 from dpip.base.python_versions import NamedPython
 from dpip.base.system import machines
 from dpip.base.system.places import expand_home
+from dpip.base.system.search_barrier import builds_folder
 from dpip.client.environments.target_environment import (
     is_free_threaded,
     target_python,
@@ -108,8 +109,7 @@ def open_resolver(
         )
         if options.no_cache:
             # Downloads and built wheels are a cache too.
-            # Builds run in there, so /tmp is the last choice (see `BuildProcesses`).
-            parent = directory if os.access(directory, os.W_OK) else None
+            parent = builds_folder(directory)
             temporary = tempfile.TemporaryDirectory("", "dpip-", parent, ignore_cleanup_errors=True)
             directory = Path(stack.enter_context(temporary))
         stored = lru_cache(partial(_stored_repository, given))

@@ -19,14 +19,14 @@ import tempfile
 import threading
 import warnings
 import weakref
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NoReturn
 
 from dpip.base.system.names import inside
-from dpip.base.system.search_barrier import end_searches_at
+from dpip.base.system.search_barrier import builds_folder, end_searches_at
 from dpip.base.timeouts import Timeouts
 from dpip.installer import wheel_install
 from dpip.resolver.errors import BadMetadata, BuildFailed
@@ -158,6 +158,10 @@ class IsolatedBuild:
             **(extra_environ or {}),
             "PATH": os.pathsep.join([str(tree / "bin"), os.environ.get("PATH", "")]),
         }
+        if self.processes.folder:
+            # The cache may be in the user's repository, whose tags are no versions of this package.
+            ceilings = (str(self.processes.folder), environ.get("GIT_CEILING_DIRECTORIES", ""))
+            environ["GIT_CEILING_DIRECTORIES"] = os.pathsep.join(ceilings)
         if not self.options.python:
             # For programs that the backend starts; the backend itself ignores it.
             environ["PYTHONPATH"] = site
@@ -209,17 +213,11 @@ def _text(path: Path, where: str) -> bytes:
 
 
 class BuildProcesses:
-    """Runs build programs in temporary directories, and can stop them all. Thread-safe.
+    """Runs build programs in temporary directories, and can stop them all. Thread-safe."""
 
-    The directories are in `folder`, if that can be written. Tools such as cargo obey settings in
-    all folders above a source tree, and in /tmp any user can write those.
-    """
-
-    def __init__(self, folder: Path | None = None) -> None:
-        if folder is not None:
-            with suppress(OSError):
-                folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-        self._folder = folder.absolute() if folder and os.access(folder, os.W_OK) else None
+    def __init__(self, cache: Path | None = None) -> None:
+        self.folder = cache and builds_folder(cache)
+        """Where the directories are; None stands for the system's temporary files."""
         self._running: set[subprocess.Popen[bytes]] = set()
         self._directories = 0
         self._stopped = False
@@ -235,7 +233,7 @@ class BuildProcesses:
             if self._stopped:
                 raise BuildFailed("the run has ended")
             if key not in self._environments:
-                tree = Path(tempfile.mkdtemp(prefix="dpip-build-"))
+                tree = Path(tempfile.mkdtemp(prefix="dpip-build-", dir=self.folder))
                 self._removals.append(weakref.finalize(self, shutil.rmtree, tree, True))
                 (tree / wheel_install.SITE).mkdir(parents=True)
                 scripts = wheel_install.ScriptWriter(sys.executable)
@@ -249,12 +247,12 @@ class BuildProcesses:
 
     @contextmanager
     def temporary_directory(self, prefix: str, parent: Path | None = None) -> Iterator[Path]:
-        """Yield a new directory and remove it afterwards."""
+        """Yield a new directory and remove it afterwards. `parent` stands in for `folder`."""
         with self._changed:
             self._directories += 1
         try:
             with tempfile.TemporaryDirectory(
-                prefix=prefix, dir=parent or self._folder, ignore_cleanup_errors=True
+                prefix=prefix, dir=self.folder or parent, ignore_cleanup_errors=True
             ) as temporary:
                 end_searches_at(Path(temporary))
                 (work := Path(temporary, "work")).mkdir()

@@ -115,6 +115,8 @@ class ProjectFiles:
         folder = folder.resolve()
         top = self._inside or repository_of(folder, folder)
         for each in (folder, *folder.parents):
+            if not each.is_relative_to(top):
+                top = repository_of(each, top)  # A clone can have a file `.hg` in any folder.
             for path in (each / "uv.toml", each / PROJECT_FILE):
                 if each.is_relative_to(top) and not _is_inside(path, top):
                     raise UsageError(f"{path} is not read: it is outside of {top}")
