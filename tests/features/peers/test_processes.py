@@ -80,6 +80,8 @@ def test_install_from_peers_without_upstream(tmp_path: Path) -> None:
             link = page(a.url, "demo")
             assert link is not None
             path = link["files"][0]["url"].removeprefix("../../")
+            # As an installer does. A node opens no archive for a peer.
+            assert fetch(f"{a.url}/{path}.metadata") == archive.metadata
             assert fetch(f"{a.url}/{path}") == archive.content
             index.stop()
             flags = ("--offline", "--first-contact", a.url)

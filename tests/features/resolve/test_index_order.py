@@ -71,7 +71,7 @@ def test_the_indexes_of_uv_keep_their_order(resolve: Resolve) -> None:
     assert resolve("-r pyproject.toml").pins == {"acme": "0.0.1"}
 
 
-@pytest.mark.parametrize("host", ["pypi.python.org", "test.{pypi}", "{pypi}."])
+@pytest.mark.parametrize("host", ["pypi.python.org", "pypi.io", "test.{pypi}", "{pypi}."])
 def test_pypi_is_last_under_its_other_names(
     resolve: Resolve, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, host: str
 ) -> None:

@@ -205,7 +205,7 @@ def _is_open_to_anybody(url: str) -> bool:
         public = urlsplit(indexes.public_index_url()).hostname
     except (DpipError, ValueError):
         return False
-    return host.endswith((f".{public}", ".python.org"))
+    return host.endswith((f".{public}", ".python.org", ".pypi.io"))
 
 
 def index_config(

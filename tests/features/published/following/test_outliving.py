@@ -26,7 +26,6 @@ from dpip.ipfs import ipns
 from dpip.ipfs.cid import CID
 from dpip.ipfs.ipns.keys import PrivateKey
 from dpip.ipfs.ipns.record_stores import DiskRecords
-from dpip.store.databases import Databases
 
 if TYPE_CHECKING:
     import subprocess
@@ -194,7 +193,6 @@ def test_lock_file_works_for_a_colleague_who_follows_the_index(tmp_path: Path) -
 def test_node_names_the_last_root_of_an_expired_head(tmp_path: Path) -> None:
     key, root = PrivateKey.generate(), CID.of(b"root")
     record = ipns.create(key, f"/ipfs/{root}", sequence=1, expires=1)
-    Databases(tmp_path / "b").close()
     DiskRecords(Home(tmp_path / "b").ipns_records).put(key.name, record.raw, 0)
     with node(tmp_path / "b", "--offline") as follower:
         run(tmp_path / "c", "index", "use", f"{key.name.encode('k')}@{follower.url}")
