@@ -64,6 +64,9 @@ def test_a_first_contact_is_tried_again_after_any_error(
     tried = []
 
     class Caller:
+        def __init__(self) -> None:
+            self.failing_contacts: dict[str, str] = {}
+
         async def peer(self, *_: object) -> None:
             tried.append("peer")
             if len(tried) == 1:

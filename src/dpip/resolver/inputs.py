@@ -32,7 +32,6 @@ from dpip.resolver.project.workspace import ProjectFolder
 from dpip.resolver.search.index_rule import INDEX_STRATEGIES, IndexRule, IndexStrategy
 from dpip.resolver.search.request import (
     ALL,
-    NEVER,
     RESOLUTIONS,
     FormatControl,
     ReleaseControl,
@@ -43,7 +42,6 @@ from dpip.resolver.search.sources import for_extras, sources_of
 __all__ = [
     "ALL",
     "INDEX_STRATEGIES",
-    "NEVER",
     "PROJECT_FILE",
     "PROJECT_FILES",
     "RESOLUTIONS",

@@ -17,6 +17,9 @@ from tests.lib.nodes import dpip
 from tests.lib.wheels import wheel
 
 from dpip.base.system.places import PIP_FILE
+from dpip.features.prefetch.concerns import Concern, ConcernKind
+from dpip.features.prefetch.planning.plan import Plan
+from dpip.features.prefetch.verdict import InstallFrom, Verdict, verdict_on
 
 pytestmark = pytest.mark.full
 APP = "[project]\nname = 'app'\nversion = '1.0'\ndependencies = ['desk']\n"
@@ -175,3 +178,10 @@ def test_a_path_in_a_variable_starts_at_the_working_folder(indexes: Indexes) -> 
         indexes.home, "--build", requirements(Path("sub"), "desk"), PIP_CONSTRAINT="limits.txt"
     )
     assert found["projects"][0]["proved_by"]
+
+
+def test_a_trial_that_has_not_seen_a_newer_release_proves_nothing() -> None:
+    plan = Plan(proved_by="pip install .")
+    assert verdict_on(plan, InstallFrom.THIS_HOME).proved_by
+    newer = Concern(ConcernKind.OUTDATED_TRIAL, "the tool may now take lamp 2.0")
+    assert verdict_on(plan.with_concerns([newer]), InstallFrom.THIS_HOME) == Verdict()

@@ -187,7 +187,9 @@ def test_the_printed_lines_install_from_the_file_alone(
     without = ("--exclude", "lamp", "--with", "desk")
     machine.dpip("uninstall", "-y", "lamp")
     machine.dpip("snapshot", "create", "-o", "a.car", "--include-private", *without)
-    assert "Successfully installed" not in machine.run(f"{lines.rstrip()} 2>&1 || true")
+    failed = machine.run(f"set +e; {lines.rstrip()} 2>&1; echo status $?")
+    assert "Successfully installed" not in failed
+    assert "status 1" in failed
 
 
 def test_what_differs_from_the_users_files_is_named(index: FixtureIndex) -> None:

@@ -66,7 +66,7 @@ def verdict_on(plan: Plan, source: InstallFrom, *, brings_python: bool = False) 
     if source is InstallFrom.THIS_HOME:
         # These are about what leaves the home, and with it the pages and the rules.
         ignored |= {ConcernKind.WITHDRAWN, ConcernKind.MAY_BE_BLOCKED}
-        # Offline, the node does not offer the newer release.
+        # The files of the trial are still stored.
         ignored.add(ConcernKind.OUTDATED_TRIAL)
     if source is InstallFrom.THIS_HOME and plan.proved_by:
         # Locking takes pages and metadata. The home has them now, but a snapshot has only files.
@@ -77,7 +77,8 @@ def verdict_on(plan: Plan, source: InstallFrom, *, brings_python: bool = False) 
 
     concerns = [each for each in plan.concerns if each.kind not in ignored]
     # A trial has used the home's pages and files, so it says nothing about a snapshot.
-    if not concerns and source is InstallFrom.THIS_HOME:
+    is_current = all(each.kind is not ConcernKind.OUTDATED_TRIAL for each in plan.concerns)
+    if not concerns and source is InstallFrom.THIS_HOME and is_current:
         return Verdict(proved_by=plan.proved_by)
     return Verdict(
         problems=tuple(each for each in concerns if each.is_problem),

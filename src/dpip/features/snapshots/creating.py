@@ -63,6 +63,7 @@ from dpip.features.snapshots.wheelhouse_folder import check_folder, write_wheelh
 from dpip.home import prepare
 from dpip.ipfs import CID
 from dpip.ipfs.disk import ArchiveBlockstore, ContentPin
+from dpip.resolver.project_files import repository_of
 from dpip.resolver.without_builds import working_directory
 from dpip.simple.filenames import release_key
 from dpip.simple.routing import DEFAULT_SOURCE, project_of
@@ -161,25 +162,36 @@ def _how_to_try_file(contents: _Contents, args: argparse.Namespace) -> Iterator[
     elif is_environment_file(project.path):
         return  # Only conda installs from this file.
     tool = tool_of(project.path)
+    if tool.manages_pythons and project.path.name == tool.lock_name:
+        # Otherwise uv would update an outdated lock file, and hide what fails behind the gap.
+        command = (*command, "--locked")
     # The new environment may have no pip, and `dpip install` needs none.
     words = ("dpip", *command[1:]) if tool.runs_as_module else ("dpip", "run", "--", *command)
     use = "dpip snapshot use" + " --include-private" * args.include_private
     lines = [
         'export DPIP_HOME="$(mktemp -d)" DPIP_OFFLINE=1 DPIP_PORT=0',
         f'export {tool.name.upper()}_CACHE_DIR="$(mktemp -d)"',
+        "set -e; trap 'dpip node stop' EXIT",
     ]
+    if tool.manages_pythons:
+        # uv ignores the active environment, and a copy of the project may have a filled `.venv`.
+        lines[1] += ' UV_PROJECT_ENVIRONMENT="$(mktemp -d)"'
     if args.since:
         earlier = str(Path(args.since).absolute()) if is_file(args.since) else "EARLIER.car"
         lines.append(f"{use} {shlex.quote(earlier)}")
     lines.append(f"{use} {shlex.quote(str(args.output.absolute()))}")
-    if (folder := shown_path(working_directory(project.path))) != Path():
+    folder = shown_path(working_directory(project.path))
+    if folder.is_absolute():
+        # That path would lead out of the copy.
+        folder = folder.resolve().relative_to(repository_of(folder, folder.resolve()))
+    if folder != Path():
         lines.append(f"cd {shlex.quote(str(folder))}")
     yield (
         "To try the file before you carry it, run this in a copy of the project, with a new, active"
         f" environment of Python {task.python} on {platform_of(task.target)}:"
     )
     yield "  ("
-    yield from (f"    {printable(line)}" for line in (*lines, shlex.join(words), "dpip node stop"))
+    yield from (f"    {printable(line)}" for line in (*lines, shlex.join(words)))
     yield "  )"
 
 

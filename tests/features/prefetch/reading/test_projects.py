@@ -694,3 +694,23 @@ def test_poetry_asks_only_pypi_for_a_package_with_that_source(tmp_path: Path, ta
     public = "https://public.example/simple/"
     indexes = of_poetry(tmp_path, public)
     assert indexes.rule.indexes_for("lamp", indexes.urls) == [public]
+
+
+def test_a_source_archive_keeps_a_build_requirement_that_its_own_sources_name() -> None:
+    text = (
+        backend("hatchling.build", "hatchling", "torch") + "\n[tool.uv.sources]\ntorch.index = 'a'"
+    )
+    build = build_needs({"pyproject.toml": text}, "lamp-1.0.tar.gz", sourced=None)
+    assert "torch" in [each.requirement.name for each in build.requires]
+
+
+def test_an_environment_above_a_repository_does_not_displace_the_usual_python(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    write(tmp_path / ".venv/pyvenv.cfg", "version = 3.9.1\n")
+    write(tmp_path / ".venv/bin/python")
+    write(tmp_path / "app/.git/HEAD")
+    path = write(tmp_path / "app/requirements.txt", "lamp")
+    found = Pythons(os.environ).candidates(path, package_tool(["pip"]))
+    assert list(found.values()) == [".venv", "PATH"]

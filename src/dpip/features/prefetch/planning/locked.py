@@ -213,7 +213,8 @@ def _pages(
 def _index_not_followed(package: LockedPackage, task: InstallTask) -> str:
     """Return a package's index if dpip cannot ask it, as when its host is a variable; else ""."""
     indexes = task.needs.indexes
-    if indexes.of_tool.is_for_locked and not indexes.of_tool.urls:
+    # Such a lock file does not say which of the project's indexes a package is from.
+    if indexes.of_tool.is_for_locked and not (indexes.of_tool.urls and package.index):
         return next(iter(indexes.not_followed), "")
     return "" if index_root(package.index) else hide_secrets(package.index)
 

@@ -139,7 +139,7 @@ class Planner:
         place, name = self._stored.for_file(file), file.filename
         try:
             with place.opened(file) as path:
-                build = build_needs(build_files_in_archive(path, name), name)
+                build = build_needs(build_files_in_archive(path, name), name, sourced=None)
                 doubt = build.doubt
                 if not (doubt or is_locked) and static_metadata(path, name) is None:
                     doubt = f"the dependencies of {name} are known only after a build"

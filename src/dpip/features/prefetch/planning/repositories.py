@@ -26,6 +26,7 @@ from dpip.features.prefetch.planning.solver import lists_everything
 from dpip.features.prefetch.reading.build_needs import build_files, build_needs
 from dpip.features.prefetch.reading.index_rules import index_roots
 from dpip.features.prefetch.reading.needs import Installer
+from dpip.features.prefetch.reading.tools import tool_of
 from dpip.resolver import UserRequirement
 from dpip.resolver.inputs import (
     PROJECT_FILE,
@@ -207,6 +208,10 @@ class GitDependencies:
         if self._task.needs.indexes.installer is not Installer.PIP_INSTALL:
             with_extras = for_extras(sources_of_project(project, {}), wanted.extras)
             sources = tuple(each for each in with_extras if target.matches(each.marker))
+        tool = tool_of(self._task.project.path)
+        if tool.project_file and not tool.reads_uv_settings:
+            # poetry, pdm and pipenv ask only the indexes of the user's own project.
+            sources = tuple(each for each in sources if each.url)
         urls = {each.name: each.url for each in sources}
         # As in `all = ["lamp[led]"]` among the extras of lamp.
         urls[name] = wanted.url

@@ -74,7 +74,8 @@ class ToolSolver:
 
         `pip` counts only if the tool is pip.
         """
-        if request.requirements and (indexes := task.needs.indexes.not_followed):
+        indexes = task.needs.indexes.not_followed
+        if request.requirements and indexes and not task.needs.indexes.no_index:
             # Any name may be a private one there, and another index may have a stranger's.
             return unsolved(f"dpip cannot follow the index {indexes[0]}, so it asks no other one")
         if order.rule == PIP_RULE:

@@ -71,10 +71,13 @@ def build_files_in_archive(path: Path, filename: str) -> dict[str, str]:
     return {name: data.decode("utf-8", "replace") for name, data in found.items()}
 
 
-def build_needs(texts: Mapping[str, str], where: str, sourced: Collection[str] = ()) -> BuildNeeds:
+def build_needs(
+    texts: Mapping[str, str], where: str, sourced: Collection[str] | None = ()
+) -> BuildNeeds:
     """Read those of the `BUILD_FILES` that a project has. Raises DpipError for invalid ones.
 
-    `sourced` are the names that its workspace takes from a certain place.
+    `sourced` are the names that its workspace takes from a certain place. It is None for a source
+    archive, whose `tool.uv.sources` no tool obeys.
     """
     text = texts.get(PROJECT_FILE, "")
     requires = build_requires(text, where)
@@ -104,7 +107,9 @@ def build_needs(texts: Mapping[str, str], where: str, sourced: Collection[str] =
         reasons.append("a hook of pdm")
     if backend == "poetry" and table(document, "tool", "poetry").get("build"):
         reasons.append("the build script")
-    elsewhere = set(map(normalize, (*sourced, *table(document, "tool", "uv", "sources"))))
+    elsewhere: set[str] = set()
+    if sourced is not None:
+        elsewhere.update(map(normalize, (*sourced, *table(document, "tool", "uv", "sources"))))
     if any(each.requirement.name in elsewhere for each in listed):
         # dpip does not follow the sources of builds, and an index may have a stranger's package.
         requires = tuple(each for each in requires if each.requirement.name not in elsewhere)

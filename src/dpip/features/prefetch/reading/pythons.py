@@ -114,8 +114,9 @@ class Pythons:
     def _for_others(self, path: Path, tool: Tool, *, is_named: bool) -> dict[str, str]:
         active = self._active, "the active environment"
         local = self._in_environments(path, tool, is_named=is_named)
-        if existing := _one_for_each_minor([*local, active]):
-            return existing
+        # The environment of the current folder may have nothing to do with a project below it.
+        if self._active or (local and (tool.project_file or _nearest_with_environment(path))):
+            return _one_for_each_minor([*local, active])
         named, place = in_version_file(path.parent), _VERSION_FILE
         if tool.names_python_in_project:
             if in_project := _search(path.with_name(tool.project_file), _IN_PIPFILE):
@@ -128,7 +129,8 @@ class Pythons:
         # .python-version counts only through pyenv, which then has it.
         if named and self.program(named):
             usual.append((named, place))
-        return self._fitting(usual, requires_python_of(path))
+        fitting = self._fitting(usual, requires_python_of(path))
+        return _one_for_each_minor([*local, *fitting.items()])
 
     def _fitting(self, usual: Iterable[tuple[str, str]], allowed: RequiresPython) -> dict[str, str]:
         fitting = [(x, place) for x, place in usual if x and allowed.includes(whole_version(x))]
@@ -281,15 +283,20 @@ def _folders_of_installs(path: Path, *, is_named: bool) -> list[Path]:
 
     These are the nearest one above the file that has an environment, and the current one.
     """
+    nearest = _nearest_with_environment(path)
+    if is_named or path.parent.resolve().is_relative_to(Path.cwd()):
+        return [*nearest, Path.cwd()]
+    # A project that a search has found elsewhere has nothing to do with the current folder.
+    return nearest
+
+
+def _nearest_with_environment(path: Path) -> list[Path]:
+    """Return the nearest folder of a file's project that has a `.venv`, if there is one."""
     own, current = path.parent.resolve(), Path.cwd()
     usual = working_directory(path).resolve()
     top = repository_of(own, current if usual.is_relative_to(current) else usual)
     above = (each for each in (own, *own.parents) if each.is_relative_to(top))
-    nearest = [each for each in above if local_version(each)][:1]
-    if is_named or own.is_relative_to(current):
-        return [*nearest, current]
-    # A project that a search has found elsewhere has nothing to do with the current folder.
-    return nearest
+    return [each for each in above if local_version(each)][:1]
 
 
 def shown_path(path: Path) -> Path:
