@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from koinode import RID, Bundle, EventType, KoiNetNode, NodeInterface, RIDType
+from koinode.cache import Cache
 from koinode.errors import AnswerTooLarge, KoiError, PeerTooSlow, UnreachablePeer, UnusableAnswer
 from koinode.network import catch_up
 from koinode.protocol.api_models import FetchManifests
@@ -262,6 +263,7 @@ def test_an_object_that_is_missing_from_a_listing_may_come_back_meanwhile(
     def publish_again(_answer: bytes) -> None:
         if provider.listings == 1:
             newer = Bundle.generate(rid, {"version": 2}, now=ring.clock())
+            assert isinstance(reader.cache, Cache)
             reader.cache.put(newer, source=str(source), verified=True)
 
     provider.listings, provider.fault = 0, publish_again
