@@ -114,8 +114,9 @@ class Pythons:
     def _for_others(self, path: Path, tool: Tool, *, is_named: bool) -> dict[str, str]:
         active = self._active, "the active environment"
         local = self._in_environments(path, tool, is_named=is_named)
-        # The environment of the current folder may have nothing to do with a project below it.
-        if self._active or (local and (tool.project_file or _nearest_with_environment(path))):
+        # The current folder's environment may have nothing to do with a project found below it.
+        is_its_own = is_named or tool.project_file or _nearest_with_environment(path)
+        if self._active or (local and is_its_own):
             return _one_for_each_minor([*local, active])
         named, place = in_version_file(path.parent), _VERSION_FILE
         if tool.names_python_in_project:
