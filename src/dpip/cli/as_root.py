@@ -138,7 +138,9 @@ def in_own_directories(table: CommandTable, *, installs: bool = True) -> Iterato
     home = settings.named_home().absolute()
     if (owner := users.other_owner(home)) is None:
         _warn_of_folder_above(home)
-        if installs and (caller := users.sudo_caller_with(default_home())) is not None:
+        # The variable comes first, because `default_home` imports a slow library.
+        is_sudo = installs and "SUDO_UID" in os.environ
+        if is_sudo and (caller := users.sudo_caller_with(default_home())) is not None:
             sys.stderr.write(
                 f"dpip: warning: under sudo, the team and the rules of {caller} do not apply\n"
             )

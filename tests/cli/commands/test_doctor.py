@@ -44,7 +44,7 @@ def test_hostile_project_files_are_reported(capsys: pytest.CaptureFixture[str]) 
     )
     assert main(["doctor"]) == 0
     assert main(["prefetch", "--check"]) == 1
-    assert "0 of 1 projects" in capsys.readouterr().out
+    assert "1 project: 1 missing" in capsys.readouterr().out
     os.mkfifo("endless")
     Path("requirements.txt").write_text("-r endless\n")
     # Reading the pipe would never end.

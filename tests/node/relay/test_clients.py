@@ -247,7 +247,7 @@ def test_prefetch_for_uv_uses_the_public_index_beside_the_mirror_of_pip(place: G
         place.run(*command, "download", "needed", "-d", "out", **more)
         with pytest.raises(AssertionError, match="needed is not stored"):
             place.run(*command, "prefetch", "--check", **more)
-        assert "1 of 1 projects" in place.run(*command, "prefetch", **more)
+        assert "1 project: 1 stored" in place.run(*command, "prefetch", **more)
     place.index.stop()
     assert "needed==2.0" in place.run(*command, "run", uv, "sync", cache="empty", **more)
 
@@ -256,7 +256,7 @@ def test_the_second_run_of_prefetch_build_reaches_no_host(place: GitProject) -> 
     path = f"{programs.require('uv').parent}{os.pathsep}{os.environ['PATH']}"
     (place.folder / "pyproject.toml").write_text(PYPROJECT.partition("[tool")[0])
     printed = place.run(*DPIP, "prefetch", "--build", PATH=path)
-    assert "--all-groups` has run without the network" in printed
+    assert "it installs offline with `uv sync --all-packages" in printed
     assert {each.name for each in place.folder.iterdir()} == {
         ".git",
         ".gitignore",

@@ -171,7 +171,7 @@ def test_requirements_with_an_extra_index_install_during_an_outage(
     host.a.switches = Switches(json=False, hashes=hashes, metadata=False)
     host.a.add("acme", wheel("acme", "1.0+cpu", requires=["demo"]))
     Path("requirements.txt").write_text(f"--extra-index-url {host.of('a')}\nacme\n")
-    assert "1 of 1 projects" in succeed("prefetch")
+    assert "1 project: 1 stored" in succeed("prefetch")
     assert host.main.count("/simple/acme") == 1, "pip asks all its indexes"
     host.a.switches.status = host.main.switches.status = 503
     assert "acme==1.0+cpu" in uv_install("-r", "requirements.txt")
@@ -207,7 +207,7 @@ def test_no_option_or_project_file_sends_a_private_name_to_another_index(host: S
             (("download", "-r", "variable.txt"), "has a route"),
             (("download", "-r", "requirements.txt", "--trusted-host", "a.invalid"), "has a route"),
             (("download", "acme", "--proxy", other.origin), "--proxy bypasses the node"),
-            (("prefetch",), "0 of 1 projects"),
+            (("prefetch",), "1 project: 1 missing"),
         ):
             done = dpip(*argv, OTHER=other.url)
             assert done.returncode != 0, argv
