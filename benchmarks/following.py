@@ -170,15 +170,15 @@ class Publication(NamedTuple):
         run("dpip", "ipfs", "car", "export", self.root, "-o", path, DPIP_HOME=str(self.home))
         return path.read_bytes()
 
-    def add_with(self, kubo: daemon.Kubo) -> str:
-        """Return the root that `ipfs add -r` gives an index of these wheels, by its defaults."""
+    def add_with(self, kubo: daemon.Kubo, *options: str) -> str:
+        """Return the root that `ipfs add -r` gives an index of these wheels."""
         site = self.home.with_name("site")
         for path in self.wheels.iterdir():
             folder = site / (project_from_filename(path.name) or "")
             folder.mkdir(parents=True, exist_ok=True)
             shutil.copy(path, folder)
             (folder / "index.html").write_text(f'<a href="{path.name}">{path.name}</a>')
-        return kubo.run("add", "-rQ", str(site)).decode().strip()
+        return kubo.run("add", "-rQ", *options, str(site)).decode().strip()
 
 
 def publish(work: Path) -> Publication:
@@ -331,11 +331,16 @@ def swarm(work: Path, published: Publication) -> None:
         kubo.rpc("dag/import", body=published.as_car())
         return published.root
 
-    rounds = [(pin(import_ours), pin(published.add_with)) for _ in range(ROUNDS)]
-    ours, theirs = map(statistics.median, zip(*rounds, strict=True))
+    def add_large_leaves(kubo: daemon.Kubo) -> str:
+        return published.add_with(kubo, "--cid-version=1", "--chunker=size-1048576")
+
+    ways = import_ours, published.add_with, add_large_leaves
+    rounds = [list(map(pin, ways)) for _ in range(ROUNDS)]
+    ours, default, large = map(statistics.median, zip(*rounds, strict=True))
     print(
         f"\n`ipfs pin add` between two Kubos, {SWARM_DELAY * 1000:.0f} ms apart: {ours:.1f} s for"
-        f" dpip's index, {theirs:.1f} s after `ipfs add -r`, a ratio of {ours / theirs:.2f}."
+        f" dpip's index. After `ipfs add -r` it takes {default:.1f} s (a ratio of"
+        f" {ours / default:.2f}), and with leaves of 1 MiB {large:.1f} s ({ours / large:.2f})."
     )
 
 
