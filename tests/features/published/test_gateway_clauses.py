@@ -77,7 +77,7 @@ def add_private(running: AnyNode, readers: str | None) -> None:
     package = wheel("acme_tool", "1.0")
     assert upload(running, token, package) == 200
     seen = ask(running.url, f"/files/{package.sha256}/{package.filename}")[0]
-    assert seen == (200 if readers == READERS["a reader"] else 404)
+    assert seen == (200 if readers == READERS["a reader"] else 401)
 
 
 def environment(readers: str | None) -> dict[str, Any]:

@@ -429,3 +429,14 @@ def test_a_note_says_if_projects_are_covered_for_different_pythons() -> None:
         Path(folder, ".python-version").write_text(python)
     assert "covered only for its own Python: new" in create()
     assert "covered only" not in create("--python", "3.12")
+
+
+def test_the_printed_lines_do_not_lead_out_of_a_copy_of_the_project(
+    index: FixtureIndex, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for folder in ("shop/.git", "shop/api", "elsewhere"):
+        Path(folder).mkdir(parents=True)
+    Path("shop/api/requirements.txt").write_text("lamp")
+    monkeypatch.chdir("elsewhere")
+    done = dpip("snapshot", "create", "../shop/api", "-o", "a.car", "--include-private")
+    assert "    cd api\n" in done.stderr

@@ -180,10 +180,10 @@ def _how_to_try_file(contents: _Contents, args: argparse.Namespace) -> Iterator[
         earlier = str(Path(args.since).absolute()) if is_file(args.since) else "EARLIER.car"
         lines.append(f"{use} {shlex.quote(earlier)}")
     lines.append(f"{use} {shlex.quote(str(args.output.absolute()))}")
-    folder = shown_path(working_directory(project.path))
+    folder = shown_path(working_directory(project.path).resolve())
     if folder.is_absolute():
         # That path would lead out of the copy.
-        folder = folder.resolve().relative_to(repository_of(folder, folder.resolve()))
+        folder = folder.relative_to(repository_of(folder, folder))
     if folder != Path():
         lines.append(f"cd {shlex.quote(str(folder))}")
     yield (
