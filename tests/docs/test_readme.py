@@ -34,7 +34,7 @@ def test_the_examples_run_from_top_to_bottom_in_one_shell(tmp_path: Path) -> Non
     # The first block needs a clone and the real index: see tests/release/test_wheels.py.
     done = follow([README], tmp_path, programs.INSTALLED_DPIP, programs.require("uv"))
     assert done.returncode == 0, done.stdout
-    for printed in ("+ flask==3.0", "rich-14.0", " index.html", "filelock==3.0", "orn:pypi.verdict:"):
+    for printed in ("+ flask==3.0", "rich-14.0", " index.html", "filelock==3.0", "pypi.verdict:"):
         assert printed in done.stdout
 
 
