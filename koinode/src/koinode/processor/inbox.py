@@ -106,6 +106,9 @@ class _Lane:
             values = (self._loaded_id, LOAD_BATCH_SIZE)
             rows = self._store.rows_up_to(LOAD_BATCH_BYTES, query, values)
             if not rows:
+                # They were counted while another node still ran in this directory, and it has
+                # processed them since. With the old count, the queue would never become idle.
+                self.count()
                 return None
             self._loaded_id = rows[-1][0]
             self.loaded.extend(_item(*row) for row in rows if row[0] not in self.taken)
