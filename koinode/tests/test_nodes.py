@@ -50,8 +50,9 @@ from koinode.infra import CompType, depends_on, provides
 from koinode.nodes import component
 from koinode.processor.default_handlers import coordinator_handlers
 from koinode.processor.handler import KnowledgeHandler as FunctionHandler
+from koinode.processor.inbox import Inbox
 from koinode.protocol import EventType, KnowledgeObject
-from koinode.testing import MemoryCache
+from koinode.testing import MemoryCache, Ring
 from koinode.types import HackMDNote, KoiNetEdge, KoiNetNode, SlackUser
 
 if TYPE_CHECKING:
@@ -525,6 +526,15 @@ def test_a_directory_runs_one_node_at_a_time(nodes: ExitStack, tmp_path: Path) -
     assert journal.page(journal.page("-").cursor).known
     first.stop()
     second.start()
+
+
+def test_objects_that_an_earlier_node_has_processed_are_not_waited_for(tmp_path: Path) -> None:
+    with Ring(1, tmp_path) as ring:
+        ring[0].processor.handle(bundle=Bundle.generate(NOTE, {}))
+        later = Inbox(ring[0].store)
+        assert later.waiting
+        ring.settle()
+        assert (later.take(), later.waiting) == (None, False)
 
 
 def test_the_configured_path_is_served(nodes: ExitStack, tmp_path: Path) -> None:
