@@ -469,7 +469,7 @@ async def test_a_revoked_invitation_has_a_status_that_uv_neither_retries_nor_hid
     for token in await asyncio.to_thread(command, home, "private", "token", "list", "--json"):
         PrivatePackages(office.server.stored.state).drop_token(token["id"])
     assert await alice.problem() == "invitation-refused"
-    async with office.session.get(f"{alice.url}/readyz") as response:
+    async with office.session.get(f"{alice.url}/readyz/team") as response:
         assert [each["part"] for each in (await response.json())["problems"]] == ["team"]
     for url in (
         f"{alice.url}/simple/acme-lib/",

@@ -52,7 +52,7 @@ Dial = Callable[[str, int, float], socket.socket]
 """Connects to a host and a port, with a time-out in seconds. Raises OSError."""
 NETWORK_ERRORS = (OSError, http.client.HTTPException, HTTPError)
 """What sending a request or reading a response may raise. `describe` makes a message of it."""
-RETRY_STATUSES: frozenset[int] = frozenset({408, 429, 500, 502, 503, 504})
+RETRY_STATUSES: frozenset[int] = frozenset({408, 500, 502, 503, 504})
 """Status codes of temporary errors."""
 LONGEST_BACKOFF = 10.0
 """Maximum delay between two attempts, in seconds, whatever `Retry-After` says."""

@@ -48,7 +48,7 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 PARTS = (
     "background", "bucket", "certificate", "database", "disk", "peers", "pins", "restored",
-    "routes", "rules", "sign-in", "store", "upstream", *DAMAGE,
+    "routes", "rules", "sign-in", "store", "team", "upstream", *DAMAGE,
 )  # fmt: skip
 """The values of `Problem.part`."""
 CHECK_INTERVAL = 5.0
