@@ -28,7 +28,7 @@ from benchmarks.projects import PROJECTS
 from benchmarks.runs import RECORDING, live
 from tests.features.install.sides import Sides
 
-from dpip.features.install.fetching import PipFetcher
+from dpip.features.install.choosing.fetching import PipFetcher
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -30,7 +30,7 @@ from tests.features.guard.records import command
 from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import node_process
 
-from dpip.base.invitation import Invitation
+from dpip.base.http.invitation import Invitation
 from dpip.base.pip.config import connection_settings
 from dpip.features.private.packages import PrivatePackages
 from dpip.features.team.client import TeamClient

@@ -19,7 +19,7 @@ from pathlib import Path
 from urllib.parse import urljoin
 
 from dpip.base.errors import UsageError
-from dpip.base.unpack import unpack_tar
+from dpip.base.files.unpack import unpack_tar
 from dpip.features.published.indexes import Subscription
 
 ROOT = Path(__file__).resolve().parent.parent

@@ -238,7 +238,7 @@ def steps_around_tool() -> list[Callable[[ToolRun], AbstractContextManager[None]
 
 def repair_install(command: Sequence[str], environ: Mapping[str, str]) -> bool:
     """Undo what a killed install has left for `PYTHON -m pip install …`; return whether it had."""
-    from dpip.features.install.staging import repair
+    from dpip.features.install.placing.staging import repair
 
     return repair(command, environ)
 

@@ -7,14 +7,14 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 from pathlib import Path
 from typing import Annotated, Any, Literal, NamedTuple, cast, get_args
 
-from dpip.base import toml
 from dpip.base.errors import DpipError, UsageError
+from dpip.base.files import toml
+from dpip.base.http.invitation import Invitation
 from dpip.base.http.public_hosts import PublicHosts
 from dpip.base.http.urls import is_http_url
-from dpip.base.invitation import Invitation
-from dpip.base.quantities import OFF, parse_duration, parse_size
 from dpip.base.system.places import default_home, expand_home
 from dpip.base.timeouts import Timeouts
+from dpip.base.units import OFF, parse_duration, parse_size
 from dpip.home import Home, check_not_foreign, check_owner, on_this_machine
 
 DEFAULT_HOST = "127.0.0.1"

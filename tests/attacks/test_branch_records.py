@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from dpip.__main__ import main
-from dpip.base.git_sources import GitSource
+from dpip.base.git.sources import GitSource
 from dpip.ipfs import CID
 from dpip.store.archives.repositories import (
     best_first,

@@ -24,7 +24,7 @@ from tests.simple.fakes import FakeFiles, FakePages, application
 
 from dpip.base.handlers.fair_shares import SharedThreads
 from dpip.base.handlers.requests import CLIENT_LABEL, open_resources, resources
-from dpip.base.turns import Turns
+from dpip.base.handlers.turns import Turns
 from dpip.cache.files import archive_metadata
 from dpip.features.team import protocol
 from dpip.node.relay.host_links import HostLinks, Links

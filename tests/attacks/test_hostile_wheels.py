@@ -16,8 +16,8 @@ from tests.lib.programs import require
 from tests.lib.wheels import Archive, wheel
 
 from dpip.features.install import commands
-from dpip.features.install.options import FallbackToPip
-from dpip.features.install.wheels import UnsafeWheel, read_wheel
+from dpip.features.install.choosing.wheels import UnsafeWheel, read_wheel
+from dpip.features.install.pip_command.options import FallbackToPip
 from dpip.installer.wheel_install import BadWheel
 from dpip.simple.archive_metadata import DistributionInvalid, read_distribution
 

@@ -16,7 +16,7 @@ from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import dpip, node
 from tests.lib.wheels import sdist, wheel
 
-from dpip.base.hashes import InvalidHash, hashes_in_fragment
+from dpip.base.packages.hashes import InvalidHash, hashes_in_fragment
 from dpip.base.system.names import UnsafePath
 from dpip.resolver.formats.lock_parser import BadLockFile, parse
 from dpip.simple.codecs import decode_html_page, decode_json_page, encode_html_page, render

@@ -20,7 +20,7 @@ from tests.lib.uploading import token, upload
 from tests.lib.warm_start import DPIP
 from tests.lib.wheels import wheel
 
-from dpip.base.invitation import Invitation
+from dpip.base.http.invitation import Invitation
 from dpip.client.setup.setup import poetry_file
 
 __all__ = ["index"]  # fixtures

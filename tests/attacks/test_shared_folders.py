@@ -12,7 +12,7 @@ from types import SimpleNamespace
 from typing import BinaryIO
 
 import pytest
-from tests.base.output_folders import names, root_only
+from tests.base.files.output_folders import names, root_only
 from tests.features.prefetch.prefetching import add_source
 from tests.lib import programs
 from tests.lib.fixture_index import FixtureIndex
@@ -22,11 +22,11 @@ from tests.lib.systems import not_on_windows
 from tests.lib.wheels import wheel
 from tests.resolver.metadata.source_archives import source
 
-from dpip.base import output
 from dpip.base.errors import OutputNotWritable
+from dpip.base.files import output
 from dpip.base.system import files
-from dpip.features.install.options import FallbackToPip
-from dpip.features.install.staging import staging
+from dpip.features.install.pip_command.options import FallbackToPip
+from dpip.features.install.placing.staging import staging
 from dpip.resolver.metadata.isolated_build import BuildProcesses
 
 pytestmark = [pytest.mark.process, not_on_windows("Windows has no folder that all users share")]

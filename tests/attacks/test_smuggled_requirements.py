@@ -14,10 +14,10 @@ from tests.features.install.sides import Sides
 from tests.lib.fixture_index import FixtureIndex
 from tests.lib.wheels import tar_bytes, wheel
 
-from dpip.base.cache_directory import FILE_NAME
+from dpip.base.files.cache_directory import FILE_NAME
 from dpip.base.http.errors import BadAnswer
-from dpip.base.requirement_lines import UnsafeLine
-from dpip.features.install.builds import archive_requirement
+from dpip.base.packages.requirement_lines import UnsafeLine
+from dpip.features.install.running_pip.builds import archive_requirement
 from dpip.resolver import Pin, Solution
 from dpip.resolver.formats.portable import portable
 from dpip.resolver.formats.requirements_txt import Inputs

@@ -22,7 +22,7 @@ from tests.lib.nodes import dpip
 from tests.lib.wheels import Archive, wheel
 
 from dpip import command_table
-from dpip.base import url_secrets
+from dpip.base.secrets import url_secrets
 from dpip.cli.arguments import subcommands
 from dpip.cli.command_tree import all_parsers
 

@@ -1,4 +1,4 @@
-"""Output files of all commands, see `dpip.base.output`."""
+"""Output files of all commands, see `dpip.base.files.output`."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import threading
 from pathlib import Path
 
 import pytest
-from tests.base.output_folders import names, root_only
+from tests.base.files.output_folders import names, root_only
 from tests.lib.fixture_index import FixtureIndex, Switches
 from tests.lib.nodes import dpip, dpip_process
 from tests.lib.wheels import wheel

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from tests.contract.make_home import HERE
 
-from dpip.base.unpack import unpack_tar
+from dpip.base.files.unpack import unpack_tar
 
 
 def old_home(number: int, home: Path) -> Path:

@@ -230,7 +230,7 @@ def bounded() -> set[str]:
 @pytest.mark.full
 def test_a_dependency_has_an_upper_bound_if_its_private_names_are_used() -> None:
     # Users must be able to upgrade pip. If this script fails, pip does the install.
-    with_fallback = {("pip", "src/dpip/features/install/probe.py")}
+    with_fallback = {("pip", "src/dpip/features/install/pip_command/probe.py")}
     used = set(private_names_used()) - with_fallback
     assert {package for package, _ in used} == bounded(), used
 

@@ -19,7 +19,7 @@ FORBIDDEN = {
         name.replace("_", r"\.") for name in ("py" + "pi_org", "python" + "hosted_org")
     ),
     "a path of somebody's machine": r"(?<![\w.])/(?:ro" + r"ot|work|home/\w+|Users/\w+)/",
-    "a filter of tarfile, which Python 3.11.2 lacks (use dpip.base.unpack)": (
+    "a filter of tarfile, which Python 3.11.2 lacks (use dpip.base.files.unpack)": (
         r"""\bfilter=["'](?:data|tar|fully_trusted)|\b(?:data|tar)_filter\b"""
     ),
     "a possessive group that Python 3.11.2 misreads (end it with `|(?!)`)": (

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import Any, ClassVar, Literal, Self, TypedDict
 
-from dpip.base.url_secrets import hide_secrets, show_in_full
+from dpip.base.secrets.url_secrets import hide_secrets, show_in_full
 
 Side = Literal["ours", "theirs"]
 

@@ -21,8 +21,8 @@ from functools import cached_property
 from typing import TYPE_CHECKING
 
 from dpip.base.backoff import backoff
-from dpip.base.cache_directory import state
 from dpip.base.errors import DpipError
+from dpip.base.files.cache_directory import state
 from dpip.base.http.async_transport import AsyncPool, AsyncTransport, is_for_stranger
 from dpip.base.http.connection_settings import Identity
 from dpip.base.http.credentials import RenewedCredentials

@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
 
 from dpip import settings
 from dpip.base.errors import UsageError
-from dpip.base.file_arguments import refuse_file
-from dpip.base.python_versions import NamedPython
-from dpip.base.quantities import parse_duration, parse_size
+from dpip.base.packages.file_arguments import refuse_file
+from dpip.base.packages.python_versions import NamedPython
+from dpip.base.units import parse_duration, parse_size
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable

@@ -21,8 +21,8 @@ import sys
 from typing import TYPE_CHECKING
 
 from dpip import settings
-from dpip.base.cache_directory import own_cache
 from dpip.base.errors import HomeOfAnotherUser
+from dpip.base.files.cache_directory import own_cache
 from dpip.base.system import users
 from dpip.base.system.places import default_home
 from dpip.home import OWN_HOME_HINT, Home

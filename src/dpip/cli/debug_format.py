@@ -2,7 +2,7 @@
 
 Every record passes the one formatter of `DebugHandler`, so no call of the log can leak a secret:
 
-- Of a URL, only the parts that are known to be harmless are kept; see `base/url_secrets.py`.
+- Of a URL, only the parts that are known to be harmless are kept (`base/secrets/`).
 - Of an exception that is not dpip's own, only the type is kept. Its message may quote anything:
   urllib, for example, takes a part of a password for a port, and complains about that.
 - Tokens of dpip, credentials in headers, and the values of variables for secrets are hidden.
@@ -18,7 +18,7 @@ import time
 import traceback
 from typing import TYPE_CHECKING, TextIO
 
-from dpip.base.url_secrets import HIDDEN, hide_secrets_in_log, secret_variables
+from dpip.base.secrets.url_secrets import HIDDEN, hide_secrets_in_log, secret_variables
 from dpip.cli.text import printable
 
 if TYPE_CHECKING:

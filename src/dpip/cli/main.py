@@ -235,12 +235,12 @@ def _is_for_pip(argv: list[str]) -> bool:
 def _run(name: str, argv: list[str], table: CommandTable) -> int:
     if name in table.RAW_COMMANDS:
         return int(table.import_command(name).run_raw(argv, table))
-    from dpip.base.once import start_command
     from dpip.cli import as_root
     from dpip.cli.arguments import subcommands
     from dpip.cli.command_tree import parser_of
     from dpip.cli.new_home import announced_if_new
     from dpip.cli.verbosity import start_debug_log
+    from dpip.client.once import start_command
 
     start_command()
     parser = parser_of(name, table, argv)

@@ -9,7 +9,7 @@ import time
 from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Any, ClassVar, Literal, NamedTuple, Self
 
-from dpip.base.url_secrets import hide_secrets
+from dpip.base.secrets.url_secrets import hide_secrets
 from dpip.cli.streams import TerminalStream, terminal_of, verbatim
 from dpip.cli.text import printable_lines
 

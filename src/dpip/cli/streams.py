@@ -30,7 +30,7 @@ LABELS = {
 
 
 class SafeStream:
-    """A text stream that hides the secrets of URLs (`base/url_secrets.py`). See `verbatim`."""
+    """A text stream that hides the secrets of URLs (`base/secrets/`). See `verbatim`."""
 
     def __init__(self, inner: Any) -> None:
         self.inner = inner
@@ -41,7 +41,7 @@ class SafeStream:
     def write(self, text: str) -> int:
         """Write text, in which each URL has to be whole; returns its length."""
         if "/" in text or "?" in text:
-            from dpip.base.url_secrets import hide_secrets  # noqa: PLC0415 - `re` is slow
+            from dpip.base.secrets.url_secrets import hide_secrets  # noqa: PLC0415 - `re` is slow
 
             self.inner.write(hide_secrets(text))
         else:

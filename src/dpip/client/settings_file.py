@@ -5,10 +5,10 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from dpip import settings
-from dpip.base import toml_files
 from dpip.base.errors import UsageError
+from dpip.base.files import toml
+from dpip.base.files.output import OutputFile
 from dpip.base.http.addresses import parse_networks
-from dpip.base.output import OutputFile
 from dpip.base.system.locks import writing
 from dpip.home import Home, disk_errors, prepare
 
@@ -33,21 +33,21 @@ def change(
             "home cannot be set in its own configuration file", hint="use DPIP_HOME or --home"
         )
     parsed = None if value is None else checked_value(home, name, value, checks)
-    if value is None and name not in toml_files.read(Home(home).config):
+    if value is None and name not in toml.read_document(Home(home).config):
         settings.check_name(name)
     prepare(home)
     # Another command may change another setting at the same time.
     lock = Home(home).config.with_suffix(".lock")
     with disk_errors(lock), writing(lock):
-        document = toml_files.read(Home(home).config)
-        before = toml_files.encode(document)
+        document = toml.read_document(Home(home).config)
+        before = toml.encode(document)
         if value is None:
             document.pop(name, None)
         elif settings.has_unit(name):
             document[name] = settings.as_text(name, parsed)
         else:
             document[name] = plain_value(parsed)
-        write_file(home, toml_files.encode(document))
+        write_file(home, toml.encode(document))
         lock.unlink(missing_ok=True)
     return before
 

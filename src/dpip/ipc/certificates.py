@@ -28,7 +28,7 @@ from hashlib import sha256
 from ipaddress import ip_address, ip_network
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from dpip.base.cache_directory import replace
+from dpip.base.files.cache_directory import replace
 from dpip.base.system.clock import is_recent
 from dpip.base.system.places import expand_home
 from dpip.base.system.roots import system_roots

@@ -15,7 +15,7 @@ from hashlib import sha256
 from pathlib import Path
 
 from dpip import __version__
-from dpip.base.cache_directory import state
+from dpip.base.files.cache_directory import state
 
 _PACKAGES = ("dpip", "koinode")
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from datetime import UTC, datetime, timedelta
 
 from dpip.base.errors import UsageError
-from dpip.base.quantities import OFF, parse_duration
 from dpip.base.times import parse_time
+from dpip.base.units import OFF, parse_duration
 from dpip.resolver.search.request import NEVER
 from dpip.simple.names import normalize
 

@@ -12,8 +12,8 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from dpip.base.errors import UsageError
+from dpip.base.files.output import refuse_planted_path
 from dpip.base.http.urls import local_path
-from dpip.base.output import refuse_planted_path
 from dpip.base.system.names import inside
 from dpip.base.threads import in_parallel
 from dpip.resolver.errors import BadMetadata, CannotWrite, HashMismatch, MetadataDiffers

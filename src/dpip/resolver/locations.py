@@ -11,8 +11,8 @@ import re
 from pathlib import Path
 from urllib.parse import parse_qsl, unquote, urlsplit
 
-from dpip.base.git_sources import GitSource
-from dpip.base.hashes import hashes_in_fragment
+from dpip.base.git.sources import GitSource
+from dpip.base.packages.hashes import hashes_in_fragment
 from dpip.base.system.names import subdirectory_in, subdirectory_parts
 
 

@@ -51,7 +51,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
     from pathlib import Path
 
-    from dpip.base.git_sources import GitSource
+    from dpip.base.git.sources import GitSource
     from dpip.resolver.fetch.cache import ResolveCache
     from dpip.resolver.metadata.direct_url import DirectUrlReader
     from dpip.resolver.metadata.isolated_build import BuildProcesses

@@ -20,10 +20,10 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 from packaging.specifiers import SpecifierSet
 
-from dpip.base import toml
 from dpip.base.errors import DpipError, UsageError
+from dpip.base.files import toml
 from dpip.base.http.urls import path_of
-from dpip.base.url_secrets import without_password
+from dpip.base.secrets.url_secrets import without_password
 from dpip.resolver.formats import pyproject, requirements_txt
 from dpip.resolver.formats.lock_parser import LockedPackage, LockedRepository
 from dpip.resolver.formats.read_locks import Lock

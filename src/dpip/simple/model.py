@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from dpip.base.hashes import checked_hashes
+from dpip.base.packages.hashes import checked_hashes
 from dpip.simple.names import NAME_PATTERN, normalize, version_in
 
 if TYPE_CHECKING:
@@ -82,7 +82,7 @@ class File(msgspec.Struct, frozen=True, gc=False):
     `provenance` is a URL (PEP 740). `unreadable` marks a wheel whose metadata cannot be read
     reliably; it is not part of the API.
 
-    Making one raises InvalidHash unless all its hashes are valid, see `base/hashes.py`.
+    Making one raises InvalidHash unless all its hashes are valid, see `base/packages/hashes.py`.
     """
 
     filename: str

@@ -15,8 +15,8 @@ from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Literal
 
-from dpip.base import output, toml_files
 from dpip.base.errors import UsageError
+from dpip.base.files import output, toml
 from dpip.base.system.databases import columns
 from dpip.home import Home, disk_errors
 from dpip.ipfs.archive import LocalArchives
@@ -181,7 +181,7 @@ def _finish(settings: Settings, bucket: TeamBucket, team_id: str) -> None:
 def _save_settings(settings: Settings) -> None:
     """Update `config.toml`: it names the database, which has the team's settings."""
     path = Home(settings.home).config
-    document = toml_files.read(path)
+    document = toml.read_document(path)
     moved = set(OF_THE_TEAM) - {"name"}
     with closing(State(settings.home, without_database=True)) as state:
         if "followed_indexes" not in team_config.saved_settings(state):
@@ -193,7 +193,7 @@ def _save_settings(settings: Settings) -> None:
     document["database_url"] = settings.database_url
     document["archive_url"] = settings.archive_url
     with disk_errors(path):
-        output.write(path, toml_files.encode(document), private=True)
+        output.write(path, toml.encode(document), private=True)
 
 
 def _key_of(home: Home) -> bytes:

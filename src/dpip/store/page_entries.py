@@ -28,8 +28,8 @@ import msgspec
 from cachetools import LRUCache
 from obstore.exceptions import BaseError
 
+from dpip.base.secrets.url_secrets import bare_url
 from dpip.base.threads import in_parallel
-from dpip.base.url_secrets import bare_url
 from dpip.home import Home
 from dpip.ipfs.archive import RemoteStoreError, SharedArchiveStore
 from dpip.simple.model import File  # noqa: TC001 - msgspec reads the type

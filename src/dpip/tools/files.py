@@ -11,7 +11,7 @@ from contextlib import suppress
 from functools import lru_cache
 from typing import TYPE_CHECKING, Any
 
-from dpip.base import toml
+from dpip.base.files import toml
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

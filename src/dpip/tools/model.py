@@ -15,7 +15,7 @@ from dpip.tools.uv_folders import project_of
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping, Sequence
 
-    from dpip.base.invitation import Invitation
+    from dpip.base.http.invitation import Invitation
     from dpip.tools.files import Table
 
 

@@ -11,7 +11,7 @@ OLDEST_SUPPORTED = (23, 0)
 NEWEST_TESTED = (26, 3)
 """The newest pip whose results the tests compare with dpip's."""
 NEWEST_ACCEPTED = (NEWEST_TESTED[0] + 1, NEWEST_TESTED[1])
-"""A year later. Until then, `features/install/known_pips.py` checks a new pip by its source."""
+"""A year later. Until then, `known_pips.py` of `dpip install` checks a new pip by its source."""
 
 FIRST_WITH_METADATA_IN_JSON = (23, 2)
 """An older pip reads no metadata file from a JSON page, so a placeholder would end its search."""

@@ -12,7 +12,7 @@ from dpip.tools.model import CommandLine, IndexChoice, Tool
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
 
-    from dpip.base.invitation import Invitation
+    from dpip.base.http.invitation import Invitation
 
 _SOURCES = ("tool", "poetry", "source")
 

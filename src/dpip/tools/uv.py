@@ -21,7 +21,7 @@ from dpip.tools.uv_workspace import workspace_root
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping
 
-    from dpip.base.invitation import Invitation
+    from dpip.base.http.invitation import Invitation
 
 SYNC_DOWNLOADS = 16
 """Files that `uv sync` downloads at a time through the proxy."""

@@ -36,15 +36,15 @@ from tests.node.http.fuzz import Tracebacks
 from tests.simple import upload_forms
 
 from dpip import command_table, settings
-from dpip.base import toml
 from dpip.base.errors import DpipError
-from dpip.base.invitation import Invitation
+from dpip.base.files import toml
+from dpip.base.http.invitation import Invitation
 from dpip.base.pip.config import connection_settings, install_settings
 from dpip.base.pip.indexes import pip_index
 from dpip.cli.command_tree import all_parsers
 from dpip.features.guard.rules import Subject
-from dpip.features.install import wheels as fast_path_wheels
-from dpip.features.install.options import FallbackToPip
+from dpip.features.install.choosing import wheels as fast_path_wheels
+from dpip.features.install.pip_command.options import FallbackToPip
 from dpip.features.mirror.rules.config import parse_config
 from dpip.features.prefetch.reading.tasks import PrefetchRequest, read_projects
 from dpip.installer import hostile_wheels, wheel_install

@@ -34,13 +34,13 @@ from tests.lib.timeouts import expiring
 from tests.lib.waiting import until
 from tests.lib.wheels import Archive, tar_bytes, wheel, zip_bytes
 
-from dpip.base.cache_directory import default_directory
 from dpip.base.errors import DpipError
+from dpip.base.files.cache_directory import default_directory
 from dpip.base.pip.output_cache import FOLDER
 from dpip.features.install import commands
-from dpip.features.install.environment import PipCommand, PythonFacts, PythonProbe
-from dpip.features.install.options import PipOptions
-from dpip.features.install.with_pip import KeptBuilds
+from dpip.features.install.pip_command.environment import PipCommand, PythonFacts, PythonProbe
+from dpip.features.install.pip_command.options import PipOptions
+from dpip.features.install.running_pip.with_pip import KeptBuilds
 from dpip.features.peers.events.database import PeerDatabase
 from dpip.features.peers.events.records import digest_of
 from dpip.features.peers.events.rids import PypiFile, PypiProject

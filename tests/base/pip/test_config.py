@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from tests.lib.stand_ins import recorded_calls
 
-from dpip.base.config_lines import add
+from dpip.base.files.config_lines import add
 from dpip.base.pip import config, indexes, output_cache, program
 from dpip.base.pip.config import PipSettings, install_settings, pip_settings
 from dpip.base.pip.indexes import pip_indexes

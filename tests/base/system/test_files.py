@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from dpip.base import output
+from dpip.base.files import output
 from dpip.base.system import files, locks, processes
 from dpip.base.system.files import write_atomically
 from dpip.base.system.programs import find_program

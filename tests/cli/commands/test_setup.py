@@ -38,7 +38,7 @@ from tests.lib.waiting import until
 from tests.lib.warm_start import DPIP
 from tests.lib.wheels import wheel
 
-from dpip.base.config_lines import without_marks
+from dpip.base.files.config_lines import without_marks
 from dpip.client.command.command_files import ToolCommand
 from dpip.client.command.project_indexes import extra_indexes
 from dpip.client.node import queries

@@ -5,7 +5,7 @@ from __future__ import annotations
 import tomllib
 from pathlib import Path
 
-from dpip.base.config_lines import add_line, without_marks
+from dpip.base.files.config_lines import add_line, without_marks
 from dpip.client.setup.changed_values import ChangedValue, changed_values, original_text
 
 PIP, UV = Path("pip.conf"), Path("uv.toml")

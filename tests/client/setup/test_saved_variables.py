@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from dpip.base.config_lines import add_line
+from dpip.base.files.config_lines import add_line
 from dpip.client.setup import network, shell_files
 from dpip.client.setup.service import node_variables
 from dpip.client.setup.shell_check import ShellCheck, exported_in, with_network_variables

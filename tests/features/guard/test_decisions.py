@@ -11,7 +11,7 @@ from tests.features.guard.records import record
 from tests.features.peers.own_index import PrivateNames
 
 from dpip.base.errors import UsageError
-from dpip.base.quantities import parse_duration
+from dpip.base.units import parse_duration
 from dpip.features.guard.feeds.osv import decode_advisory
 from dpip.features.guard.policy import events as rule_events
 from dpip.features.guard.rules import (

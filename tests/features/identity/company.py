@@ -22,7 +22,7 @@ from tests.lib.wheels import Archive, wheel
 from tests.servers.teams import get
 
 from dpip import settings
-from dpip.base.invitation import Invitation
+from dpip.base.http.invitation import Invitation
 from dpip.ipc.certificates import certificate_for, trusted
 
 HOST = "localhost"

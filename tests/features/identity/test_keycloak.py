@@ -24,7 +24,7 @@ from tests.lib.timeouts import expiring
 from tests.lib.waiting import until
 from tests.servers.teams import versions
 
-from dpip.base.invitation import Invitation
+from dpip.base.http.invitation import Invitation
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(900)]
 ALICE_ID = "00000000-0000-4000-8000-000000000001"

@@ -20,7 +20,7 @@ from tests.lib.uploading import upload
 from tests.servers.teams import download, get, versions
 
 from dpip.base.errors import PortTaken
-from dpip.base.invitation import Invitation
+from dpip.base.http.invitation import Invitation
 from dpip.base.system.files import is_private
 from dpip.features.published.remotes import TeamGatewayHttp
 from dpip.features.team.client import TeamClient

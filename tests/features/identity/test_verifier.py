@@ -14,7 +14,7 @@ from jwt.algorithms import ECAlgorithm
 from tests.features.identity.issuer import Issuer
 from tests.lib.timeouts import patient
 
-from dpip.base.invitation import Invitation
+from dpip.base.http.invitation import Invitation
 from dpip.features.identity.client.callback import CallbackServer
 from dpip.features.identity.client.stored import SignInFile, StoredSignIn
 from dpip.features.identity.json_client import MAX_RESPONSE, JsonClient, JsonResponse

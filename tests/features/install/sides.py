@@ -35,7 +35,7 @@ from tests.lib import programs
 from tests.lib.stand_ins import recorded_calls, returning
 
 from dpip import command_table
-from dpip.base.cache_directory import FILE_NAME
+from dpip.base.files.cache_directory import FILE_NAME
 from dpip.base.http.connection_settings import from_environment
 from dpip.base.pip.program import pip_of
 from dpip.client.command.tool_settings import ToolSettings
@@ -44,7 +44,8 @@ from dpip.client.run.node_session import NodeSession, NodeUse
 from dpip.client.run.temporary_home import temporary_home
 from dpip.client.run.tool_environment import open_node_session
 from dpip.features.install import commands
-from dpip.features.install.environment import (
+from dpip.features.install.bytecode.workers import Workers
+from dpip.features.install.pip_command.environment import (
     CompilerFacts,
     ExaminedCommand,
     PipCommand,
@@ -52,9 +53,8 @@ from dpip.features.install.environment import (
     PythonFacts,
     PythonProbe,
 )
-from dpip.features.install.option_names import FOR_TAGS
-from dpip.features.install.options import PipOptions, parse_arguments
-from dpip.features.install.workers import Workers
+from dpip.features.install.pip_command.option_names import FOR_TAGS
+from dpip.features.install.pip_command.options import PipOptions, parse_arguments
 from dpip.installer import wheel_install
 from dpip.store.archives.install_cache import InstallCache
 from dpip.store.archives.prepared_wheel import PreparedWheel

@@ -23,10 +23,10 @@ from tests.lib.timeouts import expiring
 from tests.lib.wheels import noise, wheel
 
 from dpip.base.timeouts import VARIABLE
-from dpip.features.install import known_pips
-from dpip.features.install.decision import check_options, must_revalidate_pages
-from dpip.features.install.environment import PipFacts
-from dpip.features.install.options import FallbackToPip, parse_arguments, with_settings
+from dpip.features.install.pip_command import known_pips
+from dpip.features.install.pip_command.decision import check_options, must_revalidate_pages
+from dpip.features.install.pip_command.environment import PipFacts
+from dpip.features.install.pip_command.options import FallbackToPip, parse_arguments, with_settings
 from dpip.home import Home
 from dpip.settings import find_home
 from dpip.store.catalog.tombstones import WHY_DELETED

@@ -18,21 +18,21 @@ from tests.lib.wheels import wheel
 from urllib3 import HTTPResponse
 
 from dpip.base.errors import DpipError
-from dpip.base.hashes import InvalidHash
 from dpip.base.http.transport import Response
-from dpip.features.install.decision import check_sources
-from dpip.features.install.destination import Destination
-from dpip.features.install.environment import (
+from dpip.base.packages.hashes import InvalidHash
+from dpip.features.install.choosing.fetching import PipFetcher
+from dpip.features.install.choosing.requirements import WantedPackages
+from dpip.features.install.choosing.wheels import read_wheel
+from dpip.features.install.pip_command.decision import check_sources
+from dpip.features.install.pip_command.environment import (
     PipFacts,
     Scheme,
 )
-from dpip.features.install.fetching import PipFetcher
-from dpip.features.install.option_names import Option
-from dpip.features.install.options import FallbackToPip, parse_arguments
-from dpip.features.install.preparing import Preparation
-from dpip.features.install.requirements import WantedPackages
-from dpip.features.install.reuse import WheelReuse
-from dpip.features.install.wheels import read_wheel
+from dpip.features.install.pip_command.option_names import Option
+from dpip.features.install.pip_command.options import FallbackToPip, parse_arguments
+from dpip.features.install.placing.destination import Destination
+from dpip.features.install.preparing.preparing import Preparation
+from dpip.features.install.preparing.reuse import WheelReuse
 from dpip.installer.wheel_install import FLAT, make_plan, opened
 from dpip.resolver.installing import PipChoice
 from dpip.resolver.search.facts import CandidateFile
@@ -305,7 +305,7 @@ def test_half_a_confirmation_is_none(
 ) -> None:
     raw = HTTPResponse(io.BytesIO(body), {"etag": f'"{etag}"'}, status, preload_content=False)
     monkeypatch.setattr(
-        "dpip.features.install.fetching._PipTransport.send", returning(Response("", raw))
+        "dpip.features.install.choosing.fetching._PipTransport.send", returning(Response("", raw))
     )
     with contextlib.closing(PipFetcher(examined(), tmp_path)) as fetcher:
         assert not fetcher.node_would_serve(
@@ -329,7 +329,7 @@ def test_a_prepared_wheel_needs_a_confirmation_and_the_metadata_that_was_resolve
     monkeypatch.setattr(PipFetcher, "download", returning(archive := tmp_path / LAMP.filename))
     # Nothing is installed, so pip's source is not needed.
     monkeypatch.setattr(Preparation, "add", returning(None))
-    monkeypatch.setattr("dpip.features.install.scripts.script_template", returning(""))
+    monkeypatch.setattr("dpip.features.install.preparing.scripts.script_template", returning(""))
     resolved = msgspec.structs.replace(read_wheel(archive, to_install=True).parsed, version=version)
     destination = Destination("environment", tmp_path, SCHEME)
     with (

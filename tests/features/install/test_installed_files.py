@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from dpip.features.install.bytecode import InstalledFiles
+from dpip.features.install.bytecode.bytecode import InstalledFiles
 
 
 def test_bytecode_that_is_listed_already_gets_no_second_row(tmp_path: Path) -> None:

@@ -18,7 +18,7 @@ from tests.lib.waiting import until
 from tests.lib.wheels import sdist, wheel
 
 from dpip import settings
-from dpip.base import config_lines
+from dpip.base.files import config_lines
 from dpip.client.command.command_files import ToolCommand
 from dpip.client.run.temporary_home import is_worth_a_node
 from dpip.home import Home

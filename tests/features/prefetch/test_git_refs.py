@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from dpip.base.git import RepositoryUnusable
-from dpip.base.git_sources import GitSource, sources_in
+from dpip.base.git.program import RepositoryUnusable
+from dpip.base.git.sources import GitSource, sources_in
 from dpip.client.git.records import RecordedRef, read_indirect, read_ref, write_indirect, write_ref
 from dpip.client.git.wrapper import GitCall, GitWrapper, fetched_sources
 

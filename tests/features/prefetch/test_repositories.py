@@ -23,8 +23,8 @@ from tests.lib.network_index import Gate, Index
 from tests.lib.nodes import dpip, node
 from tests.lib.wheels import Archive, Wheel, wheel
 
-from dpip.base.git import RepositoryUnusable, git
-from dpip.base.git_sources import GitSource, filename_for
+from dpip.base.git.program import RepositoryUnusable, git
+from dpip.base.git.sources import GitSource, filename_for
 from dpip.client.command.command_files import ToolCommand
 from dpip.client.git.archives import add_archive, create_repository, make_archive
 from dpip.client.git.named import git_sources

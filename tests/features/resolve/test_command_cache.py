@@ -14,7 +14,7 @@ from tests.lib.fixture_index import FixtureIndex, Switches
 from tests.lib.wheels import wheel
 
 from dpip.__main__ import main
-from dpip.base.invitation import Invitation
+from dpip.base.http.invitation import Invitation
 from dpip.base.pip import config, indexes, program
 from dpip.cli.additions import CommandTable
 from dpip.cli.main import _run

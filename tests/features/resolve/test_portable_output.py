@@ -16,7 +16,7 @@ from tests.features.resolve.local_project import FILES, tarball
 from tests.lib import programs
 from tests.lib.wheels import Archive, wheel
 
-from dpip.base.url_secrets import without_password
+from dpip.base.secrets.url_secrets import without_password
 
 FORMATS = ("requirements", "pylock", "json")
 STOOL = wheel("stool", "1.0")

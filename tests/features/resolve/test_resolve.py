@@ -12,7 +12,7 @@ from tests.lib.nodes import node
 from tests.lib.wheels import sdist, wheel
 
 from dpip.__main__ import main
-from dpip.base.cache_directory import FILE_NAME
+from dpip.base.files.cache_directory import FILE_NAME
 from dpip.base.system.places import environment_program
 
 pytestmark = pytest.mark.process

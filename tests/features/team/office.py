@@ -20,7 +20,7 @@ from tests.lib.timeouts import patient
 from tests.lib.wheels import Archive, wheel
 
 from dpip.__main__ import main
-from dpip.base.invitation import Invitation
+from dpip.base.http.invitation import Invitation
 from dpip.compose import CompleteNode, build
 from dpip.features.guard.policy.store import RuleLog
 from dpip.features.guard.rules import Action, RuleEntry, Subject

@@ -17,7 +17,7 @@ from tests.node.access.asking import request, with_token
 from tests.node.built import built_node
 
 from dpip.base.errors import DiskFull
-from dpip.base.invitation import Invitation
+from dpip.base.http.invitation import Invitation
 from dpip.compose import CompleteNode
 from dpip.features.identity.server.tokens import IdentityTokens
 from dpip.features.private.packages import PrivatePackages

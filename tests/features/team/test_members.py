@@ -22,8 +22,8 @@ from tests.node.operations import operation
 
 from dpip.base.errors import DiskFull
 from dpip.base.http.connection_settings import ConnectionSettings
+from dpip.base.http.invitation import Invitation
 from dpip.base.http.urls import location_of
-from dpip.base.invitation import Invitation
 from dpip.cli.output import lines_of
 from dpip.compose import build
 from dpip.features.guard.copies.environments import remember_environments

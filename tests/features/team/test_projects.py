@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from dpip.base.config_lines import add, restore
-from dpip.base.invitation import Invitation
+from dpip.base.files.config_lines import add, restore
+from dpip.base.http.invitation import Invitation
 from dpip.client.setup.setup import ConfigChange, UvConfigMethod, changes
 from dpip.client.setup.team_credentials import credentials_url, with_credentials
 from dpip.features.team.projects import problems_in

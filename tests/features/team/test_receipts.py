@@ -11,7 +11,7 @@ import pytest
 from tests.features.guard.guarded_home import EXTRA, OLD, YOUNG, GuardedHome, entry
 from tests.node.built import built_node
 
-from dpip.base.invitation import Invitation
+from dpip.base.http.invitation import Invitation
 from dpip.features.guard.policy.store import team_rules, team_serial
 from dpip.features.guard.rules import Action
 from dpip.features.guard.team_rules import TeamRules, encode_rules

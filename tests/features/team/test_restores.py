@@ -22,7 +22,7 @@ from tests.lib.wheels import wheel
 from tests.node.operations import operation
 from tests.store.state.secondaries import secondary_of
 
-from dpip.base.invitation import Invitation
+from dpip.base.http.invitation import Invitation
 from dpip.features.guard.policy.store import team_rules
 from dpip.features.guard.rules import Action, RuleEntry, Subject
 from dpip.features.guard.team_rules import SignedReceipt, encode_rules

@@ -16,7 +16,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec import structs
 
-from dpip.base.hashes import InvalidHash
+from dpip.base.packages.hashes import InvalidHash
 from dpip.simple.codecs import (
     decode_html_page,
     decode_json_page,

@@ -14,7 +14,7 @@ from tests.ipfs.conformance.archive_store import DATA, NAME, SHA256, put
 from tests.ipfs.trees import add_wrapped
 from tests.lib.wheels import wheel
 
-from dpip.base.git_sources import GitSource
+from dpip.base.git.sources import GitSource
 from dpip.ipfs import MemoryBlockstore, unixfs
 from dpip.ipfs.disk import ArchiveBlockstore, Archives, ContentPin, DiskBlockstore
 from dpip.store.archives.owner_files import OwnerFiles

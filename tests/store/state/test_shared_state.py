@@ -20,8 +20,8 @@ from tests.contract.old_homes import old_home
 from tests.lib.stand_ins import raising, recorded_calls
 from tests.store.state.secondaries import routes, secondary_of
 
-from dpip.base import output
 from dpip.base.errors import HomeNotWritable, OnAnotherMachine
+from dpip.base.files import output
 from dpip.base.system.databases import copied
 from dpip.cache.files.traffic import Traffic
 from dpip.client.command import uv_caches
@@ -132,7 +132,7 @@ def has_rule_entries(home: Path) -> bool:
 def test_a_rule_entry_that_cannot_be_passed_on_holds_nowhere(primary: Path) -> None:
     secondary = secondary_of(primary, "secondary")
     with (
-        patch("dpip.base.output.write", raising(HomeNotWritable("read-only"))),
+        patch("dpip.base.files.output.write", raising(HomeNotWritable("read-only"))),
         pytest.raises(HomeNotWritable),
     ):
         changes.change(secondary, add_ruling)

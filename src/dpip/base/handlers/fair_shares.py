@@ -1,7 +1,7 @@
 """How clients share what is scarce on a server: threads and memory.
 
 A request of a hundred bytes can cost a second of processor time, or a response of many megabytes
-that its client never reads. So costly work waits for a turn (`base/turns.py`), and large
+that its client never reads. So costly work waits for a turn (`base/handlers/turns.py`), and large
 responses count against a `ResponseBudget`. Both tell clients apart by their network, so that a
 client who wants too much mostly delays itself.
 """
@@ -15,8 +15,8 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 from dpip.base.errors import DpipError
 from dpip.base.handlers.requests import CLIENT_LABEL, client_address, resources
+from dpip.base.handlers.turns import Turns
 from dpip.base.system.sockets import client_network
-from dpip.base.turns import Turns
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable, Collection

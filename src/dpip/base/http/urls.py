@@ -64,7 +64,7 @@ def origin_of(url: str) -> Origin:
 
 
 def without_credentials(url: str) -> str:
-    """Return a URL without user and password. For messages, see `base/url_secrets.py`."""
+    """Return a URL without user and password. For messages, see `base/secrets/url_secrets.py`."""
     return split_credentials(url)[0]
 
 

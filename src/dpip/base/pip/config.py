@@ -18,8 +18,8 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
-from dpip.base.config_lines import ADDED, restore
 from dpip.base.errors import UsageError
+from dpip.base.files.config_lines import ADDED, restore
 from dpip.base.http.connection_settings import ConnectionSettings, from_environment
 from dpip.base.http.urls import index_root, origin_of
 from dpip.base.pip.options import PipSetting, combine

@@ -13,7 +13,7 @@ from hashlib import blake2b
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from dpip.base.cache_directory import default_directory, replace, state
+from dpip.base.files.cache_directory import default_directory, replace, state
 from dpip.base.pip.program import configuration, pip_of
 
 if TYPE_CHECKING:

@@ -13,9 +13,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
-from dpip.base.safe_path import with_safe_path
 from dpip.base.system.places import PIP_FILE, environment_of, environment_program, pip_configuration
 from dpip.base.system.programs import find_program
+from dpip.base.system.safe_path import with_safe_path
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence

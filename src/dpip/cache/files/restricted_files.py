@@ -31,7 +31,7 @@ import threading
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from dpip.base.hashes import is_sha256
+from dpip.base.packages.hashes import is_sha256
 from dpip.ipfs import CID, DAG_PB, RAW
 from dpip.ipfs.disk import RestrictedBlockstore
 from dpip.ipfs.errors import ContentMismatch, InvalidBlock, NotFound

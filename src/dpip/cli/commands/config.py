@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 from dpip import settings
 from dpip.base.errors import AlreadyRunning, DpipError, UsageError
-from dpip.base.url_secrets import MASK, mask_credentials
+from dpip.base.secrets.url_secrets import MASK, mask_credentials
 from dpip.cli import setting_conflicts
 from dpip.cli.arguments import add_json
 from dpip.cli.output import Table, print_result, print_secret

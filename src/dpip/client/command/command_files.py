@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import UsageError
-from dpip.base.output import is_stream
+from dpip.base.files.output import is_stream
 from dpip.client.command.lock_files import LockSummary, LockText, summary_of
 from dpip.resolver.project_files import (
     ProjectFiles,

@@ -14,10 +14,10 @@ from functools import lru_cache
 from typing import TYPE_CHECKING, NamedTuple
 
 from dpip import __version__
-from dpip.base.cache_directory import RecordCache
 from dpip.base.errors import UsageError
-from dpip.base.git_sources import GitSource
-from dpip.base.url_secrets import bare_url
+from dpip.base.files.cache_directory import RecordCache
+from dpip.base.git.sources import GitSource
+from dpip.base.secrets.url_secrets import bare_url
 from dpip.resolver.project_files import locked_packages
 
 if TYPE_CHECKING:

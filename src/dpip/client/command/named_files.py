@@ -25,7 +25,7 @@ from urllib.parse import unquote
 
 from dpip.base.archive_suffixes import ARCHIVE_PATTERN, ARCHIVE_SUFFIXES
 from dpip.base.http.urls import Origin, index_root, origin_of, without_credentials
-from dpip.base.url_secrets import expand_variables
+from dpip.base.secrets.url_secrets import expand_variables
 from dpip.client.command.command_files import CommandFiles, ToolCommand, read_text
 from dpip.client.command.lock_files import LockText
 from dpip.tools import TOOLS, unwrapped

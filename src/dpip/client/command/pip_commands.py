@@ -6,7 +6,7 @@ import subprocess
 from typing import TYPE_CHECKING
 
 from dpip.base.pip.program import PipMissing, environment_python
-from dpip.base.safe_path import with_safe_path
+from dpip.base.system.safe_path import with_safe_path
 from dpip.tools.calls import pip_call
 
 if TYPE_CHECKING:

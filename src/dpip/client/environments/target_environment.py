@@ -31,10 +31,10 @@ from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
 from dpip.base.pip.program import PipMissing, environment_python, has_pip, pip_of
-from dpip.base.safe_path import with_safe_path
 from dpip.base.system.files import user_id
 from dpip.base.system.places import environment_of, environment_program
 from dpip.base.system.programs import absolute_search_path, find_program
+from dpip.base.system.safe_path import with_safe_path
 from dpip.base.system.venv_file import VENV, venv_in
 from dpip.client.environments.tracked_files import GitCheckFailed, is_tracked
 from dpip.tools.calls import pip_call

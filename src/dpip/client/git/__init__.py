@@ -12,5 +12,5 @@ stored_sources.py  decides which of them have to come from the node
 redirects.py       makes the git that a command runs use the unpacked repositories
 wrapper.py         stands in for git on the command's PATH, and logs what it fetches
 
-`base/git.py` runs git for all of them.
+`base/git/program.py` runs git for all of them.
 """

@@ -32,7 +32,7 @@ from contextlib import suppress
 from functools import partial
 from typing import IO, TYPE_CHECKING, NamedTuple, TypeVar
 
-from dpip.base.git import (
+from dpip.base.git.program import (
     MAX_OUTPUT,
     RepositoryUnusable,
     as_user,
@@ -40,13 +40,13 @@ from dpip.base.git import (
     isolated,
     with_settings,
 )
-from dpip.base.git_sources import OBJECT_ID
+from dpip.base.git.sources import OBJECT_ID
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
     from pathlib import Path
 
-    from dpip.base.git_sources import GitSource
+    from dpip.base.git.sources import GitSource
 
 MAX_CHECKOUT = 2**32
 """The most bytes that the files of one commit may have together."""

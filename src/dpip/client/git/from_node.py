@@ -21,8 +21,8 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, NamedTuple
 
-from dpip.base.git import RepositoryUnusable
-from dpip.base.git_sources import filename_for
+from dpip.base.git.program import RepositoryUnusable
+from dpip.base.git.sources import filename_for
 from dpip.client.git.archives import add_archive, add_ref, create_repository
 from dpip.client.git.records import MAX_RECORD, read_indirect, read_ref
 from dpip.home import Home, disk_errors
@@ -32,7 +32,7 @@ from dpip.ipc.messages import read_json, request
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterator
 
-    from dpip.base.git_sources import GitSource
+    from dpip.base.git.sources import GitSource
     from dpip.client.git.records import RecordedRef
     from dpip.client.node.link import NodeLink
     from dpip.ipc.answers import ReportedError

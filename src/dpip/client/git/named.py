@@ -8,7 +8,7 @@ from __future__ import annotations
 from itertools import islice
 from typing import TYPE_CHECKING
 
-from dpip.base.git_sources import GitSource, sources_in
+from dpip.base.git.sources import GitSource, sources_in
 from dpip.client.command.command_files import MAX_FILES, read_text
 from dpip.client.command.lock_files import LockText, packages_in, repositories_of
 from dpip.client.command.named_files import lock_texts, project_texts

@@ -22,8 +22,8 @@ import re
 import zipfile
 from typing import IO, TYPE_CHECKING, NamedTuple
 
-from dpip.base.git import RepositoryUnusable
-from dpip.base.git_sources import OBJECT_ID, GitSource
+from dpip.base.git.program import RepositoryUnusable
+from dpip.base.git.sources import OBJECT_ID, GitSource
 from dpip.client.git.archives import new_member
 
 if TYPE_CHECKING:

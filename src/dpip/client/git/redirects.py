@@ -35,8 +35,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.base.errors import DpipError
-from dpip.base.git import RepositoryUnusable, as_user, git, with_settings
-from dpip.base.git_sources import GitSource
+from dpip.base.git.program import RepositoryUnusable, as_user, git, with_settings
+from dpip.base.git.sources import GitSource
 from dpip.client.git.from_node import NodeRepositories
 from dpip.client.git.stored_sources import MAX_REQUESTS, MAX_SOURCES, StoredSources, unreachable
 from dpip.client.git.wrapper import GitWrapper, fetched_sources, folders_that_fetch

@@ -14,8 +14,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
-from dpip.base.git import RepositoryUnusable, as_user, git, with_settings
-from dpip.base.git_sources import GitSource, sources_in
+from dpip.base.git.program import RepositoryUnusable, as_user, git, with_settings
+from dpip.base.git.sources import GitSource, sources_in
 from dpip.base.threads import in_parallel
 
 if TYPE_CHECKING:

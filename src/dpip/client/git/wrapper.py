@@ -19,7 +19,7 @@ import shlex
 from contextlib import suppress
 from typing import TYPE_CHECKING, NamedTuple
 
-from dpip.base.git_sources import GitSource
+from dpip.base.git.sources import GitSource
 from dpip.base.system.programs import absolute_search_path, find_program
 
 if TYPE_CHECKING:

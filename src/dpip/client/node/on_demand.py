@@ -33,13 +33,13 @@ import sys
 from functools import partial
 from typing import TYPE_CHECKING
 
-from dpip.base.cache_directory import state
 from dpip.base.errors import (
     AlreadyRunning,
     DpipError,
     NotRunning,
     PortTaken,
 )
+from dpip.base.files.cache_directory import state
 from dpip.base.http.addresses import is_loopback
 from dpip.base.timeouts import Timeouts
 from dpip.client.node import node_environment

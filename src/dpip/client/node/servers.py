@@ -14,10 +14,10 @@ import hashlib
 import sys
 from typing import TYPE_CHECKING
 
-from dpip.base import toml
 from dpip.base.errors import DpipError
-from dpip.base.invitation import Invitation
-from dpip.base.once import is_first
+from dpip.base.files import toml
+from dpip.base.http.invitation import Invitation
+from dpip.client.once import is_first
 from dpip.home import Home
 from dpip.ipc.admin import SERVERS, Admin
 from dpip.store.databases import Databases

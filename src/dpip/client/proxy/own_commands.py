@@ -18,9 +18,9 @@ import os
 import time
 from typing import TYPE_CHECKING
 
+from dpip.base.http.invitation import Invitation
 from dpip.base.http.public_hosts import PublicHosts
 from dpip.base.http.urls import index_root, origin_of, without_credentials
-from dpip.base.invitation import Invitation
 from dpip.cache.upstream_index import is_upstream
 from dpip.client.command.locked_hashes import LockedHashes
 from dpip.client.command.tool_settings import ToolSettings

@@ -24,7 +24,7 @@ import time
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from dpip.base.git_sources import GitSource
+    from dpip.base.git.sources import GitSource
 
 MAX_NAMED = 5
 """The most hosts or releases that one line names."""

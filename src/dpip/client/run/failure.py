@@ -15,7 +15,7 @@ import shlex
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError, NotRunning
-from dpip.base.url_secrets import bare_url
+from dpip.base.secrets.url_secrets import bare_url
 from dpip.client.node import queries
 from dpip.ipc.admin import MISSING, REFUSAL, WITHHELD, Admin
 from dpip.settings import load as load_settings

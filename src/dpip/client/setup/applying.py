@@ -8,13 +8,13 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from dpip import settings
-from dpip.base import output
-from dpip.base.config_lines import restore
 from dpip.base.errors import (
     DpipError,
     NotRunning,
     OutputNotWritable,
 )
+from dpip.base.files import output
+from dpip.base.files.config_lines import restore
 from dpip.base.http.urls import without_credentials
 from dpip.client.command import uv_caches
 from dpip.client.node import control, node_environment, on_demand

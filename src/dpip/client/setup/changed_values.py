@@ -1,7 +1,7 @@
 """Undoes the changes of `dpip setup` in a configuration file that has lost dpip's comments.
 
-`base/config_lines.py` puts a comment, called a *mark*, above the lines that dpip adds to pip.conf
-or uv.toml. `dpip setup --undo` normally restores the file exactly by those marks. But
+`base/files/config_lines.py` puts a comment, called a *mark*, above the lines that dpip adds to
+pip.conf or uv.toml. `dpip setup --undo` normally restores the file exactly by those marks. But
 `pip config set` writes its file anew without any comment, and a formatter may break a line into
 several. So `dpip setup` also records each setting that it has changed, with the earlier value.
 
@@ -18,8 +18,8 @@ import configparser
 import io
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from dpip.base import toml
-from dpip.base.config_lines import has_added_lines, restore, without_marks
+from dpip.base.files import toml
+from dpip.base.files.config_lines import has_added_lines, restore, without_marks
 from dpip.base.pip.config import option_of
 
 if TYPE_CHECKING:

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from dpip.base.config_lines import add_line, added_lines
+from dpip.base.files.config_lines import add_line, added_lines
 from dpip.base.pip.variables import network_variables
 from dpip.client.setup import service, shell_files
 from dpip.client.setup.record import SetupRecord

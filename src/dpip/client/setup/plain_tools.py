@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from dpip.base.http.connection_settings import from_environment
 from dpip.base.http.urls import origin_of, without_credentials
-from dpip.base.quantities import OFF
+from dpip.base.units import OFF
 from dpip.tools.files import table
 from dpip.tools.uv_merge import UvSettings, is_variable_on
 

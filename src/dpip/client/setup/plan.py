@@ -17,8 +17,8 @@ from urllib.parse import urlsplit
 from dpip import settings
 from dpip.base.http.addresses import is_reader_address
 from dpip.base.http.credentials import Credentials
+from dpip.base.http.invitation import Invitation
 from dpip.base.http.public_hosts import PublicHosts
-from dpip.base.invitation import Invitation
 from dpip.base.pip.config import is_on_node
 from dpip.base.pip.indexes import pip_index, public_index_url
 from dpip.base.pip.variables import user_environment

@@ -8,7 +8,7 @@ from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from dpip.base import output
+from dpip.base.files import output
 from dpip.base.pip.variables import network_variables, user_environment
 from dpip.client.setup.changed_values import ChangedValue, has_lost_changes, original_text
 from dpip.client.setup.setup import read

@@ -20,8 +20,8 @@ from hashlib import sha256
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from dpip.base import output
 from dpip.base.errors import DpipError, HomeOfAnotherUser, NotRunning
+from dpip.base.files import output
 from dpip.base.pip.variables import (
     is_network_variable,
     network_variables,

@@ -17,7 +17,7 @@ reach every uv, but an older uv stops with an error when it reads them.
 
 Two things need care throughout. The current folder may be an untrusted clone, so no program in it
 is run. And `dpip setup` may have run before, so a file is judged by what the user has written:
-`restore` returns the text without dpip's lines (`base/config_lines.py`). `add` and `add_line`
+`restore` returns the text without dpip's lines (`base/files/config_lines.py`). `add` and `add_line`
 replace the lines of an earlier run, while `add_more` and `prepend` keep what dpip has added.
 """
 
@@ -34,9 +34,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import urlsplit
 
-from dpip.base import output, toml
-from dpip.base.config_lines import REPLACED, add, add_line, add_more, prepend, restore
 from dpip.base.errors import OutputNotWritable, UsageError
+from dpip.base.files import output, toml
+from dpip.base.files.config_lines import REPLACED, add, add_line, add_more, prepend, restore
 from dpip.base.http.public_hosts import PublicHosts
 from dpip.base.http.urls import index_root, location_of, without_credentials
 from dpip.base.pip.config import in_file, in_text, pip_files, pip_settings, read_settings

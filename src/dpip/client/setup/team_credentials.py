@@ -26,7 +26,7 @@ import hashlib
 import json
 from typing import TYPE_CHECKING
 
-from dpip.base.config_lines import add_more, append, restore
+from dpip.base.files.config_lines import add_more, append, restore
 from dpip.base.system.places import uv_configuration
 from dpip.client.command.project_indexes import SETUP_INDEX_PREFIX
 from dpip.client.setup.setup import (
@@ -42,7 +42,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
     from pathlib import Path
 
-    from dpip.base.invitation import Invitation
+    from dpip.base.http.invitation import Invitation
 
 # The `ConfigChange.tool` of a change that adds only credentials, to a tool that is not set up.
 # These values appear in `--json` output, so they keep their wording.

@@ -10,11 +10,11 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 from dpip import settings
-from dpip.base.config_lines import restore
 from dpip.base.errors import (
     DpipError,
     UsageError,
 )
+from dpip.base.files.config_lines import restore
 from dpip.client.command import uv_caches
 from dpip.client.node import control, on_demand
 from dpip.client.settings_file import change

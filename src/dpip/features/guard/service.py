@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 from prometheus_client.core import GaugeMetricFamily
 
-from dpip.base.cache_directory import state
 from dpip.base.errors import DpipError, ErrorJson
+from dpip.base.files.cache_directory import state
 from dpip.base.system.clock import is_recent
 from dpip.base.system.processes import start_time
 from dpip.features.guard.alarm_monitor import AlarmMonitor

@@ -14,7 +14,7 @@ import msgspec
 
 from dpip import settings
 from dpip.base.errors import UsageError
-from dpip.base.url_secrets import show_in_full
+from dpip.base.secrets.url_secrets import show_in_full
 from dpip.cli.arguments import add_json
 from dpip.cli.output import Table, print_result
 from dpip.cli.streams import print_summary

@@ -16,7 +16,7 @@ from dpip.base.http.addresses import is_loopback
 
 if TYPE_CHECKING:
     from dpip.base.http.connection_settings import ConnectionSettings
-    from dpip.base.invitation import Invitation
+    from dpip.base.http.invitation import Invitation
 
 AUDIENCE_PATH = "/_/oidc/audience"
 """GET returns `{"audience": HOST}`."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
-from dpip.base.url_secrets import show_in_full
+from dpip.base.secrets.url_secrets import show_in_full
 from dpip.features.identity.json_client import JsonClient
 from dpip.features.identity.protocol import SignInUnavailable, is_secure_url
 

@@ -18,18 +18,18 @@ from contextlib import closing, suppress
 from typing import TYPE_CHECKING
 
 from dpip.base import debug_log
-from dpip.base.quantities import OFF
-from dpip.features.install import decision, known_pips
-from dpip.features.install.environment import (
+from dpip.base.units import OFF
+from dpip.features.install.pip_command import decision, known_pips
+from dpip.features.install.pip_command.environment import (
     ExaminedCommand,
     PipCommand,
     PythonProbe,
     read_settings,
     release_of_pip,
 )
-from dpip.features.install.options import FallbackToPip, parse_arguments, with_settings
-from dpip.features.install.signals import Stopped, stopping_on_signals
-from dpip.features.install.with_pip import KeptBuilds, run_pip
+from dpip.features.install.pip_command.options import FallbackToPip, parse_arguments, with_settings
+from dpip.features.install.placing.signals import Stopped, stopping_on_signals
+from dpip.features.install.running_pip.with_pip import KeptBuilds, run_pip
 from dpip.home import Home
 from dpip.settings import find_home
 from dpip.tools.calls import pip_call
@@ -38,7 +38,7 @@ if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
     from dpip.client.run.node_session import NodeSession
-    from dpip.features.install.options import PipOptions
+    from dpip.features.install.pip_command.options import PipOptions
 
 USE_PIP = "DPIP_USE_PIP"
 """The variable that means the same as `--use-pip`."""

@@ -43,29 +43,34 @@ from msgspec.structs import replace
 from packaging.version import Version
 
 from dpip.base.errors import DpipError
-from dpip.base.hashes import InvalidHash
 from dpip.base.http.urls import local_path, without_credentials
+from dpip.base.packages.hashes import InvalidHash
 from dpip.base.system.files import NO_SPACE, user_id
 from dpip.base.system.names import UnsafePath
 from dpip.base.system.places import expand_home
 from dpip.base.units import counted, format_duration
 from dpip.cli.streams import print_summary
-from dpip.features.install import decision, messages, spelling
-from dpip.features.install.builds import BuiltWheel, PipBuilds, archive_requirement
-from dpip.features.install.destination import Destination, destination_of
-from dpip.features.install.distributions import installed_in
-from dpip.features.install.environment import python_version
-from dpip.features.install.fetching import PipFetcher, progress
-from dpip.features.install.option_names import Option
-from dpip.features.install.options import FallbackToPip
-from dpip.features.install.order import installation_order
-from dpip.features.install.placing import place_in_environment, place_in_target, save_downloads
-from dpip.features.install.preparing import Preparation, RetryWithoutCaching
-from dpip.features.install.requirements import WantedPackages
-from dpip.features.install.staging import FileTransaction, RepairFailed, staging
-from dpip.features.install.trees import NewWheel
-from dpip.features.install.uninstalling import files_of
-from dpip.features.install.wheels import UnsafeWheel, read_wheel
+from dpip.features.install.choosing import messages, spelling
+from dpip.features.install.choosing.distributions import installed_in
+from dpip.features.install.choosing.fetching import PipFetcher, progress
+from dpip.features.install.choosing.requirements import WantedPackages
+from dpip.features.install.choosing.wheels import UnsafeWheel, read_wheel
+from dpip.features.install.pip_command import decision
+from dpip.features.install.pip_command.environment import python_version
+from dpip.features.install.pip_command.option_names import Option
+from dpip.features.install.pip_command.options import FallbackToPip
+from dpip.features.install.placing.destination import Destination, destination_of
+from dpip.features.install.placing.order import installation_order
+from dpip.features.install.placing.placing import (
+    place_in_environment,
+    place_in_target,
+    save_downloads,
+)
+from dpip.features.install.placing.staging import FileTransaction, RepairFailed, staging
+from dpip.features.install.placing.uninstalling import files_of
+from dpip.features.install.preparing.preparing import Preparation, RetryWithoutCaching
+from dpip.features.install.preparing.trees import NewWheel
+from dpip.features.install.running_pip.builds import BuiltWheel, PipBuilds, archive_requirement
 from dpip.installer import wheel_install
 from dpip.resolver.errors import CannotWrite
 from dpip.resolver.formats.requirements_txt import apply_names
@@ -77,9 +82,9 @@ from dpip.tools import pip_versions
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
 
-    from dpip.features.install.distributions import PackageMetadata
-    from dpip.features.install.environment import ExaminedCommand, PipFacts
-    from dpip.features.install.with_pip import KeptBuilds
+    from dpip.features.install.choosing.distributions import PackageMetadata
+    from dpip.features.install.pip_command.environment import ExaminedCommand, PipFacts
+    from dpip.features.install.running_pip.with_pip import KeptBuilds
     from dpip.resolver import UserRequirement
     from dpip.resolver.installing import PipChoice
     from dpip.resolver.search.facts import CandidateFile, Dependencies

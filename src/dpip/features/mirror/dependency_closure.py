@@ -18,8 +18,8 @@ from typing import TYPE_CHECKING
 
 from msgspec import structs
 
-from dpip.base.cache_directory import FILE_NAME
 from dpip.base.errors import DpipError
+from dpip.base.files.cache_directory import FILE_NAME
 from dpip.base.http.pauses import Patience
 from dpip.cache.upstream_index import upstream_of
 from dpip.features.mirror.rules.filters import PLATFORM_FAMILIES

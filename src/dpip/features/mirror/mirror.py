@@ -15,9 +15,9 @@ from typing import TYPE_CHECKING, Any
 
 from filelock import FileLock, Timeout
 
-from dpip.base import toml, toml_files
 from dpip.base.errors import AlreadyRunning, DpipError, HomeNotWritable, NotRunning, UsageError
-from dpip.base.output import OutputFile
+from dpip.base.files import toml
+from dpip.base.files.output import OutputFile
 from dpip.features.mirror.answers import SYNC, WITHHELD_FILES
 from dpip.features.mirror.dependency_closure import find_closure
 from dpip.features.mirror.required import MirrorInputs, read_inputs
@@ -117,14 +117,14 @@ def write(home: Path, table: dict[str, Any]) -> Path:
 def _edited(path: Path, table: dict[str, Any]) -> bytes:
     """Return the file with this configuration and its old comments; an invalid one is replaced."""
     try:
-        document = toml_files.read(path)
+        document = toml.read_document(path)
     except UsageError:
-        return toml_files.encode({"mirror": table})
+        return toml.encode({"mirror": table})
     if document.keys() != {"mirror"} or not isinstance(document["mirror"], dict):
         document.clear()
         document["mirror"] = {}
-    toml_files.replace_values(document["mirror"], table)
-    return toml_files.encode(document)
+    toml.replace_values(document["mirror"], table)
+    return toml.encode(document)
 
 
 def scope_of(configured: ConfiguredMirror, catalog: Catalog) -> MirrorScope:

@@ -9,10 +9,10 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 
 from dpip import settings
-from dpip.base import output
 from dpip.base.errors import UsageError
-from dpip.base.file_arguments import refuse_file
+from dpip.base.files import output
 from dpip.base.http.public_hosts import PublicHosts
+from dpip.base.packages.file_arguments import refuse_file
 from dpip.base.units import format_size
 from dpip.cli.output import Progress
 from dpip.features.pack import archive

@@ -20,8 +20,8 @@ from urllib.parse import urlsplit
 from msgspec.structs import replace
 
 from dpip.base.errors import UsageError
-from dpip.base.python_versions import NamedPython
-from dpip.base.requires_python import RequiresPython
+from dpip.base.packages.python_versions import NamedPython
+from dpip.base.packages.requires_python import RequiresPython
 from dpip.features.pack.errors import CannotPack
 from dpip.features.pack.program import find_program
 from dpip.installer.compatibility import PlatformTag

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from msgspec.structs import replace
 
-from dpip.base.git_sources import LOCKED_COMMIT, GitSource, requirement_url
+from dpip.base.git.sources import LOCKED_COMMIT, GitSource, requirement_url
 from dpip.base.http.urls import index_root, local_path
 from dpip.features.pack.errors import CannotPack
 from dpip.resolver import UserRequirement

@@ -6,8 +6,8 @@ from ipaddress import ip_network
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import UsageError
-from dpip.base.hashes import is_sha256
-from dpip.base.url_secrets import hide_secrets_in_log, may_hold_token
+from dpip.base.packages.hashes import is_sha256
+from dpip.base.secrets.url_secrets import hide_secrets_in_log, may_hold_token
 from dpip.features.peers.events.trust import key_hash
 from dpip.features.peers.operations import contact_url
 from dpip.simple.routing import DEFAULT_SOURCE

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 import msgspec
 from msgspec.structs import replace
 
-from dpip.base.git_sources import is_repository_archive, repository_name
+from dpip.base.git.sources import is_repository_archive, repository_name
 from dpip.home import Home
 from dpip.resolver.search.facts import CandidateFile
 from dpip.simple.filenames import release_of

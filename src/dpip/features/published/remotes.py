@@ -16,7 +16,7 @@ from dpip.base.errors import DpipError
 from dpip.base.http.transport import Request, Transport
 from dpip.base.http.urls import origin_of, without_credentials
 from dpip.base.pip.config import connection_settings
-from dpip.base.url_secrets import hide_secrets
+from dpip.base.secrets.url_secrets import hide_secrets
 from dpip.features.identity.protocol import connection_for
 from dpip.features.published import kubo
 from dpip.ipc.relay_protocol import PUBLIC_ONLY

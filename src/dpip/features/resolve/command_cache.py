@@ -14,7 +14,13 @@ import sys
 import time
 
 from dpip import __version__
-from dpip.base.cache_directory import RecordCache, default_directory, is_fresh, own_cache, state
+from dpip.base.files.cache_directory import (
+    RecordCache,
+    default_directory,
+    is_fresh,
+    own_cache,
+    state,
+)
 from dpip.base.system.venv_file import venv_in
 from dpip.cli.streams import print_summary, verbatim
 
@@ -84,7 +90,7 @@ def store(
     key = _key(argv)
     if key is None or any("@" in value for value in variables.values()):
         return
-    from dpip.base.url_secrets import hide_secrets
+    from dpip.base.secrets.url_secrets import hide_secrets
 
     warnings = hide_secrets(warnings)
     record = output, quiet, texts, states, variables, expires_at, warnings, body, summary, kept_pins
@@ -101,7 +107,7 @@ def print_result(body: str, warnings: str, output: str | None, *, quiet: bool) -
     if warnings and not quiet:
         sys.stderr.write(warnings)
     if output:
-        from dpip.base.output import write_text
+        from dpip.base.files.output import write_text
 
         write_text(output, body)
     else:
@@ -159,7 +165,7 @@ def _records(directory: str) -> RecordCache:
 
 def _has_same_pins(output: str, body: str, *, had_pins: bool) -> bool:
     """Return whether the output file has the pins of this result, or none if it had none before."""
-    from dpip.base.output import is_stream
+    from dpip.base.files.output import is_stream
 
     if is_stream(output):
         return True

@@ -17,12 +17,13 @@ from typing import TYPE_CHECKING, Any
 from msgspec.structs import replace
 
 from dpip import settings
-from dpip.base import debug_log, output
-from dpip.base.cache_directory import state
+from dpip.base import debug_log
 from dpip.base.errors import UsageError
+from dpip.base.files import output
+from dpip.base.files.cache_directory import state
+from dpip.base.files.output import is_stream
 from dpip.base.http.urls import without_credentials
-from dpip.base.output import is_stream
-from dpip.base.requirement_lines import format_line
+from dpip.base.packages.requirement_lines import format_line
 from dpip.base.system.allocator import use_one_heap
 from dpip.base.units import counted, format_duration
 from dpip.cli import arguments

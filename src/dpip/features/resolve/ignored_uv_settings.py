@@ -20,12 +20,12 @@ from urllib.parse import urlsplit
 
 from dpip import settings
 from dpip.base.errors import UsageError
+from dpip.base.http.invitation import Invitation
 from dpip.base.http.urls import index_root, is_on_web, local_path, origin_of
-from dpip.base.invitation import Invitation
 from dpip.base.pip.config import is_on_node
 from dpip.base.pip.indexes import is_public_index
+from dpip.base.secrets.url_secrets import HIDDEN, bare_url, hide_secrets
 from dpip.base.system.places import environment_of
-from dpip.base.url_secrets import HIDDEN, bare_url, hide_secrets
 from dpip.cli.text import printable
 from dpip.client.environments.target_environment import NoEnvironment, target_python
 from dpip.ipc.relay_protocol import SETUP_PREFIX

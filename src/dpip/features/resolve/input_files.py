@@ -6,7 +6,7 @@ import os
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from dpip.base.file_arguments import names_file
+from dpip.base.packages.file_arguments import names_file
 from dpip.resolver.inputs import is_project
 from dpip.tools.files import read_toml, table
 from dpip.tools.pip_tools import usual_settings_files

@@ -22,11 +22,11 @@ import msgspec
 
 from dpip import settings
 from dpip.base.errors import UsageError
-from dpip.base.file_arguments import refuse_file
 from dpip.base.http.transport import Transport, get
 from dpip.base.http.urls import is_on_web
+from dpip.base.packages.file_arguments import refuse_file
+from dpip.base.packages.python_versions import NamedPython
 from dpip.base.pip.config import install_settings
-from dpip.base.python_versions import NamedPython
 from dpip.features.resolve.indexes import (
     configured_environment,
     index_config,

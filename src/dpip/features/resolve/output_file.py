@@ -11,9 +11,9 @@ from typing import TYPE_CHECKING
 from packaging.specifiers import SpecifierSet
 
 from dpip.base.errors import UsageError
+from dpip.base.files.output import is_stream
 from dpip.base.http.urls import without_credentials
-from dpip.base.output import is_stream
-from dpip.base.url_secrets import bare_url
+from dpip.base.secrets.url_secrets import bare_url
 from dpip.features.resolve.option_lines import how_to_keep, is_turned_off
 from dpip.resolver.inputs import PROJECT_FILE, is_project, is_script
 from dpip.resolver.locking import EarlierLock, moved_pins, read_earlier_lock

@@ -16,11 +16,11 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from dpip.base.cache_directory import FILE_NAME, default_directory, own_cache
 from dpip.base.errors import DpipError
+from dpip.base.files.cache_directory import FILE_NAME, default_directory, own_cache
 from dpip.base.http.errors import HttpFailure
 from dpip.base.http.urls import is_on_web
-from dpip.base.python_versions import NamedPython
+from dpip.base.packages.python_versions import NamedPython
 from dpip.base.system import machines
 from dpip.base.system.places import expand_home
 from dpip.base.system.search_barrier import builds_folder
@@ -34,7 +34,7 @@ from dpip.resolver import ResolveCache, Resolver
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
 
-    from dpip.base.git_sources import GitSource
+    from dpip.base.git.sources import GitSource
     from dpip.features.resolve.inputs import CommandInputs
     from dpip.features.resolve.options import ResolveOptions
     from dpip.resolver import Explanation, Pin, Solution

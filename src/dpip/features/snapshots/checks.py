@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError, UsageError
-from dpip.base.git_sources import is_repository_archive
+from dpip.base.git.sources import is_repository_archive
 from dpip.cache.configured import ConfiguredIndex
 from dpip.features.private.packages import SNAPSHOT_UPLOADER, PrivatePackages
 from dpip.features.private.public_names import (

@@ -23,7 +23,7 @@ from typing import TYPE_CHECKING, Any
 
 from dpip import settings
 from dpip.base.errors import DpipError, UsageError
-from dpip.base.git_sources import is_repository_archive
+from dpip.base.git.sources import is_repository_archive
 from dpip.base.units import counted, format_size, short_list
 from dpip.cache.files.restricted_files import PrivateFiles
 from dpip.cli import team_pins

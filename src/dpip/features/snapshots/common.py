@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import UsageError
-from dpip.base.git_sources import is_repository_archive, repository_name
+from dpip.base.git.sources import is_repository_archive, repository_name
 from dpip.base.units import counted, format_size, short_list
 from dpip.cli.text import printable
 from dpip.features.prefetch import platforms

@@ -13,11 +13,11 @@ from typing import TYPE_CHECKING
 
 from packaging.version import Version
 
-from dpip.base import output
 from dpip.base.errors import OutputNotWritable, UsageError
-from dpip.base.git_sources import is_repository_archive
+from dpip.base.files import output
+from dpip.base.git.sources import is_repository_archive
+from dpip.base.secrets.url_secrets import hide_secrets
 from dpip.base.units import counted, format_size, short_list
-from dpip.base.url_secrets import hide_secrets
 from dpip.cache.files.restricted_files import PrivateFiles
 from dpip.cache.sharing import UpstreamSharing
 from dpip.cli import team_pins

@@ -24,7 +24,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DiskFull, DpipError
-from dpip.base.git_sources import is_repository_archive
+from dpip.base.git.sources import is_repository_archive
 from dpip.base.system.names import inside
 from dpip.features.published.tree import JSON_PAGE, MAX_PAGE, PAGE
 from dpip.features.snapshots.snapshot import SnapshotFile, root_files, seeds_of

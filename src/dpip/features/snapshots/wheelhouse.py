@@ -26,9 +26,9 @@ from packaging.specifiers import SpecifierSet
 
 from dpip.base.archive_suffixes import SDIST_SUFFIXES
 from dpip.base.errors import DpipError
-from dpip.base.git_sources import is_repository_archive, repository_name
-from dpip.base.requirement_lines import format_line
-from dpip.base.requires_python import RequiresPython
+from dpip.base.git.sources import is_repository_archive, repository_name
+from dpip.base.packages.requirement_lines import format_line
+from dpip.base.packages.requires_python import RequiresPython
 from dpip.features.prefetch.concerns import ConcernKind
 from dpip.features.prefetch.platforms import platform_of
 from dpip.simple.filenames import has_standard_name, is_safe_filename, parse_version, release_of

@@ -13,8 +13,8 @@ import os
 import shutil
 from typing import TYPE_CHECKING
 
-from dpip.base import output
 from dpip.base.errors import OutputNotWritable
+from dpip.base.files import output
 from dpip.base.system import files
 from dpip.base.system.names import inside
 from dpip.cli.text import printable

@@ -10,7 +10,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DiskFull, DpipError
-from dpip.base.invitation import Invitation
+from dpip.base.http.invitation import Invitation
 from dpip.cache.files.fetchers import PlainHttpFiles
 from dpip.cache.pages.freshness import FreshnessPolicy
 from dpip.features.guard.rules import TEAM_ISSUER, Subject, short_line

@@ -36,7 +36,7 @@ if TYPE_CHECKING:
     import aiohttp
 
     from dpip.base.http.connection_settings import ConnectionSettings
-    from dpip.base.invitation import Invitation
+    from dpip.base.http.invitation import Invitation
     from dpip.settings import Settings
 
 LONGEST_ANSWER = 120.0

@@ -23,9 +23,9 @@ from urllib.parse import urlsplit
 from dpip import settings
 from dpip.base.errors import DpipError, HomeTooOld, PortTaken, UsageError
 from dpip.base.http.addresses import is_loopback
+from dpip.base.http.invitation import Invitation, is_server_url
 from dpip.base.http.public_hosts import PublicHosts
 from dpip.base.http.urls import index_root, without_credentials
-from dpip.base.invitation import Invitation, is_server_url
 from dpip.base.pip.indexes import public_index_url
 from dpip.base.pip.program import PipMissing
 from dpip.base.system.session import is_ci_job

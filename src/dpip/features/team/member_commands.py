@@ -19,7 +19,7 @@ import msgspec
 
 from dpip import settings
 from dpip.base.errors import DpipError, UsageError
-from dpip.base.invitation import Invitation, is_server_url
+from dpip.base.http.invitation import Invitation, is_server_url
 from dpip.base.pip.config import connection_settings
 from dpip.base.system.session import has_browser
 from dpip.base.times import moment

@@ -50,7 +50,7 @@ from dpip.store.state.shared_state import FROM_PRIMARY
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
-    from dpip.base.invitation import Invitation
+    from dpip.base.http.invitation import Invitation
     from dpip.features.guard.inventory import Holding
     from dpip.features.team.answers import TeamContact
     from dpip.features.team.client import TeamClient

@@ -7,8 +7,8 @@ import re
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from dpip.base.http.invitation import Invitation
 from dpip.base.http.urls import index_root
-from dpip.base.invitation import Invitation
 from dpip.cli.additions import DoctorReport
 from dpip.client.command.command_files import read_text
 from dpip.client.command.lock_files import LockText, packages_in

@@ -12,7 +12,7 @@ import msgspec
 from dpip.base.errors import DpipError
 from dpip.base.handlers.requests import BadRequest, header, read_body
 from dpip.base.handlers.responses import uncached
-from dpip.base.url_secrets import hide_urls
+from dpip.base.secrets.url_secrets import hide_urls
 from dpip.features.guard.rules import short_line
 from dpip.features.team import protocol, receipts
 from dpip.features.team.members import ALL_JOBS

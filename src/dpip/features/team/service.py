@@ -12,7 +12,7 @@ import asyncio
 import time
 from typing import TYPE_CHECKING
 
-from dpip.base.invitation import Invitation
+from dpip.base.http.invitation import Invitation
 from dpip.features.guard.answers import WHO_HAS
 from dpip.features.guard.policy.summary import RuleSummary
 from dpip.features.private.answers import TEAM_PACKAGES, TeamPackages

@@ -13,8 +13,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from dpip import settings
-from dpip.base.quantities import parse_duration
-from dpip.base.units import format_ago
+from dpip.base.units import format_ago, parse_duration
 from dpip.cli.arguments import add_json
 from dpip.cli.commands import config
 from dpip.cli.output import Table, lines_of, print_result

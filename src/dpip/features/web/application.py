@@ -18,7 +18,7 @@ from starlette.responses import Response
 from dpip import __version__
 from dpip.base.errors import DpipError
 from dpip.base.handlers.requests import base_path, header
-from dpip.base.url_secrets import hide_urls
+from dpip.base.secrets.url_secrets import hide_urls
 from dpip.features.web.display import FILTERS
 from dpip.features.web.search import Query
 from dpip.features.web.visitors import SignInRequired, identify

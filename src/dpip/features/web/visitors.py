@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
-from dpip.base.url_secrets import bare_url
+from dpip.base.secrets.url_secrets import bare_url
 from dpip.features.guard.rules import WITHHELD
 from dpip.node.access.sessions import is_owner
 from dpip.simple.routing import DEFAULT_SOURCE

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from dpip.base.hashes import is_sha256
+from dpip.base.packages.hashes import is_sha256
 from dpip.base.system.files import sync
 
 from ..cid import CID

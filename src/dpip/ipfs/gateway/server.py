@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 from starlette.requests import ClientDisconnect
 from starlette.responses import Response
 
-from dpip.base.turns import while_connected
+from dpip.base.handlers.turns import while_connected
 
 from ..errors import IpfsError
 from .answer import SHARED_HEADERS

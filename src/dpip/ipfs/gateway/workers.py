@@ -11,7 +11,7 @@ import contextlib
 from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING, TypeVar
 
-from dpip.base.turns import Turns
+from dpip.base.handlers.turns import Turns
 
 from ..unixfs.tasks import run_walk
 

@@ -16,7 +16,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Literal, NamedTuple
 
 from dpip.base.errors import DpipError
-from dpip.base.url_secrets import hide_secrets_in_log
+from dpip.base.secrets.url_secrets import hide_secrets_in_log
 from dpip.node.index.extended_pages import ExtendedPages
 from dpip.simple.codecs import file_key
 from dpip.simple.model import File

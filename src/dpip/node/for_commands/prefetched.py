@@ -6,7 +6,7 @@ import asyncio
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from dpip.base.git_sources import INDIRECT_RECORD
+from dpip.base.git.sources import INDIRECT_RECORD
 from dpip.simple.names import project_from_filename
 from dpip.store.state.prefetched import has_additions, names_for_folder
 

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import UsageError
-from dpip.base.git_sources import REF_RECORD
+from dpip.base.git.sources import REF_RECORD
 from dpip.home import disk_errors
 from dpip.simple.page import PageRequest
 from dpip.simple.repository import ProjectNotFound

@@ -26,7 +26,7 @@ from msgspec import structs
 
 from dpip.base.errors import DpipError
 from dpip.base.http.urls import NOT_FOUND
-from dpip.base.url_secrets import bare_url
+from dpip.base.secrets.url_secrets import bare_url
 from dpip.cache.pages.clients import IndexRefusal
 from dpip.ipfs.disk import PIN, Pins
 from dpip.node.index.unlisted_files import UnlistedFiles, unlisted_hashes

@@ -11,8 +11,8 @@ import hashlib
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from dpip.base.http.invitation import Invitation
 from dpip.base.http.urls import index_root, location_of, without_credentials
-from dpip.base.invitation import Invitation
 from dpip.cache.configured import ConfiguredIndex
 from dpip.simple.routing import DEFAULT_SOURCE, TEAM, project_of
 from dpip.store.state.rules_in_force import RulesInForce

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Protocol
 
 from cachetools import LRUCache
 
-from dpip.base.url_secrets import bare_url
+from dpip.base.secrets.url_secrets import bare_url
 from dpip.cache.outages import HostHealth
 from dpip.cache.pages.available import AvailableFiles
 from dpip.cache.pages.cache import PageCache

@@ -13,7 +13,7 @@ import threading
 from collections import Counter
 from typing import TYPE_CHECKING
 
-from dpip.base.url_secrets import hide_secrets_in_log
+from dpip.base.secrets.url_secrets import hide_secrets_in_log
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

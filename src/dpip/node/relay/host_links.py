@@ -28,7 +28,7 @@ import msgspec
 
 from dpip.base.handlers.requests import base_path, header
 from dpip.base.http.urls import location_of, without_credentials
-from dpip.base.url_secrets import may_hold_token
+from dpip.base.secrets.url_secrets import may_hold_token
 from dpip.ipc.relay_protocol import FOLLOWED_FILES, INDEX_FOR_LOCKS, RELAY, RelayContext
 from dpip.node.relay.errors import NoPublicUrls, NotOnThisIndex, PrivateIndexNotNamed
 from dpip.simple.codecs import served_urls

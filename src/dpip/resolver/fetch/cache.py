@@ -18,7 +18,7 @@ import threading
 import time
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from dpip.base.cache_directory import SCHEMA
+from dpip.base.files.cache_directory import SCHEMA
 from dpip.base.system.databases import is_busy
 
 if TYPE_CHECKING:

@@ -20,10 +20,10 @@ from urllib.parse import unquote, urlsplit
 import msgspec
 
 from dpip.base import debug_log
+from dpip.base.files.output import refuse_planted_path
 from dpip.base.http.errors import HttpFailure, NotOffline, Unreachable
 from dpip.base.http.transport import Request
 from dpip.base.http.urls import local_path, without_credentials
-from dpip.base.output import refuse_planted_path
 from dpip.base.system.files import replace
 from dpip.base.system.locks import writing
 from dpip.base.system.names import inside

@@ -21,16 +21,16 @@ from urllib.parse import quote
 from msgspec.structs import replace
 
 from dpip.base import debug_log
-from dpip.base.cache_directory import MAX_LIFETIME, is_fresh
 from dpip.base.errors import UsageError
+from dpip.base.files.cache_directory import MAX_LIFETIME, is_fresh
 from dpip.base.http.caching import max_age
 from dpip.base.http.credentials import HOW_TO_AUTHENTICATE
 from dpip.base.http.errors import HttpFailure, NotOffline
 from dpip.base.http.transport import Request
 from dpip.base.http.urls import DENIES_UNKNOWN_NAMES, NOT_STORED, index_root, without_credentials
 from dpip.base.pip.indexes import is_at_public_index, is_public_index
+from dpip.base.secrets.url_secrets import bare_url
 from dpip.base.threads import in_parallel
-from dpip.base.url_secrets import bare_url
 from dpip.resolver.config import IndexConfig, RelayKind
 from dpip.resolver.fetch import page_parser
 from dpip.resolver.fetch.cache import CachedPage

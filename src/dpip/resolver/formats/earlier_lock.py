@@ -15,9 +15,9 @@ import msgspec
 from msgspec.structs import replace
 
 from dpip.base.errors import UsageError
-from dpip.base.git_sources import LOCKED_COMMIT
-from dpip.base.hashes import checked_digest
-from dpip.base.url_secrets import expand_variables
+from dpip.base.git.sources import LOCKED_COMMIT
+from dpip.base.packages.hashes import checked_digest
+from dpip.base.secrets.url_secrets import expand_variables
 from dpip.resolver import names
 from dpip.resolver.formats.lock_parser import PylockPackage, parse_pylock
 from dpip.resolver.formats.lockfile import REVISION_COMMENT

@@ -18,9 +18,9 @@ from urllib.parse import parse_qsl, unquote
 import msgspec
 from msgspec.structs import replace
 
-from dpip.base import toml
 from dpip.base.errors import UsageError
-from dpip.base.hashes import DIGITS, InvalidHash, checked_digest
+from dpip.base.files import toml
+from dpip.base.packages.hashes import DIGITS, InvalidHash, checked_digest
 from dpip.base.system.names import subdirectory_parts
 from dpip.resolver.locations import check_fragment, is_web_url
 from dpip.simple.model import is_valid_name

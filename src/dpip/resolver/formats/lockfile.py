@@ -12,7 +12,7 @@ import json
 import re
 from typing import TYPE_CHECKING, Any
 
-from dpip.base.requirement_lines import format_line
+from dpip.base.packages.requirement_lines import format_line
 from dpip.resolver.formats.portable import requested_revision, requirement_text
 
 if TYPE_CHECKING:

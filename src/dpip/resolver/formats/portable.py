@@ -17,9 +17,14 @@ from msgspec.structs import replace
 from dpip.base.errors import UsageError
 from dpip.base.http.errors import BadAnswer
 from dpip.base.http.urls import is_on_web, path_of
-from dpip.base.requirement_lines import format_line
-from dpip.base.token_shapes import SHORTEST_TOKEN, VARIABLE
-from dpip.base.url_secrets import bare_url, expand_variables, with_variables, without_password
+from dpip.base.packages.requirement_lines import format_line
+from dpip.base.secrets.token_shapes import SHORTEST_TOKEN, VARIABLE
+from dpip.base.secrets.url_secrets import (
+    bare_url,
+    expand_variables,
+    with_variables,
+    without_password,
+)
 from dpip.resolver.locations import relative_path, same_place, split_revision
 
 if TYPE_CHECKING:

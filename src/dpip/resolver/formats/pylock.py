@@ -11,7 +11,7 @@ from datetime import UTC, datetime
 from typing import TYPE_CHECKING
 
 from dpip.base.http.urls import path_of
-from dpip.base.requires_python import RequiresPython
+from dpip.base.packages.requires_python import RequiresPython
 from dpip.base.times import LATEST
 from dpip.resolver.formats.portable import requested_revision
 from dpip.resolver.locations import fragment, split_revision

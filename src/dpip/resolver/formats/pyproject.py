@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 
 from dpip.base.errors import UsageError
-from dpip.base.requires_python import RequiresPython
+from dpip.base.packages.requires_python import RequiresPython
 from dpip.resolver.formats import requirement as requirement_line
 from dpip.resolver.formats.toml_document import BadProject
 from dpip.resolver.names import normalize

@@ -18,12 +18,12 @@ import msgspec
 
 from dpip.base.archive_suffixes import ARCHIVE_SUFFIXES
 from dpip.base.errors import UsageError
-from dpip.base.hashes import checked_digest
 from dpip.base.http.urls import is_on_web
+from dpip.base.packages.hashes import checked_digest
 from dpip.base.pip.option_table import options_of_files
 from dpip.base.pip.options import extra_indexes_in_force
-from dpip.base.token_shapes import VARIABLE
-from dpip.base.url_secrets import bare_url, expand_variables, with_variables
+from dpip.base.secrets.token_shapes import VARIABLE
+from dpip.base.secrets.url_secrets import bare_url, expand_variables, with_variables
 from dpip.resolver.formats import requirement as requirement_line
 from dpip.resolver.locations import check_fragment, file_url, fragment
 from dpip.resolver.names import normalize

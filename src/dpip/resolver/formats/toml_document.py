@@ -11,8 +11,8 @@ from collections import deque
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from dpip.base import toml
 from dpip.base.errors import UsageError
+from dpip.base.files import toml
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

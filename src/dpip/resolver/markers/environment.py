@@ -15,8 +15,8 @@ from packaging import tags
 from packaging.markers import default_environment
 from packaging.tags import interpreter_name, mac_platforms, platform_tags, sys_tags
 
-from dpip.base.python_versions import NamedPython
-from dpip.base.requires_python import RequiresPython
+from dpip.base.packages.python_versions import NamedPython
+from dpip.base.packages.requires_python import RequiresPython
 from dpip.resolver.markers import parser
 from dpip.resolver.markers.machine_names import (
     LEGACY_TAGS,

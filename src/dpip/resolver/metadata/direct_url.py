@@ -13,12 +13,12 @@ from urllib.parse import unquote, urlsplit
 from msgspec.structs import replace
 
 from dpip.base.errors import UsageError
-from dpip.base.git import RepositoryUnusable, git_in_work_tree
-from dpip.base.git_sources import GitSource
+from dpip.base.git.program import RepositoryUnusable, git_in_work_tree
+from dpip.base.git.sources import GitSource
 from dpip.base.http.errors import BadAnswer, HttpFailure, NotOffline
 from dpip.base.http.urls import local_path, path_of, without_credentials
-from dpip.base.token_shapes import VARIABLE
-from dpip.base.url_secrets import without_password
+from dpip.base.secrets.token_shapes import VARIABLE
+from dpip.base.secrets.url_secrets import without_password
 from dpip.resolver.errors import BadMetadata, BuildFailed, BuildsTurnedOff, HashMismatch
 from dpip.resolver.fetch.downloads import archive_at
 from dpip.resolver.locations import (

@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from contextlib import suppress
 
-from dpip.base.old_specifiers import repair
+from dpip.base.packages.old_specifiers import repair
 from dpip.resolver.errors import BadMetadata
 from dpip.resolver.formats.requirement import InvalidRequirement, parse, unfolded
 from dpip.resolver.metadata import core_metadata

@@ -25,7 +25,7 @@ from msgspec.structs import replace
 
 from dpip.base.errors import UsageError
 from dpip.base.http.urls import is_on_web, path_of
-from dpip.base.url_secrets import bare_url
+from dpip.base.secrets.url_secrets import bare_url
 from dpip.resolver.formats import pyproject, requirements_txt
 from dpip.resolver.formats.pyproject import PROJECT_FILE
 from dpip.resolver.formats.requirements_txt import Inputs, RequirementsReader

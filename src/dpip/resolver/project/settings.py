@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from dpip.base.errors import UsageError
-from dpip.base.url_secrets import expand_variables
+from dpip.base.secrets.url_secrets import expand_variables
 from dpip.resolver import dates
 from dpip.resolver.formats import pyproject, requirement
 from dpip.resolver.formats.requirements_txt import Inputs, apply_names

@@ -15,10 +15,10 @@ from urllib.parse import quote, unquote
 from msgspec.structs import replace
 
 from dpip.base.errors import UsageError
-from dpip.base.git_sources import requirement_url
-from dpip.base.requires_python import RequiresPython
+from dpip.base.git.sources import requirement_url
+from dpip.base.packages.requires_python import RequiresPython
+from dpip.base.secrets.url_secrets import expand_variables
 from dpip.base.system.names import subdirectory_parts
-from dpip.base.url_secrets import expand_variables
 from dpip.resolver.formats import requirement
 from dpip.resolver.formats.pyproject import all_of
 from dpip.resolver.locations import check_fragment, file_url, relative_path

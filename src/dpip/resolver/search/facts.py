@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Literal, Protocol
 
 import msgspec
 
-from dpip.base.hashes import ALL_DIGITS, checked_digest
+from dpip.base.packages.hashes import ALL_DIGITS, checked_digest
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
@@ -29,7 +29,7 @@ FileKind = Literal["wheel", "sdist"]
 class CandidateFile(msgspec.Struct, frozen=True):
     """A file of a release, as listed on an index page (PEP 503, 592, 658, 691, 700).
 
-    Making one raises InvalidHash unless all its hashes are valid, see `base/hashes.py`.
+    Making one raises InvalidHash unless all its hashes are valid, see `base/packages/hashes.py`.
     """
 
     filename: str
@@ -117,7 +117,7 @@ class Dependencies(msgspec.Struct, frozen=True, array_like=True):
     """The dependency fields of a file's core metadata.
 
     The cache has these fields and those of `Requirement` by position, so a change needs a new
-    `SCHEMA` (`base/cache_directory.py`).
+    `SCHEMA` (`base/files/cache_directory.py`).
     """
 
     name: str

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from dpip.base.requires_python import RequiresPython
+from dpip.base.packages.requires_python import RequiresPython
 from dpip.resolver.search import direct_requirements, report
 from dpip.resolver.search.facts import FactRequest, Requirement
 from dpip.resolver.search.prefetch import predict_requests

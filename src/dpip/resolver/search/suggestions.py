@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from msgspec.structs import replace
 
-from dpip.base.popular_names import similar
+from dpip.base.packages.popular_names import similar
 from dpip.resolver.markers import environment
 from dpip.resolver.search.facts import ProjectPage, Requirement
 from dpip.resolver.search.request import NEVER, FormatControl, ReleaseControl, UserRequirement

@@ -37,7 +37,7 @@ from msgspec.structs import replace
 from packaging.version import Version
 
 from dpip.base.errors import UsageError
-from dpip.base.requires_python import RequiresPython
+from dpip.base.packages.requires_python import RequiresPython
 from dpip.resolver.markers import algebra, wheel_tags
 from dpip.resolver.markers.algebra import PYTHON, TRUE, Cut, and_, and_not, or_
 from dpip.resolver.search.environment import Forked

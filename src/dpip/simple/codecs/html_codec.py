@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 
 from dpip.base.archive_suffixes import ARCHIVE_SUFFIXES
-from dpip.base.hashes import InvalidHash, hashes_in_fragment
 from dpip.base.http.urls import filename_in
+from dpip.base.packages.hashes import InvalidHash, hashes_in_fragment
 from dpip.simple.codecs.json_codec import absolute, check_version
 from dpip.simple.model import (
     DroppedFile,

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from dpip.base.hashes import InvalidHash, hashes_in_fragment
+from dpip.base.packages.hashes import InvalidHash, hashes_in_fragment
 from dpip.simple.codecs.urls import are_absolute_urls, join_url
 from dpip.simple.model import (
     DroppedFile,

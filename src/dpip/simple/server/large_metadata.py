@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING
 
-from dpip.base.turns import Turns
+from dpip.base.handlers.turns import Turns
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable

@@ -21,8 +21,8 @@ from starlette.responses import Response
 from dpip.base.handlers.conditions import is_not_modified
 from dpip.base.handlers.requests import BadRequest, client_address, header, resources
 from dpip.base.handlers.responses import StreamedResponse, begun
+from dpip.base.handlers.turns import Turns
 from dpip.base.http.urls import ONLY_CACHED
-from dpip.base.turns import Turns
 from dpip.simple.codecs import project_list
 from dpip.simple.codecs.rendering import add_html, add_json_gzip, render
 from dpip.simple.model import is_valid_name

@@ -39,7 +39,7 @@ from dpip.base.errors import (
     UsageError,
     missing_extra,
 )
-from dpip.base.quantities import parse_size
+from dpip.base.units import parse_size
 from dpip.home import Home, disk_errors, prepare
 from dpip.ipfs import disk
 from dpip.ipfs.archive import LocalArchives, RemoteStoreError, SharedArchiveStore

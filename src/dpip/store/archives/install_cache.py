@@ -25,7 +25,7 @@ from typing import TYPE_CHECKING, NamedTuple
 import msgspec
 import zstandard
 
-from dpip.base.cache_directory import replace
+from dpip.base.files.cache_directory import replace
 from dpip.base.system.files import make_private, user_id
 from dpip.base.system.names import inside
 from dpip.home import Home

@@ -14,7 +14,7 @@ import contextlib
 import os
 from typing import TYPE_CHECKING
 
-from dpip.base.hashes import is_sha256
+from dpip.base.packages.hashes import is_sha256
 from dpip.base.system.files import sync_folder
 from dpip.base.system.names import inside
 from dpip.home import Home, disk_errors

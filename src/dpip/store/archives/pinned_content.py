@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from dpip.base.url_secrets import bare_url
+from dpip.base.secrets.url_secrets import bare_url
 from dpip.store.catalog import deletions, pinned_elsewhere
 from dpip.store.catalog.file_records import BY_URL, FOUND_ON_DISK, FileRecord
 from dpip.store.catalog.page_rows import FILE_COLUMNS, OF_PROJECT, PUT_FILE

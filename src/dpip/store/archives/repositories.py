@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from dpip.base.git_sources import INDIRECT_RECORD, REF_RECORD, is_repository_archive
+from dpip.base.git.sources import INDIRECT_RECORD, REF_RECORD, is_repository_archive
 from dpip.store.catalog.file_records import FOUND_ON_DISK
 
 if TYPE_CHECKING:

@@ -20,7 +20,7 @@ from typing import IO, TYPE_CHECKING
 import msgspec
 
 from dpip.base.errors import DpipError
-from dpip.base.hashes import is_sha256
+from dpip.base.packages.hashes import is_sha256
 from dpip.home import Home
 from dpip.store.state.state import LostUpload  # noqa: TC001 - msgspec reads the type
 

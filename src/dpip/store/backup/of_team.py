@@ -11,7 +11,7 @@ import sqlite3
 from contextlib import closing, suppress
 from pathlib import Path
 
-from dpip.base import toml_files
+from dpip.base.files import toml
 from dpip.base.system.databases import columns
 from dpip.home import Home
 from dpip.settings import OF_THE_TEAM
@@ -35,7 +35,7 @@ def as_single_server(home: Home, copy_of_state: Path) -> dict[Path, bytes]:
             return {}
         rows = copy.execute("SELECT path, content FROM team_files").fetchall()
         files = {Path(path): bytes(content) for path, content in rows}
-        config = toml_files.read(home.config)
+        config = toml.read_document(home.config)
         # `team_config.py` says why a server may still have followed indexes of its own.
         for name in {"database_url", "archive_url", *OF_THE_TEAM} - {"followed_indexes"}:
             config.pop(name, None)
@@ -57,4 +57,4 @@ def as_single_server(home: Home, copy_of_state: Path) -> dict[Path, bytes]:
             ):
                 rows = database.execute(f"SELECT {', '.join(names)} FROM {table}").fetchall()
                 copy.executemany(insert_into(table, names), rows)
-    return files | {Home.config: toml_files.encode(config)}
+    return files | {Home.config: toml.encode(config)}

@@ -21,10 +21,10 @@ from typing import TYPE_CHECKING
 
 from dpip import settings
 from dpip.base.errors import DpipError, HomeTooOld
+from dpip.base.files.unpack import unpack_tar
 from dpip.base.system.files import make_private, sync, sync_folder
 from dpip.base.system.locks import try_lock
 from dpip.base.units import counted
-from dpip.base.unpack import unpack_tar
 from dpip.home import ENTRIES, Home, belongs_to_process, disk_errors
 from dpip.store.archives.content_store import Limit, open_local_uploads, opened
 from dpip.store.backup.manifest import BackupDamaged, BackupFailed, files_in, open_backup, verify

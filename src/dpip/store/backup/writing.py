@@ -25,13 +25,13 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import IO, TYPE_CHECKING
 
-from dpip.base import output
+from dpip.base.files import output
+from dpip.base.files.unpack import unpack_tar
+from dpip.base.secrets.url_secrets import bare_url
 from dpip.base.system import databases
 from dpip.base.system.files import open_shared
 from dpip.base.system.names import inside
 from dpip.base.units import counted
-from dpip.base.unpack import unpack_tar
-from dpip.base.url_secrets import bare_url
 from dpip.home import Home, belongs_to_process, from_os
 from dpip.ipfs.disk import INDEX, Archives, DiskBlockstore, packs_in_use
 from dpip.ipfs.errors import IpfsError

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from msgspec.structs import replace
 
-from dpip.base.hashes import is_sha256
+from dpip.base.packages.hashes import is_sha256
 from dpip.simple.codecs import file_key
 from dpip.simple.filenames import are_safe_filenames, is_safe_filename
 from dpip.simple.names import project_from_filename

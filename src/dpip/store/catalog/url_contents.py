@@ -16,7 +16,6 @@ from functools import lru_cache
 from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import unquote, urljoin
 
-from dpip.base.hashes import is_sha256
 from dpip.base.http.urls import (
     MAX_REDIRECTS,
     filename_in,
@@ -24,6 +23,7 @@ from dpip.base.http.urls import (
     origin_of,
     without_credentials,
 )
+from dpip.base.packages.hashes import is_sha256
 from dpip.simple.filenames import has_standard_name, is_safe_filename
 from dpip.simple.page import Validators
 from dpip.store.catalog.file_records import PUBLIC_URLS, UNVERIFIED, FileRecord

@@ -10,8 +10,8 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, NotRequired, TypedDict
 
 from dpip.base.errors import DpipError
+from dpip.base.secrets.url_secrets import hide_urls
 from dpip.base.units import counted
-from dpip.base.url_secrets import hide_urls
 from dpip.home import Home
 from dpip.store import team_config
 from dpip.store.checks.damage import DAMAGED_CATALOG, REPLACED_KEY

@@ -13,7 +13,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from dpip.base.archive_suffixes import ARCHIVE_SUFFIXES
-from dpip.base.hashes import ALL_DIGITS
+from dpip.base.packages.hashes import ALL_DIGITS
 from dpip.ipfs.unixfs import FileHasher
 
 if TYPE_CHECKING:

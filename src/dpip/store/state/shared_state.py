@@ -24,8 +24,8 @@ from dataclasses import replace
 from operator import itemgetter
 from typing import TYPE_CHECKING, Any, NamedTuple, NoReturn
 
-from dpip.base import output
-from dpip.base.cache_directory import state
+from dpip.base.files import output
+from dpip.base.files.cache_directory import state
 from dpip.base.system.databases import columns, copied, create_or_migrate, version_of
 from dpip.base.system.locks import writing
 from dpip.home import Home, disk_errors

@@ -7,7 +7,7 @@ import sys
 from dataclasses import asdict
 from typing import TYPE_CHECKING, Any
 
-from dpip.base import output
+from dpip.base.files import output
 from dpip.base.system.processes import sigterm_as_interrupt
 from dpip.base.units import counted, format_size
 from dpip.cli import team_pins

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 from dpip import settings
 from dpip.base.errors import UsageError
-from dpip.base.hashes import is_sha256
+from dpip.base.packages.hashes import is_sha256
 from dpip.base.units import counted
 from dpip.cli import team_pins
 from dpip.cli.arguments import add_json

@@ -15,11 +15,11 @@ import msgspec
 
 from dpip import settings
 from dpip.base.errors import DpipError, UsageError
-from dpip.base.invitation import Invitation
-from dpip.base.popular_names import PROJECTS
-from dpip.base.quantities import parse_duration
+from dpip.base.http.invitation import Invitation
+from dpip.base.packages.popular_names import PROJECTS
+from dpip.base.secrets.url_secrets import show_in_full
 from dpip.base.times import moment
-from dpip.base.url_secrets import show_in_full
+from dpip.base.units import parse_duration
 from dpip.cli.arguments import PACKAGE_HELP, add_json
 from dpip.cli.output import print_result
 from dpip.client.node import changes

@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from dpip import settings
+from dpip.base.secrets.url_secrets import show_in_full
 from dpip.base.times import moment
-from dpip.base.url_secrets import show_in_full
 from dpip.cli.arguments import add_json
 from dpip.cli.output import print_result
 from dpip.features.guard.policy.policy import GuardPolicy, describe

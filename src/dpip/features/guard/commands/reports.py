@@ -12,9 +12,9 @@ from typing import TYPE_CHECKING
 
 from dpip import settings
 from dpip.base.errors import UsageError
-from dpip.base.file_arguments import refuse_file
+from dpip.base.packages.file_arguments import refuse_file
+from dpip.base.secrets.url_secrets import show_in_full
 from dpip.base.times import moment
-from dpip.base.url_secrets import show_in_full
 from dpip.cache.upstream_index import is_upstream, own_index_after_setup
 from dpip.cli.arguments import PACKAGE_HELP, add_json
 from dpip.cli.output import Progress, print_result

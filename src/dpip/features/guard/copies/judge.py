@@ -35,7 +35,7 @@ from msgspec import structs
 
 from dpip.base.errors import DpipError
 from dpip.base.http.urls import filename_in, index_root, location_of, origin_of, without_credentials
-from dpip.base.popular_names import PROJECTS
+from dpip.base.packages.popular_names import PROJECTS
 from dpip.features.guard.copies.copies import Fault, Judgement, Suspects
 from dpip.features.guard.rules import NoticeKind, Subject, short_line
 from dpip.simple.names import wheel_name

@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from dpip.base.cache_directory import state
 from dpip.base.errors import DpipError
+from dpip.base.files.cache_directory import state
 from dpip.features.guard.feeds.osv import Advisory  # noqa: TC001 - msgspec reads the type
 from dpip.home import Home
 from dpip.store import team_config

@@ -19,8 +19,8 @@ from typing import TYPE_CHECKING
 import msgspec
 from filelock import FileLock
 
-from dpip.base.cache_directory import state
 from dpip.base.errors import DpipError, UsageError
+from dpip.base.files.cache_directory import state
 from dpip.base.http.transport import Request
 from dpip.base.http.urls import is_server_url, local_path
 from dpip.base.system.files import write_atomically

@@ -13,9 +13,9 @@ import logging
 import time
 from typing import TYPE_CHECKING
 
+from dpip.base.secrets.url_secrets import hide_secrets
 from dpip.base.system.clock import is_recent
 from dpip.base.units import format_duration
-from dpip.base.url_secrets import hide_secrets
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Collection

@@ -11,7 +11,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from dpip.base.archive_suffixes import ANY_INSTALLER_PATTERN
-from dpip.base.popular_names import PROJECTS
+from dpip.base.packages.popular_names import PROJECTS
 from dpip.features.guard.policy.policy import Guard
 from dpip.features.guard.policy.quarantines import UrlQuarantines
 from dpip.features.guard.rules import NoticeKind, PackageBlocked

@@ -8,7 +8,7 @@ from __future__ import annotations
 from contextlib import closing
 from typing import TYPE_CHECKING
 
-from dpip.base.quantities import parse_duration
+from dpip.base.units import parse_duration
 from dpip.home import Home, renew_times
 from dpip.settings import ONLY
 from dpip.simple.routing import DEFAULT_SOURCE

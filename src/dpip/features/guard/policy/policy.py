@@ -16,9 +16,9 @@ from typing import TYPE_CHECKING, NamedTuple
 import msgspec
 
 from dpip.base.errors import DpipError
-from dpip.base.quantities import parse_duration
+from dpip.base.secrets.url_secrets import bare_url
 from dpip.base.times import moment
-from dpip.base.url_secrets import bare_url
+from dpip.base.units import parse_duration
 from dpip.features.guard import alarms
 from dpip.features.guard.feeds.advisories import Advisories, copy_of
 from dpip.features.guard.feeds.overdue import OverdueFeeds

@@ -19,7 +19,7 @@ from dpip.features.identity.protocol import SignInUnavailable, sign_in_hint
 from dpip.store.checks.problems import Problem
 
 if TYPE_CHECKING:
-    from dpip.base.invitation import Invitation
+    from dpip.base.http.invitation import Invitation
     from dpip.settings import Settings
 
 log = logging.getLogger(__name__)

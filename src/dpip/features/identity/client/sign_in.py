@@ -14,9 +14,9 @@ from typing import TYPE_CHECKING, NamedTuple
 from msgspec.structs import replace
 
 from dpip.base.errors import DpipError, UsageError
-from dpip.base.invitation import Invitation, is_server_url
+from dpip.base.http.invitation import Invitation, is_server_url
+from dpip.base.secrets.url_secrets import show_in_full
 from dpip.base.system.session import has_browser, is_ci_job
-from dpip.base.url_secrets import show_in_full
 from dpip.cli.text import printable
 from dpip.features.identity import protocol
 from dpip.features.identity.client.flows import ProviderClient

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
-    from dpip.base.invitation import Invitation
+    from dpip.base.http.invitation import Invitation
 
 
 class StoredSignIn(msgspec.Struct, frozen=True):

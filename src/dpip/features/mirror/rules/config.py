@@ -24,8 +24,8 @@ from typing import TYPE_CHECKING, Any
 from packaging.specifiers import InvalidSpecifier, SpecifierSet
 
 from dpip.base.errors import UsageError
-from dpip.base.python_versions import NamedPython
-from dpip.base.quantities import parse_size
+from dpip.base.packages.python_versions import NamedPython
+from dpip.base.units import parse_size
 from dpip.features.mirror.rules.filters import PLATFORM_FAMILIES, Filters
 from dpip.simple.names import normalize
 

@@ -18,8 +18,8 @@ from typing import TYPE_CHECKING
 from packaging.specifiers import SpecifierSet
 from packaging.tags import Tag
 
-from dpip.base.python_versions import NamedPython
-from dpip.base.requires_python import RequiresPython
+from dpip.base.packages.python_versions import NamedPython
+from dpip.base.packages.requires_python import RequiresPython
 from dpip.simple.filenames import release_of
 from dpip.simple.names import wheel_name
 

@@ -16,8 +16,8 @@ from typing import TYPE_CHECKING
 from urllib.parse import quote
 
 from dpip.base.archive_suffixes import ARCHIVE_SUFFIXES
-from dpip.base.cache_directory import default_directory
 from dpip.base.errors import DpipError
+from dpip.base.files.cache_directory import default_directory
 from dpip.base.http.pauses import Patience
 from dpip.base.http.transport import Request, get
 from dpip.base.http.urls import split_credentials, without_credentials

@@ -11,7 +11,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from dpip.base.http.urls import index_root, without_credentials
-from dpip.base.url_secrets import hide_secrets
+from dpip.base.secrets.url_secrets import hide_secrets
 from dpip.client.command.command_files import read_text
 from dpip.features.prefetch import platforms
 from dpip.features.prefetch.concerns import Concern, ConcernKind, missing

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, NamedTuple, TypeVar
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
-    from dpip.base.git_sources import GitSource
+    from dpip.base.git.sources import GitSource
     from dpip.features.prefetch.concerns import Concern
     from dpip.features.prefetch.reading.build_needs import BuildNeeds
     from dpip.resolver.search.facts import CandidateFile

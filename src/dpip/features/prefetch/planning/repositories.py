@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING, NamedTuple
 from msgspec import structs
 
 from dpip.base.errors import DpipError
-from dpip.base.git import RepositoryUnusable
-from dpip.base.git_sources import GitSource, sources_in
+from dpip.base.git.program import RepositoryUnusable
+from dpip.base.git.sources import GitSource, sources_in
 from dpip.base.http.urls import index_root, without_credentials
 from dpip.base.system.names import subdirectory_in
 from dpip.client.command.command_files import read_text

@@ -18,7 +18,7 @@ from msgspec.structs import astuple, replace
 
 from dpip.base.errors import DpipError
 from dpip.base.http.urls import index_root
-from dpip.base.requires_python import RequiresPython
+from dpip.base.packages.requires_python import RequiresPython
 from dpip.features.prefetch.concerns import Concern, in_one_line, unsolved
 from dpip.features.prefetch.planning.pip_releases import SearchAsPip
 from dpip.features.prefetch.planning.required import (

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 from msgspec import structs
 from packaging.specifiers import InvalidSpecifier, SpecifierSet
 
-from dpip.base.requires_python import RequiresPython
+from dpip.base.packages.requires_python import RequiresPython
 from dpip.base.units import short_list
 from dpip.features.prefetch import platforms
 from dpip.features.prefetch.concerns import Concern, ConcernKind, uncertain, unsolved

@@ -12,7 +12,7 @@ import re
 import warnings
 from typing import TYPE_CHECKING, NamedTuple
 
-from dpip.base import toml
+from dpip.base.files import toml
 from dpip.ipfs.errors import InvalidArchive
 from dpip.resolver.errors import BadMetadata
 from dpip.resolver.formats import requirements_txt

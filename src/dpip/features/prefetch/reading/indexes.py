@@ -7,7 +7,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from dpip.base.http.urls import index_root, split_credentials
-from dpip.base.url_secrets import hide_secrets
+from dpip.base.secrets.url_secrets import hide_secrets
 from dpip.client.command.project_indexes import (
     SETUP_INDEX_PREFIX,
     project_indexes,

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from packaging.specifiers import SpecifierSet
 
 from dpip.base.errors import UsageError
-from dpip.base.requires_python import RequiresPython
+from dpip.base.packages.requires_python import RequiresPython
 from dpip.client.command.project_indexes import project_indexes
 from dpip.features.prefetch.concerns import Concern, ConcernKind, missing, unbuilt, uncertain
 from dpip.features.prefetch.reading.indexes import with_extra_indexes

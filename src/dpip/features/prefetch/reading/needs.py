@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
-from dpip.base.url_secrets import bare_url, hide_secrets
+from dpip.base.secrets.url_secrets import bare_url, hide_secrets
 from dpip.features.prefetch.platforms import platform_of
 from dpip.features.prefetch.reading.index_rules import ToolIndexes
 from dpip.features.prefetch.reading.pythons import minor
@@ -21,7 +21,7 @@ from dpip.resolver.without_builds import Lock
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
 
-    from dpip.base.git_sources import GitSource
+    from dpip.base.git.sources import GitSource
     from dpip.features.prefetch.concerns import Concern, ConcernKind
     from dpip.features.prefetch.reading.build_needs import BuildNeeds
     from dpip.features.prefetch.recordings import RecordedFile, Recording

@@ -12,9 +12,9 @@ from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
 from dpip.base.errors import DpipError, UsageError
-from dpip.base.git_sources import sources_in
+from dpip.base.git.sources import sources_in
 from dpip.base.pip.config import install_settings
-from dpip.base.url_secrets import bare_url
+from dpip.base.secrets.url_secrets import bare_url
 from dpip.features.prefetch.concerns import Concern, ConcernKind, uncertain, unsolved
 from dpip.features.prefetch.reading.build_inputs import build_inputs
 from dpip.features.prefetch.reading.files import files_of
@@ -34,7 +34,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
     from pathlib import Path
 
-    from dpip.base.git_sources import GitSource
+    from dpip.base.git.sources import GitSource
     from dpip.base.pip.options import PipSetting
     from dpip.features.prefetch.reading.files import RemoteIncludes
     from dpip.features.prefetch.reading.needs import LocalProject

@@ -18,8 +18,8 @@ from typing import TYPE_CHECKING
 from packaging.version import Version
 
 from dpip.base.errors import UsageError
-from dpip.base.python_versions import NamedPython
-from dpip.base.requires_python import RequiresPython
+from dpip.base.packages.python_versions import NamedPython
+from dpip.base.packages.requires_python import RequiresPython
 from dpip.base.system.places import PYTHON, expand_home, uv_data
 from dpip.base.system.programs import find_program
 from dpip.base.system.venv_file import VENV

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError, UsageError
 from dpip.base.http.urls import index_root
-from dpip.base.url_secrets import bare_url
+from dpip.base.secrets.url_secrets import bare_url
 from dpip.features.prefetch.concerns import unbuilt, uncertain, unsolved
 from dpip.features.prefetch.reading.build_needs import BuildNeeds, build_files, build_needs
 from dpip.features.prefetch.reading.needs import LocalBuild, ToolLimits

@@ -13,7 +13,7 @@ from dpip.base.errors import UsageError
 from dpip.base.http.urls import index_root
 from dpip.base.pip.indexes import pip_index, public_index_url
 from dpip.base.pip.program import PipMissing
-from dpip.base.url_secrets import hide_secrets
+from dpip.base.secrets.url_secrets import hide_secrets
 from dpip.client.command.project_indexes import project_indexes
 from dpip.resolver.inputs import PROJECT_FILE, is_project, is_script
 from dpip.resolver.project_files import ProjectFiles, script_metadata

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from dpip.base.errors import DpipError
 from dpip.base.http.urls import location_of
-from dpip.base.url_secrets import bare_url
+from dpip.base.secrets.url_secrets import bare_url
 from dpip.cli.output import Progress
 from dpip.client.node import on_demand, queries
 from dpip.features.prefetch.fetching.fetch import print_commits
@@ -35,7 +35,7 @@ if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Iterator, Sequence
     from pathlib import Path
 
-    from dpip.base.git_sources import GitSource
+    from dpip.base.git.sources import GitSource
     from dpip.client.proxy.own_commands import HomeNode
     from dpip.resolver.search.facts import Dependencies
     from dpip.store.catalog.catalog import Catalog

@@ -23,13 +23,13 @@ from typing import TYPE_CHECKING, NamedTuple
 from msgspec.structs import replace
 
 from dpip.base.errors import DpipError, NotRunning, UsageError
-from dpip.base.git_sources import repository_name
+from dpip.base.git.sources import repository_name
 from dpip.base.http.urls import path_of
 from dpip.base.pip.program import environment_python
-from dpip.base.safe_path import with_safe_path
+from dpip.base.secrets.url_secrets import hide_secrets
 from dpip.base.system.places import PYTHON
 from dpip.base.system.programs import find_program
-from dpip.base.url_secrets import hide_secrets
+from dpip.base.system.safe_path import with_safe_path
 from dpip.client.proxy.report import ProxyReport
 from dpip.client.run.tool_environment import open_node_session
 from dpip.features.prefetch.fetching.fetch import plan_without_wheels

@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING
 from urllib.parse import urljoin
 
 from dpip.base.errors import UsageError
+from dpip.base.http.invitation import Invitation
 from dpip.base.http.urls import index_root, origin_of
-from dpip.base.invitation import Invitation
 from dpip.base.pip.indexes import is_public_index, pip_index, public_index_url
 from dpip.base.pip.program import PipMissing
 from dpip.base.pip.variables import user_environment

@@ -15,8 +15,8 @@ from pathlib import Path
 from typing import IO, TYPE_CHECKING, NamedTuple, TypeVar
 
 from dpip.base.errors import DpipError
-from dpip.base.git import RepositoryUnusable, git
-from dpip.base.git_sources import PUBLIC_FORGES
+from dpip.base.git.program import RepositoryUnusable, git
+from dpip.base.git.sources import PUBLIC_FORGES
 from dpip.base.http.public_hosts import PublicHosts
 from dpip.cache.files.restricted_files import PrivateFiles
 from dpip.client.git.archives import (
@@ -38,7 +38,7 @@ from dpip.store.databases import Databases
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
-    from dpip.base.git_sources import GitSource
+    from dpip.base.git.sources import GitSource
     from dpip.client.node.link import NodeLink
     from dpip.features.prefetch.stored.index import SnapshotFiles
     from dpip.settings import Settings

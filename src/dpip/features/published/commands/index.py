@@ -18,8 +18,7 @@ from typing import TYPE_CHECKING, Any
 
 from dpip import settings
 from dpip.base.errors import DpipError, UsageError
-from dpip.base.quantities import parse_duration
-from dpip.base.units import counted
+from dpip.base.units import counted, parse_duration
 from dpip.cli.arguments import add_json
 from dpip.cli.output import Progress, Table, print_result
 from dpip.cli.streams import print_summary, terminal_of

@@ -7,8 +7,8 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
-from dpip.base.hashes import is_sha256
 from dpip.base.http.urls import index_root, origin_of
+from dpip.base.packages.hashes import is_sha256
 from dpip.ipc.relay_protocol import FOLLOWED_FILES
 from dpip.node.relay.errors import NotForPackages
 from dpip.node.relay.files.decision import is_publicly_downloadable

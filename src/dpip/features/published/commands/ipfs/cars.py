@@ -6,7 +6,7 @@ import sys
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from dpip.base import output
+from dpip.base.files import output
 from dpip.cli import team_pins
 from dpip.features.published import ipfs_content, kubo
 from dpip.features.published.commands.ipfs.output import (

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from dpip.base import output
+from dpip.base.files import output
 from dpip.features.published import ipfs_content
 from dpip.features.published.commands.ipfs.output import (
     action,
