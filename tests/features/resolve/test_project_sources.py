@@ -339,6 +339,18 @@ def test_a_member_may_be_in_a_hidden_folder(checkout: Checkout) -> None:
     assert "-e ./packages/.a" in checkout.pins("-r pyproject.toml")
 
 
+def test_too_many_folders_are_an_error_and_lose_no_member(
+    checkout: Checkout, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("dpip.resolver.project.workspace.MAX_MATCHES", 3)
+    root = project("app", "inhouse", more=WORKSPACE.replace("*", "**"))
+    checkout.write({"pyproject.toml": root, **MEMBER})
+    checkout.write({f"packages/{name}.txt": "" for name in "abcd"})
+    assert "-e ./packages/inhouse" in checkout.pins("-r pyproject.toml")
+    checkout.write({f"packages/.venv/{name}/__init__.py": "" for name in "abcd"})
+    assert "the members match more than 3 folders" in checkout.error("-r pyproject.toml")
+
+
 def test_two_members_with_one_name_are_refused(checkout: Checkout) -> None:
     checkout.write({"pyproject.toml": project("app", "inhouse", more=WORKSPACE), **MEMBER})
     checkout.write({"packages/other/pyproject.toml": project("inhouse")})

@@ -5,7 +5,6 @@ from __future__ import annotations
 import glob
 import os
 from functools import cached_property, lru_cache
-from itertools import islice
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -21,7 +20,8 @@ if TYPE_CHECKING:
 
 UV = ("tool", "uv")
 _WORKSPACE = (*UV, "workspace")
-MAX_MEMBERS = 10_000
+MAX_MATCHES = 100_000
+"""The folders that the patterns for members may match. Through links, `**` hardly ends."""
 
 
 class ProjectFolder:
@@ -94,19 +94,26 @@ class ProjectFolder:
         self.document.get(list, *_WORKSPACE, "exclude")  # Raises an error for another type.
         return [self.folder] + [
             folder
-            for folder in islice(self._matches(), MAX_MEMBERS)
+            for folder in self._matches()
             if not is_excluded(folder, self.folder, workspace)
             and os.path.isfile(folder / PROJECT_FILE)  # noqa: PTH113 - a folder may be unreadable
         ]
 
     def _matches(self) -> Iterator[Path]:
+        found = 0
         for keys, pattern in self.document.items(str, *_WORKSPACE, "members"):
             if "**" in pattern and (".." in pattern or Path(pattern).anchor):
                 raise self.document.error(keys, "a pattern with ** must stay inside the workspace")
             # Unlike `Path.glob`, this takes "..". As for uv, `*` matches hidden folders too.
+            # The slash at the end leaves files out.
             for name in glob.iglob(  # noqa: PTH207
-                pattern, root_dir=self.folder, recursive=True, include_hidden=True
+                f"{pattern or '.'}/", root_dir=self.folder, recursive=True, include_hidden=True
             ):
+                found += 1
+                if found > MAX_MATCHES:
+                    # A member that was left out would be looked for on the index.
+                    problem = f"the members match more than {MAX_MATCHES:,} folders"
+                    raise self.document.error(keys, problem)
                 yield Path(os.path.normpath(self.folder / name))
 
     @cached_property
