@@ -50,9 +50,14 @@ def test_a_date_without_a_zone_is_not_local_time(date: str) -> None:
 def test_refusals_of_parallel_requests_are_one_pause(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(time, "monotonic", lambda: 100.0)
     pause = Pause()
-    assert [pause.begin(seconds) for seconds in (30, 29, None)] == [True, False, False]
+    for seconds in (30, 29, *[None] * 10):
+        pause.begin(seconds)
     pause.note_answer()
     assert pause.remaining() == 30
+    # Without a length, the second pause in a row takes two seconds.
+    monkeypatch.setattr(time, "monotonic", lambda: 130.0)
+    pause.begin(None)
+    assert pause.remaining() == 2
 
 
 def test_pauses_without_a_length_grow_until_an_answer(monkeypatch: pytest.MonkeyPatch) -> None:

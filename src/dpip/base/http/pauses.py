@@ -5,8 +5,9 @@ the refused one. Clients that go on asking get banned. So all requests to a host
 
     pause = pauses.of(host, credentials)
     time.sleep(pause.remaining())        # or fail, or ask another host
-    if (response := send()).status == 429:
-        pause.begin(retry_after(response.headers.get("retry-after", "")))
+    response = send()
+    if (seconds := requested_pause(response.status, response.headers)) is not None:
+        pause.begin(seconds, response.status)
 
 This module only keeps the times, and so serves threads as well as coroutines. Whether to wait, and
 for how long at most, is up to the caller: a mirror has more `Patience` than an installer.
@@ -97,8 +98,8 @@ class Pause:
         """Return the seconds from the first refusal in a row to the end of the present pause."""
         return self._not_before - self._refusing_since if self._pauses_in_a_row else 0.0
 
-    def begin(self, seconds: float | None, status: int = 429) -> bool:
-        """Take note of a refusal, and return whether a new pause begins with it.
+    def begin(self, seconds: float | None, status: int = 429) -> None:
+        """Take note of a refusal, which begins a pause or may prolong the present one.
 
         Without `seconds`, or with 0, each pause in a row is twice as long as the one before.
         """
@@ -114,7 +115,6 @@ class Pause:
                 self._pauses_in_a_row += 1
             guess = backoff(self._pauses_in_a_row, first=FIRST_GUESS, longest=LONGEST_GUESS)
             self._not_before = max(self._not_before, time.monotonic() + (seconds or guess))
-            return is_new
 
     def note_answer(self) -> None:
         """Take note that a request was not refused. A running pause goes on."""

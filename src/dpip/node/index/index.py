@@ -251,8 +251,7 @@ class Index:
 
     def has_unverified_page(self, name: str) -> bool:
         """Return whether a stored page came while its index's certificate was not checked."""
-        record = self._stored.catalog.page_record(name)
-        return record is not None and record.came_unverified
+        return self._stored.catalog.has_unverified_page(name)
 
     async def aclose(self) -> None:
         """Close every connection."""
