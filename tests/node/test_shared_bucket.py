@@ -14,7 +14,7 @@ from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import node
 from tests.lib.wheels import Archive, wheel
 
-from dpip.store.archives.content_store import opened
+from dpip.store.archives.content_store import maintain, opened
 from dpip.store.bucket import connect
 
 pytestmark = pytest.mark.full
@@ -94,6 +94,9 @@ def test_homes_share_public_archives(
 
             connect(url).delete(f"{demo.sha256}/archive")
             assert download(second.url, demo) == demo.content
+        with opened(home) as archives:
+            # A new archive has a local copy until then, and this node has never been idle.
+            maintain(archives, hot_size=2**30)
         run(home, "store", "gc", "--cache", "--grace", "0")
         run(mirror, "store", "verify")
         connect(url).delete(f"{demo.sha256}/archive")

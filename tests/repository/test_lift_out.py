@@ -23,9 +23,10 @@ LEAN = [
 ]
 NAME = "lifted"
 BASE_MODULES = [
-    *("backoff", "debug_log", "errors", "hashes", "http.pool", "turns"),
+    *("backoff", "debug_log", "errors", "handlers.turns", "packages.hashes"),
+    *("http.errors", "http.pauses", "http.pool"),
     # Errors hide the secrets of URLs with these.
-    *("archive_suffixes", "token_shapes", "url_secrets"),
+    *("archive_suffixes", "secrets.token_shapes", "secrets.url_secrets"),
 ]
 BASE = rf"\bdpip\.base\.(system|{'|'.join(map(re.escape, BASE_MODULES))})\b"
 
@@ -36,9 +37,10 @@ def lift(into: Path) -> None:
     copy = partial(shutil.copytree, ignore=shutil.ignore_patterns("__pycache__"))
     copy(ROOT / "src/dpip/ipfs", into / NAME)
     copy(ROOT / "src/dpip/base/system", into / f"{NAME}_base/system")
-    (into / f"{NAME}_base/http").mkdir()
     for name in (module.replace(".", "/") for module in BASE_MODULES):
-        shutil.copy(ROOT / f"src/dpip/base/{name}.py", into / f"{NAME}_base/{name}.py")
+        target = into / f"{NAME}_base/{name}.py"
+        target.parent.mkdir(exist_ok=True)
+        shutil.copy(ROOT / f"src/dpip/base/{name}.py", target)
     copy(ROOT / "tests/ipfs", into / "tests/ipfs")
     shutil.copy(ROOT / "tests/conftest.py", into / "tests")
     copy(ROOT / "tests/lib", into / "tests/lib")

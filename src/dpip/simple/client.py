@@ -35,12 +35,11 @@ from msgspec import structs
 from dpip.base.errors import DpipError
 from dpip.base.http.async_transport import SHORT_PAUSE, AsyncTransport
 from dpip.base.http.credentials import HOW_TO_AUTHENTICATE
-from dpip.base.http.errors import BadAnswer, HostPaused, PrivateAddress, Unreachable
+from dpip.base.http.errors import OWN_ERROR, BadAnswer, HostPaused, PrivateAddress, Unreachable
 from dpip.base.http.pauses import FIRST_GUESS, requested_pause, retry_after
 from dpip.base.http.urls import (
     DENIES_UNKNOWN_NAMES,
     MAX_REDIRECTS,
-    OWN_ERROR,
     REDIRECTS,
     filename_in,
     index_root,

@@ -4,6 +4,9 @@ from __future__ import annotations
 
 from dpip.base.errors import DpipError
 
+OWN_ERROR = "dpip-error"
+"""Response header of a node: the slug of an error that is its own, and not a host's response."""
+
 
 class Unreachable(DpipError):
     """No connection to a server, or no response. If `permanent`, do not retry."""

@@ -26,8 +26,7 @@ from typing import TYPE_CHECKING
 from cachetools import LRUCache
 
 from dpip.base.backoff import backoff
-from dpip.base.http.errors import HostPaused
-from dpip.base.http.urls import OWN_ERROR
+from dpip.base.http.errors import OWN_ERROR, HostPaused
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Hashable, Mapping

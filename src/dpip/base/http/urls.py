@@ -24,8 +24,6 @@ USER_AGENT = f"dpip/{__version__} pip/compatible"
 NOT_STORED = "dpip-not-stored"
 """Header of a node's 404 that is not the index's word. It says what the node lacks: the "page", so
 that the index may have the project, or the "files" of a project that the index does list."""
-OWN_ERROR = "dpip-error"
-"""Response header of a node: the slug of an error that is its own, and not a host's response."""
 ONLY_CACHED = "only-if-cached"
 """With this `Cache-Control`, a cache answers by itself, or with 504 (RFC 9111, 5.2.1.7)."""
 FIRST_BYTE = "bytes=0-0"

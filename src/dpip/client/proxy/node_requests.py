@@ -17,7 +17,8 @@ from urllib.parse import unquote, urlsplit
 
 from dpip.base import debug_log
 from dpip.base.archive_suffixes import ARCHIVE_SUFFIXES
-from dpip.base.http.urls import OWN_ERROR, REDIRECTS
+from dpip.base.http.errors import OWN_ERROR
+from dpip.base.http.urls import REDIRECTS
 from dpip.client.proxy.report import OWN_NODE
 from dpip.ipc.relay_protocol import (
     ASKED_SERVERS,

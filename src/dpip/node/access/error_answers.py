@@ -13,7 +13,7 @@ import msgspec
 
 from dpip.base.errors import DpipError
 from dpip.base.handlers.responses import NOT_CACHED, ErrorResponse
-from dpip.base.http.urls import OWN_ERROR
+from dpip.base.http.errors import OWN_ERROR
 from dpip.base.secrets.url_secrets import hide_urls
 from dpip.simple.repository import CredentialsRequired, status_of
 from dpip.simple.server import agent_of
