@@ -340,6 +340,9 @@ def test_variables_of_one_command_never_reach_plain_pip(user: Path, index: Publi
         refused = dpip("download", "demo", DPIP_INDEX_URL=stranger.url)
     assert refused.returncode == 5
     assert "DPIP_INDEX_URL would change it for everybody" in refused.stderr
+    refused = dpip("download", "demo", DPIP_OFFLINE="1")
+    assert "the node is shared with plain pip and uv (`dpip setup`)" in refused.stderr
+    assert refused.stderr.endswith("and later `dpip config unset offline`\n")
     assert dpip("download", "demo").returncode == 0
     assert "demo (1.0)" in pip("index", "versions", "demo").stdout
 

@@ -133,6 +133,9 @@ def test_what_is_missing_is_named_and_the_rest_is_fetched(
     with node(home, "--index-url", index.url):
         before = prefetch(home, "--check", tmp_path, code=1)
         assert [bool(each["missing"]) for each in before["projects"]] == [True, True]
+        said = dpip("prefetch", "--check", str(tmp_path / "good"), DPIP_HOME=str(home)).stdout
+        assert "but demo is not stored" in said
+        assert said.endswith("To fetch what is missing, run this without --check\n")
         assert not was_downloaded(index, "demo-1.0-py3-none-any.whl")
         done = dpip("prefetch", str(tmp_path), DPIP_HOME=str(home))
     assert done.returncode == 1

@@ -267,7 +267,8 @@ def test_damage_is_named_and_nothing_changes(use: Use, tmp_path: Path) -> None:
         whole[: whole.index(OIL.content) + 5]: f"a.car is incomplete: {OIL.filename} is missing",
         whole.replace(b"Simple index", b"simple index"): "a.car is damaged: a page",
         whole + b"\x80": "a.car is damaged: CAR file is truncated",
-        b"": "a.car is damaged: its header",
+        b"": "a.car is not a snapshot, or its header is damaged",
+        b"version = 1\n" * 20: "a.car is not a snapshot, or its header is damaged",
         b"".join(car.write([CID.of(b"a")], [Block(CID.of(b"a"), b"a")])): "a.car is not a snapshot",
     }.items():
         path.write_bytes(content)

@@ -181,6 +181,9 @@ def test_the_printed_lines_install_from_the_file_alone(
     )
     assert "complete" not in said
     lines = said[said.index("  (\n") : said.index("  )\n") + 4]
+    temporary = Path("temporary").absolute()
+    temporary.mkdir()
+    lines = f"export TMPDIR='{temporary}'\n{lines}"
     assert "Successfully installed lamp-2.0" in machine.run(lines)
     # Neither the index nor the usual data directory stands in for the file.
     index.add("desk", wheel("desk", "1.0"))
@@ -190,6 +193,7 @@ def test_the_printed_lines_install_from_the_file_alone(
     failed = machine.run(f"set +e; {lines.rstrip()} 2>&1; echo status $?")
     assert "Successfully installed" not in failed
     assert "status 1" in failed
+    assert not list(temporary.glob("tmp.*"))
 
 
 def test_what_differs_from_the_users_files_is_named(index: FixtureIndex) -> None:

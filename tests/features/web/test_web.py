@@ -385,3 +385,11 @@ async def test_the_owner_is_advised_a_setup_that_can_be_undone(office: Office) -
         page = await got.text()
     assert "dpip setup --undo" in page
     assert "pip config set" not in page
+
+
+@in_office()
+async def test_a_visitor_is_told_how_to_undo_the_change_of_pip(office: Office) -> None:
+    async with office.session.get(office.url) as got:
+        page = await got.text()
+    assert "pip config set global.index-url" in page
+    assert "pip config unset global.index-url" in page

@@ -267,9 +267,20 @@ def _require_same_settings(settings: Settings, node: RunningNode | None) -> None
     home = settings.home
     node_values = Admin(home, node).get(NODE_SETTINGS) if node else comparable(saved(home))
     differing = [name for name in set_by_variables if node_values.get(name) != command_values[name]]
-    if differing:
-        variables = ", ".join(ENVIRONMENT_PREFIX + name.upper() for name in sorted(differing))
-        raise SettingsDiffer(f"the node is shared, and {variables} would change it for everybody")
+    if not differing:
+        return
+    variables = ", ".join(ENVIRONMENT_PREFIX + name.upper() for name in sorted(differing))
+    # On a laptop, nobody would guess with whom the node is shared.
+    others = " with plain pip and uv (`dpip setup`)" if has_fixed_port(home) else ""
+    hint = f"leave out {variables}, or change the setting with `dpip config set`"
+    if differing == ["offline"] and settings.offline:
+        hint = (
+            "leave out DPIP_OFFLINE: the node notices by itself when the network is gone;"
+            " or run `dpip config set offline on`, and later `dpip config unset offline`"
+        )
+    raise SettingsDiffer(
+        f"the node is shared{others}, and {variables} would change it for everybody", hint=hint
+    )
 
 
 @contextlib.contextmanager

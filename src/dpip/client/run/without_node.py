@@ -126,13 +126,15 @@ def go_without_node_or_raise(
         sys.stderr.write(f"dpip: {label} ({error.message}): {fallback_message}\n")
         if isinstance(error, control.StartFailed):
             sys.stderr.write(f"dpip: hint: {error.hint}\n")
+    elif isinstance(error, on_demand.SettingsDiffer):
+        raise error  # The node works, so the user needs no way around it.
     elif ignored_settings := _describe_ignored_settings(settings, additions):
         # Name the option in the hint. Without it, a node that cannot start would leave the user no
         # way to install anything.
         hint = f"`{NO_NODE}` bypasses the node, and so ignores {ignored_settings}"
         if control.has_fixed_port(settings.home):
             # After `dpip setup`, the tool's own settings lead to the node too.
-            hint += ", after `dpip setup --undo`"
+            hint = f"after `dpip setup --undo`, {hint}"
         if error.hint:
             hint = f"{error.hint}; {hint}"
         raise type(error)(error.message, hint=hint) from None

@@ -140,7 +140,9 @@ def run(args: argparse.Namespace) -> int:
         "git_refs": fetched.git_refs(),
     }
     last_line = report.counts(answers, len(read.unread))
-    if not args.build and any(map(report.could_be_tried, answers)):
+    if args.check and report.worst(answers) is Status.MISSING:
+        last_line += ". To fetch what is missing, run this without --check"
+    elif not args.build and any(map(report.could_be_tried, answers)):
         last_line += ". --build tries the install offline, and runs the project's code"
     lines = [*report.lines_for_files(answers), *notes, last_line]
     unread.warn_of(read.unread)

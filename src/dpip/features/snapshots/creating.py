@@ -169,13 +169,14 @@ def _how_to_try_file(contents: _Contents, args: argparse.Namespace) -> Iterator[
     words = ("dpip", *command[1:]) if tool.runs_as_module else ("dpip", "run", "--", *command)
     use = "dpip snapshot use" + " --include-private" * args.include_private
     lines = [
-        'export DPIP_HOME="$(mktemp -d)" DPIP_OFFLINE=1 DPIP_PORT=0',
-        f'export {tool.name.upper()}_CACHE_DIR="$(mktemp -d)"',
-        "set -e; trap 'dpip node stop' EXIT",
+        'set -e; trial="$(mktemp -d)"',
+        'export DPIP_HOME="$trial/dpip" DPIP_OFFLINE=1 DPIP_PORT=0',
+        f'export {tool.name.upper()}_CACHE_DIR="$trial/cache"',
     ]
     if tool.manages_pythons:
         # uv ignores the active environment, and a copy of the project may have a filled `.venv`.
-        lines[1] += ' UV_PROJECT_ENVIRONMENT="$(mktemp -d)"'
+        lines[-1] += ' UV_PROJECT_ENVIRONMENT="$trial/venv"'
+    lines.append("""trap 'dpip node stop; rm -rf "$trial"' EXIT""")
     if args.since:
         earlier = str(Path(args.since).absolute()) if is_file(args.since) else "EARLIER.car"
         lines.append(f"{use} {shlex.quote(earlier)}")

@@ -64,6 +64,7 @@ if TYPE_CHECKING:
     """An archive, its CID, and that of its metadata file."""
 
 MAX_FILES = 200_000
+_HEADER = "its header"
 
 
 class BadSnapshot(DpipError):
@@ -109,7 +110,7 @@ def verified(
     with path.open("rb") as source, contextlib.ExitStack() as stack:
         with disk_errors(scratch):
             folder = Path(stack.enter_context(tempfile.TemporaryDirectory("", "import-", scratch)))
-        with _blaming(path, "its header"):
+        with _blaming(path, _HEADER):
             blocks = car.FileBlockstore(source, stored)
         if len(blocks.roots) not in {1, 2}:
             raise BadSnapshot(
@@ -139,7 +140,7 @@ def verified(
 
 def root_of(path: Path) -> CID:
     """Return the CID in the header of a CAR file, unverified. Raises BadSnapshot and OSError."""
-    with path.open("rb") as source, _blaming(path, "its header"):
+    with path.open("rb") as source, _blaming(path, _HEADER):
         roots = car.read(source).roots
     if not roots:
         raise BadSnapshot(f"{path} is not a snapshot: it has no root", hint="")
@@ -164,6 +165,12 @@ def _blaming(path: Path | CID, part: str) -> Iterator[None]:
     except (Damaged, Unavailable, Unwritable):
         raise  # errors of the home
     except (IpfsError, UpstreamInvalid) as error:
+        if part == _HEADER:
+            # It may well be the lock file that `dpip snapshot create` was given.
+            raise BadSnapshot(
+                f"{path} is not a snapshot, or its header is damaged: {error}",
+                hint="name the file that `dpip snapshot create -o FILE` has written",
+            ) from None
         raise BadSnapshot(f"{path} is damaged: {part}: {error}") from None
 
 

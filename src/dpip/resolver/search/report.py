@@ -417,6 +417,8 @@ class Wording:
             if unavailable.cause == "not-found":
                 return f"no index has a project {name}"
             detail = unavailable.detail or unavailable.cause
+            if detail.startswith(f"{name} "):
+                return detail  # such as "lamp is not stored"
             return f"the page of {name} cannot be read: {detail}"
         if candidates.matching(reason.requirement):
             return ""
