@@ -153,6 +153,16 @@ def requirement(text: str) -> str:
     return text
 
 
+def whole_project(text: str) -> str:
+    """Return the name of a project, unless it has a version. The type of an argument."""
+    name, equals, _ = text.partition("==")
+    if equals:
+        raise argparse.ArgumentTypeError(
+            f"{text} is a release, but this is about whole projects\nhint: write only {name}"
+        )
+    return text
+
+
 def python_version(text: str) -> str:
     """Read one version of Python; 39 means 3.9, as for pip. The type of an argument."""
     return _parsed(lambda text: str(NamedPython.parse(text).require_single()), text)

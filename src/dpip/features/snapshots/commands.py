@@ -27,7 +27,7 @@ from dpip.base.git_sources import is_repository_archive
 from dpip.base.units import counted, format_size, short_list
 from dpip.cache.files.restricted_files import PrivateFiles
 from dpip.cli import team_pins
-from dpip.cli.arguments import add_json, add_targets, add_with
+from dpip.cli.arguments import add_json, add_targets, add_with, whole_project
 from dpip.cli.output import Progress, Table, print_result
 from dpip.cli.streams import print_summary
 from dpip.cli.text import printable
@@ -123,7 +123,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--exclude",
         action="append",
         default=[],
-        type=normalize,
+        type=lambda text: normalize(whole_project(text)),
         metavar="NAME",
         help="Leave out a package, such as one that cannot be stored (repeatable)",
     )

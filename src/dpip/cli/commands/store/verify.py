@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING
 from dpip import settings
 from dpip.base.errors import DpipError, UsageError
 from dpip.base.units import counted, format_size
-from dpip.cli.arguments import add_json
+from dpip.cli.arguments import add_json, whole_project
 from dpip.cli.output import Progress, print_result
 from dpip.ipc.admin import CHECK_FINDINGS, Admin
 from dpip.simple.names import normalize
@@ -37,9 +37,8 @@ UNCHECKED = 9
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     """Declare the options."""
-    parser.add_argument(
-        "names", nargs="*", metavar="NAME", help="Projects to verify (default: all that are stored)"
-    )
+    text = "Projects to verify (default: all that are stored)"
+    parser.add_argument("names", nargs="*", type=whole_project, metavar="NAME", help=text)
     parser.add_argument(
         "--repair", action="store_true", help="Restore damaged files, or have them downloaded again"
     )

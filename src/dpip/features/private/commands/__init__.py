@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING
 from dpip import settings
 from dpip.base.errors import DpipError
 from dpip.base.units import format_size
-from dpip.cli.arguments import add_json, duration
+from dpip.cli.arguments import add_json, duration, whole_project
 from dpip.cli.output import Table, print_result
 from dpip.cli.streams import print_summary
 from dpip.cli.text import printable
@@ -51,7 +51,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     _tokens(actions.add_parser("token", help="Manage tokens for uploading and reading"))
     listing = actions.add_parser("list", help="List private packages")
     log = actions.add_parser("log", help="Show who changed files, routes, tokens and trust rules")
-    log.add_argument("project", nargs="?", help="Show only this project")
+    log.add_argument("project", nargs="?", type=whole_project, help="Show only this project")
     add_json(listing, log)
     _import(actions.add_parser("import", help="Copy packages from another index"))
     _delete(actions.add_parser("delete", help="Delete files by name, pattern, version or age"))
