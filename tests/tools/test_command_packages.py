@@ -26,8 +26,6 @@ from dpip.tools import named_packages
         ("uv sync --extra lamp", []),
         ("uv python install 3.13", []),
         ("make install lamp", []),
-        ("poetry add tqdm rich", ["tqdm", "rich"]),
-        ("poetry add --source company tqdm", []),
     ],
 )
 def test_named_packages(command: str, expected: list[str]) -> None:

@@ -42,11 +42,7 @@ class NamedPackages(NamedTuple):
 
 
 def named_packages(argv: Sequence[str]) -> NamedPackages:
-    """Return what a command of pip, uv, uvx or pipx asks for, or a plain `poetry add`."""
-    if program_at(argv)[0] in {"poetry", "pdm"} and list(argv[1:2]) == ["add"]:
-        # Their options are not known here, and any one may choose a source.
-        is_plain = all(map(_is_requirement, argv[2:]))
-        return NamedPackages(list(argv[2:][:MAX_NAMED]) if is_plain else [])
+    """Return what a command of pip, uv, uvx or pipx asks for."""
     if program_at(argv)[0] not in {"pip", "pipx", "uv", "uvx"}:
         return NamedPackages([])
     call = calls_in(argv)[0]

@@ -3,14 +3,19 @@
 from __future__ import annotations
 
 import os
+import re
+import shlex
 import sys
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from tests.cli.commands.new_user import PROJECT
 from tests.lib.fixture_index import FixtureIndex
+from tests.lib.machine import Machine
 from tests.lib.nodes import dpip, node
 from tests.lib.programs import require
+from tests.lib.public_index import PublicIndex
 from tests.lib.stand_ins import raising
 from tests.lib.wheels import wheel
 
@@ -165,3 +170,34 @@ def test_stored_pages_are_explained_without_blaming_the_node_or_a_lock() -> None
     [locked] = report.lines()
     assert locked.startswith("note: index.example not reached")
     assert "newer releases" not in locked
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("command", ["poetry add", "poetry add --group dev", "uv add", "pdm add"])
+def test_after_the_advice_a_package_can_be_added_offline(command: str, tmp_path: Path) -> None:
+    name, *arguments = command.split()
+    tool = str(require(name))
+    with PublicIndex(folder=tmp_path) as index:
+        index.add("demo", wheel("demo", "1.0"))
+        # As tqdm does, it needs another package on Windows only. A lock file has that too.
+        index.add("lamp", wheel("lamp", "1.0", requires=["bulb", "paint; os_name == 'nt'"]))
+        index.add("bulb", wheel("bulb", "1.0"))
+        index.add("paint", wheel("paint", "1.0"))
+        caches = {f"{name.upper()}_CACHE_DIR": str(tmp_path / "cache"), "PDM_CHECK_UPDATE": "0"}
+        machine = Machine.create(tmp_path / "user", **index.variables, **caches)
+        machine.create_environment(activate=True)
+        machine.write({"pyproject.toml": f"{PROJECT}[tool.pdm]\ndistribution = false\n"})
+        add = ("run", "--", tool, *arguments, "lamp")
+        try:
+            machine.run(f"{tool} lock; cp -a . ../before")
+            machine.dpip("prefetch")
+            said = machine.dpip(*add, code=None, DPIP_OFFLINE="1").stderr
+            [advice] = re.findall(r"run `dpip (prefetch.*?)`", said)
+            machine.dpip(*shlex.split(advice))
+            index.stop()
+            # Only the node keeps what the advice has brought.
+            machine.run(f"rm -r .venv {tmp_path}/cache; cp -a ../before/. .")
+            machine.dpip(*add)
+        finally:
+            machine.stop_node()
+    machine.run("python -c 'import lamp, bulb'")

@@ -115,6 +115,8 @@ def command_to_prefetch(command: ToolCommand) -> str:
         # With an option such as `--index-url`, the names alone do not identify the packages.
         packages.may_be_elsewhere
         or is_unknown_program
+        # It locks the dependencies of all platforms, of which `--with` would fetch only this one's.
+        or command.call.subcommand == "add"
         # Programs such as tox and pre-commit install packages by settings of their own.
         or environment_managers_in(command.argv)
         # A script with inline metadata has requirements of its own, and ignores the project.
