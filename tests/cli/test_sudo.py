@@ -21,6 +21,7 @@ from tests.lib.machine import Machine
 from tests.lib.nodes import Done, node
 from tests.lib.nodes import dpip as in_process
 from tests.lib.public_index import PublicIndex
+from tests.lib.team import Team
 from tests.lib.uploading import token, upload
 from tests.lib.wheels import wheel
 
@@ -197,7 +198,7 @@ def test_root_does_not_drop_the_users_rules(laptop: UserAndRoot) -> None:
     succeeds(laptop.sudo(*DPIP, "resolve", "demo"))
     succeeds(laptop.user(*DPIP, "block", "six", "--why", "steals"))
     for command in ((*DPIP, "resolve", "demo"), INSTALL):
-        done = laptop.sudo(*command)
+        done = laptop.sudo(*command, SUDO_UID=str(NOBODY))
         assert done.returncode == 3
         assert "belongs to nobody, and root would ignore its rules" in done.stderr
     assert "as nobody, without sudo" in done.stderr
@@ -208,12 +209,25 @@ def test_root_does_not_drop_the_users_rules(laptop: UserAndRoot) -> None:
 
 
 @pytest.mark.full
+def test_root_in_a_container_gets_a_line_to_copy(laptop: UserAndRoot, team: Team) -> None:
+    team.index.add("demo", wheel("demo", "1.0"))
+    join = (*DPIP, "join", team.run("server", "invite", "ci"), "--no-setup")
+    line = "`export DPIP_HOME=/var/cache/dpip`"
+    assert line not in succeeds(laptop.sudo(*join, SUDO_UID=str(NOBODY))).stderr
+    assert line in succeeds(laptop.sudo(*join)).stderr
+    assert line in laptop.sudo(*INSTALL).stderr
+    own = {"DPIP_HOME": str(laptop.folder / "own"), "DPIP_PORT": "0"}
+    succeeds(laptop.sudo(*join, **own))
+    succeeds(laptop.sudo(*INSTALL, **own))
+
+
+@pytest.mark.full
 def test_root_stops_at_the_users_index_and_the_advice_keeps_it(laptop: UserAndRoot) -> None:
     with FixtureIndex() as company:
         company.add("demo", wheel("demo", "0.5"))
         set_index = (*DPIP, "config", "set", "index_url", company.url)
         succeeds(laptop.user(*set_index))
-        done = laptop.sudo(*INSTALL)
+        done = laptop.sudo(*INSTALL, SUDO_UID=str(NOBODY))
         assert (done.returncode, company.requests) == (3, [])
         assert "root would ignore its index" in done.stderr
         assert "first repeat there that user's `dpip join`, `dpip config set index" in done.stderr
@@ -307,7 +321,7 @@ def test_what_depends_on_the_users_data_directory_stops_with_advice(
     shutil.copy(next(laptop.home.glob("*.whl")), laptop.folder)
     if "uv" in command:
         succeeds(laptop.user(*DPIP, "setup", "--uv", "file"))
-    done = laptop.sudo(*DPIP, *command.split(), **environ)
+    done = laptop.sudo(*DPIP, *command.split(), **environ, SUDO_UID=str(NOBODY))
     assert done.returncode == 3
     assert "`sudo -H`" in done.stderr
     succeeds(laptop.sudo(*DPIP, *command.split(), **environ, HOME=str(laptop.folder)))

@@ -34,6 +34,11 @@ if TYPE_CHECKING:
 
     from dpip.cli.additions import CommandTable
 
+_HINT_WITHOUT_SUDO = (
+    "run `export DPIP_HOME=/var/cache/dpip` (in CI, set it for the whole job), and repeat"
+    " `dpip join`, your settings and your rules. Without them, private names would come from PyPI"
+)
+
 
 @contextlib.contextmanager
 def for_command(names: set[str], args: argparse.Namespace, table: CommandTable) -> Iterator[None]:
@@ -62,17 +67,28 @@ def for_command(names: set[str], args: argparse.Namespace, table: CommandTable) 
                 hint=OWN_HOME_HINT,
             )
         _continue_as(owner, home)
+        if "join" in names and _is_without_sudo():
+            sys.stderr.write(
+                "warning: root will be unable to install with this data directory\n"
+                f"hint: {_HINT_WITHOUT_SUDO}\n"
+            )
         if "doctor" in names and not os.access(os.curdir, os.X_OK):
             # In a folder such as /root, even looking for a project's files would fail.
             os.chdir("/")
     yield
 
 
+def _is_without_sudo() -> bool:
+    """Return whether root is the one who works here, as in a container, and not sudo's caller."""
+    return "SUDO_UID" not in os.environ
+
+
 def _refusal(home: Path, owner: int, problem: str) -> HomeOfAnotherUser:
     name = users.name_of(owner)
+    with_sudo = f"run the command as {name}, without sudo, or {OWN_HOME_HINT}"
     return HomeOfAnotherUser(
         f"the data directory {home} belongs to {name}, and {problem}",
-        hint=f"run the command as {name}, without sudo, or {OWN_HOME_HINT}",
+        hint=_HINT_WITHOUT_SUDO if _is_without_sudo() else with_sudo,
     )
 
 
@@ -139,7 +155,7 @@ def in_own_directories(table: CommandTable, *, installs: bool = True) -> Iterato
     if (owner := users.other_owner(home)) is None:
         _warn_of_folder_above(home)
         # The variable comes first, because `default_home` imports a slow library.
-        is_sudo = installs and "SUDO_UID" in os.environ
+        is_sudo = installs and not _is_without_sudo()
         if is_sudo and (caller := users.sudo_caller_with(default_home())) is not None:
             sys.stderr.write(
                 f"dpip: warning: under sudo, the team and the rules of {caller} do not apply\n"
