@@ -54,6 +54,7 @@ from dpip.simple.names import normalize, project_from_filename
 from dpip.simple.page import HEADERS, PageResponse, PageStep, Validators
 from dpip.simple.repository import (
     CERTIFICATE_HINT,
+    CLOCK_HINT,
     AccessDenied,
     FileNotFound,
     ForbiddenAddress,
@@ -513,7 +514,8 @@ def _mapped_errors(
     except aiohttp.ClientConnectorCertificateError as error:
         cause = f"cannot be trusted: {error}"
         untrusted = failure(f"{shown} {cause}", cause, retry_after=None)
-        untrusted.is_untrusted, untrusted.hint = True, CERTIFICATE_HINT
+        untrusted.is_untrusted = True
+        untrusted.hint = CLOCK_HINT if "not yet valid" in cause else CERTIFICATE_HINT
         raise untrusted from None
     except (aiohttp.InvalidURL, aiohttp.NonHttpUrlClientError, ValueError) as error:
         raise UpstreamInvalid(f"{shown} is not a URL that can be fetched: {error}") from None

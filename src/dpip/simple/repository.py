@@ -88,6 +88,8 @@ CERTIFICATE_HINT = (
     " `dpip node restart`"
 )
 """For a host whose certificate is refused. To check the network would not help."""
+CLOCK_HINT = "this machine's clock is probably behind: check its date and time"
+"""For a certificate that is not yet valid."""
 
 
 class UpstreamUnavailable(DpipError):

@@ -25,6 +25,7 @@ from dpip.base.system.files import is_private
 from dpip.features.published.remotes import TeamGatewayHttp
 from dpip.features.team.client import TeamClient
 from dpip.home import Home
+from dpip.ipc import certificates
 from dpip.ipfs.errors import Unavailable
 from dpip.ipfs.remote import HttpRequest
 from dpip.settings import Settings
@@ -58,6 +59,15 @@ def test_a_person_joins_with_a_url(company: Company, options: list[str], prompt:
     [member] = json.loads(company.run("server", "team", "--json"))["members"]
     assert (member["invitation"], member["is_invited"]) == (ALICE, True)
     assert member["machine"] != "CI jobs"
+
+
+def test_a_clock_that_is_behind_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    # A certificate is valid from a day before it was made, so this one only from tomorrow.
+    monkeypatch.setattr(certificates, "DAY", -certificates.DAY)
+    with Company(tmp_path / "ahead") as company:
+        refusal = company.refusal("laptop", "join", company.run("server", "invite"))
+    assert "not yet valid" in refusal
+    assert "hint: this machine's clock is probably behind" in refusal
 
 
 def test_signing_in_needs_verified_https(company: Company) -> None:

@@ -323,7 +323,7 @@ class TeamClient:
                 reason = error.cause
             message = f"the team server {base} cannot be reached: {reason or 'timed out'}"
             if isinstance(error, UpstreamUnavailable) and error.is_untrusted:
-                raise TeamCertificateRefused(message) from None
+                raise TeamCertificateRefused(message, hint=error.hint) from None
             if self._connection and (proxy := self._connection.proxy_for(url)[0]):
                 hint = f"check the proxy {without_credentials(proxy)}, or set NO_PROXY"
                 raise TeamUnreachable(message, hint=hint) from None
