@@ -11,6 +11,7 @@ import pytest
 from tests.features.guard.records import command
 from tests.features.team.office import GOOD, Office, in_office
 from tests.lib.nodes import dpip, node
+from tests.lib.team import Team
 from tests.lib.waiting import until
 
 from dpip import __version__
@@ -126,3 +127,16 @@ def test_the_command_on_a_server_and_on_a_member(tmp_path: Path) -> None:
             said = command(laptop, "team")
     assert f"team: {running.url} (its rules are current)" in said
     assert "from the team server: acme-*" in said
+
+
+@pytest.mark.process
+def test_the_list_explains_a_machine_that_has_left(team: Team) -> None:
+    until(lambda: "  current\n" in team.run("server", "team"))
+    assert "outdated" not in team.run("server", "team")
+    team.nodes["alice"].stop()
+    team.run("alice", "leave")
+    team.run("server", "block", "lamp", "--why", "steals")
+    until(lambda: "  outdated\n" in team.run("server", "team"))
+    assert "have left the team" in team.run("server", "team")
+    team.run("server", "team", "remove", "alice")
+    assert "outdated" not in team.run("server", "team")

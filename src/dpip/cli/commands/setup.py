@@ -224,8 +224,8 @@ def _about_uv(scope: str, method: UvConfigMethod, indexes: Mapping[str, str]) ->
     )
     older = f"a uv older than {FIRST_UV_TEXT} works as before, without the node and its rules"
     other_way = (
-        f"uv will warn that proxy indexes are experimental. `dpip setup{option} --uv file` turns"
-        " that warning off, but an older uv then fails"
+        "uv will warn that proxy indexes are experimental, which is harmless."
+        f" `dpip setup{option} --uv file` turns that warning off, but an older uv then fails"
     )
     notes = [reach, older, other_way]
     if setup.chosen_indexes(indexes):

@@ -22,7 +22,7 @@ from dpip.cli.text import printable
 from dpip.client.node import changes, on_demand
 from dpip.client.node.servers import note_on_member
 from dpip.features.private.commands import pointing_to_server
-from dpip.features.team.overview import TEAM_OVERVIEW, about_members
+from dpip.features.team.overview import TEAM_OVERVIEW, Member, about_members
 from dpip.features.team.recovery import pending, resume_team
 from dpip.features.team.removals import readmit_person, remove_person
 from dpip.features.team.status import attention_fields, team_field
@@ -45,6 +45,11 @@ _STYLES = {
     "ahead of the database": "bold yellow",
     "access ended": "dim",
 }
+_ABOUT_OUTDATED = (
+    "note: an outdated machine may be switched off, out of reach, or have left the team. It stays"
+    " in this list for at least 30 days. `dpip team remove NAME` ends the access of all machines"
+    " with that name"
+)
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -107,16 +112,22 @@ def run(args: argparse.Namespace) -> int:
         print_result(None, *table.lines(), as_json=False, table=table)
         print_result(None, "", as_json=False)
     if team.members:
-        rows = [
-            (one.invitation, one.machine, format_ago(one.last_contact), one.version, one.state)
-            for one in team.members
-        ]
-        table = Table(_HEAD, rows, _STYLES)
-        print_result(None, *table.lines(), as_json=False, table=table)
+        _print_members(team.members)
     hosts = f"public hosts: {', '.join(team.public_hosts) or 'none'}"
     gap = [""] if team.members else []
     print_result(None, *gap, *team.rules.lines(), hosts, as_json=False, is_prose=True)
     return 0
+
+
+def _print_members(members: list[Member]) -> None:
+    rows = [
+        (one.invitation, one.machine, format_ago(one.last_contact), one.version, one.state)
+        for one in members
+    ]
+    table = Table(_HEAD, rows, _STYLES)
+    print_result(None, *table.lines(), as_json=False, table=table)
+    if any(one.state == "outdated" for one in members):
+        print_result(None, _ABOUT_OUTDATED, as_json=False, is_prose=True)
 
 
 def _remove(home: Path, args: argparse.Namespace) -> None:
