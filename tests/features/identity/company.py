@@ -160,3 +160,10 @@ class Company(Team):
         return subprocess.run(
             command, cwd=checkout, env=environ, capture_output=True, text=True, check=False
         )
+
+
+def for_company(text: str, company: Company) -> str:
+    """Return a guide's commands or a workflow, with this server in the place of the example."""
+    for example in ("https://packages.example:4748", "https://packages.example/python"):
+        text = text.replace(example, company.url)
+    return text.replace("packages.example", HOST).replace("PACKAGES_EXAMPLE", HOST.upper())

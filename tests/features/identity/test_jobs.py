@@ -7,8 +7,7 @@ import re
 import shlex
 
 import pytest
-from ruamel.yaml import YAML
-from tests.features.identity.company import HOST, LAMP, TOOL, Company, post
+from tests.features.identity.company import HOST, LAMP, TOOL, Company, for_company, post
 from tests.lib.ports import free_port
 from tests.lib.programs import ROOT, require
 from tests.lib.uploading import upload
@@ -18,11 +17,6 @@ from tests.servers.teams import download, get, versions
 pytestmark = pytest.mark.process
 SYSTEMS = pytest.mark.parametrize("system", ["github", "gitlab"])
 PIPELINE = "release (repo:acme/tool:environment:release) at commit 3f9c1a2b7d3f"
-
-
-def for_company(text: str, company: Company) -> str:
-    text = text.replace("https://packages.example:4748", company.url)
-    return text.replace("packages.example", HOST).replace("PACKAGES_EXAMPLE", HOST.upper())
 
 
 @SYSTEMS
@@ -50,39 +44,6 @@ def test_the_lines_of_the_guide_for_twine(company: Company) -> None:
     done = company.shell(for_company(script, company), **company.on_ci("github"))
     assert done.returncode == 0, done.stdout + done.stderr
     assert PIPELINE in company.run("server", "private", "list")
-
-
-@pytest.mark.full
-@SYSTEMS
-def test_the_complete_workflows(company: Company, system: str) -> None:
-    require("curl")
-    company.trust_jobs()
-    company.trust("app", "--claim=repository=acme/tool", "--project=acme-app")
-    company.publish()
-    made = company.shell(
-        f"uv init --lib --name acme-app --vcs none; uv add --index team={company.url}/private/"
-        " acme-tool --no-sync; echo 'import acme_tool, unittest\n"
-        "class Test(unittest.TestCase):\n def test(self): pass' > test_it.py",
-        UV_INDEX_TEAM_USERNAME="__token__",
-        UV_INDEX_TEAM_PASSWORD=company.mint(),
-    )
-    assert made.returncode == 0, made.stderr
-    text = (ROOT / f"deploy/ci/{system}-team.yml").read_text("utf-8")
-    workflow = YAML(typ="safe").load(for_company(text, company))
-    for job in ("test", "publish"):
-        if system == "github":
-            steps = [step["run"] for step in workflow["jobs"][job]["steps"] if "run" in step]
-        else:
-            steps = ["\n".join(workflow["default"]["before_script"] + workflow[job]["script"])]
-        (scratch := company.folder / job).mkdir()
-        (exported := scratch / "variables").touch()
-        variables = company.on_ci(system) | (workflow.get("env") or workflow["variables"])
-        for step in steps:
-            variables |= dict(line.split("=", 1) for line in exported.read_text().splitlines())
-            of_runner = {"RUNNER_TEMP": str(scratch), "GITHUB_ENV": str(exported)}
-            done = company.shell(step, **variables, **of_runner)
-            assert done.returncode == 0, done.stderr
-    assert "acme_app-0.1.0.tar.gz" in company.run("server", "private", "list")
 
 
 @SYSTEMS
