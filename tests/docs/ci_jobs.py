@@ -9,6 +9,7 @@ from __future__ import annotations
 import os
 import re
 import shutil
+import subprocess
 import sys
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -34,6 +35,7 @@ class Job:
     system: str
     steps: Sequence[Step]
     variables: Mapping[str, str] = field(default_factory=dict)
+    saves_after_failure: bool = False
 
     @property
     def has_cache(self) -> bool:
@@ -69,7 +71,8 @@ def from_commands(*commands: str) -> Job:
         steps.append({"uses": DPIP})
     if "~/dpip-cache.tar" in text:
         steps.append({"uses": CACHE, "with": {"path": "~/dpip-cache.tar"}})
-    return Job("github", [*steps, *({"run": each} for each in commands)])
+    steps += ({"run": each} for each in commands)
+    return Job("github", steps, saves_after_failure="trap " in text)
 
 
 @dataclass
@@ -109,7 +112,7 @@ class Runner:
         return machine
 
     def _run_steps(self, job: Job, machine: Machine) -> tuple[str, bool]:
-        output, to_save = "", {}
+        output, to_save, has_passed = "", {}, True
         context = {f"vars.{name}": value for name, value in self.settings.items()}
         for step in job.steps:
             if "if" in step:
@@ -120,21 +123,25 @@ class Runner:
                 done = _run_step(step, machine, context)
                 output += done.stdout
                 if done.returncode:
-                    return output, False
+                    has_passed = False
+                    break
             elif (action := _action(step)) == CACHE:
                 # Keys are not compared: the jobs of a test have the same files.
                 path = machine.project / step["with"]["path"].replace("~", str(machine.home))
                 saved = to_save[path] = self.folder / "cache" / path.name
                 context[f"steps.{step.get('id')}.outputs.cache-hit"] = str(saved.exists()).lower()
                 if saved.exists():
-                    saved.rename(path)
+                    subprocess.run(["cp", "-a", saved, path], check=True)
             elif action not in {CHECKOUT, PYTHON}:
                 program = {UV: require("uv"), DPIP: INSTALLED_DPIP}[action]
                 (self.folder / "job" / "bin" / program.name).symlink_to(program)
-        for path, saved in to_save.items():
-            saved.parent.mkdir(exist_ok=True)
-            path.rename(saved)
-        return output, True
+        if has_passed or job.saves_after_failure:
+            for path, saved in to_save.items():
+                saved.parent.mkdir(exist_ok=True)
+                if saved.is_dir():
+                    shutil.rmtree(saved)
+                path.replace(saved)
+        return output, has_passed
 
 
 def _run_step(step: Step, machine: Machine, context: Mapping[str, str]) -> Done:

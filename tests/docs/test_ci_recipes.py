@@ -200,6 +200,9 @@ def test_a_block_stops_the_next_job(project: Project, company: Company) -> None:
         project.run(job)
     company.run("server", "block", "lamp==1.0", "--why", "steals keys")
     assert "steals keys" in project.run(job, fails=True)
+    if job.has_cache:
+        company.server.stop()
+        assert "steals keys" in project.run(job, fails=True)
 
 
 @pytest.mark.full

@@ -258,7 +258,7 @@ async def test_made_up_machines_do_not_crowd_out_members(office: Office) -> None
         "alice, fake1",
         "alice, more than 3 machines",
     ]
-    listed = members_of(members.contacts(), 1, {"alice"}, 0.0)
+    listed = members_of(members.contacts(), 1, {"alice": 0.0}, 0.0)
     assert {each.state for each in listed} == {"outdated"}, "the invitation has not ended"
 
 

@@ -43,6 +43,10 @@ async def test_the_server_knows_who_has_the_current_rules(office: Office) -> Non
     for token in tokens.tokens():
         tokens.drop_token(token.id)
     assert await states() == ["access ended"] * 2
+    # A new invitation under the same name does not reach a machine by itself.
+    later = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(time.time() + 2))
+    tokens.add_token(token.name, [], later, None)
+    assert await states() == ["access ended"] * 2
 
 
 @in_office()
@@ -73,7 +77,7 @@ async def test_what_members_have_said_outlasts_a_restart(office: Office) -> None
 def test_the_savings_of_an_earlier_month_do_not_count() -> None:
     now = time.time()
     contacts = {"a, old": Contact(now - 32 * 86400, 1, MemberReport("1", 5, 7))}
-    [member] = members_of(contacts, 1, ["a"], now)
+    [member] = members_of(contacts, 1, {"a": 0.0}, now)
     assert (member.saved_bytes, member.upstream_bytes) == (0, 0)
 
 

@@ -184,7 +184,9 @@ def test_upstream_does_not_answer_for_another_index_on_its_host(
 def test_an_upload_with_an_invalid_token_is_logged_once_and_without_it(tmp_path: Path) -> None:
     with node(tmp_path, "--offline") as running:
         for _ in range(3):
-            assert upload(running, "dpip-revoked", wheel("acme", "1.0"))[0] == 401
+            status, answer = upload(running, "dpip-revoked", wheel("acme", "1.0"))[:2]
+            assert status == 401
+            assert "ask for a new token" in str(answer)
     log = (tmp_path / "node.log").read_text()
     assert log.count("refused an upload from 127.0.0.1") == 1
     assert "dpip-revoked" not in log

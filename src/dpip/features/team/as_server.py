@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
 from dpip.base.handlers.requests import POST
+from dpip.base.times import parse_time
 from dpip.features.guard.rules import Subject
 from dpip.features.identity.server.trust import People
 from dpip.features.private.packages import PrivatePackages, format_time
@@ -162,9 +163,12 @@ class ServerRole:
             return []
         tokens = await asyncio.to_thread(PrivatePackages(self._core.stored.state).tokens)
         now = format_time(datetime.now(UTC))
-        valid = {token.name for token in tokens if token.expires is None or token.expires > now}
-        valid |= await self._identity_tokens.names_with_access()
-        return members_of(contacts, await self._issuer.serial(), valid, time.time())
+        since = dict.fromkeys(await self._identity_tokens.names_with_access(), 0.0)
+        for token in tokens:
+            if token.expires is None or token.expires > now:
+                created = parse_time(token.created) or 0.0
+                since[token.name] = min(created, since.get(token.name, created))
+        return members_of(contacts, await self._issuer.serial(), since, time.time())
 
     async def about_members(self) -> str | None:
         """Return the members in one line, for `dpip status`; None without any."""

@@ -93,7 +93,8 @@ def _token(args: argparse.Namespace, loaded: Settings) -> None:
     if not is_from_sign_in(invitation):
         raise UsageError(
             "this machine has joined with an invitation, which allows no uploads",
-            hint=f"sign in with `dpip join {invitation.url}`, or ask for an upload token",
+            hint="ask for an upload token, which `dpip private token add NAME` prints on the"
+            " server; if your team has single sign-on, you can instead `dpip join` its https URL",
         )
     require_online(loaded, invitation.url)
     issued = upload_token(loaded.home, invitation)

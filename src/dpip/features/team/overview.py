@@ -23,7 +23,7 @@ from dpip.ipc.admin import AdminQuery
 from dpip.store.state.postgres.servers import ListedServer  # noqa: TC001 - msgspec reads the type
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Mapping, Sequence
+    from collections.abc import Mapping, Sequence
 
     from dpip.features.team.members import Contact
 
@@ -104,9 +104,15 @@ def own_report(counters: Mapping[str, int]) -> MemberReport:
 
 
 def members_of(
-    contacts: Mapping[str, Contact], serial: int | None, invitations: Collection[str], now: float
+    contacts: Mapping[str, Contact],
+    serial: int | None,
+    invited_since: Mapping[str, float],
+    now: float,
 ) -> list[Member]:
-    """Return the members, first those that lack the rules with `serial`, last the uninvited."""
+    """Return the members, first those that lack the rules with `serial`, last the uninvited.
+
+    `invited_since` has the names with access, and the time of their oldest valid invitation.
+    """
     members = []
     for label, contact in contacts.items():
         invitation, _, machine = label.partition(", ")
@@ -116,9 +122,14 @@ def members_of(
         # Each job gets the rules when it starts, and counts its bytes from zero.
         is_ci = machine == ALL_JOBS
         has_counters = is_of_this_month and not is_ci
+        # A machine that was last seen before a new invitation was made still has the old one.
+        is_invited = any(
+            label.startswith(f"{name}, ") and contact.at >= since
+            for name, since in invited_since.items()
+        )
         member = Member(
             invitation=invitation,
-            is_invited=any(label.startswith(f"{name}, ") for name in invitations),
+            is_invited=is_invited,
             last_contact=contact.at,
             machine=machine,
             version=report.version,

@@ -45,9 +45,9 @@ _STYLES = {
     "access ended": "dim",
 }
 _ABOUT_OUTDATED = (
-    "note: an outdated machine may be switched off, out of reach, or have left the team. It stays"
-    " in this list for at least 30 days. `dpip team remove NAME` ends the access of all machines"
-    " with that name"
+    "note: an outdated machine may be switched off or out of reach, use an earlier invitation, or"
+    " have left the team. It stays in this list for at least 30 days. `dpip team remove NAME` ends"
+    " the access of all machines with that name"
 )
 
 
@@ -191,6 +191,7 @@ def _resume(loaded: settings.Settings, *, as_json: bool) -> None:
             *recovery.details(),
             "Resumed: this node sends rules to its members again.",
             "Lost rules are also recovered from members that connect later.",
-            "Repeat the lost uploads and invitations, and check `dpip private token list`.",
+            "Repeat the lost uploads, yanks, deletions and invitations.",
+            "Then check `dpip private token list`.",
         ]
     print_result({"recovery": seen}, *lines, as_json=as_json, is_prose=True)

@@ -56,6 +56,7 @@ if TYPE_CHECKING:
     """A handler that takes arguments after the request: what the path says, such as a name."""
 
 log = logging.getLogger(__name__)
+_NEW_TOKEN_HINT = "ask for a new token, which `dpip private token add NAME` prints on the server"
 LOGGED_REFUSALS, REFUSALS_PERIOD = 20, 600.0
 """Uploads with an invalid token are logged for so many addresses in so many seconds, once each."""
 
@@ -173,7 +174,9 @@ class Policy:
                     self._log_refused_upload(client_address(request))
                 raise InvalidCredentials(
                     "the credentials are not `__token__` with a valid token of this node;"
-                    " it may have expired or been revoked"
+                    " it may have expired or been revoked",
+                    # To leave the credentials out helps only those who read.
+                    hint=_NEW_TOKEN_HINT if request.method == "POST" else None,
                 )
             is_known = is_valid or self._access.readers.is_allowed(request)
             if is_known:
