@@ -320,3 +320,39 @@ def test_the_environments_of_the_setting_are_solved_apart() -> None:
     outcome = world.solve(ResolveRequest(roots, LINUX, universal=True, environments=limit))
     assert isinstance(outcome, Solution)
     assert [pin.marker for pin in outcome.pins if pin.name == "a"] == list(limit)
+
+
+def pins_for(world: LazyIndex, roots: list[str], *limit: str) -> dict[str, str]:
+    """Return the marker of each version of `a`, with the setting `environments`."""
+    request = ResolveRequest(indexes.given(*roots), LINUX, universal=True, environments=limit)
+    outcome = world.solve(request)
+    assert isinstance(outcome, Solution)
+    return {pin.version: pin.marker for pin in outcome.pins if pin.name == "a"}
+
+
+def test_an_older_python_that_is_listed_first_holds_no_newer_one_back() -> None:
+    world = LazyIndex()
+    world.release("a", "1")
+    world.release("a", "2")
+    older, newer = "python_full_version < '3.13'", "python_full_version >= '3.13'"
+    assert pins_for(world, ["a", f"a<2 ; {older}"], older, newer) == {"1": older, "2": newer}
+
+
+@pytest.mark.parametrize(("system", "version"), [("linux", "1"), ("win32", "2"), ("android", "2")])
+def test_each_environment_of_the_setting_needs_a_file(system: str, version: str) -> None:
+    world = LazyIndex()
+    world.release("a", "1")
+    world.release("a", "2", tags=("py3-none-win_amd64", "py3-none-android_24_x86_64"), sdist=False)
+    limit = f"sys_platform == '{system}'"
+    assert pins_for(world, ["a"], limit) == {version: limit}
+
+
+@pytest.mark.parametrize(("tag", "versions"), [("cp313-cp313", ["1", "2"]), ("cp312-cp312", ["2"])])
+def test_a_part_takes_no_version_whose_wheels_are_all_for_newer_pythons(
+    tag: str, versions: list[str]
+) -> None:
+    world = LazyIndex()
+    world.release("a", "1")
+    world.release("a", "2", tags=(f"{tag}-win_amd64",), sdist=False)
+    world.release("b", "1")
+    assert list(pins_for(world, ["a", "b ; python_version >= '3.13'"])) == versions

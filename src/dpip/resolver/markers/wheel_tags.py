@@ -68,6 +68,8 @@ def _platform(tag: str) -> Marker:
     if tag.startswith(("manylinux", "musllinux", "linux_")):
         machine = re.sub(r"^(?:many|musl)?linux(?:\d+|_\d+_\d+)?_", "", tag)
         return and_(from_text("sys_platform == 'linux'"), _machine(machine))
+    if tag.startswith(("android_", "ios_")):
+        return from_text(f"sys_platform == '{tag.partition('_')[0]}'")
     return FALSE
 
 

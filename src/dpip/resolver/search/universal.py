@@ -23,7 +23,9 @@ computed from the requirements that lead to it.
 
 Because later parts prefer earlier versions, the order of parts decides the result. It is uv's:
 newer Pythons first, so that older ones do not hold them back, and then the parts with upper bounds,
-whose versions may suit the others too. It does not depend on the order of the requirements.
+whose versions may suit the others too. The entries of `environments` also go by their Python, and
+then as they are listed. The order of the requirements counts only as it does for one environment:
+the package that comes first is decided first, and so its splits are made first.
 """
 
 from __future__ import annotations
@@ -177,11 +179,17 @@ class EnvironmentSet:
         """Check that the files of a version cover the required environments of this set.
 
         Returns () if they do. If they miss one, returns the parts to solve separately, so that only
-        that environment has to take another version; or None if the set has no others.
+        that environment has to take another version; or None if the set has no others, or if all
+        files are wheels for newer Pythons than it has.
         """
         if any(file.kind == "sdist" for file in files):
             return ()  # It can be built anywhere.
         wheels = [wheel_name(file.filename) for file in files]
+        pythons = algebra.any_of(wheel_tags.pythons(each) if each else TRUE for each in wheels)
+        lowest, _ = algebra.python_bounds(pythons)
+        # As in uv, wheels that are too old still count: no release has any for future Pythons.
+        if algebra.is_disjoint(self.marker, algebra.between(PYTHON, lowest, None)):
+            return None
         covered = algebra.any_of(
             and_(wheel_tags.platforms(each), wheel_tags.pythons(each)) if each else TRUE
             for each in wheels
@@ -228,7 +236,8 @@ def _cut(part: Marker, at: Marker) -> list[Marker]:
 def requested_environments(request: ResolveRequest) -> EnvironmentSet:
     """Return the environments of a universal request: its Python versions on any platform."""
     marker = algebra.from_text(RequiresPython.parse(request.pythons).marker)
-    required = tuple(algebra.from_text(each) for each in request.required_environments)
+    # uv also wants a file for each entry of `environments`.
+    required = tuple(map(algebra.from_text, request.required_environments + request.environments))
     return EnvironmentSet(UniversalTarget(marker, request.target, required), marker)
 
 
@@ -254,6 +263,7 @@ class UniversalSearch:
             )
         self.waiting = [EnvironmentSet(self.environments.target, part) for part in parts]
         """The parts that are left. The first is being solved."""
+        self.waiting.sort(key=lambda part: part.oldest, reverse=True)
         self.solved: list[Marker] = []
         self.pins: dict[tuple[str, str, str], tuple[Pin, Marker]] = {}
         """Those of the solved parts, each with the environments that need it."""
