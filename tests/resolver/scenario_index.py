@@ -33,6 +33,7 @@ class ScenarioIndex:
 
         class Handler(BaseHTTPRequestHandler):
             protocol_version = "HTTP/1.1"
+            disable_nagle_algorithm = True
 
             def do_GET(self) -> None:
                 body = index._bodies.get(self.path)

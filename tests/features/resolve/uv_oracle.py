@@ -1,6 +1,6 @@
 """uv is the oracle of how dpip reads a project of uv.
 
-    python -m tests.features.resolve.uv_oracle [--count 200] [--seed 1] [--verbose]
+    python -m tests.features.resolve.uv_oracle [--count 200] [--seed 1] [--verbose] [--only-forks]
 
 Each seed gives four indexes and a project or a workspace (`uv_projects.py`). Its settings are in
 pyproject.toml, uv.toml, the user's file and variables, in old and new spellings. What must hold is:
@@ -12,6 +12,21 @@ pyproject.toml, uv.toml, the user's file and variables, in old and new spellings
 
 dpip may also say that it ignores a setting. That excuses only what this setting causes: it is
 removed from the project, and then the two tools have to agree.
+
+The first comparison is repeated with `--universal`. But these projects hardly split, so each seed
+also gives one that does (`uv_forks.py`): it has markers that conflict, wheels for some platforms,
+`environments` and `required-environments`. dpip resolves it twice, the second time with its lines
+in another order. Markers are not compared as text: a result means the versions that it installs on
+each of twelve computers. Two solvers may both be right, so what must hold is:
+
+- Each result of dpip is valid on each computer, which is checked without a solver. It has no pins
+  outside `environments`, and a file of each pin for those and for the required ones.
+- If uv has a valid solution, dpip has one, in both orders.
+- In a simple project, where nothing depends on which package is decided first, both orders give
+  uv's versions on each computer, or none of the three runs has a solution.
+
+In the other projects, other versions than uv's are only counted, and so is a solution that uv does
+not find. The same goes for versions that change with the order, as they also do in uv.
 """
 
 from __future__ import annotations
@@ -30,14 +45,18 @@ from collections.abc import Iterator
 from pathlib import Path
 from subprocess import CompletedProcess
 
+from packaging.markers import Marker
 from tests.features.install.sides import Sides
+from tests.features.resolve.uv_forks import PYTHONS, Versions, evaluate, random_forking_project
 from tests.features.resolve.uv_projects import RELIC, VARIABLES, Setting, publish, random_project
 from tests.lib import programs, warm_start
 from tests.lib.fixture_index import FixtureIndex
 from tests.lib.isolation import isolate
 from tests.lib.machine import Machine
+from tests.resolver.scenario_index import ScenarioIndex
 
 SAME, STORED = "resolve: the same versions", "prefetch: stored, and uv installs the same offline"
+SAME_FORKS = "forks: the same versions on each computer"
 Pins = dict[str, tuple[str, str]]
 """The version and the index of each package."""
 
@@ -85,14 +104,14 @@ class Trial:
         assert "Traceback" not in done.stderr, f"dpip crashes: {done.stderr[-800:]}"
         return done
 
-    def compare_resolve(self) -> str:
+    def compare_resolve(self, *options: str) -> str:
         """Return the outcome, after removing the settings that dpip says it ignores."""
-        theirs = self._uv("pip", "compile", "pyproject.toml", "--emit-index-annotation")
+        theirs = self._uv("pip", "compile", "pyproject.toml", "--emit-index-annotation", *options)
         if theirs.returncode and "No solution found" not in theirs.stderr:
             return "resolve: uv refuses the project"
         lock = self.machine.project / "pylock.toml"
         lock.unlink(missing_ok=True)
-        ours = self._dpip("resolve", "pyproject.toml", RELIC, "-o", lock.name)
+        ours = self._dpip("resolve", "pyproject.toml", RELIC, "-o", lock.name, *options)
         our_pins = None if ours.returncode else _pins_in_lock(lock)
         their_pins = None if theirs.returncode else _pins_of_uv(theirs.stdout)
         if our_pins:
@@ -107,7 +126,8 @@ class Trial:
             named += [each for each in self.project.settings if each.key == "sources"]
         self.project.settings = [each for each in self.project.settings if each not in named]
         self.variables = self.project.write(self.top)
-        return f"{self.compare_resolve().partition(',')[0]}, without the settings that dpip names"
+        outcome = self.compare_resolve(*options).partition(",")[0]
+        return f"{outcome}, without the settings that dpip names"
 
     def _is_named(self, setting: Setting, messages: str) -> bool:
         """Return whether dpip says that it ignores this very setting."""
@@ -155,6 +175,56 @@ class Trial:
         return STORED
 
 
+class ForkTrial:
+    """The project of one seed that splits. `compare` raises AssertionError for a difference."""
+
+    def __init__(self, seed: int, folder: Path, index: ScenarioIndex) -> None:
+        self.chance = random.Random(f"forks {seed}")
+        self.project = random_forking_project(self.chance)
+        self.uv = programs.require("uv")
+        self.machine = Machine.create(folder, DPIP_TIMEOUTS="all=3600", UV_HTTP_RETRIES="0")
+        index.serve(self.project.scenario())
+        self.options = ("--universal", "--python-version", PYTHONS[0], "--index-url", index.url)
+        self.printed: list[str] = []
+        """What each run has printed, for the report of a difference."""
+
+    def _resolve(self, lines: list[str], *command: str | Path) -> Versions | None:
+        self.machine.write({"pyproject.toml": self.project.text(lines)})
+        done = self.machine.call(*command, "pyproject.toml", *self.options, code=None)
+        tool = "uv" if command[0] == self.uv else "dpip"
+        self.printed.append(f"{tool}, for {lines}:\n{done.stdout or done.stderr}")
+        if done.returncode:
+            assert "no solution found" in done.stderr.lower(), f"{tool} fails for another reason"
+            return None
+        return evaluate(done.stdout)
+
+    def compare(self) -> str:
+        """Return the outcome."""
+        project, lines = self.project, self.project.dependencies
+        reordered = list(lines)
+        while reordered == lines:
+            self.chance.shuffle(reordered)
+        theirs = self._resolve(lines, self.uv, "pip", "compile", "--python", sys.executable)
+        first, second = (
+            self._resolve(each, *self.machine.dpip_command, "resolve")
+            for each in (lines, reordered)
+        )
+        for ours in filter(None, (first, second)):
+            faults = list(project.faults(ours))
+            assert not faults, f"dpip's solution is invalid: {faults[0]}"
+        if project.is_simple:
+            assert first == second, "dpip's result depends on the order of the lines"
+        if theirs and any(project.faults(theirs)):
+            return "forks: uv's solution is invalid"
+        assert not theirs or (first and second), "only uv has a solution"
+        if first == second == theirs:
+            return SAME_FORKS if theirs else "forks: neither has a solution"
+        assert not project.is_simple, "dpip and uv differ in a simple project"
+        if not theirs:
+            return "forks: only dpip has a solution, which is valid"
+        return f"forks: other valid versions {'than uv' if first == second else 'in each order'}"
+
+
 def _doubts_only_builds(answer: str) -> bool:
     """Return whether a project would be stored if dpip knew that these builds fetch nothing."""
     projects = json.loads(answer or "{}").get("projects", [])
@@ -166,15 +236,30 @@ def _doubts_only_builds(answer: str) -> bool:
 
 def _pins_in_lock(lock: Path) -> Pins:
     packages = [x for x in tomllib.loads(lock.read_text())["packages"] if x["name"] != RELIC]
-    return {each["name"]: (each["version"], each["index"].rstrip("/")) for each in packages}
+    return {
+        each["name"]: (each["version"], each["index"].rstrip("/"))
+        for each in packages
+        if _applies(each.get("marker", ""))
+    }
 
 
 def _pins_of_uv(text: str) -> Pins:
-    found = re.findall(r"(?m)^(\w+)==(\S+)\n(?: +#.*\n)*? +# from (\S+)", text)
-    return {name: (version, index.rstrip("/")) for name, version, index in found}
+    found = re.findall(r"(?m)^(\w+)==(\S+)(?: ; (.*))?\n(?: +#.*\n)*? +# from (\S+)", text)
+    return {
+        name: (version, index.rstrip("/"))
+        for name, version, marker, index in found
+        if _applies(marker)
+    }
 
 
-def try_seed(seed: int, folder: Path, pip: Sides) -> tuple[list[str], list[str]]:
+def _applies(marker: str) -> bool:
+    """Return whether a pin is for this Python. All that exist get the same of these packages."""
+    return not marker or Marker(marker).evaluate()
+
+
+def try_seed(
+    seed: int, folder: Path, pip: Sides, *, universal: bool = False
+) -> tuple[list[str], list[str]]:
     """Return the outcomes of the commands that agree with uv, and the differences."""
     with contextlib.ExitStack() as stack:
         indexes = [stack.enter_context(FixtureIndex()) for _ in range(4)]
@@ -183,6 +268,9 @@ def try_seed(seed: int, folder: Path, pip: Sides) -> tuple[list[str], list[str]]
         settings, outcomes = trial.project.settings, []
         with trial.noting_differences():
             outcomes.append(trial.compare_resolve())
+        if universal:
+            with trial.noting_differences():
+                outcomes.append(f"universal {trial.compare_resolve('--universal')}")
         trial.project.settings = settings
         trial.variables = trial.project.write(trial.top)
         with trial.noting_differences():
@@ -190,11 +278,22 @@ def try_seed(seed: int, folder: Path, pip: Sides) -> tuple[list[str], list[str]]
         return outcomes, trial.differences
 
 
+def try_forks(seed: int, folder: Path) -> tuple[list[str], list[str]]:
+    """Return the same as `try_seed`, for the project that splits."""
+    with ScenarioIndex() as index:
+        trial = ForkTrial(seed, folder / "forks", index)
+        try:
+            return [trial.compare()], []
+        except AssertionError as error:
+            return [], ["\n".join([str(error), str(trial.project), *trial.printed])]
+
+
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--count", type=int, default=200)
     parser.add_argument("--seed", type=int, default=1, help="the first one")
     parser.add_argument("--verbose", action="store_true", help="print the outcomes of each seed")
+    parser.add_argument("--only-forks", action="store_true", help="only the projects that split")
     args = parser.parse_args()
     isolate()
     outcomes, differences = Counter[str](), 0
@@ -202,7 +301,10 @@ def main() -> int:
         warm_start.start()
         for seed in range(args.seed, args.seed + args.count):
             with tempfile.TemporaryDirectory() as folder:
-                found, texts = try_seed(seed, Path(folder).resolve(), pip)
+                found, texts = try_forks(seed, Path(folder).resolve())
+                if not args.only_forks:
+                    more = try_seed(seed, Path(folder).resolve(), pip, universal=True)
+                    found, texts = found + more[0], texts + more[1]
             differences += len(texts)
             for text in texts:
                 print(f"seed {seed}: {text}\n", flush=True)
@@ -213,7 +315,8 @@ def main() -> int:
     print(f"{differences} differences in {args.count} seeds")
     for outcome, count in outcomes.most_common():
         print(f"{count:6}  {outcome}")
-    return int(differences > 0 or not (outcomes[SAME] and outcomes[STORED]))
+    expected = [SAME_FORKS] if args.only_forks else [SAME_FORKS, SAME, STORED]
+    return int(differences > 0 or not all(outcomes[each] for each in expected))
 
 
 if __name__ == "__main__":
