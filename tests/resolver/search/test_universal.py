@@ -356,3 +356,37 @@ def test_a_part_takes_no_version_whose_wheels_are_all_for_newer_pythons(
     world.release("a", "2", tags=(f"{tag}-win_amd64",), sdist=False)
     world.release("b", "1")
     assert list(pins_for(world, ["a", "b ; python_version >= '3.13'"])) == versions
+
+
+def test_a_split_for_a_future_python_needs_no_wheel_in_an_environment_of_the_setting() -> None:
+    world = LazyIndex()
+    world.release("a", "1", tags=("cp312-cp312-win_amd64",), sdist=False)
+    world.release("b", "1", ["c ; python_version >= '3.14'"])
+    world.release("c", "1")
+    windows = "sys_platform == 'win32'"
+    assert pins_for(world, ["a", "b"], windows) == {"1": windows}
+
+
+def test_a_newer_python_does_not_raise_the_lowest_version_of_an_older_one() -> None:
+    world = LazyIndex()
+    world.release("a", "1")
+    world.release("a", "2")
+    roots = indexes.given("a", "a>=2 ; python_version >= '3.13'")
+    outcome = world.solve(ResolveRequest(roots, LINUX, universal=True, resolution="lowest"))
+    assert isinstance(outcome, Solution)
+    assert [pin.version for pin in outcome.pins] == ["1", "2"]
+
+
+def test_a_direct_dependency_of_one_part_gets_its_lowest_version_only_there() -> None:
+    world = LazyIndex()
+    world.release("a", "1")
+    world.release("a", "2")
+    world.release("b", "1", ["a"])
+    newer = "python_full_version >= '3.13'"
+    roots = indexes.given("b", f"a ; {newer}")
+    outcome = world.solve(ResolveRequest(roots, LINUX, universal=True, resolution="lowest-direct"))
+    assert isinstance(outcome, Solution)
+    assert [(pin.version, pin.marker) for pin in outcome.pins if pin.name == "a"] == [
+        ("1", newer),
+        ("2", "python_full_version < '3.13'"),
+    ]

@@ -23,9 +23,9 @@ computed from the requirements that lead to it.
 
 Because later parts prefer earlier versions, the order of parts decides the result. It is uv's:
 newer Pythons first, so that older ones do not hold them back, and then the parts with upper bounds,
-whose versions may suit the others too. The entries of `environments` also go by their Python, and
-then as they are listed. The order of the requirements counts only as it does for one environment:
-the package that comes first is decided first, and so its splits are made first.
+whose versions may suit the others too. For the lowest versions, older Pythons are first. The order
+of the requirements does not change that of the parts. But as for one environment, the package that
+is listed first is decided first, and so its splits are made first.
 """
 
 from __future__ import annotations
@@ -68,6 +68,14 @@ class UniversalTarget:
     """Metadata is read from the wheels for this environment if there is a choice."""
     required: tuple[Marker, ...]
     """Environments for which every version must have a compatible file."""
+    listed: tuple[Marker, ...]
+    """The entries of uv's setting `environments`. A version needs a file somewhere in its entry."""
+    is_highest: bool
+    """Whether the newest versions are preferred."""
+
+    def by_python(self, parts: Iterable[EnvironmentSet]) -> list[EnvironmentSet]:
+        """Sort parts for solving. Those with the same oldest Python keep their order."""
+        return sorted(parts, key=lambda part: part.oldest, reverse=self.is_highest)
 
 
 _UPPER_BOUND = re.compile("<|==|~=")
@@ -147,17 +155,17 @@ class EnvironmentSet:
         for meaning in sorted(splits, key=lambda each: algebra.text(each, self.marker)):
             parts = _cut_all(parts, meaning)
 
-        def priority(part: EnvironmentSet) -> tuple[Cut, int]:
-            upper_bounds = sum(
+        def upper_bounds(part: EnvironmentSet) -> int:
+            return sum(
                 _UPPER_BOUND.search(specifier) is not None
                 for group in groups.values()
                 for meaning, asked in group.items()
                 if not algebra.is_disjoint(part.marker, meaning)
                 for specifier, _ in asked
             )
-            return part.oldest, upper_bounds
 
-        return tuple(sorted(self._parts(parts), key=priority, reverse=True))
+        ordered = sorted(self._parts(parts), key=upper_bounds, reverse=True)
+        return tuple(self.target.by_python(ordered))
 
     def _is_newer(self, meaning: Marker) -> bool:
         """Return whether a marker excludes the oldest Pythons of the set.
@@ -179,8 +187,8 @@ class EnvironmentSet:
         """Check that the files of a version cover the required environments of this set.
 
         Returns () if they do. If they miss one, returns the parts to solve separately, so that only
-        that environment has to take another version; or None if the set has no others, or if all
-        files are wheels for newer Pythons than it has.
+        that environment has to take another version; or None if the set has no others. It is also
+        None if no file suits its entry of `environments`, or if all are for newer Pythons.
         """
         if any(file.kind == "sdist" for file in files):
             return ()  # It can be built anywhere.
@@ -194,6 +202,12 @@ class EnvironmentSet:
             and_(wheel_tags.platforms(each), wheel_tags.pythons(each)) if each else TRUE
             for each in wheels
         )
+        for listed in self.target.listed:
+            # Not for each part of an entry: a split for a future Python must not fail the whole.
+            if algebra.is_disjoint(covered, listed) and not algebra.is_disjoint(
+                self.marker, listed
+            ):
+                return None
         for required in self.target.required:
             here = and_(self.marker, required)
             # Any overlap will do: `sys_platform == "linux"` does not ask for a wheel for each
@@ -236,9 +250,11 @@ def _cut(part: Marker, at: Marker) -> list[Marker]:
 def requested_environments(request: ResolveRequest) -> EnvironmentSet:
     """Return the environments of a universal request: its Python versions on any platform."""
     marker = algebra.from_text(RequiresPython.parse(request.pythons).marker)
-    # uv also wants a file for each entry of `environments`.
-    required = tuple(map(algebra.from_text, request.required_environments + request.environments))
-    return EnvironmentSet(UniversalTarget(marker, request.target, required), marker)
+    required = tuple(algebra.from_text(each) for each in request.required_environments)
+    listed = tuple(and_(marker, algebra.from_text(each)) for each in request.environments)
+    is_highest = request.resolution == "highest"
+    target = UniversalTarget(marker, request.target, required, listed, is_highest)
+    return EnvironmentSet(target, marker)
 
 
 class UniversalSearch:
@@ -261,9 +277,9 @@ class UniversalSearch:
                 f"none of the environments to resolve for has Python {request.pythons}",
                 hint="give the oldest Python of the setting `environments` with --python-version",
             )
-        self.waiting = [EnvironmentSet(self.environments.target, part) for part in parts]
+        target = self.environments.target
+        self.waiting = target.by_python(EnvironmentSet(target, part) for part in parts)
         """The parts that are left. The first is being solved."""
-        self.waiting.sort(key=lambda part: part.oldest, reverse=True)
         self.solved: list[Marker] = []
         self.pins: dict[tuple[str, str, str], tuple[Pin, Marker]] = {}
         """Those of the solved parts, each with the environments that need it."""
@@ -306,7 +322,9 @@ class UniversalSearch:
                 # The same version from another URL or index is another package.
                 key = pin.name, pin.version, pin.url or pin.file.index
                 self.pins[key] = _merge_pin(self.pins.get(key), pin, needed[pin.name])
-        self.request = replace(self.request, preferences=preferences)
+        # A package may be a direct dependency in one part only, and wants the lowest version there.
+        if self.request.resolution != "lowest-direct":
+            self.request = replace(self.request, preferences=preferences)
         self.solved.append(environments.marker)
         self.warnings.update(outcome.warnings)
         del self.waiting[0]
