@@ -80,12 +80,14 @@ class ForkingProject:
     dependencies: list[str]
     environments: list[str]
     required: list[str]
+    resolution: str
     packages: Scenario
     is_simple: bool
     """Whether the versions follow from the rules, whichever package a solver decides first.
 
     All releases of a package then have the same dependencies, without markers. No environment is
-    required. Releases differ in their Requires-Python or in their wheels, but not in both.
+    required. Releases differ in their Requires-Python or in their wheels, but not in both, and
+    not in their wheels if there are `environments`.
     """
 
     def text(self, dependencies: Sequence[str]) -> str:
@@ -94,7 +96,8 @@ class ForkingProject:
         lines = [
             '[project]\nname = "top"\nversion = "1"',
             f'requires-python = ">={PYTHONS[0]}"',
-            f"dependencies = {as_toml(list(dependencies))}\n[tool.uv]",
+            f"dependencies = {as_toml(list(dependencies))}",
+            f'[tool.uv]\nresolution = "{self.resolution}"',
             *(f"{key} = {as_toml(value)}" for key, value in settings.items() if value),
         ]
         return "\n".join(lines)
@@ -132,6 +135,14 @@ class ForkingProject:
                 if not any(self._has_file(each, name, version) for each in required):
                     yield f"{name} {version} has no file for {marker}"
 
+    def lacks_files(self, versions: Versions) -> bool:
+        """Return whether a solution has a pin that one of the computers cannot install."""
+        return not all(
+            self._has_file(computer, name, version)
+            for computer, chosen in versions.items()
+            for name, version in chosen.items()
+        )
+
     def _has_file(self, computer: Computer, name: str, version: str) -> bool:
         judge = Judge(self.scenario(), environment(*computer), tags_of(*computer))
         return judge.has_file(name, self.packages[name]["versions"][version])
@@ -148,6 +159,8 @@ def random_forking_project(chance: random.Random) -> ForkingProject:
         environments = chance.sample(division, chance.randint(len(division) - 1, len(division)))
     required = chance.sample(REQUIRED, 0 if is_simple else chance.choice([0, 1, 1, 2]))
     limits = chance.sample(["python", "wheels"], 1 if is_simple else 2)
+    if is_simple and environments:
+        limits = ["python"]
     of_packages = [] if is_simple else divisions
     packages = {}
     for place, name in enumerate(NAMES):
@@ -159,7 +172,8 @@ def random_forking_project(chance: random.Random) -> ForkingProject:
             releases[version] = {"requires": requires, **_files(chance, version, limits)}
         packages[name] = {"versions": releases}
     dependencies = _requirements(chance, NAMES, divisions, chance.randint(2, 3))
-    return ForkingProject(dependencies, environments, required, packages, is_simple)
+    resolution = chance.choices(["highest", "lowest", "lowest-direct"], [7, 2, 1])[0]
+    return ForkingProject(dependencies, environments, required, resolution, packages, is_simple)
 
 
 def _requirements(

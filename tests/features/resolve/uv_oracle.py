@@ -15,24 +15,27 @@ removed from the project, and then the two tools have to agree.
 
 The first comparison is repeated with `--universal`. But these projects hardly split, so each seed
 also gives one that does (`uv_forks.py`): it has markers that conflict, wheels for some platforms,
-`environments` and `required-environments`. dpip resolves it twice, the second time with its lines
-in another order. Markers are not compared as text: a result means the versions that it installs on
-each of twelve computers. Two solvers may both be right, so what must hold is:
+`environments` and `required-environments`. dpip resolves it with its lines in up to three orders.
+Markers are not compared as text: a result means the versions that it installs on each of twelve
+computers. Two solvers may both be right, so what must hold is:
 
 - Each result of dpip is valid on each computer, which is checked without a solver. It has no pins
   outside `environments`, and a file of each pin for those and for the required ones.
-- If uv has a valid solution, dpip has one, in both orders.
-- In a simple project, where nothing depends on which package is decided first, both orders give
-  uv's versions on each computer, or none of the three runs has a solution.
+- If uv has a valid solution, dpip has one in each order. The one excuse is that dpip names a
+  missing wheel, and that one of the computers indeed cannot install uv's solution.
+- In a simple project, where nothing depends on which package is decided first, dpip's result is the
+  same in each order, and it is uv's. If two parts rank alike, uv goes by the order of the lines, so
+  its result for another order also counts.
 
-In the other projects, other versions than uv's are only counted, and so is a solution that uv does
-not find. The same goes for versions that change with the order, as they also do in uv.
+In the other projects, versions that differ from uv's or change with the order are only counted, and
+so is a valid solution that uv does not find.
 """
 
 from __future__ import annotations
 
 import argparse
 import contextlib
+import itertools
 import json
 import os
 import random
@@ -188,41 +191,50 @@ class ForkTrial:
         self.printed: list[str] = []
         """What each run has printed, for the report of a difference."""
 
-    def _resolve(self, lines: list[str], *command: str | Path) -> Versions | None:
+    def _resolve(self, lines: list[str], tool: str) -> Versions | None:
         self.machine.write({"pyproject.toml": self.project.text(lines)})
+        command = [*self.machine.dpip_command, "resolve"]
+        if tool == "uv":
+            command = [str(self.uv), "pip", "compile", "--python", sys.executable]
         done = self.machine.call(*command, "pyproject.toml", *self.options, code=None)
-        tool = "uv" if command[0] == self.uv else "dpip"
         self.printed.append(f"{tool}, for {lines}:\n{done.stdout or done.stderr}")
         if done.returncode:
             assert "no solution found" in done.stderr.lower(), f"{tool} fails for another reason"
             return None
         return evaluate(done.stdout)
 
+    def _other_orders(self) -> list[list[str]]:
+        """Return the lines in reverse, and in up to ten more orders."""
+        _, *orders, reverse = map(list, itertools.permutations(self.project.dependencies))
+        return [reverse, *self.chance.sample(orders, min(10, len(orders)))]
+
     def compare(self) -> str:
         """Return the outcome."""
-        project, lines = self.project, self.project.dependencies
-        reordered = list(lines)
-        while reordered == lines:
-            self.chance.shuffle(reordered)
-        theirs = self._resolve(lines, self.uv, "pip", "compile", "--python", sys.executable)
-        first, second = (
-            self._resolve(each, *self.machine.dpip_command, "resolve")
-            for each in (lines, reordered)
-        )
-        for ours in filter(None, (first, second)):
-            faults = list(project.faults(ours))
-            assert not faults, f"dpip's solution is invalid: {faults[0]}"
+        project, orders = self.project, self._other_orders()
+        theirs = self._resolve(project.dependencies, "uv")
+        is_valid = theirs is not None and not any(project.faults(theirs))
+        results = []
+        for lines in (project.dependencies, *orders[:2]):
+            results.append(ours := self._resolve(lines, "dpip"))
+            if ours:
+                faults = list(project.faults(ours))
+                assert not faults, f"dpip's solution is invalid: {faults[0]}"
+            elif theirs and is_valid:
+                is_excused = "has no wheel" in self.printed[-1] and project.lacks_files(theirs)
+                assert is_excused, "only uv has a solution"
+        is_stable = all(each == ours for each in results)
+        if is_stable and ours == theirs:
+            return SAME_FORKS if ours else "forks: neither has a solution"
         if project.is_simple:
-            assert first == second, "dpip's result depends on the order of the lines"
-        if theirs and any(project.faults(theirs)):
-            return "forks: uv's solution is invalid"
-        assert not theirs or (first and second), "only uv has a solution"
-        if first == second == theirs:
-            return SAME_FORKS if theirs else "forks: neither has a solution"
-        assert not project.is_simple, "dpip and uv differ in a simple project"
-        if not theirs:
-            return "forks: only dpip has a solution, which is valid"
-        return f"forks: other valid versions {'than uv' if first == second else 'in each order'}"
+            assert is_stable, "dpip's result depends on the order of the lines"
+            is_found = any(self._resolve(lines, "uv") == ours for lines in orders)
+            assert is_found, "dpip and uv differ in a simple project"
+            return "forks: the versions that uv has for another order"
+        if not is_valid:
+            return "forks: uv has no valid solution"
+        if not all(results):
+            return "forks: only uv has a solution, which lacks files"
+        return f"forks: other valid versions {'than uv' if is_stable else 'in another order'}"
 
 
 def _doubts_only_builds(answer: str) -> bool:
