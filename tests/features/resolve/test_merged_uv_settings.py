@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from tests.features.install.sides import Sides
 from tests.features.resolve.resolving import Printed, Resolve
-from tests.features.resolve.uv_oracle import SAME, STORED, try_seed
+from tests.features.resolve.uv_oracle import SAME, STORED, try_forks, try_seed
 from tests.lib.fixture_index import FixtureIndex
 from tests.lib.wheels import sdist, wheel
 
@@ -30,6 +30,14 @@ def pip(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Sides]:
 def test_random_projects(seed: int, pip: Sides, tmp_path: Path) -> None:
     """These have mixed spellings, both tables, variables and builds. `make oracle-uv` has more."""
     assert try_seed(seed, tmp_path.resolve(), pip) == ([SAME, STORED], [])
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("seed", [8, 20, 41, 62, 71, 89, 111])
+def test_random_projects_that_split(seed: int, tmp_path: Path) -> None:
+    """These depend on the order of parts, on `environments` and on the Python of a wheel."""
+    _, differences = try_forks(seed, tmp_path.resolve())
+    assert not differences, differences[0]
 
 
 @pytest.fixture
