@@ -338,11 +338,14 @@ def test_an_older_python_that_is_listed_first_holds_no_newer_one_back() -> None:
     assert pins_for(world, ["a", f"a<2 ; {older}"], older, newer) == {"1": older, "2": newer}
 
 
-@pytest.mark.parametrize(("system", "version"), [("linux", "1"), ("win32", "2"), ("android", "2")])
+@pytest.mark.parametrize(
+    ("system", "version"), [("linux", "1"), ("win32", "2"), ("android", "2"), ("emscripten", "2")]
+)
 def test_each_environment_of_the_setting_needs_a_file(system: str, version: str) -> None:
     world = LazyIndex()
     world.release("a", "1")
-    world.release("a", "2", tags=("py3-none-win_amd64", "py3-none-android_24_x86_64"), sdist=False)
+    platforms = ("win_amd64", "android_24_x86_64", "pyodide_2025_0_wasm32")
+    world.release("a", "2", tags=tuple(f"py3-none-{each}" for each in platforms), sdist=False)
     limit = f"sys_platform == '{system}'"
     assert pins_for(world, ["a"], limit) == {version: limit}
 

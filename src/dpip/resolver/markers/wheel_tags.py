@@ -70,6 +70,8 @@ def _platform(tag: str) -> Marker:
         return and_(from_text("sys_platform == 'linux'"), _machine(machine))
     if tag.startswith(("android_", "ios_")):
         return from_text(f"sys_platform == '{tag.partition('_')[0]}'")
+    if tag.startswith(("pyodide_", "pyemscripten_", "emscripten_")):
+        return from_text("sys_platform == 'emscripten'")
     return FALSE
 
 
