@@ -33,7 +33,11 @@ def earlier_code(tmp_path: Path) -> dict[str, Any]:
     if done.returncode:
         programs.absent("the history of the repository", "run `git fetch --unshallow`")
     subprocess.run(["tar", "-x", "-C", tmp_path], input=done.stdout, check=True)
-    return {"PYTHONPATH": os.pathsep.join(str(tmp_path / each) for each in export[3:])}
+    return {
+        "PYTHONPATH": os.pathsep.join(str(tmp_path / each) for each in export[3:]),
+        # It refuses the names of time-outs that were added later.
+        "DPIP_TIMEOUTS": "all=3600,index_retry=0.01,transport_retry=0.01,silent_server=3",
+    }
 
 
 def test_a_rolling_upgrade(
