@@ -213,7 +213,7 @@ class PageCache:
             with contextlib.suppress(DpipError):
                 await self._fetch_and_store(self._look_up(request, client))
         lookup = self._look_up(request, client, fallback_caches)
-        if lookup.stored is None and self.catalog.has_unverified_page(name):
+        if lookup.stored is None and self._has_unverified_page(name):
             # Whether that page counts depends on pip's settings, which may not have been read yet.
             await self.client.prepare()
             lookup = self._look_up(request, client, fallback_caches)
@@ -275,6 +275,11 @@ class PageCache:
             return StoredAnswer(record, None) if is_valid else None
         content = self.catalog.content(name)
         return None if content is None else StoredAnswer(record, content)
+
+    def _has_unverified_page(self, name: str) -> bool:
+        """Return whether the stored page came while the index's certificate was not checked."""
+        record = self.catalog.page_record(name)
+        return record is not None and record.came_unverified
 
     def _state(self, lookup: _Lookup) -> PageState:
         """Collect the facts from which `freshness.decide` tells whether to ask the index."""
@@ -425,7 +430,7 @@ class PageCache:
     def _during_outage(self, lookup: _Lookup, *, otherwise: DpipError) -> Page:
         """Return the last page of an index that cannot be asked, or repeat its last refusal."""
         if (fallback := self._fallback(lookup)) is None:
-            if not lookup.client.is_tool and self.catalog.has_unverified_page(lookup.name):
+            if not lookup.client.is_tool and self._has_unverified_page(lookup.name):
                 raise UnverifiedIndex(
                     f"the stored page of {lookup.name!r} came while pip's trusted-host named its"
                     " index, and the index cannot be asked again; check the network and the"

@@ -251,7 +251,8 @@ class Index:
 
     def has_unverified_page(self, name: str) -> bool:
         """Return whether a stored page came while its index's certificate was not checked."""
-        return self._stored.catalog.has_unverified_page(name)
+        record = self._stored.catalog.page_record(name)
+        return record is not None and record.came_unverified
 
     async def aclose(self) -> None:
         """Close every connection."""

@@ -144,11 +144,6 @@ class Catalog:
         row = self._one(f"SELECT {RECORD_COLUMNS} FROM projects {OF_PAGE}", self.index_url, name)
         return None if row is None else PageRecord(row[0], row[1], bool(row[2]), *row[3:])
 
-    def has_unverified_page(self, name: str) -> bool:
-        """Return whether a stored page came while its index's certificate was not checked."""
-        record = self.page_record(name)
-        return record is not None and record.came_unverified
-
     def confirmed_at(self, name: str) -> float:
         """Return when the index last responded about a page; 0 if it never did."""
         record = self.page_record(name)
