@@ -121,6 +121,7 @@ RELOAD_SETTINGS: AdminCommand[answers.ReloadedSettings] = AdminCommand("reload_s
 STOP: AdminCommand[None] = AdminCommand("stop")
 RELOAD: AdminCommand[None] = AdminCommand("reload")
 CHECK_FINDINGS: AdminCommand[None] = AdminCommand("check_findings")
+RETRY_SKIPPED: AdminCommand[None] = AdminCommand("retry_skipped")
 CATCH_UP: AdminCommand[bool] = AdminCommand("catch_up")
 STORE_REPOSITORY: AdminCommand[None] = AdminCommand("store_repository")
 END_COMMAND: AdminCommand[list[str]] = AdminCommand("end_command")

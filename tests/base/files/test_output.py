@@ -25,7 +25,9 @@ pytestmark = pytest.mark.process
 
 NOBODY = 65534
 BODY = b"flask==3.1\n"
-WRITE = "import sys; from dpip.base import output; output.write(sys.argv[1], b'flask==3.1\\n')"
+WRITE = (
+    "import sys; from dpip.base.files import output; output.write(sys.argv[1], b'flask==3.1\\n')"
+)
 
 
 @contextlib.contextmanager

@@ -20,7 +20,7 @@ from dpip.features.published.keep import release_ended
 from dpip.features.published.kubo import SYNC_INTERVAL, KuboConnection
 from dpip.features.published.own_index import RENEWAL_INTERVAL, renew
 from dpip.home import Home
-from dpip.ipc.admin import WAITS
+from dpip.ipc.admin import RETRY_SKIPPED, WAITS
 from dpip.ipfs.errors import IpfsError
 from dpip.ipfs.gateway import ContentSource, DelegatedRouter, GatewayWorkers, RoutingPeer, serve
 from dpip.ipfs.ipns import DnsLinks, parse_name
@@ -82,7 +82,10 @@ class PublishedService(Service):
         # Readers have threads and turns of their own, so that they never wait behind strangers.
         self._reader_workers = GatewayWorkers()
         self._stranger_workers = GatewayWorkers()
-        self.admin_handlers = [WAITS.handled_by(followed.waits)]
+        self.admin_handlers = [
+            WAITS.handled_by(followed.waits),
+            RETRY_SKIPPED.handled_by(followed.retry_skipped),
+        ]
         self.routes = [
             Route(f"/ipfs{AND_BELOW}", None, Access.BLOCKS, self._gateway, service=_service_of),
             Route(f"/ipns{AND_BELOW}", None, Access.BLOCKS, self._gateway, service=_service_of),

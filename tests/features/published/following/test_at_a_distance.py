@@ -140,6 +140,7 @@ def test_a_skipped_index_is_named_by_the_command_and_by_the_status(
     machine: Machine, index: FixtureIndex, gateway: DistantGateway
 ) -> None:
     index.add("lamp", wheel("lamp", "1.0"))
+    index.add("desk", wheel("desk", "1.0"))
     machine.dpip("index", "use", f"{NAME}@{gateway.url}")
     machine.dpip("index", "refresh", "--wait")
     store, gateway.store = gateway.store, MemoryBlockstore()
@@ -148,12 +149,13 @@ def test_a_skipped_index_is_named_by_the_command_and_by_the_status(
     assert files == {"lamp-1.0-py3-none-any.whl"}
     assert warning in said
     assert warning in machine.dpip("resolve", "lamp").stderr
-    assert f"{NAME} was skipped for lamp" in machine.dpip("status", code=None).stdout
+    machine.dpip("resolve", "desk")
+    assert f"{NAME} was skipped for desk and" in machine.dpip("status", code=None).stdout
 
     gateway.store = store
     files, said = download(machine)
     assert LAMP.filename in files
-    # The node has also asked for the page of pip, which only a refresh reads again.
+    # Nobody asks for the other page again, so the status advises this.
     machine.dpip("index", "refresh", "--wait")
     assert "was skipped" not in said + machine.dpip("status").stdout
 

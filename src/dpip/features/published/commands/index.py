@@ -12,6 +12,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import sys
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -31,6 +32,7 @@ from dpip.features.published.indexes import Subscription
 from dpip.features.published.ipfs_content import keys
 from dpip.features.published.own_index import publish
 from dpip.home import check_format, prepare
+from dpip.ipc.admin import RETRY_SKIPPED, Admin
 from dpip.ipfs import ipns
 from dpip.node.access.public_services import is_reachable
 from dpip.store.archives.content_store import ipfs_errors
@@ -148,6 +150,10 @@ def _refresh(config: settings.Settings, args: argparse.Namespace) -> tuple[Any, 
         return {"started": started}, [text]
     with Progress("refreshing"):
         failures = refresh.refresh(config)
+        # A node would try by itself within a minute, and report a skipped index until then.
+        with contextlib.suppress(DpipError):
+            if (admin := Admin.find(config.home)) is not None:
+                admin.post(RETRY_SKIPPED)
     for one in map(Subscription.parse, config.followed_indexes):
         try:
             if one.label not in failures:

@@ -160,6 +160,10 @@ class FollowedIndex(PublishedIndex):
     async def note_search(self, failure: DpipError | None) -> None:
         """Take the result of a search for its head, and try the skipped pages again."""
         await super().note_search(failure)
+        await self.retry_skipped()
+
+    async def retry_skipped(self) -> None:
+        """Read the pages that were made without this index, until it fails again."""
         with contextlib.suppress(UpstreamUnavailable):
             for name in list(self.timeout.skipped):
                 with contextlib.suppress(ProjectNotFound, UpstreamInvalid):

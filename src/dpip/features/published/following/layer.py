@@ -199,6 +199,11 @@ class FollowedLayer(UpstreamLayer, Explainer):
         for index in indexes:
             await index.note_search(failures.get(index.label))
 
+    async def retry_skipped(self) -> None:
+        """Read the pages again for which an index was skipped."""
+        for index in self.indexes:
+            await index.retry_skipped()
+
     async def expire_changed(self, pages: PageCache) -> None:
         """Expire the pages that new heads have changed since the last call."""
         for index in self.indexes:
