@@ -100,7 +100,8 @@ def refuse_planted(path: "Path", status: os.stat_result, *, private: bool = Fals
     is_hard_link = status.st_nlink > 1 and not stat.S_ISDIR(status.st_mode)
     if status.st_uid in trusted and not is_hard_link:
         return
-    if stat.S_ISCHR(status.st_mode) and status.st_rdev == os.stat(os.devnull).st_rdev:
+    is_device = stat.S_ISCHR(status.st_mode)
+    if sys.platform != "win32" and is_device and status.st_rdev == os.stat(os.devnull).st_rdev:
         return  # In a container without privileges, it belongs to nobody.
     place = os.path.realpath(os.path.dirname(path))
     folder = os.stat(place)

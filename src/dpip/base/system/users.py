@@ -14,6 +14,7 @@ from .files import user_id
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Callable
+    from pathlib import Path
 
 
 def is_root() -> bool:
@@ -52,6 +53,40 @@ def _is_for_everybody(folder: str) -> bool:
         return stat.S_IMODE(os.stat(folder).st_mode) == 0o1777
     except OSError:
         return False
+
+
+def can_others_write(folder: "Path") -> bool:
+    """Return whether another user can write to a folder, or put another one in its place."""
+    if sys.platform != "win32":
+        for path in (folder, *folder.parents):
+            status = path.stat()
+            if path != folder and status.st_mode & stat.S_ISVTX:
+                # As in /tmp, only its owner and that of an entry can rename the entry.
+                is_shared = False
+            else:
+                is_of_team = status.st_mode & stat.S_IWGRP and not _is_own_group(status.st_gid)
+                is_shared = bool(is_of_team or status.st_mode & stat.S_IWOTH)
+            if is_shared or status.st_uid not in {0, os.geteuid()}:
+                return True
+    return False
+
+
+def _is_own_group(group_id: int) -> bool:
+    """Return whether a group is this user's alone, as on systems with the umask 002.
+
+    A primary group such as `staff` or `users` does not list its members, so the name decides.
+    """
+    if sys.platform == "win32":
+        return False
+    else:
+        import grp
+        import pwd
+
+        try:
+            group, name = grp.getgrgid(group_id), pwd.getpwuid(os.geteuid()).pw_name
+        except KeyError:
+            return False
+        return {group.gr_name, *group.gr_mem} == {name}
 
 
 def is_in_session_of(user: int) -> bool:

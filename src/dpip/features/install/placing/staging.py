@@ -54,6 +54,7 @@ from dpip.base.errors import DpipError
 from dpip.base.system.files import inherited_ownership
 from dpip.base.system.locks import is_held, writing
 from dpip.base.system.places import environment_of
+from dpip.base.system.users import can_others_write
 from dpip.client.environments.target_environment import STAGING_FOLDER, is_ours
 from dpip.client.environments.tracked_files import GitCheckFailed, is_tracked
 from dpip.features.install.pip_command.options import FallbackToPip
@@ -204,7 +205,7 @@ def staging(target: Path, *, is_environment: bool = True) -> Iterator[FileTransa
         lock.unlink(missing_ok=True)
 
     with ensure_folder(root):
-        if not is_environment and _can_others_write(root):
+        if not is_environment and can_others_write(root):
             raise FallbackToPip(f"other users can write to {target}")
         with writing(lock):
             _refuse_planted_journal(root)
@@ -221,40 +222,6 @@ def staging(target: Path, *, is_environment: bool = True) -> Iterator[FileTransa
                     # A signal has interrupted it. Later ones are ignored (`signals.py`).
                     clean_up()
                     raise
-
-
-def _can_others_write(folder: Path) -> bool:
-    """Return whether another user can write to a folder, or put another one in its place."""
-    if sys.platform == "win32":
-        return False  # Python knows no owners there.
-    for path in (folder, *folder.parents):
-        status = path.stat()
-        if path != folder and status.st_mode & stat.S_ISVTX:
-            # As in /tmp, only its owner and that of an entry can rename the entry.
-            is_shared = False
-        else:
-            is_of_team = status.st_mode & stat.S_IWGRP and not _is_own_group(status.st_gid)
-            is_shared = bool(is_of_team or status.st_mode & stat.S_IWOTH)
-        if is_shared or status.st_uid not in {0, os.geteuid()}:
-            return True
-    return False
-
-
-def _is_own_group(group_id: int) -> bool:
-    """Return whether a group is this user's alone, as on systems with the umask 002.
-
-    A primary group such as `staff` or `users` does not list its members, so the name decides.
-    """
-    if sys.platform == "win32":
-        return False
-    import grp  # noqa: PLC0415 - Windows lacks it
-    import pwd  # noqa: PLC0415
-
-    try:
-        group, name = grp.getgrgid(group_id), pwd.getpwuid(os.geteuid()).pw_name
-    except KeyError:
-        return False
-    return {group.gr_name, *group.gr_mem} == {name}
 
 
 def repair(argv: Sequence[str], environ: Mapping[str, str]) -> bool:
