@@ -170,6 +170,7 @@ def test_compose_runs_a_team_whose_servers_are_replaced(engine: Engine) -> None:
             for server in ("dpip-1", "dpip-2"):
                 engine.shell(f"docker compose stop {server}; docker compose start {server}")
                 engine.shell(f"docker compose exec {server} dpip status")
+                engine.shell("sleep 5")  # As in the guide: nginx may still try the old address.
             engine.shell(lines_of("several-servers.md", "--force-recreate"))
         finally:
             is_done.set()
