@@ -72,6 +72,7 @@ def answer(address: str, method: str, path: str, name: str) -> str:
 
 
 @pytest.mark.process
+@pytest.mark.full_except("404", "403", "503", "redirect", "empty", "offline")
 @pytest.mark.parametrize("manner", ["404", "403", "503", "redirect", "empty", "down", "offline"])
 def test_the_relay_answers_alike_for_private_and_unknown_names(tmp_path: Path, manner: str) -> None:
     with Host() as upstream, Host() as listed:

@@ -40,6 +40,7 @@ def index() -> Iterator[FaultyIndex]:
         yield index
 
 
+@pytest.mark.full_except("/packages/")
 @pytest.mark.parametrize("at", ["/simple/lamp1/", "/packages/"])
 def test_a_mirror_waits_and_is_complete(machine: Machine, index: FaultyIndex, at: str) -> None:
     machine.dpip("mirror", "init", "--index-url", index.url)
@@ -72,6 +73,7 @@ def test_a_mirror_leaves_the_rest_to_the_next_sync_if_the_pause_is_too_long(
     assert index.failed["429"] <= SyncLimits().workers
 
 
+@pytest.mark.full_except("/simple/")
 @pytest.mark.parametrize("at", ["/simple/", "/packages/"])
 def test_an_import_waits_and_is_complete(machine: Machine, at: str) -> None:
     with FaultyIndex() as old:
@@ -92,6 +94,7 @@ def test_an_import_waits_and_is_complete(machine: Machine, at: str) -> None:
         (["snapshot", "create", "-o", "lamps.car"], "/packages/"),
     ],
 )
+@pytest.mark.full_except("command1-/packages/")
 def test_prefetch_and_snapshots_wait_and_download_each_file_once(
     machine: Machine, index: FaultyIndex, command: list[str], at: str
 ) -> None:

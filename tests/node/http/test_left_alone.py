@@ -92,4 +92,5 @@ def test_a_stopping_server_finishes_a_download(tmp_path: Path, stop_timeout: str
         else:
             until(lambda: not listens(port) and not listens(urlsplit(server.url).port))
             assert response.read() == large.content
+            client.close()  # Otherwise the server waits half a minute for the end of TLS.
             assert server.process.wait() == 0
