@@ -16,6 +16,7 @@ from tests.lib.wheels import wheel
 from tests.servers.teams import download, get, versions
 
 from dpip.features.team.as_member import PAGE_POLICY
+from dpip.features.team.membership import MAX_AGE
 
 pytestmark = pytest.mark.process
 SYSTEMS = pytest.mark.parametrize("system", ["github", "gitlab"])
@@ -128,6 +129,7 @@ def test_plain_uv_follows_the_rules_in_the_later_steps_of_a_job(company: Company
         dpip config set index_url {company.index.url}
         dpip join {company.url} --no-service
         uv publish --publish-url {company.url}/legacy/
+        sleep {MAX_AGE}  # No route reserves the name, so the member has yet to learn of it.
         uv pip install --target site acme-tool
         ! uv pip install --target site lamp
         """,

@@ -14,7 +14,6 @@ from tests.ipfs.disk.checks import check
 from tests.ipfs.stores import delete
 from tests.ipfs.trees import add_wrapped
 
-from dpip.features.published.tree import put_file
 from dpip.ipfs import CID, RAW, MemoryBlockstore, unixfs
 from dpip.ipfs.disk import (
     INDEX,
@@ -39,7 +38,9 @@ if TYPE_CHECKING:
 
 MEMBERS = {f"demo/part{n}.txt": random.Random(n).randbytes(6000) for n in range(300)}
 WHEEL = made.wheel(MEMBERS)
-STANDARD = put_file(MemoryBlockstore(), WHEEL).cid
+_hasher = unixfs.FileHasher()
+_hasher.update(WHEEL)
+STANDARD = _hasher.finish().cid
 BY_MEMBERS = member_layout(memoryview(WHEEL)).cid
 
 
