@@ -211,14 +211,33 @@ def test_root_does_not_drop_the_users_rules(laptop: UserAndRoot) -> None:
 @pytest.mark.full
 def test_root_in_a_container_gets_a_line_to_copy(laptop: UserAndRoot, team: Team) -> None:
     team.index.add("demo", wheel("demo", "1.0"))
-    join = (*DPIP, "join", team.run("server", "invite", "ci"), "--no-setup")
-    line = "`export DPIP_HOME=/var/cache/dpip`"
+    join = (*DPIP, "join", team.run("server", "invite", "ci"))
+    line = "`export HOME=/root DPIP_HOME=/var/cache/dpip`"
     assert line not in succeeds(laptop.sudo(*join, SUDO_UID=str(NOBODY))).stderr
     assert line in succeeds(laptop.sudo(*join)).stderr
     assert line in laptop.sudo(*INSTALL).stderr
-    own = {"DPIP_HOME": str(laptop.folder / "own"), "DPIP_PORT": "0"}
+    own = {"HOME": str(laptop.folder), "DPIP_HOME": str(laptop.folder / "own")}
     succeeds(laptop.sudo(*join, **own))
     succeeds(laptop.sudo(*INSTALL, **own))
+
+
+@pytest.mark.full_except("HOME")
+@pytest.mark.parametrize(
+    ("variable", "advice"),
+    [("HOME", "export HOME=/root"), ("XDG_CONFIG_HOME", "unset XDG_CONFIG_HOME")],
+    ids=["HOME", "XDG"],
+)
+def test_root_without_sudo_does_not_join_in_the_users_settings(
+    laptop: UserAndRoot, team: Team, variable: str, advice: str
+) -> None:
+    """If that home outlasted the container, its owner's shells and uv would fail."""
+    own = {"HOME": str(laptop.folder), "DPIP_HOME": str(laptop.folder / "own")}
+    join = (*DPIP, "join", team.run("server", "invite", "ci"))
+    done = laptop.sudo(*join, **own | {variable: str(laptop.home)})
+    assert done.returncode == 3
+    assert f"`{advice}`" in done.stderr
+    assert list(laptop.home.iterdir()) == []
+    assert "not a member" in succeeds(laptop.sudo(*DPIP, "leave", **own)).stdout
 
 
 @pytest.mark.full
@@ -359,13 +378,13 @@ def test_root_joins_a_team_and_installs_in_a_container_with_a_mounted_home(
         on_server = partial(in_process, DPIP_HOME=str(server.home))
         succeeds(on_server("block", "demo", "--why", "steals"))
         join = (*DPIP, "join", on_server("invite").stdout.strip())
-        # As the guides say.
         in_job = partial(laptop.sudo, DPIP_HOME=str(laptop.folder / "own"))
-        succeeds(in_job(*join))
+        succeeds(in_job(*join, "--no-setup"))
         assert "acme-1.0" in succeeds(in_job(*INSTALL[:-1], "acme")).stdout
         assert "acme==1.0" in succeeds(in_job(*DPIP, "resolve", "acme")).stdout
         assert "steals" in in_job(*INSTALL).stderr
         succeeds(in_job(*DPIP, "leave"))
+        assert laptop.files_of_root() == []
         # Without that variable, the owner joins, and root does not copy their team.
         succeeds(laptop.sudo(*join))
         assert "root would ignore its team" in laptop.sudo(*INSTALL).stderr

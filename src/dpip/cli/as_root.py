@@ -35,8 +35,8 @@ if TYPE_CHECKING:
     from dpip.cli.additions import CommandTable
 
 _HINT_WITHOUT_SUDO = (
-    "run `export DPIP_HOME=/var/cache/dpip` (in CI, set it for the whole job), and repeat"
-    " `dpip join`, your settings and your rules. Without them, private names would come from PyPI"
+    "run `export HOME=/root DPIP_HOME=/var/cache/dpip` (in CI, set both for the whole job), and"
+    " repeat `dpip join`, your settings and your rules, or private names would come from PyPI"
 )
 
 

@@ -80,7 +80,7 @@ def run(args: argparse.Namespace) -> int:
     record = SetupRecord.of(config.home)
     if args.undo:
         if args.scope != "global":
-            _refuse_home_of_sudo_user()
+            _refuse_settings_of_other_user()
         add_unrecorded_files(config.home, record, args.scope or "user")
         restored = [name for name, scope in record.files.items() if args.scope in {None, scope}]
         if not args.dry_run and (record.files or record.settings):
@@ -125,7 +125,7 @@ def set_up(
     if not 0 <= (port or 0) < 2**16:
         raise UsageError("--port must be between 1 and 65535")
     if scope == "user":
-        _refuse_home_of_sudo_user()
+        _refuse_settings_of_other_user()
     refuse_other_home(config.home, scope)
     # The port of the home counts here, not that of the environment.
     own = own_settings(config, port, record)
@@ -147,20 +147,23 @@ def set_up(
     return answer
 
 
-def _refuse_home_of_sudo_user() -> None:
-    """Keep a root with a data directory of its own out of the settings of sudo's caller."""
-    # Without sudo, as in a container, root may well work in a home directory that it does not own.
-    owner = users.other_owner(Path.home())
-    if owner is not None and os.environ.get("SUDO_UID") == str(owner):
+def _refuse_settings_of_other_user() -> None:
+    """Keep a root with a data directory of its own out of another user's settings.
+
+    That user could neither read the new files nor take them back, and their uv would fail.
+    """
+    for variable in ("HOME", "XDG_CONFIG_HOME", "ZDOTDIR"):
+        folder = os.environ.get(variable)
+        if not folder or (owner := users.other_owner(folder)) is None:
+            continue
+        if variable != "HOME":
+            hint = f"first run `unset {variable}`"
+        elif "SUDO_UID" in os.environ:
+            hint = "to set up root's own tools, use `sudo -H`"
+        else:
+            hint = "first run `export HOME=/root`; in CI, set that variable for the whole job"
         raise HomeOfAnotherUser(
-            f"root would change the settings of {users.name_of(owner)} in {Path.home()}",
-            hint="to set up root's own tools, use `sudo -H`",
-        )
-    if owner is not None:
-        sys.stderr.write(
-            f"warning: root changes settings in {Path.home()}, which {users.name_of(owner)} may"
-            " then be unable to read. If that account is used later, first run"
-            " `dpip setup --undo` as root\n"
+            f"root would change the settings of {users.name_of(owner)} in {folder}", hint=hint
         )
 
 
