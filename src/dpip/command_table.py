@@ -356,6 +356,13 @@ def open_snapshots(settings: Settings) -> AbstractContextManager[SnapshotFiles]:
     return stored_snapshots.open_snapshots(settings)
 
 
+def blocked_uploads(settings: Settings, databases: Databases) -> set[str]:
+    """Return the names of blocked uploads, for `dpip private delete`, which cannot import rules."""
+    from dpip.features.guard.policy import policy
+
+    return policy.blocked_uploads(settings, databases)
+
+
 def filtered_upstream(upstream: ConfiguredIndex, home: Path, catalog: Catalog) -> PageFetcher:
     """Return the pages of upstream as the node would store them, for a command that stores some."""
     from dpip.features.mirror.mirror import LiveScope

@@ -43,6 +43,14 @@ def test_a_person_is_removed_with_all_their_tokens() -> None:
     assert dpip("team", "remove", "ann").returncode
 
 
+def test_the_list_marks_an_expired_token(home: Path) -> None:
+    facts("private", "token", "add", "ci", "--expires", "1d")
+    assert "(expired)" not in dpip("private", "token", "list").stdout
+    with Databases(home) as databases:
+        databases.state.write("UPDATE tokens SET expires='2020-01-01T00:00:00Z'")
+    assert "(expired)" in dpip("private", "token", "list").stdout
+
+
 @pytest.mark.process
 def test_the_last_use_of_tokens_and_invitations_outlasts_the_node(home: Path) -> None:
     def used() -> set[str]:
@@ -66,7 +74,7 @@ def test_the_last_use_of_tokens_and_invitations_outlasts_the_node(home: Path) ->
         ("*.dev*", "acme-1.1.dev1 acme-1.1.dev2"),
         ("Acme --version <=1.0", "acme-1.0"),
         ("acme --version *.dev* --keep 1", "acme-1.1.dev1"),
-        ("* --older-than 90d", "acme-1.0 bolt-1.0"),
+        ("* --older-than 90d --keep 0", "acme-1.0 bolt-1.0"),
         ("* --older-than 90d --keep 1", ""),
         ("* --keep 1", "acme-1.1.dev1"),
         ("acme --version *.dev* --version <1.1.dev2", "acme-1.1.dev1"),
@@ -96,6 +104,32 @@ def test_a_whole_project_is_not_deleted_by_a_slip(home: Path) -> None:
         assert "every release of acme" in dpip("private", "delete", pattern).stderr
     # A variable of a script may be empty.
     assert facts("private", "delete", "acme", "--version", "")["files"] == []
+
+
+def test_age_alone_does_not_delete_the_release_that_installers_choose(home: Path) -> None:
+    builds = [wheel("acme", version) for version in ("1.0", "2.0", "3.0.dev1")]
+    with Databases(add_uploads(home, *builds)) as databases:
+        databases.state.write("UPDATE uploads SET uploaded='2020-01-01T00:00Z' WHERE version<'3'")
+    old = ("private", "delete", "acme", "--older-than", "90d")
+    assert "acme==2.0, which installers choose" in dpip(*old).stderr
+    assert facts(*old, "--version", "<2")["files"] == [builds[0].filename]
+    assert facts(*old, "--keep", "1")["files"] == []
+
+
+@pytest.mark.parametrize(
+    "command", ["private yank acme==2.0", "block acme==2.0 --why bad", "block {sha256} --why bad"]
+)
+def test_the_last_good_release_is_kept_beside_a_withdrawn_one(home: Path, command: str) -> None:
+    builds = [wheel("acme", version) for version in ("0.9", "1.0", "2.0")]
+    add_uploads(home, *builds)
+    facts(*command.format(sha256=builds[-1].sha256).split())
+    assert facts("private", "delete", "acme", "--keep", "1")["files"] == [builds[0].filename]
+
+
+def test_a_release_has_no_wildcard(home: Path) -> None:
+    add_uploads(home, wheel("acme", "1.0"))
+    done = dpip("private", "delete", "acme==1.*", "--older-than", "90d")
+    assert "write 'acme' --version '1.*'" in done.stderr
 
 
 def test_a_release_is_as_old_as_its_last_file() -> None:

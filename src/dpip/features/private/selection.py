@@ -27,7 +27,8 @@ class UploadedFile(NamedTuple):
     version: str
     uploaded: datetime
     size: int
-    is_yanked: bool = False
+    is_skipped: bool = False
+    """Whether installers skip it, because it is yanked or blocked."""
 
     @property
     def release(self) -> Version | str:
@@ -41,9 +42,15 @@ def named_by(pattern: str, files: Iterable[UploadedFile]) -> list[UploadedFile]:
     Raises UsageError if a pattern matches some projects, and files of others.
     """
     files = list(files)
+    has_wildcard = any(mark in pattern for mark in "*?[")
     if "==" in pattern:
+        if has_wildcard:
+            name, _, version = pattern.partition("==")
+            raise UsageError(
+                f"{pattern!r} is not one release", hint=f"write {name!r} --version {version!r}"
+            )
         return of_release(pattern, files)
-    if any(mark in pattern for mark in "*?["):
+    if has_wildcard:
         # The pattern is not normalized: `acme_core-*` means the files of acme-core, and must not
         # match the project acme-core-utils.
         of_projects = [file for file in files if fnmatchcase(file.project, pattern.lower())]
@@ -80,43 +87,48 @@ def narrowed(
     """Return the files that meet all conditions. Raises UsageError.
 
     Each of `versions` is a specifier such as `<2` (PEP 440), or a pattern such as `*.dev*`. Of the
-    releases that match, those of `_kept` are left out. So are those with a file from `before` or
-    later: half a release would install on some platforms only.
+    releases that match, the last `keep` are left out, and with them the one that installers choose.
+    So are those with a file from `before` or later: half a release would install on some platforms
+    only.
     """
     for wanted in versions:
         # The wheel may be of "1.0" and the source archive of "1.0.0".
         matching = {(f.project, f.release) for f in files if _has_version(f.version, wanted)}
         files = [file for file in files if (file.project, file.release) in matching]
     last_upload: dict[str, dict[Version | str, datetime]] = defaultdict(dict)
-    not_yanked: dict[str, set[Version | str]] = defaultdict(set)
     for file in sorted(files, key=lambda file: file.uploaded):
         last_upload[file.project][file.release] = file.uploaded
-        if not file.is_yanked:
-            not_yanked[file.project].add(file.release)
     chosen = {
         (project, release)
         for project, releases in last_upload.items()
-        for release in releases.keys() - _kept(releases, not_yanked[project], keep)
+        for release in releases.keys() - _last_uploaded(releases, keep)
         if before is None or releases[release] < before
     }
+    if keep:
+        # The last uploads may be nightly builds, backports, yanked or blocked.
+        chosen -= set(installers_choices(files).items())
     return [file for file in files if (file.project, file.release) in chosen]
 
 
-def _kept(
-    uploaded: dict[Version | str, datetime], not_yanked: set[Version | str], keep: int
-) -> list[Version | str]:
-    """Return the `keep` most recently uploaded releases, and the one that installers choose."""
+def installers_choices(files: Iterable[UploadedFile]) -> dict[str, Version]:
+    """Return for each project the release that `pip install NAME` would take, if there is one."""
+    offered: dict[str, list[Version]] = defaultdict(list)
+    for file in files:
+        if not file.is_skipped and isinstance(release := file.release, Version):
+            offered[file.project].append(release)
+    # Installers take a pre-release only if there is no final one.
+    return {
+        project: max(versions, key=lambda version: (not version.is_prerelease, version))
+        for project, versions in offered.items()
+    }
 
+
+def _last_uploaded(uploaded: dict[Version | str, datetime], count: int) -> list[Version | str]:
     def order(release: Version | str) -> tuple[datetime, Version]:
         # Imported releases may all have the same time.
         return uploaded[release], release if isinstance(release, Version) else Version("0")
 
-    kept = sorted(uploaded, key=order, reverse=True)[:keep]
-    # The last uploads may be nightly builds, backports or yanked.
-    versions = [each for each in not_yanked if isinstance(each, Version)]
-    # Installers take a pre-release only if there is no final one.
-    candidates = [each for each in versions if not each.is_prerelease] or versions
-    return [*kept, max(candidates)] if kept and candidates else kept
+    return sorted(uploaded, key=order, reverse=True)[:count]
 
 
 def _has_version(version: str, wanted: str) -> bool:

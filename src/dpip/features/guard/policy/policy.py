@@ -60,6 +60,7 @@ if TYPE_CHECKING:
     from dpip.features.guard.feeds.osv import Advisory
     from dpip.settings import Settings
     from dpip.store.catalog.catalog import Catalog
+    from dpip.store.databases import Databases
     from dpip.store.quarantine import Quarantine
     from dpip.store.state.state import State
 
@@ -528,3 +529,15 @@ class Guard:
         """Return (project, file name) wherever a page lists or listed the file with a hash."""
         files = self.catalog.files_with_hash(sha256)
         return [(project_of(file.project), file.filename) for file in files]
+
+
+def blocked_uploads(settings: Settings, databases: Databases) -> set[str]:
+    """Return the names of the uploaded files that a home does not serve, because of a block."""
+    policy = GuardPolicy(settings, databases.state)
+    guard = Guard(policy, databases.catalog, databases.routes().source_of)
+    blocked = set()
+    for file in databases.state.listed_uploads():
+        version = version_in(file.filename, project_of(file.page))
+        if guard.rules(file.page).block(version, file.filename, file.sha256):
+            blocked.add(file.filename)
+    return blocked

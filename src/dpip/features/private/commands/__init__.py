@@ -191,7 +191,7 @@ def _run_action(loaded: settings.Settings, args: argparse.Namespace) -> int:
         changes.change(home, private_changes.remove_token, name_or_id=args.token, user=user)
         print_summary(f"Revoked the token {args.token}")
     elif action == "delete":
-        return delete.run(home, args)
+        return delete.run(loaded, args)
     else:
         give_back = private_changes.give_back_project
         changes.change(home, give_back, project=args.project, user=user, delete=args.delete)

@@ -13,24 +13,28 @@ from dpip.cli.text import printable
 from dpip.client.node import changes
 from dpip.features.private.changes import delete_uploads
 from dpip.features.private.packages import NoSuchFile, PrivatePackages
-from dpip.features.private.selection import UploadedFile, named_by, narrowed
+from dpip.features.private.selection import UploadedFile, installers_choices, named_by, narrowed
 from dpip.store.databases import Databases
 
 if TYPE_CHECKING:
     import argparse
-    from pathlib import Path
+
+    from dpip.settings import Settings
 
 BATCH = 10
 """Files in one request to the node, which has to answer within its time limit."""
 
 
-def run(home: Path, args: argparse.Namespace) -> int:
+def run(loaded: Settings, args: argparse.Namespace) -> int:
     """Delete the files, or list them; returns the exit code. Raises NoSuchFile and UsageError."""
+    home = loaded.home
     with Databases(home) as databases:
         files = PrivatePackages(databases.state).files()
         # "Deleted 0 files" would read as if the team had no such files.
         if not files and databases.state.has_team():
             raise NoSuchFile("this machine has no private files of its own")
+        blocked = args.command_table.blocked_uploads(loaded, databases)
+    files = [file._replace(is_skipped=True) if file.filename in blocked else file for file in files]
     chosen = _choose(files, args)
     names = [file.filename for file in chosen]
     if not args.dry_run:
@@ -72,7 +76,19 @@ def _choose(files: list[UploadedFile], args: argparse.Namespace) -> list[Uploade
     if emptied and not (has_condition or args.dry_run or is_explicit):
         raise UsageError(
             f"this would delete every release of {min(emptied)}",
-            hint="choose some with --version or --older-than, or confirm it with --keep 0",
+            hint="choose some with --version, keep some with --keep N, or confirm it with --keep 0",
         )
     before = args.older_than and datetime.now(UTC) - args.older_than
-    return narrowed(sorted(named), versions=args.version or (), before=before, keep=args.keep or 0)
+    chosen = narrowed(
+        sorted(named), versions=args.version or (), before=before, keep=args.keep or 0
+    )
+    # The current release of a stable project grows old too.
+    if before and args.keep is None and not args.dry_run:
+        current = installers_choices(files)
+        for file in chosen:
+            if file.release == current.get(file.project):
+                raise UsageError(
+                    f"this would delete {file.project}=={file.version}, which installers choose",
+                    hint="spare it with --keep 1, or confirm it with --keep 0",
+                )
+    return chosen
