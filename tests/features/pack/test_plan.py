@@ -14,6 +14,7 @@ from typing import Any
 import pytest
 from tests.features.pack.packing import SCRIPTS, pack, tagged
 from tests.lib.fixture_index import FixtureIndex
+from tests.lib.nodes import dpip
 from tests.lib.systems import not_on_windows
 from tests.lib.wheels import Archive, sdist, wheel
 
@@ -393,3 +394,13 @@ def test_an_input_is_not_overwritten(tmp_path: Path, index: FixtureIndex, capsys
     assert pack(tmp_path, index, "-r", str(requirements), code=2) == requirements
     assert "is an input" in capsys.readouterr().err
     assert requirements.read_text() == "app"
+
+
+@pytest.mark.parametrize("way", ["{folder}/{name}", "--find-links={folder} app"])
+def test_a_wheel_is_not_overwritten(tmp_path: Path, index: FixtureIndex, way: str) -> None:
+    built = app()
+    (path := tmp_path / built.filename).write_bytes(built.content)
+    arguments = [each.format(folder=tmp_path, name=path.name) for each in way.split()]
+    done = dpip("pack", "--index-url", index.url, *arguments, "-o", str(path))
+    assert "is an input" in done.stderr
+    assert path.read_bytes() == built.content

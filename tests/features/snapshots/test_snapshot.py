@@ -253,6 +253,17 @@ def test_a_later_snapshot_does_not_overwrite_the_earlier_one(
         assert f"-o would overwrite {since}" in capsys.readouterr().err
 
 
+@pytest.mark.parametrize(("place", "name"), [("needs", "needs"), (".", "uv.lock")])
+def test_an_input_is_not_overwritten(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], place: str, name: str
+) -> None:
+    (path := tmp_path / name).write_text("# none")
+    argv = [tmp_path / place, "-o", path, "--home", tmp_path / "maker"]
+    assert main(["snapshot", "create", *map(str, argv)]) == 2
+    assert "would be overwritten" in capsys.readouterr().err
+    assert path.read_text() == "# none"
+
+
 def test_an_unknown_earlier_snapshot_is_an_error(tmp_path: Path) -> None:
     with pytest.raises(NotInStore):
         export(tmp_path / "a.car", [LAMP], since=CID.of(b"", DAG_PB))

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 
 from packaging.specifiers import SpecifierSet
 
+from dpip.base.archive_suffixes import ARCHIVE_SUFFIXES
 from dpip.base.errors import UsageError
 from dpip.base.files.output import is_stream
 from dpip.base.http.urls import without_credentials
@@ -87,7 +88,12 @@ def _must_stay(path: str, before: EarlierLock | None, given: CommandInputs) -> b
     # A build backend reads the files of a project, even those that dpip has not opened.
     if is_project(path) or is_project(real):
         return True
-    if _is_among(path, (*options.override, *options.excludes, *options.build_constraint)):
+    # No result is a package, and a package may come from a path, a URL or --find-links.
+    # But `dpip pack` writes a zip file, which may be named so.
+    if real.name.endswith(ARCHIVE_SUFFIXES) and real.suffix != ".zip":
+        return True
+    other_inputs = (*options.override, *options.excludes, *options.build_constraint)
+    if _is_among(path, (*options.requirements, *other_inputs)):
         return True
     if _is_among(path, given.files.texts):
         return real.suffix == ".in" or is_script(real) or before is None or not before.has_only_pins

@@ -86,6 +86,7 @@ if TYPE_CHECKING:
 
 OLDEST_PYTHON = Version("3.11")
 """The oldest Python on which dpip runs."""
+_INPUT_SUFFIXES = {".lock", ".toml", ".txt", ".in", ".cfg", ".py", ".yml", ".yaml", ".whl"}
 _SOURCES = {"car": InstallFrom.SNAPSHOT, "wheelhouse": InstallFrom.WHEELHOUSE}
 
 
@@ -206,7 +207,20 @@ def _check_file_options(args: argparse.Namespace) -> None:
                 f"cannot write {args.output}: it is a directory",
                 hint="name a file; for a folder of packages, add --format wheelhouse",
             )
+        if args.output.is_file() and _may_be_input(args.output, args.places):
+            raise UsageError(
+                f"{args.output} may be an input, and would be overwritten",
+                hint="name another file with -o, such as packages.car",
+            )
         output.check(args.output)
+
+
+def _may_be_input(path: Path, places: Iterable[Path]) -> bool:
+    # Most inputs are not named: they are found in a folder, or another file includes them.
+    real = path.resolve()
+    if real.suffix in _INPUT_SUFFIXES or real.name == "Pipfile":
+        return True
+    return any(each.exists() and path.samefile(each) for each in places)
 
 
 def _create_car(config: Settings, args: argparse.Namespace) -> _Contents:
