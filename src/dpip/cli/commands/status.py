@@ -69,6 +69,11 @@ def run(args: argparse.Namespace) -> int:
     is_needed = loaded.team and read_record(home) is None
     node = on_demand.ensure_running(loaded) if is_needed else queries.running(home)
     health = queries.health_of(home, node)
+    # Before the problems are read, because a member asks its team server now, and may find one.
+    reports = []
+    with contextlib.suppress(DpipError):
+        for ask in command_table.status_queries():
+            reports.append(ask(queries.admin(home)))  # noqa: PERF401 - kept if a later one fails
     secondary: _Secondary = {}
     if Home(home).is_secondary:
         # The keys of `--json` keep the earlier words for a secondary and the primary.
@@ -90,14 +95,10 @@ def run(args: argparse.Namespace) -> int:
             facts["status"] = "degraded"
     if any(problem["part"] in DAMAGE for problem in facts.get("problems", ())):
         facts["status"] = "damaged"
-    reports = []
+    for report in reports:
+        facts["status"] = report.status or facts["status"]
     activity: _Activity = {}
     with contextlib.suppress(DpipError):
-        for ask in command_table.status_queries():
-            report = ask(queries.admin(home))
-            reports.append(report)
-            if report.status:
-                facts["status"] = report.status
         activity["store"] = queries.admin(home).get(STORE_USE)
         activity["withheld"] = queries.admin(home).get(LAST_WITHHELD)
         activity["refused_hosts"] = queries.admin(home).get(REFUSED_HOSTS)

@@ -118,9 +118,7 @@ class MemberRole:
             self._holdings_for_team,
             lambda: own_report(core.traffic.this_month(time.time())),
         )
-        # After a sign-in, `_renew_access` reports that.
-        if not is_from_sign_in(index.client.invitation):
-            core.problems.include(self._refused_invitation)
+        core.problems.include(self._refused_invitation)
 
     def start(self) -> None:
         """Start the background tasks."""
@@ -132,6 +130,8 @@ class MemberRole:
     def _refused_invitation(self) -> Problem | None:
         if not isinstance(refusal := self._client.problem, InvitationRefused):
             return None
+        if self._client.renewal.failure is not None:
+            return None  # `_renew_access` reports the cause.
         message = "The team server refuses this machine, so new blocks and rules do not arrive."
         return Problem("team", message, refusal.hint, refusal.message, is_degraded=True)
 

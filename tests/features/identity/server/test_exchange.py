@@ -99,6 +99,17 @@ def test_jobs_leave_nothing_behind(company: Company) -> None:
     assert lasting_rows() == before
 
 
+def test_a_runner_whose_token_has_expired_shows_a_problem(company: Company) -> None:
+    """A job has no sign-in to renew, so no failed renewal reports it."""
+    company.trust_jobs()
+    company.join("job", **company.on_ci("github"))
+    company.start("job")
+    assert "status: ok" in company.run("job", "status")
+    company.let_tokens_expire()
+    company.server.run_tasks("short-lived tokens")
+    assert "The team server refuses this machine" in company.attempt("job", "status").stdout
+
+
 def test_only_its_person_renews_a_token(company: Company) -> None:
     company.trust_jobs()
     company.trust_people()
