@@ -5,11 +5,14 @@ from __future__ import annotations
 import json
 import os
 import re
+import sys
 import types
 import urllib.error
 import urllib.request
 from collections.abc import Iterator
+from contextlib import closing
 from dataclasses import dataclass
+from http.client import HTTPConnection
 from pathlib import Path
 from urllib.parse import urljoin, urlsplit
 
@@ -22,6 +25,7 @@ from tests.lib.waiting import until
 from tests.lib.wheels import Wheel, wheel
 
 from dpip.base.http.credentials import RENEWAL_INTERVAL, RenewedCredentials, basic
+from dpip.node.access.policy import LOGGED_REFUSALS
 
 LAMP, BULB = Wheel("lamp", "1.0", "company"), Wheel("bulb", "1.0", "company")
 KEYRING = """
@@ -190,3 +194,16 @@ def test_an_upload_with_an_invalid_token_is_logged_once_and_without_it(tmp_path:
     log = (tmp_path / "node.log").read_text()
     assert log.count("refused an upload from 127.0.0.1") == 1
     assert "dpip-revoked" not in log
+
+
+@pytest.mark.process
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux has many loopback addresses")
+def test_yanks_with_an_invalid_token_are_logged_for_a_few_addresses(tmp_path: Path) -> None:
+    with node(tmp_path, "--offline") as running:
+        for number in range(1, LOGGED_REFUSALS + 5):
+            address = (f"127.0.0.{number}", 0)
+            connection = HTTPConnection(urlsplit(running.url).netloc, source_address=address)
+            with closing(connection):
+                connection.request("POST", "/yank", "{}", {"Authorization": "Bearer dpip-revoked"})
+                assert connection.getresponse().status == 401
+    assert (tmp_path / "node.log").read_text().count("refused a yank from") == LOGGED_REFUSALS

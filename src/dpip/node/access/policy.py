@@ -57,8 +57,10 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 _NEW_TOKEN_HINT = "ask for a new token, which `dpip private token add NAME` prints on the server"
+_LOGGED_CHANGES = {"legacy": "an upload", "yank": "a yank"}
+"""By the first part of the path."""
 LOGGED_REFUSALS, REFUSALS_PERIOD = 20, 600.0
-"""Uploads with an invalid token are logged for so many addresses in so many seconds, once each."""
+"""Changes with an invalid token are logged for so many addresses in so many seconds, once each."""
 
 
 class Access(enum.Enum):
@@ -170,8 +172,9 @@ class Policy:
             is_admin = has_credentials and self._is_admin(request)
             is_valid = is_admin or await self._access.check_credentials(request)
             if has_credentials and not (is_exempt or is_valid):
-                if request.method == "POST" and request["path"].startswith("/legacy"):
-                    self._log_refused_upload(client_address(request))
+                change = _LOGGED_CHANGES.get(request["path"][1:].partition("/")[0])
+                if change and request.method == "POST":
+                    self._log_refusal(change, client_address(request))
                 raise InvalidCredentials(
                     "the credentials are not `__token__` with a valid token of this node;"
                     " it may have expired or been revoked",
@@ -186,7 +189,7 @@ class Policy:
 
         return checked
 
-    def _log_refused_upload(self, address: str) -> None:
+    def _log_refusal(self, change: str, address: str) -> None:
         # Anybody can send these, and must not push other lines out of the log.
         if (
             address not in self._refused_uploaders
@@ -194,7 +197,7 @@ class Policy:
         ):
             self._refused_uploaders[address] = None
             log.warning(
-                "refused an upload from %s: its token is wrong, expired or revoked", address
+                "refused %s from %s: its token is wrong, expired or revoked", change, address
             )
 
     def protect_route(self, route: Route, build: Callable[[View], Endpoint]) -> Endpoint:
