@@ -61,12 +61,13 @@ def test_help_begins_with_what_people_look_for(capsys: pytest.CaptureFixture[str
         ("yank", "dpip private yank"),
         ("Peers", "dpip peers"),
         ("poetry", "dpip run -- poetry"),
+        ("uv sync --locked", "dpip run -- uv sync --locked"),
     ],
 )
 def test_an_unknown_command_suggests_the_nearest(
     capsys: pytest.CaptureFixture[str], arg: str, meant: str
 ) -> None:
-    assert main([arg]) == 2
+    assert main(arg.split()) == 2
     assert f"`{meant}`" in capsys.readouterr().err
 
 

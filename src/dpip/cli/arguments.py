@@ -158,7 +158,7 @@ def whole_project(text: str) -> str:
     name, equals, _ = text.partition("==")
     if equals:
         raise argparse.ArgumentTypeError(
-            f"{text} is a release, but this is about whole projects\nhint: write only {name}"
+            f"expected a project, not the release {text}\nhint: write only {name}"
         )
     return text
 

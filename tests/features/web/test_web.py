@@ -384,7 +384,8 @@ async def test_the_owner_is_advised_a_setup_that_can_be_undone(office: Office) -
     async with office.session.get(office.url, headers=headers) as got:
         page = await got.text()
     assert "dpip setup --undo" in page
-    assert "pip config set" not in page
+    for setting in ("pip config set", "~/.config/uv/uv.toml", "POETRY_PYPI_MIRROR_URL"):
+        assert setting not in page
 
 
 @in_office()

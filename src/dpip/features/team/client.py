@@ -325,7 +325,10 @@ class TeamClient:
             if isinstance(error, UpstreamUnavailable) and error.is_untrusted:
                 raise TeamCertificateRefused(message, hint=error.hint) from None
             if self._connection and (proxy := self._connection.proxy_for(url)[0]):
-                hint = f"check the proxy {without_credentials(proxy)}, or set NO_PROXY"
+                hint = (
+                    f"check the proxy {without_credentials(proxy)}, or set NO_PROXY;"
+                    " if the proxy works, check that the team server runs"
+                )
                 raise TeamUnreachable(message, hint=hint) from None
             raise TeamUnreachable(message) from None
         if response.status != 200:

@@ -47,7 +47,7 @@ _STYLES = {
 _ABOUT_OUTDATED = (
     "note: an outdated machine may be switched off or out of reach, use an earlier invitation, or"
     " have left the team. It stays in this list for at least 30 days. `dpip team remove NAME` ends"
-    " the access of all machines with that name"
+    " the access of all machines that use the invitation NAME"
 )
 
 
