@@ -225,6 +225,7 @@ test-parity: installation ## first: Compare everyday commands with and without d
 
 test-parity-pairs: installation ## long: Compare commands with and without dpip, for each pair of conditions
 	$(WITH_INSTALLED) $(BIN)/python -m tests.parity scenario=none
+	$(WITH_INSTALLED) $(BIN)/python -m tests.parity scenario=slow
 
 parity: installation ## long: Compare them for bug reports, and for COUNT=1000 random combinations
 	$(WITH_INSTALLED) $(BIN)/python -m tests.parity scenario=reports

@@ -31,8 +31,11 @@ from tests.parity.sides import Side
 
 GOOD = ("same", "known", "skipped")
 STEPS = SCENARIOS | REPORTS
+SLOW = ["long-timeout"]
+"""Scenarios that wait longer than all others take together. The full level of CI runs them."""
 GROUPS = {
-    "everyday": [case.scenario for case in SCENARIOS],
+    "everyday": [case.scenario for case in SCENARIOS if case.scenario not in SLOW],
+    "slow": SLOW,
     "reports": [case.scenario for case in REPORTS],
 }
 
@@ -111,7 +114,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(
         prog="python -m tests.parity",
         description="Compare commands with and without dpip: scenarios and a pairwise selection.",
-        epilog=f"dimensions:\n{dimensions}\n  scenario=NAME,everyday,reports,all,none",
+        epilog=f"dimensions:\n{dimensions}\n  scenario=NAME,everyday,slow,reports,all,none",
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
     add = parser.add_argument
