@@ -54,7 +54,7 @@ SETTING_GROUPS = {
         "allow_unsigned",
     ),
     "Upstream": ("cache_extra_indexes", "page_max_age", "upstream_timeout", "max_*"),
-    "Storage": ("deduplicate*", "archive_url", "database_url"),
+    "Storage": ("deduplicate", "archive_url", "database_url"),
     "IPFS": ("followed_indexes", "dnslink_servers", "kubo"),
     "Other settings": ("*",),
 }

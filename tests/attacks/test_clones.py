@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import tempfile
 from pathlib import Path
 
 import pytest
@@ -55,6 +56,17 @@ def test_a_link_out_of_a_clone_is_not_read(machine: Machine, command: str) -> No
     done = machine.dpip(*command.split(), code=None)
     assert "outside of" in done.stdout + done.stderr
     assert "s3cret" not in done.stdout + done.stderr
+
+
+@pytest.mark.skipif(not Path("/dev/shm").is_dir(), reason="this system has no /dev/shm")
+def test_a_clone_below_dev_is_not_taken_for_a_stream(machine: Machine) -> None:
+    (secrets := machine.home / "secrets").write_text("machine example.org password s3cret\n")
+    with tempfile.TemporaryDirectory(dir="/dev/shm") as clone:
+        Path(clone, ".git").mkdir()
+        Path(clone, "r.txt").symlink_to(secrets)
+        done = machine.dpip("resolve", "--no-build", "-r", f"{clone}/r.txt", code=None)
+    assert "outside of" in done.stderr
+    assert "s3cret" not in done.stderr
 
 
 @pytest.mark.parametrize("command", ["prefetch", "resolve --no-build -r requirements.txt"])

@@ -187,9 +187,10 @@ def project(tmp_path: Path, public: PublicIndex, company: Company | None, recipe
 def test_two_jobs_in_a_row(project: Project) -> None:
     job = project.job()
     assert "Ran 1 test" in project.run(job)
+    assert "Ran 1 test" in project.run(job)
     if job.has_cache:
         project.stop_all_servers()
-    assert "Ran 1 test" in project.run(job)
+        assert "Ran 1 test" in project.run(job)
 
 
 @pytest.mark.full

@@ -8,6 +8,8 @@
     pip/        the user's pip and its configuration
     secrets/    the passwords and tokens in URLs, and how to hide them
     system/     what differs between Linux, macOS and Windows
+    threads/    running blocking calls in threads, for commands and for the node
 
-The modules beside these folders serve all subjects: errors, the debug log, time-outs and units.
+The modules beside these folders serve all subjects: errors, the debug log, time-outs and back-offs,
+times and units, the parser of options, and names that are imported on demand.
 """

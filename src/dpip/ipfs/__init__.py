@@ -38,8 +38,9 @@ others are private, which an import contract enforces.
     remote        the client for other gateways
     kubo          the client for Kubo, the IPFS daemon
 
-Of dpip, the library imports only `base.system`, `base.backoff`, `base.debug_log`, `base.hashes`,
-`base.turns`, `base.http.pauses` and `base.http.pool`, and through these `base.errors`.
+Of dpip, the library imports only `base.system`, `base.backoff`, `base.debug_log`,
+`base.packages.hashes`, `base.handlers.turns`, and of `base.http` the modules `errors`, `pauses` and
+`pool`; and through these `base.errors`.
 """
 
 from importlib import import_module

@@ -327,7 +327,7 @@ def main() -> int:
     print(f"{differences} differences in {args.count} seeds")
     for outcome, count in outcomes.most_common():
         print(f"{count:6}  {outcome}")
-    expected = [SAME_FORKS] if args.only_forks else [SAME_FORKS, SAME, STORED]
+    expected = [SAME_FORKS] if args.only_forks else [SAME_FORKS, SAME, f"universal {SAME}", STORED]
     return int(differences > 0 or not all(outcomes[each] for each in expected))
 
 

@@ -309,6 +309,18 @@ def test_a_required_environment_needs_a_wheel_for_its_python() -> None:
     assert ("a", "1") in (answer(world, "a", required=(required,)) or {})
 
 
+def test_the_order_of_lines_does_not_change_the_pins_of_a_required_environment() -> None:
+    world = LazyIndex()
+    world.release("a", "1")
+    world.release("a", "2")
+    world.release("a", "3", tags=("py3-none-manylinux_2_17_x86_64",), sdist=False)
+    roots = ["a<2 ; python_version < '3.13'", "a>=1 ; python_version >= '3.13'"]
+    windows = ("sys_platform == 'win32'",)
+    pins = answer(world, *roots, required=windows) or {}
+    assert sorted(version for _, version in pins) == ["1", "2", "3"]
+    assert answer(world, *reversed(roots), required=windows) == pins
+
+
 def test_the_environments_of_the_setting_are_solved_apart() -> None:
     world = LazyIndex()
     world.release("a", "1")

@@ -2,14 +2,14 @@
 
 `commands.py` calls `run` for `dpip install` and `dpip download`. An install has these steps:
 
-1. Read the requirements (`requirements.py`) and the installed packages (`distributions.py`).
-2. Have pip build the *direct* requirements, which are given as a path or a URL (`builds.py`).
-3. Find the files that pip would choose, download them and check their hashes (`fetching.py`).
-4. Check that the wheels have nothing unusual, on which versions of pip differ (`wheels.py`).
-5. Unpack and compile each wheel into a staged folder, its *tree* (`preparing.py`, `trees.py`). A
-   wheel takes steps 4 and 5 as soon as it has arrived, or is found in the cache (`reuse.py`).
-6. Remove old versions and move the trees into the environment (`placing.py`), all or nothing
-   (`staging.py`), and print what pip would print (`messages.py`).
+1. Read the requirements and the installed packages (`choosing/`).
+2. Have pip build the *direct* requirements, which are given as a path or a URL (`running_pip/`).
+3. Find the files that pip would choose, download them and check their hashes (`choosing/`).
+4. Check that the wheels have nothing unusual, on which versions of pip differ (`choosing/`).
+5. Unpack and compile each wheel into a staged folder, its *tree* (`preparing/`). A wheel takes
+   steps 4 and 5 as soon as it has arrived, or is found in the cache.
+6. Remove old versions and move the trees into the environment, all or nothing (`placing/`), and
+   print what pip would print (`messages.py`).
 
 No result is printed before the end, and the last step can be undone. So any step may give up by
 raising FallbackToPip, and pip then runs the command from the start. `run` turns most other errors

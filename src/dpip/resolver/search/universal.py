@@ -23,9 +23,10 @@ computed from the requirements that lead to it.
 
 Because later parts prefer earlier versions, the order of parts decides the result. It is uv's:
 newer Pythons first, so that older ones do not hold them back, and then the parts with upper bounds,
-whose versions may suit the others too. For the lowest versions, older Pythons are first. The order
-of the requirements does not change that of the parts. But as for one environment, the package that
-is listed first is decided first, and so its splits are made first.
+whose versions may suit the others too. For the lowest versions, older Pythons are first, except
+after a split at a Requires-Python. The order of the requirements does not change that of the parts.
+But as for one environment, the package that is listed first is decided first, and so its splits are
+made first.
 """
 
 from __future__ import annotations
