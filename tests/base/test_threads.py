@@ -5,7 +5,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from tests.lib.waiting import until
 
-from dpip.base.threads import WorkerPool, in_parallel
+from dpip.base.threads.workers import WorkerPool, in_parallel
 
 
 @settings(max_examples=20, deadline=None)

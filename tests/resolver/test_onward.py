@@ -7,7 +7,7 @@ from unittest.mock import patch
 
 from tests.resolver.indexes import LINUX, LazyIndex, given
 
-from dpip.base.threads import WorkerPool
+from dpip.base.threads.workers import WorkerPool
 from dpip.resolver.fetcher import FactFetcher
 from dpip.resolver.search.facts import (
     CandidateFile,

@@ -11,5 +11,6 @@
     threads/    running blocking calls in threads, for commands and for the node
 
 The modules beside these folders serve all subjects: errors, the debug log, time-outs and back-offs,
-times and units, the parser of options, and names that are imported on demand.
+times and units, the parser of options, names that are imported on demand, and the suffixes of
+archives, which both `packages/` and `secrets/` need.
 """

@@ -28,7 +28,7 @@ from hashlib import sha256
 from ipaddress import ip_address, ip_network
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from dpip.base.files.cache_directory import replace
+from dpip.base.files.cache_directory import write_without_sync
 from dpip.base.system.clock import is_recent
 from dpip.base.system.places import expand_home
 from dpip.base.system.roots import system_roots
@@ -173,7 +173,7 @@ def _cached(path: Path, now: float) -> bytes | None:
 
 def _write(path: Path, content: bytes) -> None:
     path.parent.mkdir(0o700, parents=True, exist_ok=True)
-    replace(str(path), content, mode=0o600)
+    write_without_sync(str(path), content, mode=0o600)
 
 
 def trusted(own: str, certificate: Path) -> bytes:

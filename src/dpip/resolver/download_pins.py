@@ -15,7 +15,7 @@ from dpip.base.errors import UsageError
 from dpip.base.files.output import refuse_planted_path
 from dpip.base.http.urls import local_path
 from dpip.base.system.names import inside
-from dpip.base.threads import in_parallel
+from dpip.base.threads.workers import in_parallel
 from dpip.resolver.errors import BadMetadata, CannotWrite, HashMismatch, MetadataDiffers
 from dpip.resolver.fetch.downloads import MAX_TRANSFERS, check_other_hashes
 from dpip.resolver.fetch.find_links import is_on_disk

@@ -25,7 +25,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from dpip.base.errors import DpipError
-from dpip.base.threads import WorkerPool
+from dpip.base.threads.workers import WorkerPool
 from dpip.resolver.errors import CannotWrite
 from dpip.resolver.names import version
 from dpip.resolver.search.facts import Dependencies, ProjectPage, split_page_key

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 
 from dpip.base.http.urls import is_on_web, path_of
-from dpip.base.threads import in_parallel
+from dpip.base.threads.workers import in_parallel
 from dpip.resolver.errors import HashMismatch
 from dpip.resolver.fetch.downloads import MAX_TRANSFERS, archive_at
 from dpip.resolver.locations import same_place

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 
 from dpip.base.http.errors import HttpFailure, NotOffline
-from dpip.base.threads import in_parallel
+from dpip.base.threads.workers import in_parallel
 from dpip.resolver.fetch.downloads import DEAD_LINK, MAX_TRANSFERS
 
 if TYPE_CHECKING:

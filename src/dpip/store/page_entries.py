@@ -29,7 +29,7 @@ from cachetools import LRUCache
 from obstore.exceptions import BaseError
 
 from dpip.base.secrets.url_secrets import bare_url
-from dpip.base.threads import in_parallel
+from dpip.base.threads.workers import in_parallel
 from dpip.home import Home
 from dpip.ipfs.archive import RemoteStoreError, SharedArchiveStore
 from dpip.simple.model import File  # noqa: TC001 - msgspec reads the type

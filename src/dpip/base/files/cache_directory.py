@@ -74,8 +74,12 @@ def state(path: str) -> str:
     return f"{status.st_mtime_ns} {status.st_size} {status.st_ino}"
 
 
-def replace(path: str, body: bytes, mode: int = 0o666) -> None:
-    """Replace the content of a file atomically. `mode`: its permissions, before the umask."""
+def write_without_sync(path: str, body: bytes, mode: int = 0o666) -> None:
+    """Replace the content of a file atomically. `mode`: its permissions, before the umask.
+
+    This is for files that can be made again. Unlike `files.write_atomically`, it does not wait for
+    the disk, so a power cut may leave an empty file.
+    """
     folder, name = os.path.split(path)
     temporary = os.path.join(folder, f".{name}.{os.urandom(8).hex()}")
     try:
@@ -118,7 +122,9 @@ class RecordCache:
         data = marshal.dumps((key, *record))
         try:
             os.makedirs(self._folder, 0o700 if private else 0o777, exist_ok=True)
-            replace(self._path(key), b"%08x" % crc32(data) + data, 0o600 if private else 0o666)
+            write_without_sync(
+                self._path(key), b"%08x" % crc32(data) + data, 0o600 if private else 0o666
+            )
         except OSError:
             return
 

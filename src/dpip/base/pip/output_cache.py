@@ -13,7 +13,7 @@ from hashlib import blake2b
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from dpip.base.files.cache_directory import default_directory, replace, state
+from dpip.base.files.cache_directory import default_directory, state, write_without_sync
 from dpip.base.pip.program import configuration, pip_of
 
 if TYPE_CHECKING:
@@ -56,5 +56,7 @@ def cached_output(
         with contextlib.suppress(OSError):
             for folder in (place.parent.parent, place.parent):
                 folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-            replace(str(place), json.dumps({"states": states, "answer": answer}).encode())
+            write_without_sync(
+                str(place), json.dumps({"states": states, "answer": answer}).encode()
+            )
     return answer

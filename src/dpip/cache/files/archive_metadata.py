@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from cachetools import LRUCache
 
-from dpip.base.handlers.storage_threads import STORAGE_THREADS
+from dpip.base.threads.storage import STORAGE_THREADS
 from dpip.ipfs.errors import InvalidArchive
 from dpip.simple.archive_metadata import read_source, read_wheel, wheel_metadata
 from dpip.simple.repository import FileNotFound, FileUnreadable, UpstreamInvalid

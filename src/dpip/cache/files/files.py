@@ -26,7 +26,7 @@ from typing import TYPE_CHECKING
 from cachetools import FIFOCache, LRUCache
 
 from dpip.base.errors import DiskFull, DpipError, HomeNotWritable
-from dpip.base.handlers.storage_threads import to_storage_thread
+from dpip.base.threads.storage import to_storage_thread
 from dpip.cache.files.archive_metadata import (
     read_remote_metadata,
 )

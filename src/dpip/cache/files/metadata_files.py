@@ -22,7 +22,7 @@ import logging
 from typing import TYPE_CHECKING, Protocol
 
 from dpip.base.errors import DiskFull, DpipError, HomeNotWritable
-from dpip.base.handlers.storage_threads import to_storage_thread
+from dpip.base.threads.storage import to_storage_thread
 from dpip.cache.files.archive_metadata import NotAWheel, read_remote_metadata, read_stored_metadata
 from dpip.cache.files.fetchers import is_plain_http
 from dpip.ipfs.archive.zips import TAIL

@@ -12,7 +12,7 @@ import asyncio
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
-from dpip.base.handlers.storage_threads import to_storage_thread
+from dpip.base.threads.storage import to_storage_thread
 from dpip.cache.files.fetchers import is_plain_http
 from dpip.simple.client import is_retryable
 from dpip.simple.page import Validators

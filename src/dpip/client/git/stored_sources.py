@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING
 from dpip.base.errors import DpipError
 from dpip.base.git.program import RepositoryUnusable, as_user, git, with_settings
 from dpip.base.git.sources import GitSource, sources_in
-from dpip.base.threads import in_parallel
+from dpip.base.threads.workers import in_parallel
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Iterator, Mapping

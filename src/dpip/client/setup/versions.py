@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from dpip import __version__
 from dpip.base.system.places import environment_of
 from dpip.base.system.programs import absolute_search_path, find_program
-from dpip.base.threads import in_parallel
+from dpip.base.threads.workers import in_parallel
 from dpip.client.environments.target_environment import version_from_files
 from dpip.tools import TOOLS
 

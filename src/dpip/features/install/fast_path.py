@@ -50,7 +50,8 @@ from dpip.base.system.names import UnsafePath
 from dpip.base.system.places import expand_home
 from dpip.base.units import counted, format_duration
 from dpip.cli.streams import print_summary
-from dpip.features.install.choosing import messages, spelling
+from dpip.features.install import messages
+from dpip.features.install.choosing import spelling
 from dpip.features.install.choosing.distributions import installed_in
 from dpip.features.install.choosing.fetching import PipFetcher, progress
 from dpip.features.install.choosing.requirements import WantedPackages

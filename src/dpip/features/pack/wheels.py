@@ -19,7 +19,7 @@ from urllib.error import HTTPError
 from urllib.parse import urlsplit
 
 from dpip.base.secrets.url_secrets import may_hold_token
-from dpip.base.threads import in_parallel
+from dpip.base.threads.workers import in_parallel
 from dpip.features.pack.errors import CannotPack
 from dpip.installer import wheel_install
 from dpip.installer.download import MAX_TRANSFERS, NETWORK_ERRORS, AnonymousClient

@@ -21,8 +21,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DiskFull, DpipError, HomeNotWritable, NotRunning, UsageError
-from dpip.base.handlers.storage_threads import to_storage_thread
 from dpip.base.system.files import remove
+from dpip.base.threads.storage import to_storage_thread
 from dpip.base.times import parse_time
 from dpip.features.private.import_source import CHECK_URL
 from dpip.features.private.packages import ImportedFile, PrivatePackages, format_time

@@ -17,8 +17,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
-from dpip.base.handlers.storage_threads import to_storage_thread
 from dpip.base.secrets.url_secrets import bare_url
+from dpip.base.threads.storage import to_storage_thread
 from dpip.features.private.packages import format_time
 from dpip.features.private.public_names import (
     NOT_CHECKED,

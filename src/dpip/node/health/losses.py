@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 from cachetools import LRUCache
 
 from dpip.base.errors import DpipError
-from dpip.base.handlers.storage_threads import to_storage_thread
+from dpip.base.threads.storage import to_storage_thread
 from dpip.ipfs.disk import LOST, FileFinding
 from dpip.simple.repository import FileUnreadable, UploadLost
 from dpip.store.archives.content_store import ipfs_errors

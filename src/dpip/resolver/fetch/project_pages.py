@@ -30,7 +30,7 @@ from dpip.base.http.transport import Request
 from dpip.base.http.urls import DENIES_UNKNOWN_NAMES, NOT_STORED, index_root, without_credentials
 from dpip.base.pip.indexes import is_at_public_index, is_public_index
 from dpip.base.secrets.url_secrets import bare_url
-from dpip.base.threads import in_parallel
+from dpip.base.threads.workers import in_parallel
 from dpip.resolver.config import IndexConfig, RelayKind
 from dpip.resolver.fetch import page_parser
 from dpip.resolver.fetch.cache import CachedPage

@@ -39,9 +39,9 @@ from dpip.base.handlers.conditions import (
 )
 from dpip.base.handlers.requests import BadRequest, header, resources
 from dpip.base.handlers.responses import StreamedResponse, begun, closing, holding_back_last
-from dpip.base.handlers.storage_threads import to_storage_thread
 from dpip.base.handlers.turns import while_connected
 from dpip.base.http.urls import ONLY_CACHED
+from dpip.base.threads.storage import to_storage_thread
 from dpip.simple.codecs.rendering import is_file_key
 from dpip.simple.model import is_valid_filename
 from dpip.simple.repository import (

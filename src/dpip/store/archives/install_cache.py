@@ -25,7 +25,7 @@ from typing import TYPE_CHECKING, NamedTuple
 import msgspec
 import zstandard
 
-from dpip.base.files.cache_directory import replace
+from dpip.base.files.cache_directory import write_without_sync
 from dpip.base.system.files import make_private, user_id
 from dpip.base.system.names import inside
 from dpip.home import Home
@@ -98,7 +98,7 @@ class InstallCache:
         path = inside(self._folder, entry_name(wheel, python) + _BYTECODE_SUFFIX)
         with suppress(OSError):
             self._folder.mkdir(0o700, exist_ok=True)
-            replace(str(path), compress((path.name, files)), 0o600)
+            write_without_sync(str(path), compress((path.name, files)), 0o600)
 
     # Prepared wheels
 

@@ -28,7 +28,7 @@ from typing import TYPE_CHECKING, NamedTuple
 import msgspec
 
 from dpip.base.errors import DpipError
-from dpip.base.threads import in_parallel
+from dpip.base.threads.workers import in_parallel
 from dpip.home import disk_errors
 from dpip.ipfs import CID, car
 from dpip.ipfs.disk import ArchiveBlockstore, Batch, ContentPin

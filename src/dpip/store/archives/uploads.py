@@ -28,7 +28,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from dpip.base.errors import DpipError
 from dpip.base.system.locks import writing
-from dpip.base.threads import in_parallel
+from dpip.base.threads.workers import in_parallel
 from dpip.home import disk_errors
 from dpip.ipfs.archive import LocalArchives, RemoteStoreError, SharedArchiveStore
 from dpip.store.state.postgres.model import DatabaseUnavailable

@@ -37,7 +37,7 @@ from dpip.base.http.errors import BadAnswer
 from dpip.base.http.transport import Request, Transport
 from dpip.base.http.urls import FIRST_BYTE, local_path
 from dpip.base.system.names import inside
-from dpip.base.threads import in_parallel
+from dpip.base.threads.workers import in_parallel
 from dpip.base.units import format_size
 from dpip.cli.output import Progress
 from dpip.client.proxy.direct import NodeRelay

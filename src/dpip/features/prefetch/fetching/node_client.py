@@ -21,7 +21,7 @@ from dpip.base.files.cache_directory import default_directory
 from dpip.base.http.pauses import Patience
 from dpip.base.http.transport import Request, get
 from dpip.base.http.urls import split_credentials, without_credentials
-from dpip.base.threads import in_parallel
+from dpip.base.threads.workers import in_parallel
 from dpip.cli.output import Progress
 from dpip.client.run.failure import withheld_reason
 from dpip.features.prefetch.concerns import in_one_line
