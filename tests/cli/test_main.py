@@ -60,8 +60,8 @@ def test_help_begins_with_what_people_look_for(capsys: pytest.CaptureFixture[str
         ("start", "dpip node start"),
         ("yank", "dpip private yank"),
         ("Peers", "dpip peers"),
-        ("poetry", "dpip run -- poetry"),
-        ("uv sync --locked", "dpip run -- uv sync --locked"),
+        ("poetry", "dpip run -- poetry …"),
+        ("uv publish --token s3cret", "dpip run -- uv …"),
     ],
 )
 def test_an_unknown_command_suggests_the_nearest(

@@ -139,6 +139,7 @@ def laptop() -> Iterator[UserAndRoot]:
 def test_an_install_leaves_nothing_in_a_home_that_has_never_used_dpip(laptop: UserAndRoot) -> None:
     done = succeeds(laptop.sudo(*INSTALL))
     assert f"root does not use {laptop.data}, which belongs to nobody" in done.stderr
+    assert "for a cache, run `export HOME=/root`" in done.stderr
     assert (laptop.folder / "site/demo").stat().st_uid == 0
     assert list(laptop.home.iterdir()) == []
     assert not list(laptop.folder.rglob("node.json"))
@@ -212,11 +213,13 @@ def test_root_does_not_drop_the_users_rules(laptop: UserAndRoot) -> None:
 def test_root_in_a_container_gets_a_line_to_copy(laptop: UserAndRoot, team: Team) -> None:
     team.index.add("demo", wheel("demo", "1.0"))
     join = (*DPIP, "join", team.run("server", "invite", "ci"))
-    line = "`export HOME=/root DPIP_HOME=/var/cache/dpip`"
+    line = "`export HOME=/root`"
     assert line not in succeeds(laptop.sudo(*join, SUDO_UID=str(NOBODY))).stderr
     assert line in succeeds(laptop.sudo(*join)).stderr
     assert line in laptop.sudo(*INSTALL).stderr
-    own = {"HOME": str(laptop.folder), "DPIP_HOME": str(laptop.folder / "own")}
+    named = laptop.sudo(*INSTALL, HOME=str(laptop.folder), DPIP_HOME=str(laptop.data))
+    assert "`export DPIP_HOME=/var/cache/dpip`" in named.stderr
+    own = {"HOME": str(laptop.folder)}
     succeeds(laptop.sudo(*join, **own))
     succeeds(laptop.sudo(*INSTALL, **own))
 
@@ -233,11 +236,26 @@ def test_root_without_sudo_does_not_join_in_the_users_settings(
     """If that home outlasted the container, its owner's shells and uv would fail."""
     own = {"HOME": str(laptop.folder), "DPIP_HOME": str(laptop.folder / "own")}
     join = (*DPIP, "join", team.run("server", "invite", "ci"))
-    done = laptop.sudo(*join, **own | {variable: str(laptop.home)})
+    done = laptop.sudo(*join, **own | {variable: str(laptop.home / "new")})
     assert done.returncode == 3
     assert f"`{advice}`" in done.stderr
     assert list(laptop.home.iterdir()) == []
     assert "not a member" in succeeds(laptop.sudo(*DPIP, "leave", **own)).stdout
+
+
+@pytest.mark.full
+def test_root_with_its_own_setup_changes_nothing_from_another_home(
+    laptop: UserAndRoot, team: Team
+) -> None:
+    in_job = partial(laptop.sudo, DPIP_HOME=str(laptop.folder / "own"))
+    as_root = partial(in_job, HOME=str(laptop.folder))
+    join = (*DPIP, "join", team.run("server", "invite", "ci"))
+    succeeds(as_root(*DPIP, "setup"))
+    assert in_job(*join).returncode == 3
+    assert "not a member" in succeeds(as_root(*DPIP, "leave")).stdout
+    succeeds(as_root(*join))
+    assert in_job(*DPIP, "leave").returncode == 3
+    assert "still applies" in succeeds(as_root(*DPIP, "leave")).stdout
 
 
 @pytest.mark.full
@@ -416,6 +434,13 @@ def test_commands_about_the_data_directory_run_as_its_owner(
     assert laptop.data.stat().st_uid == NOBODY
     assert laptop.files_of_root() == []
     succeeds(laptop.user(*DPIP, "node", "stop"))
+
+
+@pytest.mark.full
+def test_a_backup_that_only_root_can_read_is_not_called_damaged(laptop: UserAndRoot) -> None:
+    (backup := laptop.folder / "backup.tar").touch(0o600)
+    done = laptop.user(*DPIP, "node", "restore", str(backup))
+    assert f"cannot read {backup}: no permission" in done.stderr
 
 
 @pytest.mark.full

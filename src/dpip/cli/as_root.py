@@ -34,11 +34,6 @@ if TYPE_CHECKING:
 
     from dpip.cli.additions import CommandTable
 
-_HINT_WITHOUT_SUDO = (
-    "run `export HOME=/root DPIP_HOME=/var/cache/dpip` (in CI, set both for the whole job), and"
-    " repeat `dpip join`, your settings and your rules, or private names would come from PyPI"
-)
-
 
 @contextlib.contextmanager
 def for_command(names: set[str], args: argparse.Namespace, table: CommandTable) -> Iterator[None]:
@@ -66,12 +61,12 @@ def for_command(names: set[str], args: argparse.Namespace, table: CommandTable) 
                 f" {users.name_of(owner)}",
                 hint=OWN_HOME_HINT,
             )
-        _continue_as(owner, home)
         if "join" in names and _is_without_sudo():
             sys.stderr.write(
                 "warning: root will be unable to install with this data directory\n"
-                f"hint: {_HINT_WITHOUT_SUDO}\n"
+                f"hint: {_hint_without_sudo(home)}\n"
             )
+        _continue_as(owner, home)
         if "doctor" in names and not os.access(os.curdir, os.X_OK):
             # In a folder such as /root, even looking for a project's files would fail.
             os.chdir("/")
@@ -83,12 +78,30 @@ def _is_without_sudo() -> bool:
     return "SUDO_UID" not in os.environ
 
 
+def _how_to_get_own_home(home: Path) -> str:
+    """Return the advice for root without sudo, whose data directory `home` is another user's."""
+    variables = []
+    # DPIP_HOME alone would not do then: `dpip join` also writes the settings of pip and uv.
+    if users.other_owner(os.environ.get("HOME", "/")) is not None:
+        variables.append("HOME=/root")
+    if not variables or home != default_home():
+        variables.append("DPIP_HOME=/var/cache/dpip")
+    return f"run `export {' '.join(variables)}` (in CI, set that for the whole job)"
+
+
+def _hint_without_sudo(home: Path) -> str:
+    return (
+        f"{_how_to_get_own_home(home)}, and repeat `dpip join`, your settings and your rules."
+        " Without them, private names would come from PyPI"
+    )
+
+
 def _refusal(home: Path, owner: int, problem: str) -> HomeOfAnotherUser:
     name = users.name_of(owner)
     with_sudo = f"run the command as {name}, without sudo, or {OWN_HOME_HINT}"
     return HomeOfAnotherUser(
         f"the data directory {home} belongs to {name}, and {problem}",
-        hint=_HINT_WITHOUT_SUDO if _is_without_sudo() else with_sudo,
+        hint=_hint_without_sudo(home) if _is_without_sudo() else with_sudo,
     )
 
 
@@ -173,6 +186,8 @@ def in_own_directories(table: CommandTable, *, installs: bool = True) -> Iterato
             raise _refusal(home, owner, "root cannot install offline what that user has stored")
         name = users.name_of(owner)
         sys.stderr.write(f"dpip: not cached: root does not use {home}, which belongs to {name}\n")
+        if _is_without_sudo():
+            sys.stderr.write(f"dpip: hint: for a cache, {_how_to_get_own_home(home)}\n")
         yield
 
 

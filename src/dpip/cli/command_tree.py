@@ -82,7 +82,8 @@ def hint_for(argv: Sequence[str], pip_commands: frozenset[str], table: CommandTa
     from dpip.tools import package_tool  # noqa: PLC0415 - only after a mistake
 
     if package_tool(argv[:1]).is_known:
-        return f"other tools go through the node with `dpip run -- {shlex.join(argv)}`"
+        # The arguments are not repeated, because one may be a token or a password.
+        return f"put `dpip run --` before the whole command: `dpip run -- {shlex.quote(argv[0])} …`"
     for typed in (" ".join(argv[:2]), argv[0]):
         if typed in table.OTHER_NAMES:
             return f"did you mean `dpip {table.OTHER_NAMES[typed]}`?"

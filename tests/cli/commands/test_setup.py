@@ -210,7 +210,7 @@ def test_if_the_port_is_taken_nothing_starts_and_nothing_falls_back(
     user: Path, index: PublicIndex
 ) -> None:
     port = json.loads(dpip("setup", "--json").stdout)["node"].rpartition(":")[2]
-    dpip("node", "stop")
+    assert "plain pip and uv fail until the node runs again" in dpip("node", "stop").stderr
     index.requests.clear()
     with socket.create_server(("127.0.0.1", int(port))):
         for argv in (["node", "start"], ["install", "demo"], ["setup"]):

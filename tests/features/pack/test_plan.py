@@ -404,3 +404,14 @@ def test_a_wheel_is_not_overwritten(tmp_path: Path, index: FixtureIndex, way: st
     done = dpip("pack", "--index-url", index.url, *arguments, "-o", str(path))
     assert "is an input" in done.stderr
     assert path.read_bytes() == built.content
+
+
+def test_a_module_is_not_overwritten_but_an_earlier_result_is(
+    tmp_path: Path, index: FixtureIndex
+) -> None:
+    index.add("app", app())
+    (module := tmp_path / "app.py").write_text("def main(): ...")
+    command = ("pack", "--index-url", index.url, "app", "-o", str(module))
+    assert "is an input" in dpip(*command).stderr
+    module.unlink()
+    assert [dpip(*command).returncode for _ in range(2)] == [0, 0]

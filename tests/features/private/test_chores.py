@@ -126,6 +126,12 @@ def test_the_last_good_release_is_kept_beside_a_withdrawn_one(home: Path, comman
     assert facts("private", "delete", "acme", "--keep", "1")["files"] == [builds[0].filename]
 
 
+def test_a_block_of_the_whole_project_does_not_expose_its_last_stable_release(home: Path) -> None:
+    add_uploads(home, wheel("acme", "1.0"), wheel("acme", "1.1.dev1"))
+    facts("block", "acme", "--why", "under investigation")
+    assert facts("private", "delete", "acme", "--keep", "1")["files"] == []
+
+
 def test_a_release_has_no_wildcard(home: Path) -> None:
     add_uploads(home, wheel("acme", "1.0"))
     done = dpip("private", "delete", "acme==1.*", "--older-than", "90d")

@@ -175,6 +175,13 @@ def test_the_pins_that_hold_back_an_upgrade_are_named(resolve: Resolve, names: s
     assert pins_in(LOCK.read_text())["shade"] == "2.0"
 
 
+@pytest.mark.parametrize("as_input", ["lock.txt", "-r lock.txt"])
+def test_a_lock_is_updated_in_place(resolve: Resolve, as_input: str) -> None:
+    LOCK.write_text("bulb==1.0\n")
+    resolve(f"{as_input} --generate-hashes -o lock.txt")
+    assert "--hash=sha256:" in LOCK.read_text()
+
+
 def test_a_lock_that_is_pips_constraint_can_be_upgraded(
     resolve: Resolve, monkeypatch: pytest.MonkeyPatch
 ) -> None:

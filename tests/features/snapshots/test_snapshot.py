@@ -253,7 +253,7 @@ def test_a_later_snapshot_does_not_overwrite_the_earlier_one(
         assert f"-o would overwrite {since}" in capsys.readouterr().err
 
 
-@pytest.mark.parametrize(("place", "name"), [("needs", "needs"), (".", "uv.lock")])
+@pytest.mark.parametrize(("place", "name"), [("needs", "needs"), (".", "included.pip")])
 def test_an_input_is_not_overwritten(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], place: str, name: str
 ) -> None:

@@ -25,7 +25,7 @@ from tests.lib.waiting import until
 from tests.lib.wheels import Wheel, wheel
 
 from dpip.base.http.credentials import RENEWAL_INTERVAL, RenewedCredentials, basic
-from dpip.node.access.policy import LOGGED_REFUSALS
+from dpip.node.access.refusal_log import LOGGED_REFUSALS
 
 LAMP, BULB = Wheel("lamp", "1.0", "company"), Wheel("bulb", "1.0", "company")
 KEYRING = """

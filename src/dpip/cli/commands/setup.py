@@ -80,7 +80,7 @@ def run(args: argparse.Namespace) -> int:
     record = SetupRecord.of(config.home)
     if args.undo:
         if args.scope != "global":
-            _refuse_settings_of_other_user()
+            refuse_settings_of_other_user()
         add_unrecorded_files(config.home, record, args.scope or "user")
         restored = [name for name, scope in record.files.items() if args.scope in {None, scope}]
         if not args.dry_run and (record.files or record.settings):
@@ -125,7 +125,7 @@ def set_up(
     if not 0 <= (port or 0) < 2**16:
         raise UsageError("--port must be between 1 and 65535")
     if scope == "user":
-        _refuse_settings_of_other_user()
+        refuse_settings_of_other_user()
     refuse_other_home(config.home, scope)
     # The port of the home counts here, not that of the environment.
     own = own_settings(config, port, record)
@@ -147,14 +147,18 @@ def set_up(
     return answer
 
 
-def _refuse_settings_of_other_user() -> None:
+def refuse_settings_of_other_user() -> None:
     """Keep a root with a data directory of its own out of another user's settings.
 
     That user could neither read the new files nor take them back, and their uv would fail.
+    Raises HomeOfAnotherUser.
     """
     for variable in ("HOME", "XDG_CONFIG_HOME", "ZDOTDIR"):
-        folder = os.environ.get(variable)
-        if not folder or (owner := users.other_owner(folder)) is None:
+        if not (folder := os.environ.get(variable)):
+            continue
+        is_there = os.path.lexists(folder)
+        owner = users.other_owner(folder) if is_there else users.other_owner_above(folder)
+        if owner is None:
             continue
         if variable != "HOME":
             hint = f"first run `unset {variable}`"

@@ -162,7 +162,8 @@ say "If you have only removed dpip's Python, install dpip again: $afterwards." \
     "To undo the set-up, install dpip again and run \`$undo\`." \
     "Without the node, install it with \`UV_PROXY_INDEX= uv tool install --no-config .\`" \
     "in its clone. Or undo the set-up by hand:" \
-    "  in $files, delete the lines that are marked as added by \`dpip setup\`," \
+    "  in $files and your shell's startup files," \
+    "  delete the lines that are marked as added by \`dpip setup\`," \
     "  and restore your own lines that are marked as replaced;" \
     "  then delete $scripts, and run \`unset UV_PROXY_INDEX\`."
 node_runs && say "The node is still running. To stop it, run \`kill $pid\`."

@@ -27,8 +27,8 @@ class UploadedFile(NamedTuple):
     version: str
     uploaded: datetime
     size: int
-    is_skipped: bool = False
-    """Whether installers skip it, because it is yanked or blocked."""
+    is_yanked: bool = False
+    is_blocked: bool = False
 
     @property
     def release(self) -> Version | str:
@@ -106,19 +106,27 @@ def narrowed(
     }
     if keep:
         # The last uploads may be nightly builds, backports, yanked or blocked.
-        chosen -= set(installers_choices(files).items())
+        chosen -= installers_choices(files)
     return [file for file in files if (file.project, file.release) in chosen]
 
 
-def installers_choices(files: Iterable[UploadedFile]) -> dict[str, Version]:
-    """Return for each project the release that `pip install NAME` would take, if there is one."""
+def installers_choices(files: Iterable[UploadedFile]) -> set[tuple[str, Version]]:
+    """Return the projects and releases that `pip install NAME` takes, with and without the blocks.
+
+    Both count, because a block may be lifted tomorrow. Platforms and Pythons are not considered.
+    """
+    not_yanked = [file for file in files if not file.is_yanked]
+    return _highest(not_yanked) | _highest(file for file in not_yanked if not file.is_blocked)
+
+
+def _highest(files: Iterable[UploadedFile]) -> set[tuple[str, Version]]:
     offered: dict[str, list[Version]] = defaultdict(list)
     for file in files:
-        if not file.is_skipped and isinstance(release := file.release, Version):
+        if isinstance(release := file.release, Version):
             offered[file.project].append(release)
     # Installers take a pre-release only if there is no final one.
     return {
-        project: max(versions, key=lambda version: (not version.is_prerelease, version))
+        (project, max(versions, key=lambda version: (not version.is_prerelease, version)))
         for project, versions in offered.items()
     }
 

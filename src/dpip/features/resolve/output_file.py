@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+import zipfile
 from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -88,18 +89,23 @@ def _must_stay(path: str, before: EarlierLock | None, given: CommandInputs) -> b
     # A build backend reads the files of a project, even those that dpip has not opened.
     if is_project(path) or is_project(real):
         return True
-    # No result is a package, and a package may come from a path, a URL or --find-links.
-    # But `dpip pack` writes a zip file, which may be named so.
-    if real.name.endswith(ARCHIVE_SUFFIXES) and real.suffix != ".zip":
+    # A package may come from a path, a URL or --find-links, and a module from a local project.
+    if real.name.endswith((*ARCHIVE_SUFFIXES, ".py")) and not _is_empty_or_packed(real):
         return True
-    other_inputs = (*options.override, *options.excludes, *options.build_constraint)
-    if _is_among(path, (*options.requirements, *other_inputs)):
+    if _is_among(path, (*options.override, *options.excludes, *options.build_constraint)):
         return True
     if _is_among(path, given.files.texts):
         return real.suffix == ".in" or is_script(real) or before is None or not before.has_only_pins
     if before is not None and before.unpinned:
         return real.suffix == ".in" or _is_named_by_project(Path(path).name, options.requirements)
     return False
+
+
+def _is_empty_or_packed(path: Path) -> bool:
+    """Return whether a file is empty, or an executable zip file, as `dpip pack` writes them."""
+    with suppress(OSError, zipfile.BadZipFile), zipfile.ZipFile(path) as archive:
+        return "__main__.py" in archive.namelist()
+    return path.stat().st_size == 0
 
 
 def _is_among(path: str, others: Iterable[str | Path]) -> bool:

@@ -86,7 +86,6 @@ if TYPE_CHECKING:
 
 OLDEST_PYTHON = Version("3.11")
 """The oldest Python on which dpip runs."""
-_INPUT_SUFFIXES = {".lock", ".toml", ".txt", ".in", ".cfg", ".py", ".yml", ".yaml", ".whl"}
 _SOURCES = {"car": InstallFrom.SNAPSHOT, "wheelhouse": InstallFrom.WHEELHOUSE}
 
 
@@ -188,9 +187,10 @@ def _how_to_try_file(contents: _Contents, args: argparse.Namespace) -> Iterator[
         folder = folder.relative_to(repository_of(folder, folder))
     if folder != Path():
         lines.append(f"cd {shlex.quote(str(folder))}")
+    python = "Python" if tool.manages_pythons else "a new, active environment of Python"
     yield (
-        "To try the file before you carry it, run this in a copy of the project, with a new, active"
-        f" environment of Python {task.python} on {platform_of(task.target)}:"
+        "To try the file before you carry it, run this in a copy of the project, with"
+        f" {python} {task.python} on {platform_of(task.target)}:"
     )
     yield "  ("
     yield from (f"    {printable(line)}" for line in (*lines, shlex.join(words)))
@@ -207,20 +207,24 @@ def _check_file_options(args: argparse.Namespace) -> None:
                 f"cannot write {args.output}: it is a directory",
                 hint="name a file; for a folder of packages, add --format wheelhouse",
             )
-        if args.output.is_file() and _may_be_input(args.output, args.places):
-            raise UsageError(
-                f"{args.output} may be an input, and would be overwritten",
-                hint="name another file with -o, such as packages.car",
-            )
         output.check(args.output)
+        # Most inputs are not named: they are found in a folder, or another file includes them.
+        if not output.is_stream(args.output) and _has_other_content(args.output):
+            raise UsageError(
+                f"{args.output} is not a snapshot, and would be overwritten",
+                hint="name another file with -o, or delete this one first",
+            )
 
 
-def _may_be_input(path: Path, places: Iterable[Path]) -> bool:
-    # Most inputs are not named: they are found in a folder, or another file includes them.
-    real = path.resolve()
-    if real.suffix in _INPUT_SUFFIXES or real.name == "Pipfile":
-        return True
-    return any(each.exists() and path.samefile(each) for each in places)
+def _has_other_content(path: Path) -> bool:
+    """Return whether a file exists, and is neither empty nor a CAR file."""
+    try:
+        root_of(path)
+    except BadSnapshot:
+        return path.stat().st_size > 0
+    except OSError:
+        return path.exists()
+    return False
 
 
 def _create_car(config: Settings, args: argparse.Namespace) -> _Contents:

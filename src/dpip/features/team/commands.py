@@ -220,6 +220,7 @@ def _plan_join(args: argparse.Namespace, from_variable: str | None, loaded: Sett
         of_tools = _Setup.NONE
     elif record.port and "user" in record.files.values():
         of_tools = _Setup.REFRESH
+        setup.refuse_settings_of_other_user()
     else:
         of_tools = _Setup.NEW
         # This raises if the tools cannot be set up, while the home is still unchanged.
@@ -520,13 +521,17 @@ def _leave(_: argparse.Namespace) -> Result:
         raise UsageError(f"{VARIABLE} makes this node a member", hint="unset it first")
     # The settings are not loaded, so that an invalid invitation can be removed.
     invitation_text = settings.from_file(Home(home).config).get("team")
-    SignInFile(home).replace(None)
     if not (invitation_text or _has_rules_of_team(home)):
+        SignInFile(home).replace(None)
         return {"url": None, "restored": []}, ["This node is not a member of a team"]
-    url = _sign_out(str(invitation_text))
     record = SetupRecord.of(home)
-    _switch_index_back(home, record)
     user_files = [name for name, scope in record.files.items() if scope == "user"]
+    if user_files:
+        # Here already, so that nothing is left half done.
+        setup.refuse_settings_of_other_user()
+    SignInFile(home).replace(None)
+    url = _sign_out(str(invitation_text))
+    _switch_index_back(home, record)
     is_setup_for_team = record.is_for_team
     restored = user_files if is_setup_for_team else []
     if is_setup_for_team:

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, NamedTuple
 import msgspec
 
 from dpip.base.errors import DpipError
-from dpip.base.handlers.requests import BadRequest, header, read_body
+from dpip.base.handlers.requests import BadRequest, client_address, header, read_body
 from dpip.base.handlers.responses import uncached
 from dpip.base.secrets.url_secrets import hide_urls
 from dpip.features.guard.rules import short_line
@@ -25,6 +25,7 @@ from dpip.features.team.protocol import (
     RulesAnswer,
     TokenRefused,
 )
+from dpip.node.access.refusal_log import RefusalLog
 from dpip.node.http.limits import Limits, raise_file_limit
 from dpip.simple.model import MEDIA_PREFIX, files_of_index, is_valid_name, with_files
 from dpip.simple.names import normalize
@@ -75,6 +76,7 @@ class TeamServer:
         self._issuer = issuer
         self._members = members
         self._key = key
+        self._refusals = RefusalLog()
         self._verifying = asyncio.Lock()
         self._max_waiting = raise_file_limit(Limits().connections) // 2
         """Members that wait leave half of the connections to everybody else."""
@@ -122,6 +124,8 @@ class TeamServer:
             return protocol.ReceiptWanted()
         secret = token_from_header(header(request, b"authorization") or "")
         if not secret or (grant := await self._tokens.check_again(secret)) is None:
+            if secret:
+                self._refusals.note("a member", client_address(request))
             return TokenRefused()
         # The server of another office must not answer without the rules of its own team.
         await self._core.rule_checks.require()

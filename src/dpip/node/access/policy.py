@@ -23,14 +23,13 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from cachetools import TTLCache
-
 from dpip.base.errors import DpipError
 from dpip.base.handlers.requests import client_address, header, note_reader
 from dpip.base.handlers.responses import checked_throughout
 from dpip.base.http.async_transport import is_for_stranger
 from dpip.node.access.private_packages import PublicPages, without_sharing
 from dpip.node.access.public_services import PublicService
+from dpip.node.access.refusal_log import RefusalLog
 from dpip.node.access.sessions import has_token, is_admin
 from dpip.simple.names import project_from_filename
 from dpip.simple.page import PageRequest
@@ -59,8 +58,6 @@ log = logging.getLogger(__name__)
 _NEW_TOKEN_HINT = "ask for a new token, which `dpip private token add NAME` prints on the server"
 _LOGGED_CHANGES = {"legacy": "an upload", "yank": "a yank"}
 """By the first part of the path."""
-LOGGED_REFUSALS, REFUSALS_PERIOD = 20, 600.0
-"""Changes with an invalid token are logged for so many addresses in so many seconds, once each."""
 
 
 class Access(enum.Enum):
@@ -134,7 +131,7 @@ class Policy:
         require_rules: Callable[[], Awaitable[None]],
         blockstore_wrappers: Sequence[Callable[[Blockstore], Blockstore]] = (),
     ) -> None:
-        self._refused_uploaders: TTLCache[str, None] = TTLCache(LOGGED_REFUSALS, REFUSALS_PERIOD)
+        self._refusals = RefusalLog()
         self._require_rules = require_rules
         self._require_open = require_open
         self._access = access
@@ -174,7 +171,7 @@ class Policy:
             if has_credentials and not (is_exempt or is_valid):
                 change = _LOGGED_CHANGES.get(request["path"][1:].partition("/")[0])
                 if change and request.method == "POST":
-                    self._log_refusal(change, client_address(request))
+                    self._refusals.note(change, client_address(request))
                 raise InvalidCredentials(
                     "the credentials are not `__token__` with a valid token of this node;"
                     " it may have expired or been revoked",
@@ -188,17 +185,6 @@ class Policy:
             return await handler(request)
 
         return checked
-
-    def _log_refusal(self, change: str, address: str) -> None:
-        # Anybody can send these, and must not push other lines out of the log.
-        if (
-            address not in self._refused_uploaders
-            and len(self._refused_uploaders) < LOGGED_REFUSALS
-        ):
-            self._refused_uploaders[address] = None
-            log.warning(
-                "refused %s from %s: its token is wrong, expired or revoked", change, address
-            )
 
     def protect_route(self, route: Route, build: Callable[[View], Endpoint]) -> Endpoint:
         """Return the handler of a route under its access rule, and closed unless it was opened."""

@@ -150,10 +150,15 @@ def files_in(archive: tarfile.TarFile) -> Iterator[tuple[str, tarfile.TarInfo]]:
 
 
 def verify(path: Path, progress: ShowProgress = lambda *_: None) -> Manifest:
-    """Read a whole backup, and return its manifest. Raises BackupDamaged."""
+    """Read a whole backup, and return its manifest. Raises BackupDamaged and BackupFailed."""
     try:
         with open_backup(path, progress) as archive:
             return _verify(path, archive)
+    except PermissionError:
+        raise BackupFailed(
+            f"cannot read {path}: no permission",
+            hint="only its owner can read a backup; give it to this user with `sudo chown`",
+        ) from None
     except (tarfile.TarError, EOFError, OSError, OverflowError, ValueError) as error:
         # tarfile appends the errors of all formats that it tried, one per line.
         reason = str(error).partition(":\n")[0]

@@ -108,6 +108,7 @@ def test_a_runner_whose_token_has_expired_shows_a_problem(company: Company) -> N
     company.let_tokens_expire()
     company.server.run_tasks("short-lived tokens")
     assert "The team server refuses this machine" in company.attempt("job", "status").stdout
+    assert "refused a member from 127.0.0.1" in (company.server.home / "node.log").read_text()
 
 
 def test_only_its_person_renews_a_token(company: Company) -> None:

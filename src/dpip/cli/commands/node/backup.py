@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shlex
 import sys
 from dataclasses import asdict
 from typing import TYPE_CHECKING, Any
@@ -63,7 +64,9 @@ def run_restore(home: Path, args: argparse.Namespace) -> int:
     )
     _warn_of_losses(manifest)
     if restored.team_waits:
-        sys.stderr.write(f"warning: {WAITING}\nhint: {RESUME_HINT}\n")
+        # This may be a trial beside the real server, which those commands would ask.
+        where = f", both with `--home {shlex.quote(str(home))}`" if args.home else ""
+        sys.stderr.write(f"warning: {WAITING}\nhint: {RESUME_HINT}{where}\n")
     return 0
 
 

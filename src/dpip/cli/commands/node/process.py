@@ -211,4 +211,9 @@ def _stop(home: Path, as_json: bool) -> int:
     else:
         text = f"Stopped {node.url} (process {node.pid})"
         print_result({"stopped": node.pid}, text, as_json=as_json)
+        if control.has_fixed_port(home):
+            sys.stderr.write(
+                "note: plain pip and uv fail until the node runs again; run `dpip node start`,"
+                " or `dpip setup --undo`\n"
+            )
     return 0

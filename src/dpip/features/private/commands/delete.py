@@ -34,7 +34,7 @@ def run(loaded: Settings, args: argparse.Namespace) -> int:
         if not files and databases.state.has_team():
             raise NoSuchFile("this machine has no private files of its own")
         blocked = args.command_table.blocked_uploads(loaded, databases)
-    files = [file._replace(is_skipped=True) if file.filename in blocked else file for file in files]
+    files = [file._replace(is_blocked=file.filename in blocked) for file in files]
     chosen = _choose(files, args)
     names = [file.filename for file in chosen]
     if not args.dry_run:
@@ -86,7 +86,7 @@ def _choose(files: list[UploadedFile], args: argparse.Namespace) -> list[Uploade
     if before and args.keep is None and not args.dry_run:
         current = installers_choices(files)
         for file in chosen:
-            if file.release == current.get(file.project):
+            if (file.project, file.release) in current:
                 raise UsageError(
                     f"this would delete {file.project}=={file.version}, which installers choose",
                     hint="spare it with --keep 1, or confirm it with --keep 0",

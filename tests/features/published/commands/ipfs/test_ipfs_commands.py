@@ -6,6 +6,7 @@ import pytest
 from tests.ipfs.kubo import daemon as scratch
 from tests.lib import programs
 
+from dpip import settings
 from dpip.__main__ import main
 from dpip.ipfs import car
 from dpip.ipfs.blockstore import Block
@@ -88,6 +89,8 @@ def test_keys(run: Run, tmp_path: Path) -> None:
     assert run("key", "import", "copy", target) == name
     run("key", "rm", "copy")
     assert "no key" in run("key", "export", "copy", code=1)
+    inside = settings.find_home() / "keys/mine.pem"
+    assert "inside the data directory" in run("key", "export", "mine", "-o", inside, code=2)
     assert "invalid key name" in run("key", "gen", "../x", code=1)
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from dpip.base.errors import UsageError
 from dpip.base.files import output
 from dpip.features.published import ipfs_content
 from dpip.features.published.commands.ipfs.output import (
@@ -70,6 +71,9 @@ def import_(args: argparse.Namespace) -> None:
 def export(args: argparse.Namespace) -> None:
     """Export a key, unencrypted, in the format that Kubo imports too."""
     target = args.output or Path(f"{args.name}.key")
+    if target.resolve().is_relative_to(home_settings().home.resolve()):
+        # It could replace the key itself, which is stored in another format.
+        raise UsageError(f"{target} is inside the data directory", hint="choose another directory")
     output.write(target, _keys().get(args.name).to_protobuf(), private=True)
     output.report(target, format_value(args, {"Name": args.name, "File": str(target)}, str(target)))
 
