@@ -344,7 +344,9 @@ def test_only_a_server_waits_and_it_needs_no_node_to_resume(
     home = tmp_path / "again"
     command(tmp_path / "home", "private", "token", "add", "alice", *rights)
     command(tmp_path / "home", "node", "backup", str(tmp_path / "b.tar"), *options)
-    command(home, "node", "restore", str(tmp_path / "b.tar"))
+    restored = nodes.dpip("node", "restore", str(tmp_path / "b.tar"), "--home", str(home))
+    assert restored.returncode == 0
+    assert ("`dpip team resume`, both with `--home " in restored.stderr) == waits
     assert ("Resumed" in command(home, "team", "resume")) == waits
     with Databases(home) as databases:
         assert not is_waiting(databases.state)
