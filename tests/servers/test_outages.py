@@ -75,11 +75,14 @@ def test_a_server_that_starts_without_the_database_serves_nothing(
 
 @pytest.mark.full
 def test_the_doctor_fails_without_the_database(team: PostgresTeam, postgres: Postgres) -> None:
-    team.start("one")
+    server = team.start("one")
     with postgres.stopped():
+        # A server looks at the database periodically, and relies on the last look meanwhile.
+        server.run_tasks("changes of other servers")
         done = team.attempt("one", "doctor")
     assert done.returncode == 1
     assert "problem: Without the database" in done.stdout
+    server.run_tasks("changes of other servers")
     team.run("one", "doctor")
 
 

@@ -90,7 +90,7 @@ def test_keys(run: Run, tmp_path: Path) -> None:
     run("key", "rm", "copy")
     assert "no key" in run("key", "export", "copy", code=1)
     inside = settings.find_home() / "keys/mine.pem"
-    assert "inside the data directory" in run("key", "export", "mine", "-o", inside, code=2)
+    assert "among the stored keys" in run("key", "export", "mine", "-o", inside, code=2)
     assert "invalid key name" in run("key", "gen", "../x", code=1)
 
 

@@ -15,6 +15,7 @@ from dpip.features.published.commands.ipfs.output import (
     home_settings,
     print_value,
 )
+from dpip.home import Home
 from dpip.ipfs.ipns import PrivateKey
 
 if TYPE_CHECKING:
@@ -71,9 +72,9 @@ def import_(args: argparse.Namespace) -> None:
 def export(args: argparse.Namespace) -> None:
     """Export a key, unencrypted, in the format that Kubo imports too."""
     target = args.output or Path(f"{args.name}.key")
-    if target.resolve().is_relative_to(home_settings().home.resolve()):
+    if target.resolve().is_relative_to(Home(home_settings().home).keys.resolve()):
         # It could replace the key itself, which is stored in another format.
-        raise UsageError(f"{target} is inside the data directory", hint="choose another directory")
+        raise UsageError(f"{target} is among the stored keys", hint="choose another directory")
     output.write(target, _keys().get(args.name).to_protobuf(), private=True)
     output.report(target, format_value(args, {"Name": args.name, "File": str(target)}, str(target)))
 
