@@ -14,6 +14,7 @@ yanked files. `network_index.py` is about the ways in which healthy indexes diff
 from __future__ import annotations
 
 import base64
+import contextlib
 import hashlib
 import json
 import re
@@ -25,6 +26,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any, Self
 from urllib.parse import quote, unquote, urlsplit
 
+from tests.lib.ports import reserve
 from tests.lib.wheels import (
     Archive,
     noise,
@@ -109,7 +111,7 @@ class FixtureIndex:
         return self
 
     def __exit__(self, *exc: object) -> None:
-        self.stop()
+        self._close()
 
     def handler(self) -> type[IndexHandler]:
         """Return the request handler class."""
@@ -117,6 +119,12 @@ class FixtureIndex:
 
     def stop(self) -> None:
         """Stop the server, so that connections are refused."""
+        self._close()
+        # Otherwise the next server that starts may get this port, and answer in its place.
+        with contextlib.suppress(OSError):
+            reserve(self.host, self._server.server_port)
+
+    def _close(self) -> None:
         self._server.shutdown()
         self._server.server_close()
         self._thread.join()
