@@ -14,6 +14,7 @@ from tests.cli.projects import Checkout, commit, project
 from tests.features.resolve.local_project import FILES
 from tests.features.resolve.resolving import built_sdist
 from tests.lib.programs import ROOT
+from tests.lib.systems import needs_symlinks
 from tests.lib.wheels import wheel
 
 from dpip.base.pip.option_table import options_of_files
@@ -348,7 +349,20 @@ def test_too_many_folders_are_an_error_and_lose_no_member(
     checkout.write({f"packages/{name}.txt": "" for name in "abcd"})
     assert "-e ./packages/inhouse" in checkout.pins("-r pyproject.toml")
     checkout.write({f"packages/.venv/{name}/__init__.py": "" for name in "abcd"})
-    assert "the members match more than 3 folders" in checkout.error("-r pyproject.toml")
+    assert "lead to more than 3 folders" in checkout.error("-r pyproject.toml")
+
+
+@needs_symlinks
+@pytest.mark.parametrize("pattern", ["**/missing", "*/" * 8 + "missing"])
+def test_a_search_through_links_ends_even_if_nothing_matches(
+    checkout: Checkout, monkeypatch: pytest.MonkeyPatch, pattern: str
+) -> None:
+    monkeypatch.setattr("dpip.resolver.project.workspace.MAX_MATCHES", 100)
+    root = project("app", more=WORKSPACE.replace("packages/*", pattern))
+    checkout.write({"pyproject.toml": root})
+    for name in "ab":
+        Path(name).symlink_to(".")
+    assert "lead to more than 100 folders" in checkout.error("-r pyproject.toml")
 
 
 def test_two_members_with_one_name_are_refused(checkout: Checkout) -> None:

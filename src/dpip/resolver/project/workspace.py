@@ -5,6 +5,7 @@ from __future__ import annotations
 import glob
 import os
 from functools import cached_property, lru_cache
+from itertools import islice
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -21,7 +22,7 @@ if TYPE_CHECKING:
 UV = ("tool", "uv")
 _WORKSPACE = (*UV, "workspace")
 MAX_MATCHES = 100_000
-"""The folders that the patterns for members may match. Through links, `**` hardly ends."""
+"""The folders that the patterns for members may search. Through links, `**` hardly ends."""
 
 
 class ProjectFolder:
@@ -100,21 +101,21 @@ class ProjectFolder:
         ]
 
     def _matches(self) -> Iterator[Path]:
-        found = 0
+        remaining = MAX_MATCHES
         for keys, pattern in self.document.items(str, *_WORKSPACE, "members"):
             if "**" in pattern and (".." in pattern or Path(pattern).anchor):
                 raise self.document.error(keys, "a pattern with ** must stay inside the workspace")
-            # Unlike `Path.glob`, this takes "..". As for uv, `*` matches hidden folders too.
-            # The slash at the end leaves files out.
-            for name in glob.iglob(  # noqa: PTH207
-                f"{pattern or '.'}/", root_dir=self.folder, recursive=True, include_hidden=True
-            ):
-                found += 1
-                if found > MAX_MATCHES:
+            # One part at a time, so that the limit also counts the folders that are searched in
+            # vain. With two links to ".", `**/name` would search a trillion and match none.
+            folders = [str(self.folder)]
+            for part in Path(pattern).parts:
+                folders = list(islice(_folders_in(folders, part), remaining + 1))
+                remaining -= len(folders)
+                if remaining < 0:
                     # A member that was left out would be looked for on the index.
-                    problem = f"the members match more than {MAX_MATCHES:,} folders"
+                    problem = f"the patterns for members lead to more than {MAX_MATCHES:,} folders"
                     raise self.document.error(keys, problem)
-                yield Path(os.path.normpath(self.folder / name))
+            yield from (Path(os.path.normpath(folder)) for folder in folders)
 
     @cached_property
     def members(self) -> dict[str, ProjectFolder]:
@@ -137,3 +138,12 @@ class ProjectFolder:
 def _shared(folder: Path, files: ProjectFiles, top: Path | None) -> ProjectFolder:
     """Return one object for a folder, so that the members of a workspace are listed once."""
     return ProjectFolder(folder, files, top=top)
+
+
+def _folders_in(parents: list[str], part: str) -> Iterator[str]:
+    """Yield the folders that one part of a pattern, such as `*` or `**`, matches in the parents."""
+    for parent in parents:
+        # Unlike `Path.glob`, this takes "..". As for uv, `*` matches hidden folders too.
+        # The slash at the end leaves files out.
+        pattern = os.path.join(glob.escape(parent), part, "")  # noqa: PTH118
+        yield from glob.iglob(pattern, recursive=True, include_hidden=True)  # noqa: PTH207
