@@ -127,6 +127,13 @@ def test_a_key_and_a_backup_are_for_their_owner(tmp_path: Path) -> None:
         assert target.read_text("latin-1") != "old"
 
 
+@pytest.mark.parametrize("command", ["ipfs key export self -o", "node backup"])
+def test_a_loop_of_links_is_reported(tmp_path: Path, command: str) -> None:
+    assert dpip("ipfs", "key", "list").returncode == 0
+    (loop := tmp_path / "loop").symlink_to("loop")
+    assert dpip(*command.split(), str(loop)).stderr.startswith(f"error: cannot write {loop}: ")
+
+
 def test_a_backup_can_be_written_to_a_pipe(tmp_path: Path) -> None:
     assert dpip("config", "set", "port", "4848").returncode == 0
     with (tmp_path / "piped.tar").open("wb") as target:

@@ -219,6 +219,8 @@ def test_root_in_a_container_gets_a_line_to_copy(laptop: UserAndRoot, team: Team
     assert line in laptop.sudo(*INSTALL).stderr
     named = laptop.sudo(*INSTALL, HOME=str(laptop.folder), DPIP_HOME=str(laptop.data))
     assert "`export DPIP_HOME=/var/cache/dpip`" in named.stderr
+    fixed = laptop.sudo(*INSTALL, XDG_DATA_HOME=str(laptop.data.parent))
+    assert "`export HOME=/root DPIP_HOME=/var/cache/dpip`" in fixed.stderr
     own = {"HOME": str(laptop.folder)}
     succeeds(laptop.sudo(*join, **own))
     succeeds(laptop.sudo(*INSTALL, **own))

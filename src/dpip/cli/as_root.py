@@ -84,7 +84,8 @@ def _how_to_get_own_home(home: Path) -> str:
     # DPIP_HOME alone would not do then: `dpip join` also writes the settings of pip and uv.
     if users.other_owner(os.environ.get("HOME", "/")) is not None:
         variables.append("HOME=/root")
-    if not variables or home != default_home():
+    follows_home = home == default_home() and not os.environ.get("XDG_DATA_HOME")
+    if not (variables and follows_home):
         variables.append("DPIP_HOME=/var/cache/dpip")
     return f"run `export {' '.join(variables)}` (in CI, set that for the whole job)"
 

@@ -406,6 +406,17 @@ def test_a_wheel_is_not_overwritten(tmp_path: Path, index: FixtureIndex, way: st
     assert path.read_bytes() == built.content
 
 
+@pytest.mark.parametrize("name", ["README.md", "sources.zip"])
+def test_another_file_is_not_overwritten(tmp_path: Path, index: FixtureIndex, name: str) -> None:
+    index.add("app", app())
+    with zipfile.ZipFile(path := tmp_path / name, "w") as sources:
+        sources.writestr("__main__.py", "")
+    before = path.read_bytes()
+    done = dpip("pack", "--index-url", index.url, "app", "-o", str(path))
+    assert "would be overwritten" in done.stderr
+    assert path.read_bytes() == before
+
+
 def test_a_module_is_not_overwritten_but_an_earlier_result_is(
     tmp_path: Path, index: FixtureIndex
 ) -> None:

@@ -114,6 +114,8 @@ def test_age_alone_does_not_delete_the_release_that_installers_choose(home: Path
     assert "acme==2.0, which installers choose" in dpip(*old).stderr
     assert facts(*old, "--version", "<2")["files"] == [builds[0].filename]
     assert facts(*old, "--keep", "1")["files"] == []
+    facts("block", "acme==2.0", "--why", "bad")
+    assert "acme==2.0, which installers choose once it is unblocked" in dpip(*old).stderr
 
 
 @pytest.mark.parametrize(

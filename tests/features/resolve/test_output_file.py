@@ -201,6 +201,8 @@ def test_a_lock_that_is_pips_constraint_can_be_upgraded(
         ("bulb==1.0", "lamp --override lock.txt -o lock.txt"),
         ("bulb>=1", "setup.py -o lock.txt"),
         ("bulb>=1", "lock.txt -o swapped.in"),
+        ('version = 1\n[[package]]\nname = "bulb"', "lamp -o uv.lock"),
+        ("", "lamp -o __init__.py"),
     ],
 )
 def test_a_file_written_by_hand_stays(resolve: Resolve, text: str, command: str) -> None:
@@ -209,6 +211,12 @@ def test_a_file_written_by_hand_stays(resolve: Resolve, text: str, command: str)
     output.write_text(text)
     assert "is an input" in resolve(command, code=2).err
     assert output.read_text() == text
+
+
+@pytest.mark.parametrize("name", ["pins.py", "uv.lock"])
+def test_an_earlier_result_is_replaced_despite_its_name(resolve: Resolve, name: str) -> None:
+    resolve(f"bulb -o {name}")
+    assert "Added lamp" in resolve(f"lamp -o {name}").err
 
 
 def test_flags_that_choose_files_are_written_on_request(resolve: Resolve) -> None:

@@ -343,13 +343,39 @@ def test_a_member_may_be_in_a_hidden_folder(checkout: Checkout) -> None:
 def test_too_many_folders_are_an_error_and_lose_no_member(
     checkout: Checkout, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("dpip.resolver.project.workspace.MAX_MATCHES", 3)
+    monkeypatch.setattr("dpip.resolver.project.workspace.MAX_MATCHES", 4)
     root = project("app", "inhouse", more=WORKSPACE.replace("*", "**"))
     checkout.write({"pyproject.toml": root, **MEMBER})
     checkout.write({f"packages/{name}.txt": "" for name in "abcd"})
     assert "-e ./packages/inhouse" in checkout.pins("-r pyproject.toml")
     checkout.write({f"packages/.venv/{name}/__init__.py": "" for name in "abcd"})
-    assert "lead to more than 3 folders" in checkout.error("-r pyproject.toml")
+    assert "lead to more than 4 folders" in checkout.error("-r pyproject.toml")
+
+
+def test_patterns_that_search_the_same_tree_count_it_once(
+    checkout: Checkout, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("dpip.resolver.project.workspace.MAX_MATCHES", 50)
+    checkout.write({**MEMBER, **{f"node_modules/m{n}/index.js": "" for n in range(30)}})
+
+    def write_root(others: int) -> None:
+        patterns = '", "'.join(["**/inhouse", *(f"**/other{n}" for n in range(others))])
+        tables = WORKSPACE.replace("packages/*", patterns)
+        checkout.write({"pyproject.toml": project("app", "inhouse", more=tables)})
+
+    write_root(others=3)
+    assert "-e ./packages/inhouse" in checkout.pins("-r pyproject.toml")
+    write_root(others=50)
+    assert "lead to more than 50 folders" in checkout.error("-r pyproject.toml")
+
+
+@pytest.mark.parametrize("pattern", ["packages/**", "missing/../packages/*"])
+def test_a_pattern_matches_what_it_does_for_uv(checkout: Checkout, pattern: str) -> None:
+    root = project("app", "inhouse", more=WORKSPACE.replace("packages/*", pattern))
+    # As a member, this one would be refused for its name.
+    checkout.write({"packages/pyproject.toml": project("inhouse")})
+    checkout.write({"pyproject.toml": root, **MEMBER})
+    assert "-e ./packages/inhouse" in checkout.pins("-r pyproject.toml")
 
 
 @needs_symlinks

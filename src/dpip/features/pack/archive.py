@@ -24,6 +24,8 @@ from dpip.installer.download import WHEELS
 from dpip.installer.install import LOCK
 
 if TYPE_CHECKING:
+    from pathlib import Path
+
     from dpip.features.pack.plan import PackPlan
 
 EPOCH = (1980, 1, 1, 0, 0, 0)
@@ -43,6 +45,15 @@ def launcher_sources() -> dict[str, str]:
     """Return the code that a packed program carries, by module name. `launcher` is its entry."""
     modules = (launcher, places, install, compatibility, download, wheel_install)
     return {module.__name__.rpartition(".")[2]: inspect.getsource(module) for module in modules}
+
+
+def is_packed(path: Path) -> bool:
+    """Return whether a file is an archive that `pack` has made."""
+    try:
+        with zipfile.ZipFile(path) as archive:
+            return f"{PACKAGE}/__init__.py" in archive.namelist()
+    except (OSError, ValueError, NotImplementedError, zipfile.BadZipFile):
+        return False
 
 
 def pack(plan: PackPlan, *, system_packages: bool = False) -> bytes:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sys
 from functools import partial
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
@@ -68,7 +69,7 @@ def run(args: argparse.Namespace) -> int:
     default = default_index(options)
     given = read_inputs(_for_target(options, f"3.{LAST_MINOR}", None), default)
     lock = None if args.no_lock else ProjectLock.find(given)
-    check_is_no_input(args.output, None, given)
+    _check_may_replace(args.output, given)
     if lock is not None:
         given = replace(given, index_config=lock.index_config())
     try:
@@ -124,6 +125,20 @@ def _check_options(args: argparse.Namespace) -> None:
         raise UsageError("--platform, --python-platform and --universal exclude each other")
     if args.abi and len(args.python_version) != 1:
         raise UsageError("--abi needs one --python-version")
+
+
+def _check_may_replace(name: str, given: CommandInputs) -> None:
+    """Raise UsageError unless the output is new, empty or an earlier program."""
+    path = Path(name)
+    if output.is_stream(name) or not path.is_file() or archive.is_packed(path):
+        return
+    check_is_no_input(name, None, given)
+    # A build may read any file of a project, such as its README.
+    if path.stat().st_size > 0 and path.resolve().suffix != ".pyz":
+        raise UsageError(
+            f"{name} is not a packed program, and would be overwritten",
+            hint="name another file with -o, such as app.pyz",
+        )
 
 
 def _for_target(options: ResolveOptions, python: str, platform: str | None) -> ResolveOptions:

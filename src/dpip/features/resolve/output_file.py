@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import re
-import zipfile
 from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -20,6 +19,7 @@ from dpip.features.resolve.option_lines import how_to_keep, is_turned_off
 from dpip.resolver.inputs import PROJECT_FILE, is_project, is_script
 from dpip.resolver.locking import EarlierLock, moved_pins, read_earlier_lock
 from dpip.resolver.project_files import ProjectFiles, decode
+from dpip.tools import TOOLS
 
 if TYPE_CHECKING:
     import argparse
@@ -30,6 +30,7 @@ if TYPE_CHECKING:
 
 EXCLUDED = "Excluded: "
 """The start of the only comment that dpip itself writes at the top. Each run writes it anew."""
+_PROJECT_LOCKS = {tool.lock_name for tool in TOOLS if tool.lock_name and tool.project_file}
 _OTHER_ENCODING = re.compile(r"coding[:=]\s*(?!utf-?8)[-\w.]", re.IGNORECASE)
 
 
@@ -89,8 +90,11 @@ def _must_stay(path: str, before: EarlierLock | None, given: CommandInputs) -> b
     # A build backend reads the files of a project, even those that dpip has not opened.
     if is_project(path) or is_project(real):
         return True
-    # A package may come from a path, a URL or --find-links, and a module from a local project.
-    if real.name.endswith((*ARCHIVE_SUFFIXES, ".py")) and not _is_empty_or_packed(real):
+    # A package may come from a path, a URL or --find-links.
+    if real.name.endswith(ARCHIVE_SUFFIXES) and real.stat().st_size > 0:
+        return True
+    # These belong to a project, unless an earlier run has written its pins there.
+    if (real.suffix == ".py" or real.name in _PROJECT_LOCKS) and not (before and before.pins):
         return True
     if _is_among(path, (*options.override, *options.excludes, *options.build_constraint)):
         return True
@@ -99,13 +103,6 @@ def _must_stay(path: str, before: EarlierLock | None, given: CommandInputs) -> b
     if before is not None and before.unpinned:
         return real.suffix == ".in" or _is_named_by_project(Path(path).name, options.requirements)
     return False
-
-
-def _is_empty_or_packed(path: Path) -> bool:
-    """Return whether a file is empty, or an executable zip file, as `dpip pack` writes them."""
-    with suppress(OSError, zipfile.BadZipFile), zipfile.ZipFile(path) as archive:
-        return "__main__.py" in archive.namelist()
-    return path.stat().st_size == 0
 
 
 def _is_among(path: str, others: Iterable[str | Path]) -> bool:

@@ -212,7 +212,7 @@ def _check_file_options(args: argparse.Namespace) -> None:
         if not output.is_stream(args.output) and _has_other_content(args.output):
             raise UsageError(
                 f"{args.output} is not a snapshot, and would be overwritten",
-                hint="name another file with -o, or delete this one first",
+                hint="name another file with -o, such as packages.car",
             )
 
 

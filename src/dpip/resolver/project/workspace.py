@@ -102,20 +102,29 @@ class ProjectFolder:
 
     def _matches(self) -> Iterator[Path]:
         remaining = MAX_MATCHES
+        # By the first parts of a pattern, so that `**/api` and `**/cli` search the tree once.
+        found: dict[tuple[str, ...], list[str]] = {(): [str(self.folder)]}
         for keys, pattern in self.document.items(str, *_WORKSPACE, "members"):
             if "**" in pattern and (".." in pattern or Path(pattern).anchor):
                 raise self.document.error(keys, "a pattern with ** must stay inside the workspace")
+            parts = Path(os.path.normpath(pattern)).parts
+            if parts[-1:] == ("**",):
+                parts += ("*",)  # For uv, `libs/**` does not match `libs` itself.
             # One part at a time, so that the limit also counts the folders that are searched in
             # vain. With two links to ".", `**/name` would search a trillion and match none.
-            folders = [str(self.folder)]
-            for part in Path(pattern).parts:
-                folders = list(islice(_folders_in(folders, part), remaining + 1))
-                remaining -= len(folders)
+            for depth, part in enumerate(parts):
+                if parts[: depth + 1] in found:
+                    continue
+                parents = found[parts[:depth]]
+                folders = list(islice(_folders_in(parents, part), remaining + 1))
+                found[parts[: depth + 1]] = folders
+                # A search that finds nothing counts a little, or many patterns would take hours.
+                remaining -= len(folders) + len(parents) // 20
                 if remaining < 0:
                     # A member that was left out would be looked for on the index.
                     problem = f"the patterns for members lead to more than {MAX_MATCHES:,} folders"
                     raise self.document.error(keys, problem)
-            yield from (Path(os.path.normpath(folder)) for folder in folders)
+            yield from (Path(os.path.normpath(folder)) for folder in found[parts])
 
     @cached_property
     def members(self) -> dict[str, ProjectFolder]:

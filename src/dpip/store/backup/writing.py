@@ -131,7 +131,8 @@ def backup(
         pinned = _fetch_team_pins(home, target)
     if not home.is_dir():
         raise BackupFailed(f"data directory not found: {home}")
-    if target.resolve().is_relative_to(home.resolve()):
+    # `Path.resolve` would raise RuntimeError for a loop of links, which is reported below.
+    if Path(os.path.realpath(target)).is_relative_to(home.resolve()):
         raise BackupFailed(
             f"{target} is inside the data directory", hint="choose another directory"
         )

@@ -87,8 +87,10 @@ def _choose(files: list[UploadedFile], args: argparse.Namespace) -> list[Uploade
         current = installers_choices(files)
         for file in chosen:
             if (file.project, file.release) in current:
+                when = " once it is unblocked" if file.is_blocked else ""
                 raise UsageError(
-                    f"this would delete {file.project}=={file.version}, which installers choose",
+                    f"this would delete {file.project}=={file.version},"
+                    f" which installers choose{when}",
                     hint="spare it with --keep 1, or confirm it with --keep 0",
                 )
     return chosen
