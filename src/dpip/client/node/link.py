@@ -20,7 +20,7 @@ from dpip.settings import SELECT_PACKAGES, comparable
 
 if TYPE_CHECKING:
     import socket
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterator
 
     from dpip.ipc.process import RunningNode
     from dpip.settings import Settings
@@ -59,8 +59,16 @@ class NodeLink:
         self._has_given_up = False
         self._is_closed = False
         self._restarting = threading.Lock()
-        self.wait_notices = WaitNotices(settings, lambda: self.node)
-        self.wait_notices.start()
+
+    @contextlib.contextmanager
+    def announcing_waits(self) -> Iterator[WaitNotices]:
+        """Tell the user, during a block, when the node waits for the gateway of an index."""
+        notices = WaitNotices(self._settings, lambda: self.node)
+        notices.start()
+        try:
+            yield notices
+        finally:
+            notices.stop()
 
     def connect(self) -> socket.socket | None:
         """Return a connection to the node; None if tools go on without one. Thread-safe.
@@ -79,7 +87,6 @@ class NodeLink:
 
     def close(self) -> None:
         """Start no node any more. A download that outlives its command may still try to connect."""
-        self.wait_notices.stop()
         with self._restarting:
             self._is_closed = True
 

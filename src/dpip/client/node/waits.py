@@ -37,7 +37,9 @@ class WaitNotices:
         """Start the thread, if the node may have to ask a gateway."""
         if self._settings.followed_indexes and not self._settings.offline:
             self._stopping = threading.Event()
-            self._thread = threading.Thread(target=self._run, args=[self._stopping], daemon=True)
+            self._thread = threading.Thread(
+                target=self._run, args=[self._stopping], name="wait-notices", daemon=True
+            )
             self._thread.start()
 
     def stop(self, *, wait: bool = False) -> None:

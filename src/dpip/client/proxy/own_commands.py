@@ -77,7 +77,8 @@ class HomeNode:
 
     def served_index_urls(self) -> set[str | None]:
         """Return the node's own indexes, such as upstream, each normalized by `index_root`."""
-        urls = queries.indexes(self.settings.home, self.url)["urls"]
+        with self.link.announcing_waits():
+            urls = queries.indexes(self.settings.home, self.url)["urls"]
         return set(map(index_root, (*urls, self.index_url)))
 
     def index_of(self, name: str, file: CandidateFile) -> str:

@@ -181,6 +181,7 @@ def open_node_session(
     # `stack` runs in the meantime.
     with contextlib.ExitStack() as at_end, contextlib.ExitStack() as stack:
         at_end.callback(node.link.close)
+        wait_notices = at_end.enter_context(node.link.announcing_waits())
         for step in additions.steps_around_tool():
             stack.enter_context(step(run))
         # Callbacks run in reverse order, so these two run after the proxy has sent its report.
@@ -209,9 +210,9 @@ def open_node_session(
                 routing, certificate_folder, user_environ, proxy_options, at_end, may_fork=may_fork
             )
             # With a second thread, the proxy could not be forked.
-            node.link.wait_notices.stop(wait=True)
+            wait_notices.stop(wait=True)
             environ = stack.enter_context(proxy)
-            node.link.wait_notices.start()
+            wait_notices.start()
             _add_tool_variables(environ, command, access.url, upstream_url=node.plan["urls"][0])
             environ |= stack.enter_context(_git_variables(command, settings, node, report))
             return environ | run.variables
@@ -227,9 +228,10 @@ def _ask_node(command: ToolCommand, settings: Settings, additions: ToolAdditions
     """Find or start the node, and ask it about a command. Raises DpipError."""
     link = _link_to_node(settings, additions)
     indexes = extra_indexes(command)
-    plan = queries.proxy_plan(
-        settings.home, link.node.url, plan_headers(index.url for index in indexes)
-    )
+    with link.announcing_waits():
+        plan = queries.proxy_plan(
+            settings.home, link.node.url, plan_headers(index.url for index in indexes)
+        )
     if warning := outdated_warning(link.node):
         sys.stderr.write(f"dpip: warning: {warning}\n")
     node_indexes = _indexes_of_node(link.node.url, plan["urls"], settings)

@@ -96,6 +96,7 @@ def open_resolver(
             from dpip.client.proxy.own_commands import OwnRelay  # noqa: PLC0415 - slow
 
             assert config.connection is not None, "`read_inputs` has set it"
+            stack.enter_context(given.node.link.announcing_waits())
             indexes = [*config.indexes, *(source.index for source in given.inputs.sources)]
             relay = OwnRelay(given.node, config.connection, indexes, offline=config.offline)
             relay.named_files.add_link_pages(config.find_links)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import threading
 import time
 from typing import TYPE_CHECKING
 
@@ -15,6 +16,7 @@ from tests.lib.timeouts import expiring
 from tests.lib.waiting import until
 from tests.lib.wheels import Archive, noise, wheel
 
+from dpip import api
 from dpip.features.published.tree import PublishedFile, add_file, put_file, write_project
 from dpip.ipfs import CID, RAW, Block, MemoryBlockstore, ipns, unixfs
 from dpip.simple.model import File, Project
@@ -134,6 +136,30 @@ def test_a_pause_of_the_gateway_is_announced_and_waited_for(
     files, said = download(machine)
     assert files == {LAMP.filename, BULB.filename}
     assert f"dpip: {gateway.url} limits the rate of requests (status 429); waiting for 3 s" in said
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("command", ["resolve", "prefetch"])
+def test_own_commands_announce_a_pause_too(
+    machine: Machine, gateway: DistantGateway, command: str
+) -> None:
+    machine.dpip("index", "use", "--only", f"{NAME}@{gateway.url}")
+    machine.dpip("index", "refresh", "--wait")
+    (machine.project / "requirements.txt").write_text("bulb")
+    refusals = iter(["3"])
+    gateway.retry_after = lambda: next(refusals, None)
+    assert machine.dpip(command, "requirements.txt").stderr.count("waiting for 3 s") == 1
+
+
+def test_the_python_api_stops_asking_for_pauses_when_it_returns(
+    gateway: DistantGateway, index: FixtureIndex, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("DPIP_HOME", str(tmp_path / "home"))
+    monkeypatch.setenv("DPIP_INDEX_URL", index.url)
+    dpip("index", "use", "--only", f"{NAME}@{gateway.url}").check_returncode()
+    with node(tmp_path / "home"):
+        assert list(api.download(api.resolve("bulb"), tmp_path / "files")) == ["bulb"]
+        until(lambda: "wait-notices" not in {each.name for each in threading.enumerate()})
 
 
 def test_a_skipped_index_is_named_by_the_command_and_by_the_status(
