@@ -228,10 +228,12 @@ def _ask_node(command: ToolCommand, settings: Settings, additions: ToolAdditions
     """Find or start the node, and ask it about a command. Raises DpipError."""
     link = _link_to_node(settings, additions)
     indexes = extra_indexes(command)
-    with link.announcing_waits():
+    with link.announcing_waits() as wait_notices:
         plan = queries.proxy_plan(
             settings.home, link.node.url, plan_headers(index.url for index in indexes)
         )
+        # The proxy is forked later, and only if this thread has ended by then.
+        wait_notices.stop(wait=True)
     if warning := outdated_warning(link.node):
         sys.stderr.write(f"dpip: warning: {warning}\n")
     node_indexes = _indexes_of_node(link.node.url, plan["urls"], settings)

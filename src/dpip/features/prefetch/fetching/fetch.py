@@ -240,11 +240,13 @@ def _connected(
         credentials.update(task.needs.indexes.credentials)
     if upstream and (of_upstream := split_credentials(node.upstream_url)[1]):
         credentials.setdefault(upstream, of_upstream)
-    with node.link.announcing_waits():
-        relay = OwnRelay(node, connection_settings(), relayed)
     with (
         node.link.announcing_waits(),
-        closing(PrefetchClient(node, relay, credentials, quiet=quiet)) as client,
+        closing(
+            PrefetchClient(
+                node, OwnRelay(node, connection_settings(), relayed), credentials, quiet=quiet
+            )
+        ) as client,
         stored_packages(settings, relayed, upstream) as stored,
         StoredRepositories(settings, node.link) as repositories,
     ):

@@ -72,7 +72,7 @@ def import_(args: argparse.Namespace) -> None:
 def export(args: argparse.Namespace) -> None:
     """Export a key, unencrypted, in the format that Kubo imports too."""
     target = args.output or Path(f"{args.name}.key")
-    output.check(target)
+    output.check(target)  # First, because `resolve` raises RuntimeError for a loop of links.
     if target.resolve().is_relative_to(Home(home_settings().home).keys.resolve()):
         # It could replace the key itself, which is stored in another format.
         raise UsageError(f"{target} is among the stored keys", hint="choose another directory")
