@@ -12,8 +12,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypedDict
 
 from dpip.base.http.connection_settings import ConnectionSettings, Identity
+from dpip.base.http.own_urls import OwnUrls
 from dpip.base.http.urls import index_root, origin_of, split_credentials
-from dpip.base.pip.config import connection_settings, is_on_node
+from dpip.base.pip.config import connection_settings
 from dpip.base.pip.indexes import PipIndexes, is_public_index, pip_index, pip_indexes
 from dpip.base.pip.program import PipMissing
 from dpip.base.pip.variables import user_environment
@@ -98,7 +99,7 @@ def is_upstream(settings: Settings, node_url: str, node: NodeUpstream) -> bool:
     if settings.index_url:
         # The setting `index_url` replaces pip's index, for commands as for the node.
         return True
-    if is_on_node(pip_index("", os.environ) or "", node_url):
+    if OwnUrls(node_url).is_node(pip_index("", os.environ) or ""):
         # pip itself would ask this node, whatever its upstream is.
         return True
     if node["index_url"] and not is_of_one_command(settings.url):

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from dpip import settings
 from dpip.base.errors import UsageError
-from dpip.base.pip.config import is_on_node
+from dpip.base.http.own_urls import OwnUrls
 from dpip.client.node.control import variables_after_setup
 from dpip.home import Home
 
@@ -39,7 +39,7 @@ def check(home: Path, name: str, text: str | None) -> None:
         new = new._replace(**{name: getattr(settings.Settings(home), name)})
     if name == "port":
         refuse_other_port(home, new.port)
-    if name in {"index_url", "port"} and is_on_node(new.index_url or "", new.url):
+    if name in {"index_url", "port"} and OwnUrls(new.url).is_node(new.index_url or ""):
         raise UsageError(
             f"setting {name}: index_url would be the address of this node itself",
             hint="use the URL of another index; if that is another node, change `port` first",

@@ -27,6 +27,9 @@ SYNC_DOWNLOADS = 16
 """Files that `uv sync` downloads at a time through the proxy."""
 _DOWNLOADS = "UV_CONCURRENT_DOWNLOADS"
 
+PROXY_VARIABLE = "UV_PROXY_INDEX"
+"""uv's proxy indexes, each as NAME=URL. An older uv ignores it."""
+
 
 class _Uv(Tool):
     name = "uv"

@@ -69,13 +69,13 @@ def test_resolve_uses_its_proxy_and_certificate_under_the_rules(
     world: NodeWithRules, host: str
 ) -> None:
     named = ("-i", f"https://me:secret@{STORE}/simple/") if host == STORE else ()
-    done = dpip("resolve", "lamp", "acme", "--format", "pylock", *named, *world.options)
+    done = dpip("resolve", "lamp", "acme", *named, *world.options)
+    assert "acme==1.0" in done.stdout, done.stderr
+    done = dpip("resolve", "lamp", "--format", "pylock", *named, *world.options)
     assert done.returncode == 0, done.stderr
-    acme, _, lamp = tomllib.loads(done.stdout)["packages"]
+    _, lamp = tomllib.loads(done.stdout)["packages"]
     assert (lamp["version"], lamp["index"]) == ("1.0", f"https://{host}/simple/")
     assert lamp["wheels"][0]["url"] == f"https://{host}/packages/{GOOD.filename}"
-    assert (acme["version"], acme["index"]) == ("1.0", world.node.simple)
-    assert "the URLs of acme work only with the node" in done.stderr
     assert "secret" not in done.stdout + done.stderr
     assert world.asked("acme") == []
 

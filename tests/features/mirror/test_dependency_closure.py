@@ -22,5 +22,5 @@ def test_a_mirror_asks_upstream_for_no_private_name(tmp_path: Path) -> None:
             Settings(home=tmp_path, index_url=index.url), config
         )
     assert found == {"public": {"public-1.0-py3-none-any.whl"}}
-    assert problems == ["no solution for acme-app on this Python"]
+    assert not problems
     assert index.count("/simple/acme") == 0

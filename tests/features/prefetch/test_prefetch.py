@@ -198,7 +198,9 @@ def test_a_package_that_no_index_has_is_installed_offline_after_gc(
     with node(home, "--index-url", index.url):
         recorded = dpip("prefetch", "--", *install, "first", DPIP_HOME=str(home))
         assert Path("first", "inhouse-1.0.dist-info").exists(), recorded.stderr
+        prefetch(home, Path.cwd())
         checked = dpip("prefetch", "--check", DPIP_HOME=str(home)).stdout
+        assert "1 stored" in checked
         assert "cached 404" in dpip("store", "gc", DPIP_HOME=str(home)).stdout
         index.stop()
         assert dpip("prefetch", "--check", DPIP_HOME=str(home)).stdout == checked

@@ -12,7 +12,6 @@ import configparser
 import json
 import os
 import re
-import socket
 import sys
 from functools import partial
 from pathlib import Path
@@ -21,7 +20,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from dpip.base.errors import UsageError
 from dpip.base.files.config_lines import ADDED, restore
 from dpip.base.http.connection_settings import ConnectionSettings, from_environment
-from dpip.base.http.urls import index_root, origin_of
+from dpip.base.http.own_urls import OwnUrls
 from dpip.base.pip.options import PipSetting, combine
 from dpip.base.pip.output_cache import PLACE_VARIABLES, cached_output
 from dpip.base.pip.program import (
@@ -128,9 +127,10 @@ def install_settings(
 ) -> tuple[PipSetting, ...]:
     """Return the settings that `pip install` would apply, in its order. Raises UsageError.
 
-    The node at `own_url` is left out of the extra indexes. `environment` is as for `pip_settings`.
+    Those of `dpip setup` are left out, and so is the node at `own_url` among the extra indexes.
+    `environment` is as for `pip_settings`.
     """
-    pip = pip_settings(environ, environment=environment)
+    pip = pip_settings(environ, before_setup=True, environment=environment)
     if pip.invalid_files:
         # It may have a safeguard such as `only-binary`. pip does not go on without it either.
         raise UsageError(
@@ -139,7 +139,7 @@ def install_settings(
         )
     settings = []
     for setting in combine(pip.sections("install")):
-        if setting.name == "extra-index-url" and is_on_node(setting.value, own_url):
+        if setting.name == "extra-index-url" and OwnUrls(own_url).is_node(setting.value):
             continue
         if setting.effect or _is_new_option(setting.key, environ):
             settings.append(setting)
@@ -207,15 +207,7 @@ def option_names(python: Path, environ: Mapping[str, str]) -> list[str]:
 
 def is_on_node(url: str, node_url: str) -> bool:
     """Return whether a URL leads to a node of this machine, under any of its usual names."""
-    if not (node_url and index_root(url)):
-        return False
-    (_, host, port), (_, own_host, own_port) = origin_of(url), origin_of(node_url)
-    local = {"127.0.0.1", "::1", "localhost"}
-    if own_host in {"0.0.0.0", "::"}:
-        # A node that listens on all addresses is also reached by the name of the machine.
-        local |= {own_host, socket.gethostname().lower()}
-    are_both_local = host in local and own_host in local
-    return port == own_port and (host == own_host or are_both_local)
+    return OwnUrls(node_url).is_node(url)
 
 
 def pip_files(environ: Mapping[str, str]) -> dict[str, list[Path]]:

@@ -16,8 +16,9 @@ from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import urlsplit
 
 from dpip.base.errors import DpipError
+from dpip.base.http.own_urls import OwnUrls
 from dpip.base.http.urls import index_root
-from dpip.base.pip.config import connection_settings, is_on_node, pip_settings, settings_on
+from dpip.base.pip.config import connection_settings, pip_settings, settings_on
 from dpip.base.pip.output_cache import cached_output
 from dpip.base.pip.program import PipMissing, environment_python, last_line, run_pip, run_python
 
@@ -129,16 +130,16 @@ def pip_index(
     pip names it, this is the index that pip had before. With `undo_setup`, that holds for any node
     that `dpip setup` has named, such as that of a deleted home.
     """
-    named = environ.get("PIP_INDEX_URL")
-    if named and not is_on_node(named, own_url):
+    named, is_node = environ.get("PIP_INDEX_URL"), OwnUrls(own_url).is_node
+    if named and not is_node(named):
         return named
     # If the variable names the node, the files decide. pip must not see it, or it would win again.
     environ = {name: value for name, value in environ.items() if name != "PIP_INDEX_URL"}
     index_url = settings_on(["index-url"], environ, environment).get("index-url")
-    if index_url and (undo_setup or is_on_node(index_url, own_url)):
+    if index_url and (undo_setup or is_node(index_url)):
         before = pip_settings(environ, before_setup=True, environment=environment)
         index_url = before.get("index-url")
-    if index_url is None or is_on_node(index_url, own_url):
+    if index_url is None or is_node(index_url):
         # If the user has written the node's URL by hand, nothing says what was there before.
         return None
     return index_url

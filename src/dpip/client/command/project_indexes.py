@@ -17,7 +17,6 @@ from typing import TYPE_CHECKING
 from dpip.base.errors import UsageError
 from dpip.base.http.urls import index_root
 from dpip.base.pip.config import settings_on
-from dpip.ipc.relay_protocol import INDEX_FOR_LOCKS
 from dpip.resolver.project_files import (
     TomlDocument,
     credentials_of,
@@ -106,10 +105,7 @@ def _non_uv_indexes(environ: Mapping[str, str]) -> Iterator[NamedIndex]:
 def _indexes_in_strings(strings: Iterable[tuple[str, str]]) -> Iterator[NamedIndex]:
     """Yield the indexes in pairs of a tool's name and the value of one of its settings."""
     for tool, text in strings:
-        for url in _URL.findall(text):
-            # `dpip setup` has written that URL for `pip lock`. It is the node, and no other index.
-            if not url.endswith(INDEX_FOR_LOCKS):
-                yield NamedIndex(url, for_all_names=True, read_by=tool)
+        yield from (NamedIndex(url, for_all_names=True, read_by=tool) for url in _URL.findall(text))
 
 
 def credentials_in_variables(

@@ -175,7 +175,11 @@ class _ClientConnection:
             if response.status != PASS_THROUGH:
                 exchange = NodeExchange(request.method, agent, response.status, response.headers)
                 record_node_response(proxy.routing, origin, path, exchange)
-                return self._relay(request, response.data)
+                data = response.data
+                if proxy.routing.node.without_setup(origin, path)[0] != origin:
+                    # Plain pip would find this page in its cache, with links that bypass the node.
+                    data = data.replace(b"\r\n", b"\r\ncache-control: no-store\r\n", 1)
+                return self._relay(request, data)
             note_status(proxy.routing, origin, path, response.status)
             # The rest of the node's response is not read, so the connection cannot be used again.
             self._close()

@@ -25,6 +25,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.base.errors import DiskFull, HomeNotWritable, UsageError
 from dpip.base.http.connection_settings import ConnectionSettings, from_environment
+from dpip.base.http.own_urls import OwnUrls
 from dpip.base.http.urls import Origin, index_root, origin_of
 from dpip.base.pip.config import settings_on
 from dpip.base.pip.indexes import public_index_url
@@ -36,13 +37,13 @@ from dpip.client.proxy.process import serving
 from dpip.client.proxy.proxy import Proxy
 from dpip.home import disk_errors
 from dpip.ipc.certificates import DAY, ProxyCertificates, trusted
-from dpip.ipc.relay_protocol import own_index_urls
 from dpip.tools.pip import REFRESH_ALL, may_use_own_pip
+from dpip.tools.uv import PROXY_VARIABLE
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 
-    from dpip.client.proxy.routing import Routing
+    from dpip.client.proxy.routing import NodeAccess, Routing
     from dpip.tools import NamedIndex
 
 OUTSIDE = "DPIP_OUTSIDE"
@@ -121,6 +122,7 @@ def running_proxy(
         if routing.intercepts_all_hosts:
             # An index that dpip has not found may well have an http:// URL.
             changed |= dict.fromkeys(_HTTP_VARIABLES, proxy.url)
+        changed |= _without_proxy_indexes(routing.node, environ)
         if has_pip_proxy:
             changed["PIP_PROXY"] = proxy.url
         if routing.has_rules:
@@ -132,6 +134,13 @@ def running_proxy(
         values = {name: (environ.get(name), changed[name]) for name in changed}
         inherited = {name: environ[name] for name in environ if name != CONFIGURED_PYTHON}
         yield {**inherited, **changed, OUTSIDE: json.dumps(values)}
+
+
+def _without_proxy_indexes(node: NodeAccess, environ: Mapping[str, str]) -> dict[str, str]:
+    """Return the variable that takes back the proxy indexes which `dpip setup` has given uv."""
+    entries = environ.get(PROXY_VARIABLE, "").split()
+    others = [each for each in entries if not node.is_from_setup(each.partition("=")[2])]
+    return {} if others == entries else {PROXY_VARIABLE: " ".join(others)}
 
 
 def _in_new_folder(
@@ -305,7 +314,8 @@ def variables_replacing_pip_config(
     pip_config = settings_on(
         ["index-url"], environ, folder if (folder / PIP_FILE).is_file() else None
     )
-    if index_root(pip_config.get("index-url") or "") not in own_index_urls(node_url):
+    own = OwnUrls(node_url).find(pip_config.get("index-url") or "")
+    if not (own and own.is_default_index):
         return {}
     if pip_config.values.keys() == {":env:"}:
         return {}  # A variable names the node, and no file was read.

@@ -68,6 +68,7 @@ def request_for_node(
     The headers replace Host and Authorization. `credentials` is the original Authorization, or "".
     """
     node = routing.node
+    origin, path = node.without_setup(origin, path)
     # Address the node, and authenticate with its token. The index's credentials, if any, are
     # forwarded in the header INDEX_AUTHORIZATION.
     headers = [("host", urlsplit(node.url).netloc), ("authorization", f"Bearer {node.token}")]
@@ -117,6 +118,7 @@ def record_node_response(
     routing: Routing, origin: Origin, path: str, exchange: NodeExchange
 ) -> None:
     """Note which archives and indexes the command uses, and what the user must be told."""
+    origin, path = routing.node.without_setup(origin, path)
     report, url = routing.report, origin.url + path
     _note_warnings(
         report, OWN_NODE if routing.node.is_at(origin) else origin.host, exchange.headers
@@ -149,7 +151,7 @@ def note_status(
     `blocked_pypi.py` uses the failed URLs to guess whether a firewall blocks the index.
     `is_own_error` means that the error comes from the node itself, and not from the host.
     """
-    report, url = routing.report, _without_query(origin, path)
+    report, url = routing.report, _without_query(*routing.node.without_setup(origin, path))
     report.awaited_urls.pop(url, None)
     # A 403 may be from a firewall. But if it is the node's own, as for a blocked release, it says
     # nothing about the host.

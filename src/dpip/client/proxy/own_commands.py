@@ -26,6 +26,7 @@ from dpip.client.command.locked_hashes import LockedHashes
 from dpip.client.command.tool_settings import ToolSettings
 from dpip.client.node import queries
 from dpip.client.node.link import NodeLink
+from dpip.client.node.own_urls import own_urls
 from dpip.client.proxy.blocked_pypi import mirror_hint
 from dpip.client.proxy.direct import NodeRelay
 from dpip.client.proxy.environment import with_file_hosts
@@ -57,6 +58,7 @@ class HomeNode:
         # with those of the hosts.
         self.link = NodeLink(settings, node, may_continue_without_node=lambda _error: False)
         self.url = self.link.node.url
+        self.urls = own_urls(settings)._replace(node=self.url)
         self.index_url = f"{self.url}/simple/"
         """The node's own index."""
         self.routes = routes_at(settings.home)
@@ -76,10 +78,10 @@ class HomeNode:
         return is_upstream(self.settings, self.url, self._upstream)
 
     def served_index_urls(self) -> set[str | None]:
-        """Return the node's own indexes, such as upstream, each normalized by `index_root`."""
+        """Return the indexes that the node answers for, such as upstream, as `index_root`."""
         with self.link.announcing_waits():
             urls = queries.indexes(self.settings.home, self.url)["urls"]
-        return set(map(index_root, (*urls, self.index_url)))
+        return set(map(index_root, urls))
 
     def index_of(self, name: str, file: CandidateFile) -> str:
         """Return the index that a listed file is from.
@@ -87,15 +89,13 @@ class HomeNode:
         If a name has a route, the node answers from the route's source, whichever index is asked.
         A lock file must not name the index that was asked: there, a stranger may own the name.
         """
-        if file.url.startswith(f"{self.url}/"):
+        if self.urls.is_node(file.url):
             return self.index_url
         source = self.routes.source_of(name)
         if self.routes.extends(name):
             # The project comes from upstream, but also has private uploads, such as extra wheels. A
-            # lock file names one index for each package, so name the one that has the uploads.
+            # lock file names one index for each package, so name the team's, which has both.
             source = self.routes.source_of(uploads_of(name))
-            if source == PRIVATE:
-                return self.index_url
         if source == TEAM:
             if not self.settings.team:
                 # The team's invitation is lost, so the node serves only what it has stored.

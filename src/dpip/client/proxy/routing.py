@@ -25,10 +25,11 @@ from __future__ import annotations
 import re
 import threading
 from typing import TYPE_CHECKING, NamedTuple
-from urllib.parse import unquote, urljoin
+from urllib.parse import unquote, urljoin, urlsplit
 
 from dpip.base.archive_suffixes import ARCHIVE_SUFFIXES
 from dpip.base.errors import DpipError
+from dpip.base.http.own_urls import SETUP_PREFIX, OwnUrls, is_of_any_setup
 from dpip.base.http.urls import index_root, origin_of
 from dpip.client.command.locked_hashes import LockedHashes
 from dpip.client.command.named_files import NamedFile, NamedFiles
@@ -72,14 +73,36 @@ class NodeAccess(NamedTuple):
     """A hash of the sources that the node may use in place of an index, such as a team's server. It
     is part of the cache key for unverified metadata and for built wheels.
     """
+    host_names: tuple[str, ...] = ()
+    """Further names by which tools may know the node."""
+    public_index: str = ""
+    """The URL of PyPI's pages, if the node's own index answers for them."""
 
     def is_at(self, origin: Origin) -> bool:
-        """Return whether an origin is the node's. A node on 0.0.0.0 is also on loopback."""
-        node = origin_of(self.url)
-        hosts = {node.host}
-        if node.host in {"127.0.0.1", "0.0.0.0"}:
-            hosts |= {"127.0.0.1", "localhost"}
-        return (origin.scheme, origin.port) == (node.scheme, node.port) and origin.host in hosts
+        """Return whether an origin is the node's."""
+        return OwnUrls(self.url, host_names=self.host_names).is_node(origin.url)
+
+    def is_from_setup(self, url: str) -> bool:
+        """Return whether `dpip setup` has written a URL, and this node is to answer for it.
+
+        The node of another home may have rules that this one lacks. But it may also be online, so
+        an offline node takes its place, as when a snapshot is tried in an empty home.
+        """
+        own = OwnUrls(self.url).find(url)
+        return own.is_from_setup if own else self.is_offline and is_of_any_setup(url)
+
+    def without_setup(self, origin: Origin, path: str) -> tuple[Origin, str]:
+        """Return what a tool would have requested if `dpip setup` had not changed its settings.
+
+        No variable can take back just those settings: it would also override others, such as the
+        index in the pip.conf of an environment. So the requests are taken back instead.
+        """
+        if not (path.startswith(SETUP_PREFIX) and self.is_from_setup(origin.url + path)):
+            return origin, path
+        own = OwnUrls(origin.url).find(origin.url + path)
+        if own and own.page and self.public_index:
+            return origin_of(self.public_index), urlsplit(self.public_index).path + own.page
+        return origin_of(self.url), path
 
 
 class Routing:

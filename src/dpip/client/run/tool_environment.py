@@ -35,6 +35,7 @@ from dpip.base.errors import DpipError
 from dpip.base.http.public_hosts import PublicHosts
 from dpip.base.http.urls import index_root, origin_of
 from dpip.base.pip.config import settings_on
+from dpip.base.pip.indexes import is_public_index
 from dpip.client.command.command_files import ToolCommand
 from dpip.client.command.locked_hashes import LockedHashes, allowed_hashes
 from dpip.client.command.named_files import NamedFiles, named_files
@@ -42,9 +43,10 @@ from dpip.client.command.pip_commands import INSTALLS
 from dpip.client.command.project_indexes import extra_indexes, find_links
 from dpip.client.command.tool_settings import ToolSettings, has_own_certificates, tool_settings
 from dpip.client.git.named import git_sources
-from dpip.client.node import on_demand, queries
+from dpip.client.node import control, on_demand, queries
 from dpip.client.node.link import NodeLink
 from dpip.client.node.outdated import outdated_warning
+from dpip.client.node.own_urls import own_urls
 from dpip.client.proxy.environment import (
     ProxyOptions,
     check_certificates,
@@ -65,7 +67,7 @@ from dpip.client.run.without_node import (
 )
 from dpip.home import Home
 from dpip.ipc.admin import END_COMMAND, PREFETCHED, STORE_FROM_PIP_CACHE, Admin
-from dpip.ipc.relay_protocol import FOLLOWED_FILES, own_index_urls, plan_headers
+from dpip.ipc.relay_protocol import FOLLOWED_FILES, plan_headers
 from dpip.settings import load as load_settings
 from dpip.simple.names import project_from_filename
 from dpip.tools import package_tool
@@ -91,6 +93,8 @@ class _NodeFacts(NamedTuple):
     """Which indexes the node answers for, and whether it has rules, routes and snapshots."""
     extra_indexes: list[NamedIndex]
     """The command's indexes, except those that the node always answers for."""
+    is_named: bool
+    """Whether a tool may have the node's own URL, from `dpip setup` or from the user."""
     has_recordings: bool
     """Whether `dpip prefetch` has recorded a command or a build for the project."""
     indirect_repositories: list[str]
@@ -176,7 +180,7 @@ def open_node_session(
         variables={},
         report=report,
     )
-    access = _node_access(command, node)
+    access = _node_access(command, node, settings)
     # The proxy's process takes a moment to end. `at_end` waits for it last, so that the cleanup in
     # `stack` runs in the meantime.
     with contextlib.ExitStack() as at_end, contextlib.ExitStack() as stack:
@@ -191,9 +195,9 @@ def open_node_session(
             run, node, choices, access=access, connections=connection_settings, report=report
         )
         other_urls = [*choices.direct_indexes, *choices.find_links]
-        if node.plan["has_routes"]:
-            # Tools may then use the node's own URL as an index. Those requests must pass the proxy
-            # too, because it adds the token for private packages.
+        if node.is_named or node.plan["has_routes"] or report.is_recording:
+            # Tools may get the node's own URL from their settings, or as a link. Those requests
+            # must pass the proxy too, which notes what they fetch, and adds the token.
             other_urls.append(access.url)
         proxy_options = ProxyOptions(
             other_urls=other_urls,
@@ -236,10 +240,11 @@ def _ask_node(command: ToolCommand, settings: Settings, additions: ToolAdditions
         wait_notices.stop(wait=True)
     if warning := outdated_warning(link.node):
         sys.stderr.write(f"dpip: warning: {warning}\n")
-    node_indexes = _indexes_of_node(link.node.url, plan["urls"], settings)
-    extra = [index for index in indexes if index.url not in node_indexes]
+    is_node, served = own_urls(settings).is_node, set(map(index_root, plan["urls"]))
+    extra = [index for index in indexes if not (index.url in served or is_node(index.url))]
+    is_named = control.has_fixed_port(settings.home) or any(is_node(x.url) for x in indexes)
     has_recordings, repositories = _ask_what_was_prefetched(command.project, settings, link)
-    return _NodeFacts(link, plan, extra, has_recordings, repositories)
+    return _NodeFacts(link, plan, extra, is_named, has_recordings, repositories)
 
 
 def _note_snapshots(command: ToolCommand, node: _NodeFacts, report: ProxyReport) -> None:
@@ -275,18 +280,6 @@ def _link_to_node(settings: Settings, additions: ToolAdditions) -> NodeLink:
     for check in additions.node_checks(settings):
         check(settings, node)
     return NodeLink(settings, node, partial(may_go_without_node, settings, additions))
-
-
-def _indexes_of_node(
-    node_url: str, index_urls: Sequence[str], settings: Settings
-) -> set[str | None]:
-    """Return the URLs of the node's own index, and of the indexes that it always answers for."""
-    # A project may name the node by any of its names, as in `http://localhost:4747/simple/`.
-    aliases = [
-        node_url.replace("127.0.0.1", host) for host in ("localhost", *settings.allowed_hosts)
-    ]
-    own_indexes = [index for url in (node_url, *aliases) for index in own_index_urls(url)]
-    return set(map(index_root, (*index_urls, *own_indexes)))
 
 
 # Deciding what goes through the node
@@ -409,7 +402,7 @@ def _hosts_of_files(
 # Starting the proxy
 
 
-def _node_access(command: ToolCommand, node: _NodeFacts) -> NodeAccess:
+def _node_access(command: ToolCommand, node: _NodeFacts, settings: Settings) -> NodeAccess:
     """Return what the proxy and dpip's own installer need for their requests to the node."""
     # With `started`, a page that the index has confirmed since that time counts as current, however
     # often the command's builds ask for it. That suits only `pip install` and `pip download`: any
@@ -418,17 +411,23 @@ def _node_access(command: ToolCommand, node: _NodeFacts) -> NodeAccess:
     if command.tool.takes_pip_options and command.call.subcommand in INSTALLS:
         started = time.time()
     link, plan = node.link, node.plan
+    is_offline = plan.get("is_offline", False)
     return NodeAccess(
         url=link.node.url,
         token=link.token,
         started=started,
         command_id=str(os.getpid()),
         connect=link.connect,
-        # A node of an older version does not send these three.
-        is_offline=plan.get("is_offline", False),
+        is_offline=is_offline,
         replaced_origins=frozenset(map(origin_of, plan.get("replaced_origins", ()))),
         sources_digest=plan.get("sources_digest", ""),
+        host_names=settings.allowed_hosts,
+        public_index=_public_index_among(plan["urls"]) if node.is_named or is_offline else "",
     )
+
+
+def _public_index_among(urls: Sequence[str]) -> str:
+    return next((index_root(url) or "" for url in urls if is_public_index(url)), "")
 
 
 def _make_routing(

@@ -25,7 +25,7 @@ from typing import TYPE_CHECKING
 
 from dpip.base import debug_log
 from dpip.base.errors import DpipError, HomeOfAnotherUser, PortTaken, UsageError
-from dpip.base.pip.config import is_on_node
+from dpip.base.http.own_urls import OwnUrls
 from dpip.base.pip.indexes import is_public_index, pip_index
 from dpip.base.system import users
 from dpip.client.command.pip_bypasses import BYPASSES, first_real_pip_option, unsafe_options
@@ -183,7 +183,7 @@ def why_root_needs_home(home: Path, owner: int, additions: ToolAdditions) -> str
     if index_url and not is_public_index(index_url):
         return "root would ignore its index"
     # Without `dpip setup`, the user may have written the node's URL into pip.conf by hand.
-    if is_set_up or is_on_node(pip_index("", os.environ) or "", node_url):
+    if is_set_up or OwnUrls(node_url).is_node(pip_index("", os.environ) or ""):
         return "that user's tools are set up for its node, from which root does not install"
     return ""
 

@@ -13,9 +13,11 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from dpip.base.http.connection_settings import from_environment
+from dpip.base.http.own_urls import OwnUrls
 from dpip.base.http.urls import origin_of, without_credentials
 from dpip.base.units import OFF
 from dpip.tools.files import table
+from dpip.tools.uv import PROXY_VARIABLE as PROXY_VARIABLE  # noqa: PLC0414
 from dpip.tools.uv_merge import UvSettings, is_variable_on
 
 if TYPE_CHECKING:
@@ -29,8 +31,6 @@ FIRST_UV_WITH_PROXIES = (0, 13, 13)
 FIRST_UV_TEXT = ".".join(map(str, FIRST_UV_WITH_PROXIES))
 FIRST_UV_WITH_INDEXES = (0, 4, 23)
 """The first uv that can read the key `index` in a configuration file."""
-PROXY_VARIABLE = "UV_PROXY_INDEX"
-"""uv's proxy indexes, each as NAME=URL. An older uv ignores it."""
 
 
 class ToolVerdict(NamedTuple):
@@ -99,7 +99,7 @@ def plain_pip(pip: PipSettings, node_url: str, *, overridden_by: str = "") -> To
     commands = ("install", "download", "wheel")
     # The section of a command overrides [global], where `dpip setup` has its key.
     of_commands = ((each, pip.values.get(each, {}).get("index-url")) for each in commands)
-    bypassing = [name for name, url in of_commands if url and not _is_url_of_node(node_url, url)]
+    bypassing = [name for name, url in of_commands if url and not OwnUrls(node_url).is_node(url)]
     extra_urls = dict.fromkeys(
         url for each in commands for url in (pip.get("extra-index-url", each) or "").split()
     )
@@ -108,11 +108,11 @@ def plain_pip(pip: PipSettings, node_url: str, *, overridden_by: str = "") -> To
         reason = "its setting no-index forbids all indexes"
     elif index is None:
         reason = f"it is not set up: {SETUP}"
-    elif not _is_url_of_node(node_url, index) and overridden_by:
+    elif not OwnUrls(node_url).is_node(index) and overridden_by:
         reason = f"it uses {without_credentials(index)}: remove {overridden_by}"
     elif bypassing and "index-url" not in pip.values.get(":env:", {}):
         reason = f"it has another index: remove {bypassing[0]}.index-url, see `pip config debug`"
-    elif not _is_url_of_node(node_url, index):
+    elif not OwnUrls(node_url).is_node(index):
         reason = f"it uses {without_credentials(index)}, see `pip config debug`: {SETUP}"
     elif extra_indexes:
         reason = f"it also uses {extra_indexes}: see `dpip rules route`"
@@ -146,14 +146,14 @@ def plain_uv(
     proxied_indexes = {
         str(row.get("proxy-for")).rstrip("/")
         for row in proxies
-        if _is_url_of_node(node_url, str(row.get("url")))
+        if OwnUrls(node_url).is_node(str(row.get("url")))
     }
     # `uv pip` may have a default index of its own.
     defaults = filter(None, (settings.default_index, settings.for_pip().default_index))
     unproxied = (each.url for each in defaults if each.url.rstrip("/") not in proxied_indexes)
     if default_index := next(unproxied, ""):
         # The user has chosen a default index for which the node is no proxy.
-        if _is_url_of_node(node_url, default_index):
+        if OwnUrls(node_url).is_node(default_index):
             reason = "its lock files will name the node: use `dpip run -- uv` instead"
             return ToolVerdict("uv", uses_node=True, reason=reason)
         reason = f"it uses {without_credentials(default_index)}: use `dpip run -- uv`"
@@ -176,7 +176,7 @@ def plain_uv(
 def plain_poetry(document: Mapping[str, Any], node_url: str, *, has_plugin: bool) -> ToolVerdict:
     """Return whether poetry uses the node; `document` is its configuration file."""
     url = str(table(document, "plugins", "pypi_mirror").get("url"))
-    uses_node = has_plugin and _is_url_of_node(node_url, url)
+    uses_node = has_plugin and OwnUrls(node_url).is_node(url)
     return ToolVerdict("poetry", uses_node, "" if uses_node else "use `dpip run -- poetry`")
 
 
@@ -195,7 +195,3 @@ def proxy_problem(environ: Mapping[str, str], node_url: str, pip: PipSettings | 
     if connection.http_proxy and not connection.bypasses_proxy(node_url):
         return f"requests to the node would go to your proxy: add {host} to NO_PROXY"
     return ""
-
-
-def _is_url_of_node(node_url: str, url: str) -> bool:
-    return without_credentials(url).startswith(f"{node_url}/")

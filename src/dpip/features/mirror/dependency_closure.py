@@ -36,6 +36,7 @@ from dpip.resolver.formats.requirements_txt import Inputs
 from dpip.resolver.inputs import to_request
 from dpip.resolver.markers.environment import target
 from dpip.resolver.without_builds import archive_build_requires
+from dpip.simple.routing import DEFAULT_SOURCE, Routes
 from dpip.store.state.routing_table import routes_at
 
 if TYPE_CHECKING:
@@ -80,14 +81,14 @@ def find_closure(
     engine = Resolver(places, ResolveCache(directory / FILE_NAME), directory, time.time())
     engine.transport.patience = Patience()
     with contextlib.closing(engine):
-        closure, problems = _find(engine, config, installs)
+        closure, problems = _find(engine, config, installs, routes)
         if problems and engine.confirm_pages():
-            return _find(engine, config, installs)
+            return _find(engine, config, installs, routes)
         return closure, problems
 
 
 def _find(
-    engine: Resolver, config: MirrorConfig, installs: Sequence[Inputs]
+    engine: Resolver, config: MirrorConfig, installs: Sequence[Inputs], routes: Routes
 ) -> tuple[Closure, list[str]]:
     targets = list(_targets(config.filters.pythons, config.filters.platforms))
     releases = config.filters.latest or 1
@@ -111,18 +112,20 @@ def _find(
         versions = str(config.filters.versions.get(given.requirement.name, ""))
         return structs.replace(given, requirement=_narrowed(given.requirement, versions))
 
+    def is_mirrored(given: UserRequirement) -> bool:
+        return routes.source_of(given.requirement.name) == DEFAULT_SOURCE
+
     # Together and under their constraints, they may need older releases than each one alone.
     for inputs, (name, environment) in product(installs, targets):
-        together = structs.replace(
-            inputs, requirements=[*map(within_versions, inputs.requirements)]
-        )
+        mirrored = filter(is_mirrored, inputs.requirements)
+        together = structs.replace(inputs, requirements=[*map(within_versions, mirrored)])
         outcome = engine.solve(to_request(together, environment), with_hints=False)
         add(() if isinstance(outcome, Impossible) else outcome.pins, name, environment)
     for root in config.roots:
         given = requirements_txt.parse_requirement(
             root, working_directory=str(Path.cwd()), origin="mirror"
         )
-        if config.denies(given.requirement.name):
+        if config.denies(given.requirement.name) or not is_mirrored(given):
             continue
         for name, environment in targets:
             if not environment.matches(given.requirement.marker):

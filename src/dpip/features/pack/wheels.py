@@ -132,7 +132,7 @@ class WheelReader:
         parts = urlsplit(url)
         index = file.index
         if self._node is not None:
-            if url.startswith(f"{self._node.url}/"):
+            if self._node.urls.is_node(url):
                 return ""  # The node alone has its private packages.
             # With a route, another index has answered than the one that was asked.
             index = self._node.index_of(pin.name, file)

@@ -50,8 +50,8 @@ from dpip.features.resolve.run_resolver import (
     open_resolver,
     reason_of_node,
     with_default_python,
-    with_true_indexes,
 )
+from dpip.features.resolve.shared_urls import with_shared_urls, with_true_indexes
 from dpip.resolver import Impossible, UserRequirement
 from dpip.resolver.inputs import (
     ALL,
@@ -258,7 +258,6 @@ def run(args: argparse.Namespace) -> int:
         if args.download:
             _download(outcome, engine, args)
     solution = with_true_indexes(outcome, given)
-    _warn_of_files_on_node(solution, given, args)
     # The debug log names the same files, and without the secrets that their URLs may have.
     if args.verbose and not debug_log.is_on():
         _print_details(solution, given)
@@ -520,20 +519,6 @@ def _download(solution: Solution, engine: Resolver, args: argparse.Namespace) ->
             _warn(args, f"{pin.name} has no file to download")
 
 
-def _warn_of_files_on_node(
-    solution: Solution, given: CommandInputs, args: argparse.Namespace
-) -> None:
-    if given.node is None or args.format != "pylock":
-        return
-    url = given.node.url
-    if local := [pin.name for pin in solution.pins if pin.file.url.startswith(f"{url}/")]:
-        _warn(
-            args,
-            f"the URLs of {', '.join(local)} work only with the node at {url}, as no other index"
-            " has these files; `--format requirements` has no URLs",
-        )
-
-
 def rendered(
     solution: Solution,
     request: ResolveRequest,
@@ -545,7 +530,10 @@ def rendered(
     inputs = given.own_inputs
     folder = _lock_folder(args) if args.format == "pylock" else None
     exact = _exact_versions(solution, request, earlier)
-    solution = portable(_emitted(solution, request, args), inputs, os.environ, folder)
+    solution = _emitted(solution, request, args)
+    if args.format != "requirements":
+        solution = with_shared_urls(solution, given)
+    solution = portable(solution, inputs, os.environ, folder)
     warnings = [*solution.warnings, *(_without_hashes(solution) if args.generate_hashes else ())]
     excluded = ", ".join(sorted(set(inputs.excluded)))
     header = format_line(comment=EXCLUDED + excluded) + "\n" if excluded else ""

@@ -20,14 +20,13 @@ from urllib.parse import urlsplit
 
 from dpip import settings
 from dpip.base.errors import UsageError
-from dpip.base.http.invitation import Invitation
-from dpip.base.http.urls import index_root, is_on_web, local_path, origin_of
-from dpip.base.pip.config import is_on_node
+from dpip.base.http.urls import index_root, is_on_web, local_path
 from dpip.base.pip.indexes import is_public_index
 from dpip.base.secrets.url_secrets import HIDDEN, bare_url, hide_secrets
 from dpip.base.system.places import environment_of
 from dpip.cli.text import printable
 from dpip.client.environments.target_environment import NoEnvironment, target_python
+from dpip.client.node.own_urls import own_urls
 from dpip.ipc.relay_protocol import SETUP_PREFIX
 from dpip.resolver.inputs import ALL, parse_dependency
 from dpip.resolver.markers.environment import target
@@ -168,7 +167,7 @@ def _indexes(merged: UvSettings, given: CommandInputs) -> list[UvIndex]:
         if not (each.is_default and given.options.index_url)
     ]
     # In the last place, such an index changes nothing. Before another one, it hides packages.
-    while found and _stands_for_default(found[-1].url, given):
+    while found and _stands_for_default(found[-1].url):
         found.pop()
     return found
 
@@ -180,21 +179,9 @@ def _option(index: UvIndex) -> str:
     return "--index-url" if index.is_default else "--extra-index-url"
 
 
-def _stands_for_default(url: str, given: CommandInputs) -> bool:
+def _stands_for_default(url: str) -> bool:
     """Return whether an index offers the packages that the command gets without any option."""
-    return is_public_index(url) or _is_own_node(url, given)
-
-
-def _is_own_node(url: str, given: CommandInputs) -> bool:
-    """Return whether a URL is that of the user's node, or of the server of their team."""
-    if not index_root(url):
-        return False
-    loaded = settings.load()
-    if is_on_node(url, loaded.url):
-        return True
-    if loaded.team and origin_of(url) == origin_of(Invitation.parse(loaded.team).url):
-        return True
-    return given.node is not None and is_on_node(url, given.node.url)
+    return is_public_index(url) or own_urls(settings.load()).find(url) is not None
 
 
 def _is_asked(index: UvIndex, given: CommandInputs) -> bool:
@@ -203,7 +190,7 @@ def _is_asked(index: UvIndex, given: CommandInputs) -> bool:
     places = config.find_links if index.is_flat else config.indexes
     if _normal_location(index.url) in map(_normal_location, places):
         return True
-    if _stands_for_default(index.url, given):
+    if _stands_for_default(index.url):
         return True
     if given.node is None:
         return False
@@ -225,7 +212,8 @@ def _has_same_order(indexes: list[UvIndex], given: CommandInputs) -> bool:
     if indexes[-1].is_default:
         # uv asks no other default index, where a stranger may have published the same names.
         others = set(asked).difference(index_root(each.url) for each in indexes)
-        if any(url and not _is_own_node(url, given) for url in others):
+        own = own_urls(settings.load())
+        if any(url and not own.find(url) for url in others):
             return False
     preferred = list(dict.fromkeys(preferred))
     return list(dict.fromkeys(asked))[: len(preferred)] == preferred

@@ -20,13 +20,13 @@ from msgspec.structs import replace
 
 from dpip import settings
 from dpip.base.http.urls import index_root, without_credentials
-from dpip.base.pip.config import is_on_node
 from dpip.base.pip.indexes import pip_index, public_index_url
 from dpip.base.pip.program import PipMissing
+from dpip.client.node.own_urls import own_urls
 from dpip.features.resolve.indexes import configured_environment
+from dpip.features.resolve.shared_urls import index_for_all
 from dpip.resolver.formats.requirements_txt import CHOICES
 from dpip.resolver.locking import option_lines
-from dpip.simple.routing import DEFAULT_SOURCE
 
 if TYPE_CHECKING:
     import argparse
@@ -53,7 +53,7 @@ class _WrittenIndexes(NamedTuple):
 
 def options_text(solution: Solution, given: CommandInputs, args: argparse.Namespace) -> str:
     """Return the lines, and an empty one after them."""
-    main, extra = _written_indexes(given, args)
+    main, extra = _written_indexes(solution, given, args)
     inputs = replace(given.own_inputs, index_url=main, extra_index_urls=extra)
     inputs = replace(inputs, choices=_choices(given))
     if args.emit_find_links:
@@ -89,9 +89,11 @@ def is_turned_off(option: str, args: argparse.Namespace) -> bool:
     return option in _SWITCH_OF and getattr(args, _SWITCH_OF[option]) is False
 
 
-def _written_indexes(given: CommandInputs, args: argparse.Namespace) -> _WrittenIndexes:
+def _written_indexes(
+    solution: Solution, given: CommandInputs, args: argparse.Namespace
+) -> _WrittenIndexes:
     """Return the indexes of the input files; with --emit-index-url, those that were used."""
-    options, own, node = given.options, given.own_inputs, given.node
+    options, own = given.options, given.own_inputs
     if not (args.emit_index_url and given.index_config.indexes):
         named = options.index_url
         is_replaced = named and index_root(named) != index_root(own.index_url or "")
@@ -104,8 +106,8 @@ def _written_indexes(given: CommandInputs, args: argparse.Namespace) -> _Written
     if is_configured and (options.index_url or options.extra_index_url):
         main = options.index_url or own.index_url or ""
         extra = [*options.extra_index_url, *own.extra_index_urls]
-    if node is not None and given.uses_upstream and node.routes.sources != {DEFAULT_SOURCE}:
-        main = node.index_url  # With upstream as its index, pip would ask there for private names.
+    if given.uses_upstream:
+        main = index_for_all(solution, given) or main
 
     def without_secrets(url: str) -> str:
         return url if url in given.inputs.written else without_credentials(url)
@@ -130,7 +132,7 @@ def about_replaced_indexes(
     solution: Solution, given: CommandInputs, args: argparse.Namespace
 ) -> Iterator[str]:
     """Yield a warning for each index that a pin needs, but that an `--index-url` line turns off."""
-    written = _written_indexes(given, args)
+    written = _written_indexes(solution, given, args)
     if not (args.emit_index_url and written.main) or is_turned_off("--index-url", args):
         return
     needed = {index_root(pin.file.index) for pin in solution.pins if not (pin.url or pin.written)}
@@ -169,16 +171,16 @@ def about_unnamed_places(
                 yield _warning(link, names, "--emit-find-links")
     if not (args.emit_index_url or is_turned_off("--index-url", args)):
         for index, names in by_index.items():
-            if not _needs_no_line(index, given, _written_indexes(given, args)):
+            if not _needs_no_line(index, given, _written_indexes(solution, given, args)):
                 yield _warning(index, names, "--emit-index-url")
 
 
 def _needs_no_line(index: str, given: CommandInputs, written: _WrittenIndexes) -> bool:
     """Return whether pip asks an index anyway, or it is this home's node, which stays out."""
-    node_url = settings.load().url
-    if is_on_node(index, node_url):
+    own = own_urls(settings.load())
+    if own.is_node(index):
         return True
-    of_pip = pip_index(node_url, os.environ, environment=configured_environment())
+    of_pip = pip_index(own.node, os.environ, environment=configured_environment())
     # If the input files name none, a constraints file in pip's settings may.
     named = written.main if given.own_inputs.index_url else given.inputs.index_url
     main = named or of_pip or ""

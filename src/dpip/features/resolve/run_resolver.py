@@ -37,7 +37,7 @@ if TYPE_CHECKING:
     from dpip.base.git.sources import GitSource
     from dpip.features.resolve.inputs import CommandInputs
     from dpip.features.resolve.options import ResolveOptions
-    from dpip.resolver import Explanation, Pin, Solution
+    from dpip.resolver import Explanation
     from dpip.resolver.locking import EarlierLock
 
 
@@ -158,22 +158,6 @@ def _locked_hashes(
     for pin in earlier.pins if earlier else ():
         if not pin.url:
             yield pin.name, [sha256 for _, sha256 in pin.files]
-
-
-def with_true_indexes(solution: Solution, given: CommandInputs) -> Solution:
-    """Return a solution whose files name the index they are from, not the one that was asked."""
-    node = given.node
-    if node is None:
-        return solution
-
-    def corrected(pin: Pin) -> Pin:
-        file, *files = (
-            replace(each, index=node.index_of(pin.name, each)) if each.index else each
-            for each in (pin.file, *pin.files)
-        )
-        return replace(pin, file=file, files=tuple(files))
-
-    return replace(solution, pins=tuple(map(corrected, solution.pins)))
 
 
 def reason_of_node(explanation: Explanation, resolver: Resolver, given: CommandInputs) -> str:

@@ -182,7 +182,8 @@ def test_lock_file_works_for_a_colleague_who_follows_the_index(tmp_path: Path) -
         uvx = str(programs.require("uv").with_name("uvx")), "--no-cache", "--from", "demo"
         assert "lock file" not in through("b", "run", "--", *uvx, "python", "-V").stderr
         resolved = through("b", "resolve", "demo", "--format", "pylock")
-        assert "the URLs of demo, needed work only with the node" in resolved.stderr
+        assert (resolved.returncode, resolved.stdout) == (2, "")
+        assert "no URL for demo, needed but that of this machine's node" in resolved.stderr
         assert "dpip index use INDEX" in through("c", *uv, "sync", "--frozen").stderr
         run(tmp_path / "c", "index", "use", "--only", f"{name}@{publisher.url}")
         synced = through("c", *uv, "sync", "--locked")

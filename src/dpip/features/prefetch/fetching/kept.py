@@ -26,13 +26,16 @@ def keep(
     """Spare the files of plans. A final one without problems frees those of the last prefetch."""
     # Tasks for two versions of one system, or two releases of one Python, share a row.
     rows: dict[tuple[str, Path], Plan] = {}
+    local: dict[tuple[str, Path], list[str]] = {}
     for task, plan in zip(tasks, plans, strict=True):
         # The files are kept while this path exists.
         row = _key(task), Path.cwd() if task.project.requirement else task.project.path
         rows[row] = rows.get(row, Plan()) + plan
+        # No index may have these. Their names keep that answer, which uv needs offline too.
+        local.setdefault(row, []).extend(each.name for each in task.needs.local_archives)
     with Databases(home) as databases:
         for (key, path), plan in rows.items():
-            names = [file.filename for file in plan.files]
+            names = [*local[key, path], *(file.filename for file in plan.files)]
             names += [file.filename + METADATA_SUFFIX for file in plan.for_metadata]
             replaces = is_final and not any(each.is_problem for each in plan.concerns)
             keep_prefetched(databases.state, key, path, names, replace=replaces)

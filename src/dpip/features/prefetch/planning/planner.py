@@ -66,6 +66,7 @@ class Planner:
         plan = Plan(
             local_packages=tuple(map(_as_argument, (*needs.local_archives, *local_projects))),
             builds=tuple(build.needs for build in needs.builds),
+            looked_up=tuple(name for name in needs.linked if name not in task.excluded),
             concerns=(*needs.concerns, *self._read_link_pages(order)),
         )
         if needs.requirements:

@@ -9,10 +9,10 @@ from typing import TYPE_CHECKING
 from dpip.base.http.urls import index_root, split_credentials
 from dpip.base.secrets.url_secrets import hide_secrets
 from dpip.client.command.project_indexes import (
-    SETUP_INDEX_PREFIX,
     project_indexes,
     user_indexes,
 )
+from dpip.client.node.own_urls import own_urls
 from dpip.features.prefetch.reading.index_rules import (
     PIP_RULE,
     ToolIndexes,
@@ -31,6 +31,7 @@ from dpip.features.prefetch.reading.tools import (
     tool_of,
 )
 from dpip.resolver.inputs import IndexRule
+from dpip.settings import load as load_settings
 from dpip.tools import IndexChoice, is_lock
 from dpip.tools.files import table
 from dpip.tools.pdm import pdm_sources
@@ -115,8 +116,8 @@ def _suggests_uv_pip(settings: UvSettings, defaults: Collection[str]) -> bool:
     That is so if uv has a strategy or an extra index, because pip's rule could replace a package of
     that index by a stranger's.
     """
-    own = [each for each in settings.indexes if not each.name.startswith(SETUP_INDEX_PREFIX)]
-    return bool(uv_strategy(settings)) or any(index_root(each.url) not in defaults for each in own)
+    has_extra_index = any(index_root(each.url) not in defaults for each in settings.indexes)
+    return bool(uv_strategy(settings)) or has_extra_index
 
 
 def _as_uv_pip(indexes: IndexSettings, settings: UvSettings) -> IndexSettings:
@@ -172,10 +173,11 @@ def _as_other_tool(indexes: IndexSettings, project: LocalProject) -> IndexSettin
         indexes = _with_credentials(indexes, [str(each.get("url")) for each in sources])
     else:
         of_tool = of_pipenv(folder)
+    is_node = own_urls(load_settings()).is_node
     configured = [
         each
         for each in user_indexes(folder, os.environ)
-        if tool.reads_pip_settings or each.read_by == tool.name
+        if (tool.reads_pip_settings or each.read_by == tool.name) and not is_node(each.url)
     ]
     if is_lock(project.path.name):
         configured += project_indexes(folder)

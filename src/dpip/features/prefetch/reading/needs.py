@@ -209,6 +209,8 @@ class Needs:
     """The packages that are files on this machine, and are not fetched."""
     not_from_index: frozenset[str] = frozenset()
     """The names for which its requirements need no index, such as those of local projects."""
+    linked: tuple[str, ...] = ()
+    """Those of them that are in a folder of --find-links. The tool still asks its indexes."""
     indexes: IndexSettings = field(default_factory=IndexSettings)
     limits: ToolLimits = field(default_factory=ToolLimits)
     concerns: tuple[Concern, ...] = ()

@@ -78,6 +78,7 @@ def needs_of_requirements(
         requirements=_requirements(project, files, parts, target),
         local_archives=tuple(map(Path, everything.local_wheels)),
         not_from_index=frozenset(everything.excluded),
+        linked=tuple(everything.linked),
         indexes=_indexes(parts, pip.extra_indexes_of_pip()),
         concerns=tuple(_concerns(project, files, target, everything)),
     )

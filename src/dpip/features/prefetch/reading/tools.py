@@ -11,13 +11,15 @@ from typing import TYPE_CHECKING, Any
 
 from dpip.base.errors import UsageError
 from dpip.base.http.urls import index_root
-from dpip.base.pip.indexes import pip_index, public_index_url
+from dpip.base.pip.indexes import public_index_url
 from dpip.base.pip.program import PipMissing
 from dpip.base.secrets.url_secrets import hide_secrets
 from dpip.client.command.project_indexes import project_indexes
+from dpip.client.node.own_urls import index_behind_pip
 from dpip.resolver.inputs import PROJECT_FILE, is_project, is_script
 from dpip.resolver.project_files import ProjectFiles, script_metadata
 from dpip.resolver.without_builds import working_directory
+from dpip.settings import load as load_settings
 from dpip.tools import Tool, is_lock, tool_of_file
 from dpip.tools.files import read_toml, table
 from dpip.tools.uv_settings import settings_file_in, settings_of_uv
@@ -102,7 +104,7 @@ def named_defaults(tool: Tool, folder: Path, environ: Mapping[str, str]) -> list
     """Return what a tool's settings put in the place of PyPI, as written. The first one counts."""
     named = tool.default_indexes(folder.absolute(), environ)
     if tool.takes_pip_options:
-        named.append(pip_index("", environ))
+        named.append(index_behind_pip(load_settings(), environ))
     return [str(url) for url in named if url]
 
 

@@ -13,7 +13,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import UsageError
-from dpip.base.pip.config import install_settings, is_on_node, pip_files
+from dpip.base.http.own_urls import OwnUrls
+from dpip.base.pip.config import install_settings, pip_files
 from dpip.base.pip.indexes import is_public_index
 from dpip.base.pip.program import CONFIGURED_PYTHON, PipMissing, environment_python
 from dpip.client.command.project_indexes import SETUP_INDEX_PREFIX
@@ -38,7 +39,7 @@ def needs_uv_pip(task: InstallTask, node_url: str) -> bool:
     """Return whether `uv pip` has to take the place of pip in the trial of a file of pip."""
     indexes, folder = task.needs.indexes, working_directory(task.project.path)
     of_uv = settings_of_uv((), folder, os.environ).for_pip()
-    needed = _indexes_from_settings(indexes, of_uv, node_url)
+    needed = _indexes_from_settings(indexes, of_uv, OwnUrls(node_url))
     of_pip = (x.value for x in install_settings("", os.environ) if x.name.endswith("index-url"))
     unknown_to_pip = needed.difference(index_roots(of_pip))
     # uv asks an explicit index only for the packages that have it as their source.
@@ -57,12 +58,12 @@ def needs_uv_pip(task: InstallTask, node_url: str) -> bool:
     return True
 
 
-def _indexes_from_settings(indexes: IndexSettings, of_uv: UvSettings, node_url: str) -> set[str]:
+def _indexes_from_settings(indexes: IndexSettings, of_uv: UvSettings, own: OwnUrls) -> set[str]:
     """Return the indexes of a plan that a tool asks only if its own settings name them."""
     of_setup = (x.url for x in of_uv.declared_indexes if x.name.startswith(SETUP_INDEX_PREFIX))
     planned = {indexes.default, *indexes.extra, *indexes.for_builds}
     planned -= {"", *indexes.named_in_file, *index_roots(of_setup)}
-    return {url for url in planned if not (is_public_index(url) or is_on_node(url, node_url))}
+    return {url for url in planned if not (is_public_index(url) or own.is_node(url))}
 
 
 def _deciding_settings_of_pip() -> list[str]:

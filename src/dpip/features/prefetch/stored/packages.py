@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from urllib.parse import urljoin
 
 from dpip.base.errors import UsageError
-from dpip.base.http.invitation import Invitation
+from dpip.base.http.addresses import is_loopback
 from dpip.base.http.urls import index_root, origin_of
 from dpip.base.pip.indexes import is_public_index, pip_index, public_index_url
 from dpip.base.pip.program import PipMissing
@@ -16,11 +16,11 @@ from dpip.base.pip.variables import user_environment
 from dpip.client.command.project_indexes import MAX_INDEXES
 from dpip.client.node import control
 from dpip.client.node.options import index_url_and_offline
+from dpip.client.node.own_urls import own_urls
 from dpip.features.guard.policy.catalogs import GuardsByIndex
 from dpip.features.guard.policy.policy import Guard, GuardPolicy
 from dpip.features.prefetch.stored.index import MAX_PAGES, OWN, StoredIndex, StoredUrls
 from dpip.home import Home
-from dpip.ipc.process import read_record
 from dpip.simple.names import project_from_filename
 from dpip.store.archives.content_store import opened
 from dpip.store.catalog.file_records import OWNER_URLS, UNVERIFIED
@@ -42,7 +42,6 @@ if TYPE_CHECKING:
     from dpip.store.catalog.catalog import Catalog
 
 _STORED_FILES = urljoin(OWN, "/files/")
-_LOOPBACK = frozenset({"127.0.0.1", "::1", "localhost"})
 
 
 class StoredPackages:
@@ -188,15 +187,12 @@ def offline_packages(
             # Pages of PyPI from before that setting do not count: the node's own index answers.
             known = {url for url in known if not is_public_index(url)}
         upstream = _urls_of_upstream(settings, catalog)
-        record = read_record(home)
-        ports = {settings.port, origin_of(record.url).port if record else None}
         named = {url for task in tasks for url in task.needs.indexes.named_as_extra}
 
         def is_own(url: str) -> bool:
             # A lock file may be from a time when the node had another port.
-            _, host, port = origin_of(url)
-            is_node = host in _LOOPBACK and (port in ports or url not in named)
-            return url not in known and (url in upstream or is_node)
+            was_node = is_loopback(origin_of(url).host) and url not in named
+            return url not in known and (url in upstream or was_node)
 
         yield StoredPackages(
             catalog,
@@ -224,8 +220,6 @@ def _urls_of_upstream(settings: Settings, catalog: Catalog) -> set[str | None]:
     mirror = pip_index(settings.url, user_environment(os.environ))
     records = (catalog.page_record(name) for name, *_ in catalog.page_names()[:MAX_PAGES])
     urls = [settings.index_url or mirror, *(record.origin for record in records if record)]
-    if settings.team:
-        urls.append(Invitation.parse(settings.team).private_url)
     # A mirror stands in for the public index only if dpip has been told so, and not just pip.
     if (
         settings.index_url
@@ -250,7 +244,9 @@ def relayed_indexes(
     this raises UsageError for an index that cannot be relayed.
     """
     roots = (index_root(url) for task in tasks for url in task.index_urls() - {OWN})
-    relayed = sorted({url for url in roots if url and not is_own(url)})
+    find_own = own_urls(settings).find
+    others = (url for url in roots if url and (url in upstream or not find_own(url)))
+    relayed = sorted({url for url in others if not is_own(url)})
     if not (settings.cache_extra_indexes or index_url_and_offline(settings)[1]):
         if direct := [url for url in relayed if not (url in upstream or is_public_index(url))]:
             raise UsageError(

@@ -1,0 +1,90 @@
+"""A private package in each command: it arrives, PyPI is not asked, and no file names the node."""
+
+import re
+
+import pytest
+from tests.combinations.everyday import hosts, wheels
+from tests.combinations.states import World, fresh, member, set_up, upload_acme
+from tests.lib.network import PUBLIC_FILES
+
+pytestmark = [pytest.mark.process, pytest.mark.timeout(900)]
+NO_URL = "dpip knows no URL for acme but that of this machine's node"
+
+
+@pytest.fixture
+def world(tmp_path):
+    with World(tmp_path) as world:
+        yield world
+        assert not [x for x, _ in world.network.requests if "acme" in x.target]
+
+
+def test_a_member_names_the_teams_server(world):
+    user = member(world)
+    team = user.environ["TEAM"]
+    user.write({"requirements.txt": "acme\nlamp\n"})
+    assert "acme==1.0" in user.run("dpip run -- uv pip compile requirements.txt")
+    for names in ("lamp", "acme lamp"):
+        assert f"--index-url {team}/simple/\n" in user.run(f"dpip resolve {names} --emit-index-url")
+    lock = user.run("dpip resolve -q acme --format pylock")
+    assert set(re.findall(r"http://[^/]+", lock)) == {team}
+    user.run("dpip mirror init -r requirements.txt")
+    assert "complete: 2 projects" in user.run("dpip mirror sync")
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("tool", ["pip", "uv", "poetry", "pdm"])
+def test_a_member_carries_it_across_a_gap_only_on_request(world, tool):
+    user = member(world)
+    team = user.environ["TEAM"]
+    head = "[project]\nname = 'room'\nversion = '1'\nrequires-python = '>=3.11'\n"
+    head += "dependencies = ['acme', 'lamp']\n"
+    settings, install = {
+        "pip": ("", "pip install -r requirements.txt"),
+        "uv": (f"[[tool.uv.index]]\nname = 'team'\nurl = '{team}/private/'", "uv sync --locked"),
+        "poetry": (
+            f"[tool.poetry]\npackage-mode = false\n[[tool.poetry.source]]\nname = 'team'\n"
+            f"url = '{team}/private/'\n[[tool.poetry.source]]\nname = 'PyPI'\n"
+            "priority = 'supplemental'",
+            "poetry install",
+        ),
+        "pdm": (
+            f"[tool.pdm]\ndistribution = false\n[[tool.pdm.source]]\nname = 'pypi'\n"
+            f"url = '{team}/simple/'",
+            "pdm sync",
+        ),
+    }[tool]
+    if tool == "pip":
+        user.write({"requirements.txt": "acme\nlamp\n"})
+    else:
+        user.write({"pyproject.toml": head + settings})
+        user.run(f"dpip run -- {tool} lock")
+        assert set(re.findall(r"http://[^/]+", user.files()[f"{tool}.lock"])) <= {team}
+    assert "1 stored" in user.run("dpip prefetch --build")
+    assert "--include-private" in user.run("dpip snapshot create -o ../../a.car", fails=True)
+    user.run("dpip snapshot create --include-private -o ../../a.car")
+    assert "acme-1.0" in wheels(user, user.run("dpip snapshot show --json ../../a.car"))
+    closed = world.closed("closed")
+    closed.write(user.files())
+    closed.run(f"dpip snapshot use --include-private ../../a.car; dpip run -- {install}")
+    assert "acme 1.0 by the team" in closed.installed()
+
+
+@pytest.mark.full_except("fresh")
+@pytest.mark.parametrize("state", [fresh, set_up(fresh)], ids=["fresh", "setup"])
+def test_an_upload_has_no_url_unless_the_node_is_named(world, state):
+    user = state(world)
+    url = f"http://127.0.0.1:{user.run('dpip config get port').strip()}"
+    user.run("dpip status || dpip node start")
+    upload_acme(user, url)
+    for options in ("-o pylock.toml", "--format json", "--emit-index-url -o requirements.txt"):
+        assert NO_URL in user.run(f"dpip resolve acme lamp {options}", fails=True)
+    assert not user.files()
+    assert "acme==1.0" in user.run("dpip resolve acme --format requirements")
+    assert hosts(user, user.run("dpip resolve -q lamp --emit-index-url")) == {"pypi.org"}
+    assert f"{url}/files/" in user.run(f"dpip resolve acme --format pylock -i {url}/simple/")
+    user.run("dpip pack acme lamp -m acme -o ~/a.pyz; python -m zipfile -e ~/a.pyz ~/packed")
+    assert hosts(user, user.run("cat ~/packed/*.json")) == {PUBLIC_FILES}
+
+    user.run("dpip config set public_url https://packages.example")
+    lock = user.run("dpip resolve -q acme --format pylock")
+    assert hosts(user, lock) == {"packages.example"}
