@@ -42,14 +42,18 @@ def test_a_member_carries_it_across_a_gap_only_on_request(world, tool):
         "pip": ("", "pip install -r requirements.txt"),
         "uv": (f"[[tool.uv.index]]\nname = 'team'\nurl = '{team}/private/'", "uv sync --locked"),
         "poetry": (
-            f"[tool.poetry]\npackage-mode = false\n[[tool.poetry.source]]\nname = 'team'\n"
-            f"url = '{team}/private/'\n[[tool.poetry.source]]\nname = 'PyPI'\n"
-            "priority = 'supplemental'",
+            (
+                f"[tool.poetry]\npackage-mode = false\n[[tool.poetry.source]]\nname = 'team'\n"
+                f"url = '{team}/private/'\n[[tool.poetry.source]]\nname = 'PyPI'\n"
+                "priority = 'supplemental'"
+            ),
             "poetry install",
         ),
         "pdm": (
-            f"[tool.pdm]\ndistribution = false\n[[tool.pdm.source]]\nname = 'pypi'\n"
-            f"url = '{team}/simple/'",
+            (
+                f"[tool.pdm]\ndistribution = false\n[[tool.pdm.source]]\nname = 'pypi'\n"
+                f"url = '{team}/simple/'"
+            ),
             "pdm sync",
         ),
     }[tool]
