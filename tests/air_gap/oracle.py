@@ -81,7 +81,7 @@ _ADVICE = re.compile(
 _VERDICTS = {
     "refused": "error: nothing was written",
     "missing": "warning: packages are missing",
-    "unknown": "warning: (unknown until built|an install may need more|.* was yanked or deleted)",
+    "unknown": "warning: (unknown until built|an install may need more)",
     "stored": r"(\d+) projects?: \2 stored$",
 }
 """How a line with each verdict begins, the worst first."""

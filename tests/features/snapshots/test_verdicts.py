@@ -76,13 +76,15 @@ def test_hidden_dependencies_get_no_line_and_fail_if_they_were_asked_for() -> No
     assert re.findall(r"-r house/(.*)", create(code=1)) == ["requirements-docs.txt"]
 
 
-def test_a_yanked_release_that_another_file_could_get_is_named(index: FixtureIndex) -> None:
+def test_a_yanked_release_that_another_file_could_get_is_refused(index: FixtureIndex) -> None:
     index.add("lamp", replace(wheel("lamp", "3.0"), yanked="broken"))
     for name, line in {"any": "lamp", "pinned": "lamp==3.0", "safe": "lamp!=3.0"}.items():
         Path(f"requirements-{name}.txt").write_text(line)
-    said = dpip("snapshot", "create").stderr
+    said = dpip("snapshot", "create", "-o", "a.car").stderr
     assert re.findall(r"may take it for (\S+)", said) == ["requirements-any.txt"]
-    assert "1 project: 1 stored" not in said
+    assert not Path("a.car").exists()
+    Path("requirements-any.txt").write_text("lamp!=3.0")
+    assert dpip("snapshot", "create", "-o", "a.car").returncode == 0
 
 
 @pytest.mark.parametrize("source", ["index", "URL"])
@@ -96,7 +98,7 @@ def test_so_is_a_release_from_another_source(source: str) -> None:
             Path(f"requirements-{name}.txt").write_text(line)
         said = dpip("snapshot", "create", "-o", "a.car", "--include-private").stderr
     assert re.findall(r"may take it for (\S+)", said) == ["requirements-any.txt"], said
-    assert "1 project: 1 unknown" in said
+    assert not Path("a.car").exists()
 
 
 def test_a_newer_release_from_the_same_index_is_no_doubt(index: FixtureIndex) -> None:

@@ -44,7 +44,12 @@ class ConcernKind(enum.Enum):
     MAY_BE_BLOCKED = enum.auto()
     """A package has blocked releases, and only a build can tell its version."""
     WITHDRAWN = enum.auto()
-    """An index has yanked, deleted or never had a file. A snapshot has no way to say that."""
+    """The closed machine may take a file that its index has yanked, deleted or never had.
+
+    A snapshot has no way to say that, so none is written.
+    """
+    OTHER_MACHINES = enum.auto()
+    """A lock file has a file for other machines than the target, which the index lacks."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -65,7 +65,7 @@ def verdict_on(plan: Plan, source: InstallFrom, *, brings_python: bool = False) 
         ignored |= {ConcernKind.NO_LOCK, ConcernKind.NO_PYTHON, ConcernKind.REMOTE_FILE}
     if source is InstallFrom.THIS_HOME:
         # These are about what leaves the home, and with it the pages and the rules.
-        ignored |= {ConcernKind.WITHDRAWN, ConcernKind.MAY_BE_BLOCKED}
+        ignored |= {ConcernKind.WITHDRAWN, ConcernKind.OTHER_MACHINES, ConcernKind.MAY_BE_BLOCKED}
         # The files of the trial are still stored.
         ignored.add(ConcernKind.OUTDATED_TRIAL)
     if source is InstallFrom.THIS_HOME and plan.proved_by:

@@ -50,6 +50,7 @@ def refuse_if_incomplete(
             if not is_hidden or task.project.is_named or not has_read_any:
                 problems.append((task, concern))
     if not problems:
+        _refuse_wrong_releases(installs)
         return
     hints = []
     if has_store_failed:
@@ -66,6 +67,20 @@ def refuse_if_incomplete(
         hints.append(f"to leave those files out, name only the others as arguments: {others}")
     message = f"nothing was written, because something is missing:{_listed(problems)}"
     raise IncompleteSnapshot(message, hint="; ".join(hints))
+
+
+def _refuse_wrong_releases(installs: Sequence[TaskResult]) -> None:
+    wrong = [
+        (task, concern)
+        for task, _, verdict in installs
+        for concern in verdict.doubts
+        if concern.kind is ConcernKind.WITHDRAWN
+    ]
+    if wrong:
+        raise IncompleteSnapshot(
+            f"nothing was written, because an install may get a wrong release:{_listed(wrong)}",
+            hint="do what is said there, and run this command again",
+        )
 
 
 def _hints_about_builds(problems: Sequence[tuple[InstallTask, Concern]]) -> list[str]:
@@ -109,7 +124,7 @@ def warnings(installs: Sequence[TaskResult], request: PrefetchRequest) -> Iterat
     for task, _, verdict in installs:
         hidden += [(task, concern) for concern in verdict.problems]
         for concern in verdict.doubts:
-            if concern.kind in {ConcernKind.WITHDRAWN, ConcernKind.MAY_BE_BLOCKED}:
+            if concern.kind in {ConcernKind.OTHER_MACHINES, ConcernKind.MAY_BE_BLOCKED}:
                 risks.append(concern)
             elif concern.kind is ConcernKind.NO_PYTHON:
                 remedy = (

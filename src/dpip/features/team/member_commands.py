@@ -10,7 +10,6 @@ from __future__ import annotations
 import asyncio
 import os
 import sys
-import webbrowser
 from contextlib import aclosing
 from typing import TYPE_CHECKING
 from urllib.parse import quote
@@ -40,6 +39,7 @@ from dpip.features.identity.protocol import (
 from dpip.features.private import yanks
 from dpip.features.private.packages import NoSuchFile, YankRefused
 from dpip.features.private.yanks import YankRequest, YankResult
+from dpip.features.team.browser import open_secret_link
 from dpip.features.team.client import TeamClient, TeamError, TeamUnreachable, require_online
 from dpip.features.team.protocol import AskKey, AskTicket, TicketAnswer
 
@@ -84,7 +84,7 @@ def _open(args: argparse.Namespace, loaded: Settings) -> None:
     if not isinstance(answer, TicketAnswer):
         raise TeamError(f"the team server {invitation.url} has sent no link")
     link = f"{invitation.url}/open?{quote(answer.ticket)}"
-    if args.json or args.print or not (has_browser() and webbrowser.open(link)):
+    if args.json or args.print or not (has_browser() and open_secret_link(link)):
         print_secret({"url": link}, link, as_json=args.json)
 
 

@@ -84,7 +84,7 @@ def test_wheels_for_newer_systems_do_not_make_up_for_the_named_one(
     [
         ([NEW], ConcernKind.MISSING),
         ([for_glibc(17, "c" * 64), NEW], ConcernKind.MISSING),
-        ([OLD], ConcernKind.WITHDRAWN),
+        ([OLD], ConcernKind.OTHER_MACHINES),
     ],
     ids=["deleted", "replaced", "deleted for newer systems"],
 )

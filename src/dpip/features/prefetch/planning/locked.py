@@ -165,7 +165,7 @@ def _plan_listed(
         return plan + _lacking(package, why)
     # Those machines could not install it with a network either.
     return plan.with_concerns(
-        Concern(ConcernKind.WITHDRAWN, f"other machines ask for {file.filename}: {why}")
+        Concern(ConcernKind.OTHER_MACHINES, f"other machines ask for {file.filename}: {why}")
         for file in lacking
     )
 
