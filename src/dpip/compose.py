@@ -146,7 +146,7 @@ def build(
     core = NodeCore(foundation, index, defaults, extensions, supervisor)
 
     # 4. The services
-    published = PublishedService(core, followed)
+    published = PublishedService(core, followed, rules.guards.main)
     guard = GuardService(core, rules, koi)
     # Peers also pass on signed blocks, and the *heads* (latest versions) of published indexes.
     peers = PeersService(
@@ -181,7 +181,7 @@ def _server_extensions(core: NodeCore, features: Features) -> ServerExtensions:
         return OwnerChoices(
             has_added_peers=bool(peers.koi_node.added),
             has_trusted_nodes=bool(peers.koi_node.trust.nodes),
-            publishes_index=bool(core.stored.home.published_names()),
+            publishes_index=published.publishes_to_strangers(),
         )
 
     return ServerExtensions(

@@ -1,4 +1,4 @@
-"""Whether everybody may have what comes from upstream, or only readers.
+"""The restrictions that all packages of upstream have; `exits.py` says what they mean.
 
 What needed credentials is not public. A node that authenticates to its upstream would otherwise
 pass a company's packages on to whoever reaches its port, and to strangers on the same Wi-Fi.
@@ -14,6 +14,7 @@ import contextlib
 from typing import TYPE_CHECKING
 
 from dpip.base.system.files import sync_folder
+from dpip.cache.exits import Recipient, Restriction, may_leave
 from dpip.home import Home
 
 if TYPE_CHECKING:
@@ -21,19 +22,30 @@ if TYPE_CHECKING:
 
 
 class UpstreamSharing:
-    """The decision for one home. Other processes may make the mark at any time."""
+    """The facts of one home. Other processes may make the mark at any time."""
 
     def __init__(self, settings: Settings) -> None:
         self._chosen = settings.share_upstream
         self._mark = Home(settings.home).upstream_credentials_mark
         self._has_credentials = False
 
-    def is_restricted(self) -> bool:
-        """Return whether the node's packages are for readers only."""
-        if self._chosen is not None:
-            return not self._chosen
+    @property
+    def has_needed_credentials(self) -> bool:
+        """Whether the home has the mark."""
         self._has_credentials = self._has_credentials or self._mark.exists()
         return self._has_credentials
+
+    def restrictions(self, *, is_unlisted: bool = False) -> list[Restriction]:
+        """Return those of a file; `is_unlisted` if no host in `public_hosts` has sent it."""
+        if self._chosen is not None:
+            return [] if self._chosen else [Restriction.CONFIDENTIAL]
+        if self.has_needed_credentials:
+            return [Restriction.CONFIDENTIAL]
+        return [Restriction.UNLISTED] if is_unlisted else []
+
+    def is_restricted(self) -> bool:
+        """Return whether strangers may have no package at all."""
+        return not may_leave(Recipient.STRANGER, self.restrictions())
 
     def note_credentials(self) -> None:
         """Record that upstream is about to get credentials. Call it before the request is sent."""

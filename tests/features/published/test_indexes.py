@@ -76,7 +76,12 @@ def _project(catalog: Catalog, archives: LocalArchives, made: Archive) -> Future
     part.write_bytes(made.content)
     archives.put(part, made.sha256, made.filename)
     name, size = made.filename.partition("-")[0], len(made.content)
-    file = File(made.filename, f"http://x.invalid/{name}", {"sha256": made.sha256}, size=size)
+    file = File(
+        made.filename,
+        f"https://download.pytorch.org/whl/{name}",
+        {"sha256": made.sha256},
+        size=size,
+    )
     page = Project(name, (file,))
     catalog.put_page(PageRecord(name, 1.0), page)
     record = ArchiveRecord(made.sha256, made.filename, size, None, "upstream", 1.0)

@@ -48,6 +48,7 @@ def publisher(home: Path, *flags: str, **environ: str) -> Iterator[AnyNode]:
     with FixtureIndex() as index:
         index.add("demo", wheel("demo", "1.0", size=3_000_000))
         port = free_port()
+        run(home, "config", "set", "share_upstream", "on")
         with node(home, "--index-url", index.url, *flags, port=port, **environ) as running:
             if "DPIP_KUBO" in environ:
                 running.schedule_tasks("IPFS daemon")

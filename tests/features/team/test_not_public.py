@@ -19,6 +19,7 @@ from dpip.base.system.files import is_private
 from dpip.cache.sharing import UpstreamSharing
 from dpip.compose import CompleteNode
 from dpip.features.private.packages import PrivatePackages
+from dpip.features.published.exits import HomeExits
 from dpip.features.published.kubo import _PublicContent
 from dpip.features.snapshots import creating
 from dpip.features.team.stored_rules import leave_team
@@ -36,7 +37,8 @@ async def ways_out(office: Office, node: CompleteNode, archive: Archive) -> set[
     if await peers.shares_file(archive.sha256, archive.filename):
         found.add("peer")
     root = stored.contents.add(archive.sha256).root
-    if root in _PublicContent(stored, stored.contents, is_restricted=False).archives():
+    exits = HomeExits(node.settings._replace(share_upstream=True), stored, stored.contents)
+    if root in _PublicContent(exits, stored.contents).archives():
         found.add("IPFS daemon")
     return found
 
@@ -99,17 +101,14 @@ async def test_a_member_does_not_share_what_its_team_keeps_for_readers(office: O
     assert alice.node.index.is_restricted()
 
 
-def test_a_snapshot_of_what_needed_credentials_comes_with_a_warning(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_a_snapshot_of_what_needed_credentials_is_for_its_owner_only(tmp_path: Path) -> None:
     car = tmp_path / "shop.car"
     argv = ["snapshot", "create", str(tmp_path), "-o", str(car), "--home", str(tmp_path / "home")]
     nothing = creating._Contents()
     with patch.object(creating, "_gather", returning(nothing)):
-        assert (main(argv), "warning" in capsys.readouterr().err) == (0, False)
+        assert main(argv) == 0
         UpstreamSharing(Settings(home=tmp_path / "home")).note_credentials()
         assert main(argv) == 0
-    assert "share_upstream off" in capsys.readouterr().err
     assert is_private(car)
 
 

@@ -97,6 +97,15 @@ class PublicHosts:
         """Return whether an entry other than `PUBLIC_INDEX` covers a URL that has no secret."""
         return bool(self._entries_for(url))
 
+    def covers(self, url: str, pypi: tuple[str, str] | None) -> bool:
+        """Return whether any entry covers a URL. `pypi` is PyPI's URL and the host of its files."""
+        if self.lists(url):
+            return True
+        if not (self.has_public_index and pypi and is_plain_url(url)):
+            return False
+        index, files = pypi
+        return origin_of(url) in {origin_of(index), origin_of(f"https://{files}")}
+
     def is_on_forge(self, url: str) -> bool:
         """Return whether a URL is listed, but only by the entries of forges."""
         entries = self._entries_for(url)

@@ -1,20 +1,19 @@
 """Which files and blocks are private: those of projects that do not come from the public index.
 
 A project is private if it was uploaded here, or if the routing table gives it another source than
-the default one. `node/access/private_packages.py` checks who may read them.
+the default one. `cache/exits.py` says who may have them.
 
 `PrivateFiles.is_private` is the one answer to whether a hash may be public: for the node, and for
 the commands that publish. The keys of private files are held in memory, so a public file costs no
 query. Such a key is only a candidate, because a public index may have the same file: for candidates
 the catalog decides.
 
-There are three audiences, and a file belongs to the first that applies:
+A file has one of two restrictions, or none:
 
-1. The owner alone: files that the owner's tools have got from another index than upstream or the
+1. OWNER_ONLY: files that the owner's tools have got from another index than upstream or the
    public one (`store/archives/owner_files.py`).
-2. Readers: the files of private projects, unless a public index has sent the same bytes
+2. PRIVATE: the files of private projects, unless a public index has sent the same bytes
    (`PublicCopies`).
-3. Everybody.
 
 Hashes are no secret, because lock files are published. So neither knowing a hash nor listing it on
 a page proves anything. The same holds for blocks: the CID of a small file is its SHA-256, and
@@ -32,6 +31,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from dpip.base.packages.hashes import is_sha256
+from dpip.cache.exits import Recipient, Restriction, may_leave
 from dpip.ipfs import CID, DAG_PB, RAW
 from dpip.ipfs.disk import RestrictedBlockstore
 from dpip.ipfs.errors import ContentMismatch, InvalidBlock, NotFound
@@ -247,6 +247,16 @@ class PrivateFiles:
         is_candidate = self._has_key(key) or self._everything
         return key in self.owner_files or (is_candidate and not self._is_public(key))
 
+    def restrictions(self, key: str) -> list[Restriction]:
+        """Return the restriction of the file with this key or SHA-256, if it has one."""
+        if not self.is_private(key):
+            return []
+        return [Restriction.OWNER_ONLY if key in self.owner_files else Restriction.PRIVATE]
+
+    def hashes(self) -> set[str]:
+        """Return the keys and hashes of all files that may be private."""
+        return {*self._keys, *self.owner_files}
+
     def _has_key(self, key: str) -> bool:
         return key in self._keys or key in self._reader_files
 
@@ -359,9 +369,14 @@ class PrivateFiles:
 
 
 class _Blocks(RestrictedBlockstore):
+    _recipient: Recipient
+
     def __init__(self, archives: Archives, files: PrivateFiles) -> None:
         super().__init__(archives)
         self._private_files = files
+
+    def hides_archive(self, sha256: str) -> bool:
+        return not may_leave(self._recipient, self._private_files.restrictions(sha256))
 
     def _is_own_root(self, cid: CID) -> bool:
         """Return whether a node is a recipe that this home has made, or its owner has pinned."""
@@ -373,9 +388,7 @@ class _Blocks(RestrictedBlockstore):
 class PublicBlocks(_Blocks):
     """The blocks that everybody may read."""
 
-    def hides_archive(self, sha256: str) -> bool:
-        """Return whether a file is private."""
-        return self._private_files.is_private(sha256)
+    _recipient = Recipient.STRANGER
 
     def hides_block(self, cid: CID) -> bool:
         """Return whether only private files are known to have a block."""
@@ -389,9 +402,7 @@ class PublicBlocks(_Blocks):
 class ReaderBlocks(_Blocks):
     """All blocks but those of the files that only the owner may read."""
 
-    def hides_archive(self, sha256: str) -> bool:
-        """Return whether a file is the owner's alone."""
-        return sha256 in self._private_files.owner_files
+    _recipient = Recipient.READER
 
     def hides_block(self, cid: CID) -> bool:
         """Return whether only such files are known to have a block."""
@@ -403,8 +414,7 @@ class ReaderBlocks(_Blocks):
 
 
 class _BlocksForIndexes(_Blocks):
-    def hides_archive(self, sha256: str) -> bool:
-        return self._private_files.is_private(sha256)
+    _recipient = Recipient.CARRIER
 
     def hides_block(self, cid: CID) -> bool:
         return self._private_files.is_whole_file(cid)

@@ -6,6 +6,7 @@ import asyncio
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
+from dpip.cache.exits import Recipient
 from dpip.ipfs.errors import IpfsError
 from dpip.store.archives.content_store import rebuild_archive
 from dpip.store.catalog.digest_paths import DIGEST_KEY
@@ -42,8 +43,8 @@ class PeerAccess:
 
     def is_public(self, record: FileRecord) -> bool:
         """Return whether peers may know of a file."""
-        index = self._index
-        return not (index.is_private(record.project) or index.private_files.is_private(record.key))
+        # They may know the files of a confidential upstream, which they can fetch themselves.
+        return self._index.refusal(Recipient.CARRIER, record.key, record.project) is None
 
     async def shares_file(self, key: str, filename: str) -> bool:
         """Return whether a peer may have a stored or listed file."""
@@ -60,15 +61,15 @@ class PeerAccess:
         """Return whether a peer may have the file of a record, which may be arriving."""
         try:
             has_hash = record.key == record.sha256 or record.is_known_by_digest
-            if not has_hash or not self.is_public(record):
+            by_url = record.index_url == PUBLIC_URLS
+            asked = Recipient.STRANGER, record.key, record.project
+            if not has_hash or self._index.refusal(*asked, by_url=by_url) is not None:
                 return False
-            if record.index_url == PUBLIC_URLS:
+            if by_url:
                 # The host may have been taken off the list since.
                 await self._defaults.load()
                 if not self._defaults.is_public_url(record.url):
                     return False
-            elif self._index.is_restricted():
-                return False
             await self._rules.check_file(record.key, record.filename)
         except DpipError:
             return False

@@ -25,7 +25,15 @@ from dpip.cache.files.archive_metadata import NotAWheel, read_wheel_metadata
 from dpip.features.published.fetch_dag import fetch_dag
 from dpip.features.published.indexes import Subscription
 from dpip.features.published.project_page import find_project, read_page, resolve_url
-from dpip.features.published.tree import FILE_LIST, JSON_PAGE, MAX_PAGE, PAGE, SEED_LIST, put_file
+from dpip.features.published.tree import (
+    CONFIDENTIAL,
+    FILE_LIST,
+    JSON_PAGE,
+    MAX_PAGE,
+    PAGE,
+    SEED_LIST,
+    put_file,
+)
 from dpip.ipfs import MemoryBlockstore, ObservedBlockstore, unixfs
 from dpip.ipfs.disk import PARTIAL
 from dpip.ipfs.errors import (
@@ -84,7 +92,7 @@ class Replicator:
     def keep_way(self, root: CID, name: str) -> CID:
         """Store the way to a project's directory, and return that. Raises NoLink without one."""
         # First the pin, or garbage collection could delete the blocks as they are stored.
-        self._hold(root)
+        self.hold(root)
         return find_project(self.blocks, root, name)
 
     def keep_pages(self, root: CID, name: str) -> None:
@@ -121,7 +129,7 @@ class Replicator:
 
     def follow(self, root: CID, stop: Callable[[], bool]) -> None:
         """Store all projects in use below `root`, and then release earlier roots."""
-        self._hold(root)
+        self.hold(root)
         # Only a snapshot has these lists.
         self._keep_file(root, FILE_LIST)
         self._keep_file(root, SEED_LIST)
@@ -149,7 +157,7 @@ class Replicator:
         before = self._pins.named(WHOLE + self._label)
         if before != [root]:
             # A partial pin protects what is fetched until all of it is here, also over a restart.
-            self._hold(root)
+            self.hold(root)
             base = next(iter(before), None)
             if fetch_dag(
                 self._archives, self._source.network, root, base, stop=stop, progress=progress
@@ -165,7 +173,7 @@ class Replicator:
         store = self._archives.store
         names = {name for root in self.roots() for name in _stored_entries(store, root)}
         # These are in the root directory beside the projects.
-        return names - {PAGE, FILE_LIST, SEED_LIST}
+        return names - {PAGE, FILE_LIST, SEED_LIST, CONFIDENTIAL}
 
     def _store(self, block: Block) -> None:
         """Store a block that was read. A full disk is no error for the reader."""
@@ -173,7 +181,7 @@ class Replicator:
             if not self._source.local.has(block.cid):
                 self._archives.store.put([block])
 
-    def _hold(self, root: CID) -> None:
+    def hold(self, root: CID) -> None:
         """Give a root a partial pin, which keeps the blocks below it that are stored."""
         with _unless_unwritable():
             if root not in self.roots():

@@ -1,9 +1,9 @@
 """The setting `kubo`: an IPFS daemon (Kubo) holds what the home holds.
 
-That is its archives, its pins, and its published and followed indexes. The daemon never gets
-private packages or those of other indexes, nor anything that links to one, because it shares its
-content with everybody. If upstream needs credentials, it gets only the archives of published
-indexes. Commands update it before they report, and a node whenever the home changes.
+That is its archives, its pins, and its published and followed indexes. The daemon shares its
+content with everybody, so it gets only what `cache/exits.py` lets the world have. Of an index with
+anything else it gets the rest. Commands update it before they report, and a node whenever the home
+changes.
 """
 
 from __future__ import annotations
@@ -21,25 +21,27 @@ from filelock import FileLock, Timeout
 from dpip.base.errors import DpipError, UsageError
 from dpip.base.http.urls import is_server_url
 from dpip.base.system.clock import is_recent
-from dpip.cache.files.restricted_files import PrivateFiles
+from dpip.cache.exits import Recipient
 from dpip.cache.sharing import UpstreamSharing
+from dpip.features.published.exits import HomeExits, guard_of, withheld_names
 from dpip.features.published.indexes import UNFINISHED, Subscription, ipns_names
 from dpip.features.published.ipfs_content import keys, records
 from dpip.home import Home
 from dpip.ipc.process import read_record
 from dpip.ipfs import RAW, FailoverBlockstore, check_stopped, inline, stopping_when, unixfs
-from dpip.ipfs.disk import PARTIAL, PIN, ArchiveBlockstore
+from dpip.ipfs.disk import PARTIAL, ArchiveBlockstore
 from dpip.ipfs.errors import InvalidArgument, IpfsError, NotFound
 from dpip.ipfs.ipns import SELF, parse_name
 from dpip.ipfs.kubo import Holdings, Kubo, KuboBlockstore, KuboEngine, NameFollower
 from dpip.ipfs.remote import server_url
 from dpip.store.archives.content_store import StoreDamaged, ipfs_errors, opened
-from dpip.store.archives.pin_names import PUBLISHED, WHOLE
+from dpip.store.archives.pin_names import PUBLISHED, UNLISTED, WHOLE, is_foreign_pin
 from dpip.store.databases import Databases
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
+    from dpip.features.guard.policy.policy import Guard
     from dpip.ipfs import CID, Blockstore
     from dpip.ipfs.disk import Archives
     from dpip.settings import Settings
@@ -108,9 +110,16 @@ def update_daemon(settings: Settings, done: str) -> None:
 
 
 class KuboConnection:
-    """The connection of a home to the daemon."""
+    """The connection of a home to the daemon. A node passes its `guard`."""
 
-    def __init__(self, settings: Settings, databases: Databases, archives: Archives) -> None:
+    def __init__(
+        self,
+        settings: Settings,
+        databases: Databases,
+        archives: Archives,
+        guard: Guard | None = None,
+    ) -> None:
+        self._guard = guard or guard_of(settings, databases)
         self._settings = settings
         self._databases = databases
         self._archives = archives
@@ -175,6 +184,7 @@ class KuboConnection:
         rules = (
             self._databases.routes(),
             self._sharing.is_restricted(),
+            self._guard.policy.version,
             self._settings.followed_indexes,
         )
         return self._archives.store.version(), self._records(), rules
@@ -191,27 +201,33 @@ class KuboConnection:
                         by_name[name] = record.raw
             return by_name
 
-        own = (key.name.encode("k") for _, key in keys(self._settings))
-        return valid(own), valid(ipns_names(self._settings.followed_indexes))
+        own = {key.name.encode("k") for _, key in keys(self._settings)}
+        followed, withheld = set(ipns_names(self._settings.followed_indexes)), self._withheld()
+        return valid(own - withheld), valid(followed - withheld)
+
+    def _withheld(self) -> set[str]:
+        names = Home(self._settings.home).published_names()
+        return set(withheld_names(names, self._archives.pins, self._sharing))
 
     def _holdings(self) -> Holdings:
-        content = _PublicContent(self._databases, self._archives, self._sharing.is_restricted())
+        exits = HomeExits(self._settings, self._databases, self._archives, self._guard)
+        content = _PublicContent(exits, self._archives)
+        withheld = {PUBLISHED + name for name in self._withheld()}
         pins: list[CID] = []
         indexes: dict[str, list[CID]] = {}
-        for pin in self._archives.pins:
-            if pin.name == PIN or pin.name.endswith(UNFINISHED):
+        for pin in self._archives.pins.except_automatic():
+            if pin.name in withheld or pin.name.endswith((UNFINISHED, UNLISTED)):
                 continue
-            if pin.name.startswith(PARTIAL):
-                if content.add_part(pin.cid):
-                    indexes.setdefault(pin.name.removeprefix(PARTIAL), []).append(pin.cid)
-            elif pin.name.startswith(PUBLISHED):
-                # A publication leaves out private packages itself.
+            # An index that somebody else has made is passed on as the gateway would do it.
+            recipient = Recipient.STRANGER if is_foreign_pin(pin.name) else Recipient.WORLD
+            kind = next(filter(pin.name.startswith, (PARTIAL, PUBLISHED, WHOLE)), None)
+            if kind != PARTIAL and content.is_shareable(pin.cid, recipient):
                 pins.append(pin.cid)
-                indexes.setdefault(pin.name.removeprefix(PUBLISHED), []).insert(0, pin.cid)
-            elif content.is_shareable(pin.cid):
-                pins.append(pin.cid)
-                if pin.name.startswith(WHOLE):
-                    indexes.setdefault(pin.name.removeprefix(WHOLE), []).append(pin.cid)
+            elif kind is None or not content.add_part(pin.cid, recipient):
+                continue
+            if kind is not None:
+                roots = indexes.setdefault(pin.name.removeprefix(kind), [])
+                roots.insert(0 if kind == PUBLISHED else len(roots), pin.cid)
         for followed in map(Subscription.parse, self._settings.followed_indexes):
             head = followed.path(self._settings.home)
             indexes.get(followed.label, []).sort(key=lambda root: f"/ipfs/{root}" != head)
@@ -225,34 +241,31 @@ class KuboConnection:
 
 
 class _PublicContent:
-    """Selects the content of a home that everybody may have: no archive if `is_restricted`."""
+    """Selects the content of a home that the daemon may have."""
 
-    def __init__(self, databases: Databases, archives: Archives, is_restricted: bool) -> None:
-        self._is_restricted = is_restricted
+    def __init__(self, exits: HomeExits, archives: Archives) -> None:
+        self._exits = exits
         self._archives = archives
         self._store = archives.store
-        self._private = PrivateFiles.of(databases, archives)
-        self._private.scan_blocks()
+        exits.private.scan_blocks()
         self.parts: list[CID] = []
         self.linked: set[CID] = set()
         self._named_by_parts: dict[str, list[CID]] = {}
-        """The CIDs under which followed indexes have an archive, by its SHA-256."""
+        """The CIDs under which partial indexes have an archive that may leave, by its SHA-256."""
 
     def archives(self) -> list[CID]:
         """Return the CIDs of the public archives: the standard one, and those that parts name."""
         cids = []
         for archive in self._archives.listing():
-            if not self._is_private(archive.sha256):
+            is_named = archive.sha256 in self._named_by_parts
+            if is_named or not self._exits.refusal(Recipient.WORLD, archive.sha256):
                 # In an older store, this reads each wheel once, which can take hours.
                 check_stopped()
                 cids.append(self._archives.standard_cid(archive))
                 cids += self._named_by_parts.get(archive.sha256, ())
         return cids
 
-    def _is_private(self, sha256: str) -> bool:
-        return self._is_restricted or self._private.is_private(sha256)
-
-    def add_part(self, root: CID) -> bool:
+    def add_part(self, root: CID, recipient: Recipient) -> bool:
         """Add the stored blocks below a root, down to the archives; return whether it is stored."""
         stack = [root]
         while stack:
@@ -261,15 +274,16 @@ class _PublicContent:
                 continue
             self.linked.add(cid.to_v1())
             if archive := self._archives.published_as(cid):
-                self._named_by_parts.setdefault(archive.sha256, []).append(cid)
+                if not self._exits.refusal(recipient, archive.sha256):
+                    self._named_by_parts.setdefault(archive.sha256, []).append(cid)
             elif self._is_stored(cid):
                 self.parts.append(cid)
                 with contextlib.suppress(IpfsError):
                     stack += self._children(cid)
         return self._is_stored(root)
 
-    def is_shareable(self, root: CID) -> bool:
-        """Return whether a DAG is complete, and has nothing private."""
+    def is_shareable(self, root: CID, recipient: Recipient) -> bool:
+        """Return whether a DAG is complete, and all of it may leave."""
         stack, seen, leaves = [root], set(), ArchiveBlockstore(self._archives)
         while stack:
             cid = stack.pop()
@@ -277,16 +291,20 @@ class _PublicContent:
                 continue
             seen.add(cid)
             if archive := self._archives.published_as(cid):
-                if self._is_private(archive.sha256):
+                if self._exits.refusal(recipient, archive.sha256):
                     return False
-            elif self._private.is_private_block(cid) or not (inline(cid) or leaves.has(cid)):
+            elif self._is_hidden(cid) or not (inline(cid) or leaves.has(cid)):
                 return False
             else:
                 stack += self._children(cid)
         return True
 
     def _is_stored(self, cid: CID) -> bool:
-        return self._store.has(cid) and not self._private.is_private_block(cid)
+        return self._store.has(cid) and not self._is_hidden(cid)
+
+    def _is_hidden(self, cid: CID) -> bool:
+        exits = self._exits
+        return exits.private.is_private_block(cid) or exits.blocked.reason(cid) is not None
 
     def _children(self, cid: CID) -> list[CID]:
         return [] if cid.codec == RAW else unixfs.children(cid, unixfs.get(self._store, cid))

@@ -4,6 +4,10 @@
 the new root, and then stores the record where gateways find it. Partial results of a long
 publication are pinned as well.
 
+A publication has all that may be carried in a file (`cache/exits.py`). Whether strangers may also
+follow it is asked each time that they try, so a publication with files from outside `public_hosts`
+gets a second pin that says so.
+
 Once a record expires, its name cannot be resolved any more. So a node calls `renew` for all of its
 keys: for the heads of its own indexes, and for those that another home has signed with the same
 key.
@@ -12,8 +16,10 @@ key.
 from __future__ import annotations
 
 import contextlib
+import hashlib
 import logging
 import sqlite3
+import sys
 import time
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
@@ -21,15 +27,16 @@ from typing import TYPE_CHECKING, Any
 from filelock import FileLock, Timeout
 
 from dpip.base.errors import AlreadyRunning, DpipError
-from dpip.cache.files.restricted_files import PrivateFiles
+from dpip.cache.exits import Recipient, Restriction, refusal
 from dpip.features.published import ipfs_content, kubo
+from dpip.features.published.exits import SHARE_HINT, HomeExits, NotPublic, publication_restrictions
 from dpip.features.published.indexes import UNFINISHED
 from dpip.features.published.publish import Publisher, project_change
 from dpip.home import Home
 from dpip.ipfs import ipns
 from dpip.ipfs.errors import NotFound
 from dpip.store.archives.content_store import ipfs_errors, opened
-from dpip.store.archives.pin_names import PUBLISHED
+from dpip.store.archives.pin_names import PUBLISHED, UNLISTED
 from dpip.store.databases import Databases
 
 if TYPE_CHECKING:
@@ -59,6 +66,18 @@ class Publication:
 
     head: PublishedHead
     projects: int
+    refusal: Restriction | None
+    """Why strangers may not follow it."""
+
+    @property
+    def note(self) -> str:
+        """The lines that say so, if they may not."""
+        if self.refusal is None:
+            return ""
+        why = "upstream is confidential"
+        if self.refusal is Restriction.UNLISTED:
+            why = "it has packages of an upstream that is not in public_hosts"
+        return f"note: only readers can follow this index, because {why}\nhint: {SHARE_HINT}\n"
 
 
 def publish(
@@ -66,6 +85,7 @@ def publish(
     key: PrivateKey,
     *,
     only_changed: bool = False,
+    for_strangers: bool = False,
     lifetime: int | None = None,
     progress: ShowProgress = lambda *_: None,
     clock: Callable[[], int] = time.time_ns,
@@ -73,7 +93,8 @@ def publish(
     """Publish the stored packages. With `only_changed`, an unchanged index keeps its head.
 
     `lifetime` is that of this and later heads, in nanoseconds. Raises KuboUnavailable, and
-    AlreadyRunning if another publication of this index is running.
+    AlreadyRunning if another publication of this index is running. `for_strangers` raises NotPublic
+    if nothing says whether upstream is public.
     """
     name, records, now = key.name.encode("k"), ipfs_content.records(settings), clock()
 
@@ -90,17 +111,42 @@ def publish(
         pins, known = archives.pins, 0
         with contextlib.suppress(NotFound):
             known = records.get(key.name).sequence
-        head = publisher.publish(
-            _changes(databases, archives, publisher, progress, split=settings.deduplicate != "off"),
-            now,
-            above=known,
-            only_changed=only_changed,
-        )
+        exits = HomeExits(settings, databases, archives)
+
+        def changes() -> Iterator[ProjectChange]:
+            split = settings.deduplicate != "off"
+            yield from _changes(databases, archives, exits, publisher, progress, split=split)
+            # Last, because the node may have stored other files meanwhile. Nothing is signed yet.
+            publisher.is_confidential = exits.sharing.is_restricted()
+            if for_strangers:
+                _require_listed(publisher, exits)
+
+        head = publisher.publish(changes(), now, above=known, only_changed=only_changed)
+        # Neither the new root nor the old one may be without this pin while a record names it.
+        if is_unlisted := publisher.unlisted_project() is not None:
+            pins.add(head.root, PUBLISHED + name + UNLISTED)
         pins.replace(PUBLISHED + name, head.root)
         pins.clear(PUBLISHED + name + UNFINISHED)
         records.put(key.name, head.record.raw, now)
+        if is_unlisted:
+            pins.replace(PUBLISHED + name + UNLISTED, head.root)
+        else:
+            pins.clear(PUBLISHED + name + UNLISTED)
+        refused = refusal(Recipient.WORLD, publication_restrictions(name, pins, exits.sharing))
     kubo.update_daemon(settings, f"the index {name} is published on this node")
-    return Publication(head, publisher.changes_read)
+    return Publication(head, publisher.changes_read, refused)
+
+
+def _require_listed(publisher: Publisher, exits: HomeExits) -> None:
+    project = publisher.unlisted_project()
+    restrictions = exits.sharing.restrictions(is_unlisted=project is not None)
+    # A confidential node may well serve its readers: it asks all others for a token.
+    if refusal(Recipient.WORLD, restrictions) is Restriction.UNLISTED:
+        raise NotPublic(
+            f"nothing is published: packages such as {project} are from an upstream that is not in"
+            " public_hosts, and may be a company's own",
+            hint=f"{SHARE_HINT}; to carry them in a file, leave out --serve",
+        )
 
 
 @contextlib.contextmanager
@@ -126,14 +172,16 @@ def _publisher(
 def _changes(
     databases: Databases,
     archives: Archives,
+    exits: HomeExits,
     publisher: Publisher,
     progress: ShowProgress,
     *,
     split: bool,
 ) -> Iterator[ProjectChange]:
     """Yield the catalog's changes since the last publication."""
-    catalog, is_private = databases.catalog, PrivateFiles.of(databases, archives).is_private
-    cursor, prefix = publisher.cursor(), f"{TREE_VERSION}:{catalog.epoch}:"
+    # A route or a block changes no page, so with other rules all projects are examined.
+    catalog, rules = databases.catalog, hashlib.sha256(exits.rules_state().encode()).hexdigest()
+    cursor, prefix = publisher.cursor(), f"{TREE_VERSION}:{catalog.epoch}:{rules[:16]}:"
     last = 0
     if cursor.startswith(prefix):
         last = int(cursor.removeprefix(prefix))
@@ -141,12 +189,12 @@ def _changes(
         # All projects are examined. A new catalog has no change for those that it has never known.
         for name in publisher.names():
             if catalog.page_record(name) is None:
-                yield project_change(catalog, archives, name, is_private, cursor, split=split)
+                yield project_change(catalog, archives, name, exits, cursor, split=split)
     total, done = catalog.count_changes(last), 0
     while rows := catalog.changed_since(last, CHANGES_AT_ONCE):
         for seq, name in rows:
             progress(max(total, done), done, name)
-            yield project_change(catalog, archives, name, is_private, f"{prefix}{seq}", split=split)
+            yield project_change(catalog, archives, name, exits, f"{prefix}{seq}", split=split)
             last, done = seq, done + 1
 
 
@@ -192,7 +240,7 @@ def publish_mirror(settings: Settings, key_name: str) -> None:
             if key_name.startswith("k51"):
                 raise
             key = keys.generate(key_name)
-    publish(settings, key, only_changed=True)
+    sys.stderr.write(publish(settings, key, only_changed=True).note)
 
 
 def head_status(settings: Settings, key_name: str) -> dict[str, Any] | None:

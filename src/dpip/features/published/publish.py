@@ -22,8 +22,9 @@ from itertools import islice
 from typing import TYPE_CHECKING, Any
 
 from dpip.base.system.databases import DatabaseFormat
+from dpip.cache.exits import Recipient
 from dpip.cache.files.archive_metadata import NotAWheel, read_wheel_metadata
-from dpip.features.published import tree
+from dpip.features.published import confidential, tree
 from dpip.features.published.tree import PAGE, PublishedFile, RootPage, write_project
 from dpip.ipfs import CID, RAW, BufferedBlockstore, ipns, unixfs
 from dpip.ipfs.unixfs import Directory, named_links
@@ -35,6 +36,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Mapping
     from pathlib import Path
 
+    from dpip.features.published.exits import HomeExits
     from dpip.ipfs import WritableBlockstore
     from dpip.ipfs.disk import Archive, Archives
     from dpip.ipfs.ipns import PrivateKey
@@ -48,6 +50,8 @@ STEP = 1000
 """Changes per transaction."""
 LOADED = 4096
 """Names added to the root directory between two writes."""
+_UNLISTED = ", unlisted"
+"""Suffix of the state of a project with a file that no host in `public_hosts` has sent."""
 
 _DDL = """
 CREATE TABLE IF NOT EXISTS published (
@@ -121,6 +125,8 @@ class Publisher:
         self._key = key
         self._pin = pin
         self.changes_read = 0
+        self.is_confidential = False
+        """Whether the next root says that its packages are for readers only."""
         # If the state is lost, the index is published again from the catalog's first change.
         self._database, _ = open_database(state, FORMAT)
         self._database.create_function("slots", 1, _slots, deterministic=True)
@@ -153,6 +159,12 @@ class Publisher:
     def names(self) -> list[str]:
         """Return the published projects."""
         return [name for (name,) in self._database.execute("SELECT name FROM published")]
+
+    def unlisted_project(self) -> str | None:
+        """Return one of the projects with a file from outside `public_hosts`, if there are any."""
+        query = "SELECT min(name) FROM published WHERE source LIKE ?"
+        name: str | None = self._database.execute(query, (f"%{_UNLISTED}",)).fetchone()[0]
+        return name
 
     def published_state(self, name: str) -> str | None:
         """Return the `state` of a published project, or None if it is not published."""
@@ -228,7 +240,11 @@ class Publisher:
         (raw,) = self._row("SELECT root FROM head")
         pending = self._database.execute("SELECT 1 FROM pending LIMIT 1").fetchone()
         root = None if raw is None else CID(raw)
-        if root is None or pending is not None:
+        if (
+            root is None
+            or pending is not None
+            or confidential.is_confidential(self._blocks, root) != self.is_confidential
+        ):
             root = self._write_root(root)
             self._database.execute("DELETE FROM pending")
             self._flush_and_pin(root)
@@ -250,6 +266,10 @@ class Publisher:
         lines.update(name for (name,) in self._database.execute(_CAME_OR_WENT))
         page = lines.write()
         directory.set(PAGE, page.cid, page.tsize)
+        if self.is_confidential:
+            tree.add_file(directory, self._blocks, tree.CONFIDENTIAL, tree.CONFIDENTIAL_TEXT)
+        else:
+            directory.remove(tree.CONFIDENTIAL)
         return directory.write().cid
 
     def _flush_and_pin(self, root: CID) -> None:
@@ -279,26 +299,25 @@ def project_change(
     catalog: Catalog,
     archives: Archives,
     name: str,
-    is_private: Callable[[str], bool],
+    exits: HomeExits,
     cursor: str,
     *,
     split: bool = True,
 ) -> ProjectChange:
-    """Return the current state of a project. A private, routed or empty one is unpublished.
+    """Return the current state of a project. One without a file that may leave is unpublished.
 
     Archives are added to the block store first if necessary, to get their CID. Hashes that the
-    index does not give are taken from the catalog. Archives whose hash `is_private` are left out,
-    because a public page can list the hash of any file. `split` is that of `Archives.add`.
+    index does not give are taken from the catalog. `split` is that of `Archives.add`.
     """
     record, page = catalog.page_record(name), catalog.page(name)
     is_removed = record is None or record.absent or record.source != DEFAULT_SOURCE or page is None
     project = None if is_removed else catalog.project(name)
-    files = (
-        {}
-        if project is None
-        else _published_files(project, catalog, archives, is_private, split=split)
-    )
+    files, hashes = {}, set[str]()
+    if project is not None:
+        files = _published_files(project, catalog, archives, exits, split=split)
+        hashes = {file.sha256 or "" for file in project.files if file.filename in files}
     state = _identity(page.etag if page else "", files)
+    state += _UNLISTED * any(map(exits.is_unlisted, hashes))
     return ProjectChange(name, state, project if files else None, files, cursor)
 
 
@@ -306,7 +325,7 @@ def _published_files(
     project: Project,
     catalog: Catalog,
     archives: Archives,
-    is_private: Callable[[str], bool],
+    exits: HomeExits,
     *,
     split: bool,
 ) -> dict[str, PublishedFile]:
@@ -314,7 +333,9 @@ def _published_files(
     for file in project.files:
         archive = _archive(file.sha256, file.filename, catalog, archives, split=split)
         # In this order, because a private file is marked before it is stored.
-        if archive is not None and not is_private(archive.sha256):
+        if archive is not None and not exits.refusal(
+            Recipient.CARRIER, archive.sha256, project.name
+        ):
             metadata = None
             if file.is_wheel:
                 stored = catalog.metadata(to_record(project.name, file))

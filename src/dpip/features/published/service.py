@@ -14,6 +14,7 @@ from dpip.base.system.clock import is_recent
 from dpip.features.peers.events.index_heads import IndexHeads
 from dpip.features.published import ipfs_content
 from dpip.features.published.content_routing import own_provider
+from dpip.features.published.exits import withheld_names
 from dpip.features.published.following.keep_tasks import KEEP_INTERVAL, ReplicatorTasks
 from dpip.features.published.indexes import ipns_names
 from dpip.features.published.keep import release_ended
@@ -21,9 +22,9 @@ from dpip.features.published.kubo import SYNC_INTERVAL, KuboConnection
 from dpip.features.published.own_index import RENEWAL_INTERVAL, renew
 from dpip.home import Home
 from dpip.ipc.admin import RETRY_SKIPPED, WAITS
-from dpip.ipfs.errors import IpfsError
+from dpip.ipfs.errors import IpfsError, NotFound
 from dpip.ipfs.gateway import ContentSource, DelegatedRouter, GatewayWorkers, RoutingPeer, serve
-from dpip.ipfs.ipns import DnsLinks, parse_name
+from dpip.ipfs.ipns import DiskRecords, DnsLinks, parse_name
 from dpip.ipfs.kubo import POLL_INTERVAL
 from dpip.ipfs.remote import in_thread
 from dpip.node.access.policy import Access, Route
@@ -31,16 +32,19 @@ from dpip.node.access.public_services import PublicService
 from dpip.node.interfaces.service import Service
 from dpip.node.lifecycle import RELOAD_INTERVAL
 from dpip.node.routing import AND_BELOW
+from dpip.store.archives.pin_names import PUBLISHED, UNLISTED
 from dpip.store.team_config import with_team_settings
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
+    from collections.abc import Awaitable, Collection, Iterator, Sequence
 
     from starlette.requests import Request
+    from starlette.responses import Response
 
     from dpip.base.handlers.responses import Handler
+    from dpip.features.guard.policy.policy import Guard
     from dpip.features.published.following.layer import FollowedLayer
-    from dpip.ipfs import CID
+    from dpip.ipfs import CID, Blockstore
     from dpip.node.access.policy import View
     from dpip.node.core import NodeCore
     from dpip.settings import Settings
@@ -58,10 +62,12 @@ _FOLLOWED = "followed indexes"
 class PublishedService(Service):
     """The IPFS gateway of a node, and the tasks for the indexes that it publishes and follows."""
 
-    def __init__(self, core: NodeCore, followed: FollowedLayer) -> None:
+    def __init__(self, core: NodeCore, followed: FollowedLayer, guard: Guard) -> None:
         settings, stored = core.settings, core.stored
         self._core = core
-        self.kubo = KuboConnection(settings, stored, stored.contents) if settings.kubo else None
+        self.kubo = (
+            KuboConnection(settings, stored, stored.contents, guard) if settings.kubo else None
+        )
         self.blockstore_wrappers = [self.kubo.with_fallback] if self.kubo else []
         self.followed = followed
         self._own_settings = settings
@@ -73,7 +79,7 @@ class PublishedService(Service):
         self._keeping = ReplicatorTasks(self.followed)
         self.heads = IndexHeads(
             ipfs_content.records(settings),
-            lambda: head_names(self.followed.settings),
+            lambda: head_names(self.followed.settings, self._withheld_names()),
             time.time_ns,
         )
         """The heads that this node tells its peers about, and takes from them."""
@@ -91,6 +97,23 @@ class PublishedService(Service):
             Route(f"/ipns{AND_BELOW}", None, Access.BLOCKS, self._gateway, service=_service_of),
             Route(f"/routing{AND_BELOW}", None, Access.BLOCKS, self._router, service=_service_of),
         ]
+
+    def _withheld_names(self) -> list[str]:
+        stored, sharing = self._core.stored, self._core.index.upstream.sharing
+        return withheld_names(stored.home.published_names(), stored.contents.pins, sharing)
+
+    def publishes_to_strangers(self) -> bool:
+        """Return whether the home has a publication that strangers may follow."""
+        return bool({*self._core.stored.home.published_names()} - {*self._withheld_names()})
+
+    def _content_for(self, request: Request, blocks: Blockstore) -> tuple[Blockstore, DiskRecords]:
+        """Return the blocks and records, for a stranger without the withheld publications."""
+        stored, is_reader = self._core.stored, self._core.access.readers.is_allowed(request)
+        names = [] if is_reader else self._withheld_names()
+        pins = stored.contents.pins
+        roots = [root for name in names for root in pins.named(PUBLISHED + name + UNLISTED)]
+        records = DiskRecords(stored.home.ipns_records, hidden=[*map(parse_name, names)])
+        return _WithoutRoots(blocks, roots) if roots else blocks, records
 
     def follow(self, settings: Settings) -> None:
         """Apply a changed setting `followed_indexes`. Raises UsageError for an invalid one."""
@@ -219,8 +242,13 @@ class PublishedService(Service):
             records.put(name, raw, now, guest=not self.heads.is_followed(name.encode("k")))
 
         blocks = access.reader_blocks if view.is_reader else access.public_blocks
-        router = partial(DelegatedRouter, blocks, records, lambda: self._provider, keep)
-        return lambda request: router(workers=self._workers_for(request)).answer(request)
+
+        def answer(request: Request) -> Awaitable[Response]:
+            content, workers = self._content_for(request, blocks), self._workers_for(request)
+            router = DelegatedRouter(*content, lambda: self._provider, keep, workers=workers)
+            return router.answer(request)
+
+        return answer
 
     def _gateway(self, view: View) -> Handler:
         settings = self._core.settings
@@ -231,12 +259,37 @@ class PublishedService(Service):
 
         source = partial(
             ContentSource,
-            view.blocks,
-            ipfs_content.records(settings),
             dns=None if settings.offline else DnsLinks(settings.dnslink_servers),
             other_url=file_url,
         )
-        return lambda request: serve(source(workers=self._workers_for(request)), request)
+
+        def answer(request: Request) -> Awaitable[Response]:
+            content = self._content_for(request, view.blocks)
+            return serve(source(*content, workers=self._workers_for(request)), request)
+
+        return answer
+
+
+class _WithoutRoots:
+    """A Blockstore that lacks some blocks."""
+
+    def __init__(self, blocks: Blockstore, roots: Sequence[CID]) -> None:
+        self._blocks = blocks
+        self._roots = {root.multihash for root in roots}
+
+    def get(self, cid: CID) -> bytes:
+        return self._blocks.get(self._checked(cid))
+
+    def has(self, cid: CID) -> bool:
+        return cid.multihash not in self._roots and self._blocks.has(cid)
+
+    def size(self, cid: CID) -> int:
+        return self._blocks.size(self._checked(cid))
+
+    def _checked(self, cid: CID) -> CID:
+        if cid.multihash in self._roots:
+            raise NotFound(f"no block {cid}")
+        return cid
 
 
 def _service_of(request: Request) -> PublicService:
@@ -246,8 +299,9 @@ def _service_of(request: Request) -> PublicService:
     return PublicService.IPFS_GATEWAY
 
 
-def head_names(settings: Settings) -> Iterator[CID]:
-    """Yield the IPNS names of the indexes that a home publishes or follows."""
+def head_names(settings: Settings, withheld: Collection[str] = ()) -> Iterator[CID]:
+    """Yield the IPNS names of the indexes that a home publishes or follows, unless `withheld`."""
     names = Home(settings.home).published_names() + ipns_names(settings.followed_indexes)
     for name in dict.fromkeys(names):
-        yield parse_name(name)
+        if name not in withheld:
+            yield parse_name(name)

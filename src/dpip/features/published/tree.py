@@ -40,6 +40,9 @@ SEED_LIST = "_seeds.txt"
 """Beside it: a line for each project that is only there for new environments, if there are any."""
 MAX_SEED_LIST = 4096
 """Its maximum size in bytes."""
+CONFIDENTIAL = "_confidential.txt"
+"""In the root of an index whose packages are for readers only; see `confidential.py`."""
+CONFIDENTIAL_TEXT = b"These packages are from a confidential index. Do not make them public.\n"
 MAX_PAGE = 64 * 2**20
 HEAD = b"""<!DOCTYPE html>
 <html>

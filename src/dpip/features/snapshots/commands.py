@@ -34,7 +34,7 @@ from dpip.cli.text import printable
 from dpip.client.node import changes
 from dpip.features.private.changes import add_upload
 from dpip.features.private.packages import SNAPSHOT_UPLOADER, PrivatePackages
-from dpip.features.published import ipfs_content, kubo
+from dpip.features.published import confidential, ipfs_content, kubo
 from dpip.features.published.commands import following
 from dpip.features.published.following import reading
 from dpip.features.published.indexes import Subscription
@@ -295,6 +295,7 @@ def _import(config: Settings, path: Path, args: argparse.Namespace) -> VerifiedI
     ):
         _check_private(path, index.private, databases, is_wanted=args.include_private)
         _check_new_uploads(config, index.private, databases, args.allow_project)
+        confidential.accept(config, index.blocks, index.root)
         for each in index.private:
             file = each.file
             changes.change(

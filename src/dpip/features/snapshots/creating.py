@@ -18,7 +18,7 @@ from dpip.base.files import output
 from dpip.base.git.sources import is_repository_archive
 from dpip.base.secrets.url_secrets import hide_secrets
 from dpip.base.units import counted, format_size, short_list
-from dpip.cache.files.restricted_files import PrivateFiles
+from dpip.cache.exits import Recipient
 from dpip.cache.sharing import UpstreamSharing
 from dpip.cli import team_pins
 from dpip.cli.output import Progress, print_result
@@ -40,6 +40,7 @@ from dpip.features.prefetch.stored.index import project_for_hash
 from dpip.features.prefetch.verdict import InstallFrom, Status, verdict_on
 from dpip.features.published import kubo
 from dpip.features.published.commands import following
+from dpip.features.published.exits import HomeExits
 from dpip.features.snapshots import verdicts
 from dpip.features.snapshots.across_plans import AllReleases, left_out
 from dpip.features.snapshots.common import (
@@ -66,7 +67,7 @@ from dpip.ipfs.disk import ArchiveBlockstore, ContentPin
 from dpip.resolver.project_files import repository_of
 from dpip.resolver.without_builds import working_directory
 from dpip.simple.filenames import release_key
-from dpip.simple.routing import DEFAULT_SOURCE, project_of
+from dpip.simple.routing import project_of
 from dpip.store.archives.content_store import opened, with_file_errors
 from dpip.store.catalog.digest_paths import DigestPath
 from dpip.store.catalog.file_records import OWN_INDEX
@@ -75,12 +76,11 @@ from dpip.store.team_config import is_server_of_team
 
 if TYPE_CHECKING:
     import argparse
-    from collections.abc import Iterable, Iterator, Sequence
+    from collections.abc import Container, Iterable, Iterator, Sequence
 
     from dpip.features.prefetch.reading.needs import InstallTask
     from dpip.features.prefetch.reading.unread import UnreadFile
     from dpip.settings import Settings
-    from dpip.simple.routing import Routes
     from dpip.store.catalog.file_records import FileRecord
 
 
@@ -245,14 +245,17 @@ def _create_car(config: Settings, args: argparse.Namespace) -> _Contents:
     if not args.quiet:
         _mention_other_hosts(contents.tasks, contents.records)
     mention_repositories([*public, *private])
-    if is_restricted := UpstreamSharing(config).is_restricted():
-        sys.stderr.write(
-            "warning: upstream needs credentials, but a node that imports this snapshot shares it\n"
-            "hint: run `dpip config set share_upstream off` there first\n"
-        )
+    is_restricted = UpstreamSharing(config).is_restricted()
     with opened(config.home) as archives:
         with Progress("hashing", unit="B", quiet=args.quiet) as progress:
-            snapshot = make_snapshot(archives, public, private, progress.show, contents.seeds)
+            snapshot = make_snapshot(
+                archives,
+                public,
+                private,
+                progress.show,
+                contents.seeds,
+                is_confidential=is_restricted,
+            )
         written = None
         if args.output is not None:
             with (
@@ -509,12 +512,12 @@ def _seeds_to_add(
     machines, excluded = [task.machines for task in targets], frozenset(args.exclude)
     seeds = list(fetch_seeds(machines, config, quiet=args.quiet, excluded=excluded).records)
     with opened(config.home) as archives, Databases(config.home) as databases:
-        routes, private_files = databases.routes(), PrivateFiles.of(databases, archives)
+        exits = HomeExits(config, databases, archives)
         # A private one would need --include-private, and would hide its project on the other side.
         private = {
             project_of(each.project)
             for each in (*needed, *seeds)
-            if _is_private(project_of(each.project), each.sha256 or "", routes, private_files)
+            if exits.refusal_of(Recipient.CARRIER, each)
         }
     taken = {each.filename for each in needed}
     unwanted = set(private)
@@ -540,9 +543,10 @@ def _needed_files(
     with opened(config.home) as archives, Databases(config.home) as databases:
         has_cutoff = any(task.needs.has_cutoff for task in contents.tasks)
         files = _stored_files(databases, contents.records, with_times=has_cutoff)
-        public, private = _by_audience(
-            files, databases.routes(), PrivateFiles.of(databases, archives)
-        )
+        exits = HomeExits(config, databases, archives)
+        exits.require_unblocked(contents.records)
+        refused = {x.sha256 for x in contents.records if exits.refusal_of(Recipient.CARRIER, x)}
+        public, private = _by_audience(files, refused)
     if private and not args.include_private:
         raise PrivateInSnapshot(
             f"the project needs packages that are private, by URL or from another index:"
@@ -643,19 +647,11 @@ def _upload_time(databases: Databases, record: FileRecord) -> str | None:
     return next((file.upload_time for file in listed if file.filename == record.filename), None)
 
 
-def _is_private(project: str, sha256: str, routes: Routes, private_files: PrivateFiles) -> bool:
-    return private_files.is_private(sha256) or routes.source_of(project) != DEFAULT_SOURCE
-
-
 def _by_audience(
-    files: Sequence[SnapshotFile], routes: Routes, private_files: PrivateFiles
+    files: Sequence[SnapshotFile], refused: Container[str | None]
 ) -> tuple[list[SnapshotFile], list[SnapshotFile]]:
     """Return the public and the private files. One private file makes its project private."""
-    private = {
-        file.project
-        for file in files
-        if _is_private(file.project, file.sha256, routes, private_files)
-    }
+    private = {file.project for file in files if file.sha256 in refused}
     return (
         [file for file in files if file.project not in private],
         [file for file in files if file.project in private],

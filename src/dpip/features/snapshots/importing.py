@@ -26,7 +26,7 @@ from typing import TYPE_CHECKING
 from dpip.base.errors import DiskFull, DpipError
 from dpip.base.git.sources import is_repository_archive
 from dpip.base.system.names import inside
-from dpip.features.published.tree import JSON_PAGE, MAX_PAGE, PAGE
+from dpip.features.published.tree import CONFIDENTIAL, JSON_PAGE, MAX_PAGE, PAGE
 from dpip.features.snapshots.snapshot import SnapshotFile, root_files, seeds_of
 from dpip.home import disk_errors
 from dpip.ipfs import BudgetedBlockstore, ObservedBlockstore, WalkBudget, car, unixfs
@@ -204,7 +204,7 @@ def _listed(path: Path | CID, blocks: Blockstore, root: CID) -> list[Listed]:
             raise BadSnapshot(f"{path} has more than {MAX_FILES:,} files", hint="")
     files = [file for file, *_ in listed]
     with _blaming(path, "the list of seed packages"):
-        beside = root_files(files, seeds_of(blocks, root))
+        beside = root_files(files, seeds_of(blocks, root), is_confidential=CONFIDENTIAL in entries)
     _check_names(path, "", entries, {*beside, *(file.project for file in files)})
     for name in sorted(beside.keys() & entries.keys()):
         with _blaming(path, "a page"):

@@ -4,11 +4,12 @@ A snapshot has the layout of any published index (`tree.py`), and a list of its 
 
     /_snapshot.sha256      "HASH  project/file" on each line, as `sha256sum --check` reads it
     /_seeds.txt            the projects that are only there for new environments, if any
+    /_confidential.txt     only if upstream is confidential (`published/confidential.py`)
 
-Its CID depends on the names and bytes of the files, and on nothing else. So the pages say only what
-the files themselves say. Upload times, yanks and serials are left out: they differ between mirrors,
-and change over the years. The exception is a project with `exclude-newer`: uv and pdm would choose
-no file without an upload time, so its snapshot has them.
+Apart from that, its CID depends only on the names and bytes of the files. So the pages say only
+what the files themselves say. Upload times, yanks and serials are left out: they differ between
+mirrors, and change over the years. The exception is a project with `exclude-newer`: uv and pdm
+would choose no file without an upload time, so its snapshot has them.
 
 A file with a snapshot is a CAR. If it has private packages, they are a second index, under a second
 root. The blocks of that index never enter the block store, from which peers and gateways read.
@@ -33,7 +34,7 @@ from dpip.simple.model import File, Project, versions_of
 from dpip.store.archives.content_store import NotInStore
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Iterator
+    from collections.abc import Callable, Collection, Iterator, Mapping
     from typing import BinaryIO
 
     from dpip.ipfs import CID, Blockstore, WritableBlockstore
@@ -76,6 +77,8 @@ def make_snapshot(
     private: Collection[SnapshotFile],
     progress: ShowProgress,
     seeds: Collection[str] = (),
+    *,
+    is_confidential: bool = False,
 ) -> Snapshot:
     """Store and pin the index of the public files, and make that of the private ones in memory.
 
@@ -89,10 +92,12 @@ def make_snapshot(
         archives.add(file.sha256, split=False)
         done += file.size
     buffered, memory = BufferedBlockstore(archives.store), MemoryBlockstore()
-    root = _write_index(buffered, archives, public, seeds)
+    root = _write_index(
+        buffered, archives, public, root_files(public, seeds, is_confidential=is_confidential)
+    )
     buffered.flush()
     archives.pins.add(root, PIN)
-    private_root = _write_index(memory, archives, private) if private else None
+    private_root = _write_index(memory, archives, private, root_files(private)) if private else None
     return Snapshot(root, private_root, FailoverBlockstore([ArchiveBlockstore(archives), memory]))
 
 
@@ -100,7 +105,7 @@ def _write_index(
     store: WritableBlockstore,
     archives: Archives,
     files: Collection[SnapshotFile],
-    seeds: Collection[str] = (),
+    beside: Mapping[str, bytes],
 ) -> CID:
     directory = Directory(store)
     for name, of_project in groupby(sorted(files), lambda file: file.project):
@@ -109,12 +114,14 @@ def _write_index(
         by_name = {file.filename: each for file, each in zip(listed, stored, strict=True)}
         link = tree.write_project(store, page, by_name)
         directory.set(name, link.cid, link.tsize)
-    for name, content in root_files(files, seeds).items():
+    for name, content in beside.items():
         tree.add_file(directory, store, name, content)
     return directory.write().cid
 
 
-def root_files(files: Collection[SnapshotFile], seeds: Collection[str] = ()) -> dict[str, bytes]:
+def root_files(
+    files: Collection[SnapshotFile], seeds: Collection[str] = (), *, is_confidential: bool = False
+) -> dict[str, bytes]:
     """Return what lies beside the directories of the projects, by name."""
     projects = sorted({file.project for file in files})
     names = tree.encode_names(projects)
@@ -122,6 +129,8 @@ def root_files(files: Collection[SnapshotFile], seeds: Collection[str] = ()) -> 
     beside = {tree.PAGE: tree.HEAD + names + tree.TAIL, FILE_LIST: "".join(lines).encode()}
     if listed := "".join(f"{name}\n" for name in projects if name in seeds):
         beside[SEED_LIST] = listed.encode()
+    if is_confidential:
+        beside[tree.CONFIDENTIAL] = tree.CONFIDENTIAL_TEXT
     return beside
 
 

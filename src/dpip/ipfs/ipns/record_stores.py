@@ -13,6 +13,7 @@ from ..errors import InvalidRecord, NotFound
 from . import records
 
 if TYPE_CHECKING:
+    from collections.abc import Collection
     from pathlib import Path
 
     from ..cid import CID
@@ -30,9 +31,11 @@ class DiskRecords:
 
     Args:
         directory: Holds the records, and the subdirectory `guests`. It need not exist yet.
+        hidden: Names for which `get` finds nothing.
     """
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, hidden: Collection[CID] = ()) -> None:
+        self._hidden = {name.multihash for name in hidden}
         self._directory = directory
         self._guests = directory / "guests"
 
@@ -43,7 +46,7 @@ class DiskRecords:
             name: The IPNS name, as `parse_name` returns it.
         """
         record = records.best(self._records_by_place(name).values())
-        if record is None:
+        if record is None or name.multihash in self._hidden:
             raise NotFound(f"no IPNS record for {name.encode('k')}")
         return record
 

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
 from dpip.base.errors import DpipError
-from dpip.base.http.public_hosts import PublicHosts, is_plain_url
+from dpip.base.http.public_hosts import PublicHosts
 from dpip.base.http.urls import decoded_location, host_in, index_root, location_of, origin_of
 from dpip.simple.names import normalize, project_from_filename
 from dpip.simple.page import PageRequest
@@ -212,14 +212,7 @@ class DefaultIndexes:
 
     def is_public_url(self, url: str) -> bool:
         """Return whether the setting `public_hosts` covers a URL. Call `load` before."""
-        if self.public_hosts.lists(url):
-            return True
-        if not (self.public_hosts.has_public_index and self.public and is_plain_url(url)):
-            return False
-        return origin_of(url) in {
-            origin_of(self.public.url),
-            origin_of(f"https://{self.public.files}"),
-        }
+        return self.public_hosts.covers(url, self.public)
 
     def canonical(self, location: str, urls: dict[str, str]) -> dict[str, str]:
         """Return the URLs of files by name for a page at `location`, as far as its host has them.

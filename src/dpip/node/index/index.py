@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 from dpip.base.http.invitation import Invitation
 from dpip.base.http.urls import index_root, location_of, without_credentials
 from dpip.cache.configured import ConfiguredIndex
+from dpip.cache.exits import Recipient, Restriction, refusal
 from dpip.simple.routing import DEFAULT_SOURCE, TEAM, project_of
 from dpip.store.state.rules_in_force import RulesInForce
 
@@ -163,6 +164,20 @@ class Index:
         """Returns whether all packages are for readers only."""
         self._routed: dict[str, ConfiguredIndex] = {}
         self.apply_layers()
+
+    def refusal(
+        self, recipient: Recipient, key: str = "", project: str = "", *, by_url: bool = False
+    ) -> Restriction | None:
+        """Return why a recipient may not have a file or a page; the guard adds blocks.
+
+        With `by_url`, the file is from a host in `public_hosts`, and not from upstream.
+        """
+        restrictions = self.private_files.restrictions(key) if key else []
+        if project and self.is_private(project):
+            restrictions.append(Restriction.PRIVATE)
+        if not by_url:
+            restrictions += self.upstream.sharing.restrictions()
+        return refusal(recipient, restrictions)
 
     def apply_layers(self) -> None:
         """Get upstream's files through the layers. Call it again when a layer has changed."""

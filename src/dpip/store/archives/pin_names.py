@@ -8,6 +8,8 @@ IMPORTED = "imported "
 """The same for an index from a file, which stays for as long as it is followed."""
 PUBLISHED = "index "
 """The same for an index that the home publishes."""
+UNLISTED = ", not from public hosts"
+"""Suffix of a second pin of such an index, if it has files from outside `public_hosts`."""
 
 
 def is_foreign_pin(name: str) -> bool:

@@ -5,7 +5,7 @@ is called a *CID*, or a *chunk* if it is below the root of an archive.
 
 A request for a CID names no package, so the CIDs of blocked archives are worked out beforehand:
 
-1. `_ArchiveFinder` lists the blocked archives that the node may have.
+1. `_ArchiveFinder` lists the blocked archives that the node may have, also those below a pin.
 2. `_HiddenCids` has their roots and all chunks below these. It is made anew if that list changes.
 3. `BlockedContent` repeats both before a request, and `GuardedBlockstore` asks it for each CID.
 """
@@ -16,20 +16,25 @@ import asyncio
 import contextlib
 from typing import TYPE_CHECKING, NamedTuple
 
+from dpip.base.packages.hashes import is_sha256
 from dpip.features.guard.rules import ContentBlocked, NoticeKind
+from dpip.features.guard.serving.linked_files import LinkedFiles
 from dpip.ipfs import CID, DAG_PB, RAW
+from dpip.ipfs.disk import PARTIAL, ArchiveBlockstore
 from dpip.ipfs.errors import InvalidBlock, InvalidCid, NotFound
 from dpip.ipfs.unixfs import children, get
 from dpip.simple.names import version_in
+from dpip.store.archives.pin_names import PUBLISHED
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Mapping
+    from collections.abc import Callable, Collection, Iterator, Mapping
 
     from starlette.requests import Request
     from starlette.responses import Response
 
     from dpip.base.handlers.responses import Handler
     from dpip.features.guard.policy.policy import Guard
+    from dpip.features.guard.serving.linked_files import LinkedFile
     from dpip.ipfs import Blockstore
     from dpip.ipfs.disk import Archives
 
@@ -37,7 +42,7 @@ if TYPE_CHECKING:
 class _BlockedArchive(NamedTuple):
     reason: str
     """Empty if the file is private."""
-    roots: tuple[CID, ...]
+    roots: frozenset[CID]
 
 
 class _MalwareProjects:
@@ -73,21 +78,62 @@ class _ArchiveFinder:
         self._archives = archives
         self._is_private = is_private
         self._with_malware = _MalwareProjects(guard)
+        self._searched: dict[CID, object] = {}
+        """The state of the rules at the last search below each pinned root."""
+        self._linked: set[LinkedFile] = set()
+        """What these searches have found. Its blocks outlast a pin, until garbage is collected."""
 
     def version(self) -> tuple[object, ...]:
         """Return a value that changes whenever the result of `blocked` may."""
         guard = self._guard
-        return guard.policy.version, guard.catalog.last_change(), self._archives.newest()
+        pins = self._pinned_roots()
+        return guard.policy.version, guard.catalog.last_change(), self._archives.newest(), pins
 
     def blocked(self) -> dict[str, _BlockedArchive]:
-        """Return them by their SHA-256."""
-        blocked = {}
-        for sha256, filename in self._suspects():
-            notice = self._guard.about_file(sha256, filename)
-            if notice and notice.kind is NoticeKind.BLOCKED:
-                reason = "" if self._is_private(sha256) else notice.message
-                blocked[sha256] = _BlockedArchive(reason, self._roots_of(sha256))
+        """Return them by their SHA-256, or by their CID if that is unknown."""
+        suspects: dict[tuple[str, str], list[CID]] = {each: [] for each in self._suspects()}
+        for file in self._pinned_suspects():
+            suspects.setdefault((file.sha256 or str(file.cid), file.filename), []).append(file.cid)
+        blocked: dict[str, _BlockedArchive] = {}
+        for (key, filename), linked in suspects.items():
+            if reason := self.reason(key, filename):
+                known = blocked[key].roots if key in blocked else self._roots_of(key)
+                reason = "" if self._is_private(key) else reason
+                blocked[key] = _BlockedArchive(reason, frozenset((*known, *linked)))
         return blocked
+
+    def reason(self, sha256: str, filename: str) -> str | None:
+        """Return why a file is blocked. Its name counts unless upstream has another for it."""
+        files = self._guard.catalog.files_with_hash(sha256)
+        is_named = any(not file.url.startswith("ipfs://") for file in files)
+        notice = self._guard.about_file(sha256, "" if is_named else filename)
+        return notice.message if notice and notice.kind is NoticeKind.BLOCKED else None
+
+    def search_in(self, store: Blockstore) -> LinkedFiles:
+        """Return the search for the files below a root that may be blocked."""
+        policy = self._guard.policy
+        quarantined = (each.project for each in policy.quarantines.in_force)
+        projects = {*policy.by_name, *policy.with_malware(), *quarantined}
+        return LinkedFiles(store, self._archives, projects, frozenset(policy.by_hash))
+
+    def _pinned_roots(self) -> dict[CID, object]:
+        """Return the roots to search, each with a value that changes if its result may."""
+        archives, policy = self._archives, self._guard.policy
+        pins = archives.pins.except_automatic() if policy.has_blocks else []
+        # The catalog has all files of a publication.
+        roots = {pin.cid for pin in pins if not pin.name.startswith(PUBLISHED)}
+        whole = {pin.cid for pin in pins if not pin.name.startswith(PARTIAL)}
+        # Below a partial pin, more blocks can arrive at any time.
+        blocks = archives.store.version() if roots - whole else None
+        return {root: (policy.version, root in whole or blocks) for root in roots}
+
+    def _pinned_suspects(self) -> set[LinkedFile]:
+        roots = self._pinned_roots()
+        if changed := [root for root in roots if roots[root] != self._searched.get(root)]:
+            search = self.search_in(ArchiveBlockstore(self._archives))
+            self._linked.update(file for root in changed for file in search.below(root))
+        self._searched = roots
+        return self._linked
 
     def _suspects(self) -> Iterator[tuple[str, str]]:
         """Yield the SHA-256 of each file that may be blocked, and its name if that is known."""
@@ -104,6 +150,8 @@ class _ArchiveFinder:
                     yield file.sha256, file.filename
 
     def _roots_of(self, sha256: str) -> tuple[CID, ...]:
+        if not is_sha256(sha256):
+            return ()
         # A small file is a single raw block. This is its CID in hexadecimal (f): version 1 (01),
         # raw (55), SHA-256 (12) of 32 bytes (20).
         roots = [CID.parse(f"f01551220{sha256}")]
@@ -181,6 +229,17 @@ class BlockedContent:
         """Return why a CID is not served, which may be empty; None if it is served."""
         return self._hidden.reason(cid) if self._hidden else None
 
+    @property
+    def hashes(self) -> Collection[str]:
+        """The SHA-256 of each blocked archive."""
+        return self._hidden.blocked.keys() if self._hidden else ()
+
+    def reason_below(self, store: Blockstore, root: CID, name: str = "") -> str | None:
+        """Return why a package at or below a root in any store is blocked, or None. Blocks."""
+        files = self._finder.search_in(store).below(root, name) if self._policy.has_blocks else ()
+        reasons = (self._finder.reason(x.sha256 or str(x.cid), x.filename) for x in files)
+        return next(filter(None, reasons), None)
+
     def note_links(self, cid: CID, data: bytes) -> None:
         """Release the chunks that served content links to."""
         if self._hidden:
@@ -208,10 +267,11 @@ class BlockedContent:
         period = self._policy.period()
         async with self._refreshing:
             if period != self._refreshed_in:
-                await asyncio.to_thread(self._find_hidden)
+                await asyncio.to_thread(self.find_hidden)
             self._refreshed_in = period
 
-    def _find_hidden(self) -> None:
+    def find_hidden(self) -> None:
+        """Work out the CIDs under the present rules. Blocks."""
         if (version := self._finder.version()) == self._found_at:
             return
         blocked = self._finder.blocked()

@@ -93,7 +93,13 @@ def _publish(config: settings.Settings, args: argparse.Namespace) -> tuple[Any, 
     with ipfs_errors():
         key = keys(config).find(args.key)
     with Progress("publishing", quiet=args.quiet) as progress:
-        done = publish(config, key, lifetime=_lifetime(args.lifetime), progress=progress.show)
+        done = publish(
+            config,
+            key,
+            for_strangers=args.serve is not None,
+            lifetime=_lifetime(args.lifetime),
+            progress=progress.show,
+        )
     note_only_here(config.home, "a published index, with its key,")
     name = key.name.encode("k")
     answer = {
@@ -106,7 +112,9 @@ def _publish(config: settings.Settings, args: argparse.Namespace) -> tuple[Any, 
     until = ipns.format_time(done.head.record.expires)[:10]
     about = f"valid until {until}; {counted(done.projects, 'project')} checked for changes"
     following.serve(config, args.serve, f"dpip index use {name}")
-    if args.serve is None and is_reachable(config):
+    if args.serve is None and done.refusal:
+        sys.stderr.write(done.note)
+    elif args.serve is None and is_reachable(config):
         sys.stderr.write("note: strangers may use this node's IPFS gateway; see `dpip status`\n")
     return answer, [name, f"root {answer['root']}", about]
 

@@ -10,6 +10,8 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
+from dpip.cache.sharing import UpstreamSharing
+from dpip.features.published.confidential import is_confidential
 from dpip.features.published.following import merged
 from dpip.features.published.following.subscribed import PublishedIndex
 from dpip.features.published.project_page import SCHEME
@@ -80,6 +82,9 @@ class FollowedIndex(PublishedIndex):
         self._compared: CID | None = None
         """The root at the last call of `expire_changed`."""
         self._seeds: list[str] | None = None
+        self._sharing = UpstreamSharing(settings)
+        self._examined: CID | None = None
+        """The last root of which it is known whether it is confidential."""
         self.reading_since: list[float] = []
         """The `time.monotonic` at which each running request for a page began."""
 
@@ -90,6 +95,19 @@ class FollowedIndex(PublishedIndex):
             return await super().fetch(name, known)
         finally:
             self.reading_since.remove(began)
+
+    def _find(self, root: CID, name: str) -> CID:
+        folder = super()._find(root, name)
+        self.note_if_confidential(root)
+        return folder
+
+    def note_if_confidential(self, root: CID) -> None:
+        """Make the home confidential if the index is, before its packages are stored. Blocks."""
+        # A follower that passes the index on may lack that shard of a large root.
+        with contextlib.suppress(IpfsError):
+            if root != self._examined and is_confidential(self.replicator.blocks, root):
+                self._sharing.note_credentials()
+            self._examined = root
 
     @property
     def fills_gaps(self) -> bool:

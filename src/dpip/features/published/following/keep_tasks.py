@@ -87,7 +87,10 @@ class ReplicatorTasks:
                 if stop() or (whole and not index.subscription.keep):
                     continue
                 try:
-                    keep(index.replicator, index.root(), stop)
+                    root = index.root()
+                    if whole:
+                        index.note_if_confidential(root)
+                    keep(index.replicator, root, stop)
                 except (NoHead, UpstreamInvalid):
                     continue  # Without a valid head it has no root yet. A later round finds one.
                 except UpstreamUnavailable as error:

@@ -1,4 +1,8 @@
-"""IPFS content for commands: from the home, else from followed gateways and the IPFS daemon."""
+"""IPFS content for commands: from the home, else from followed gateways and the IPFS daemon.
+
+Anybody's index can link to the hash of a private file. So commands follow links in the same view of
+the store as the node does, which lacks those files.
+"""
 
 from __future__ import annotations
 
@@ -8,7 +12,9 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import UsageError
-from dpip.features.published import ipfs_content
+from dpip.cache.files.restricted_files import PrivateFiles
+from dpip.features.published import confidential, ipfs_content
+from dpip.features.published.exits import HomeExits, NotPublic
 from dpip.features.published.fetch_dag import fetch_dag
 from dpip.features.published.following.refresh_heads import refresh, with_key
 from dpip.features.published.following.subscribed import IndexUnavailable
@@ -21,7 +27,9 @@ from dpip.ipfs.errors import ContentMismatch, IpfsError, NotFound, Unavailable
 from dpip.ipfs.gateway import ContentPath, ContentSource, resolve_names
 from dpip.ipfs.ipns import DnsLinks
 from dpip.ipfs.remote import FetchingBlockstore, GatewayBlockstore, gateway_url, parse_address
+from dpip.store.archives import content_store
 from dpip.store.archives.content_store import ipfs_errors
+from dpip.store.databases import Databases
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -60,24 +68,81 @@ def _with_network(
 
 
 @contextlib.contextmanager
+def _for_links(
+    settings: Settings, archives: Archives, address: str
+) -> Iterator[FetchingBlockstore]:
+    with Databases(settings.home) as databases:
+        local = PrivateFiles.of(databases, archives).blocks_for_indexes(archives)
+        with _with_network(settings, local, address) as store:
+            yield store
+
+
+@contextlib.contextmanager
+def _outages(store: FetchingBlockstore) -> Iterator[None]:
+    try:
+        yield
+    except Unavailable as error:
+        if store.network is None:
+            raise
+        raise IndexUnavailable.because(error, str(error), hint="") from None
+
+
+@contextlib.contextmanager
 def opened(settings: Settings, address: str) -> Iterator[FetchingBlockstore]:
     """Open the content of a home for reading an address. What it lacks is fetched, not stored."""
-    with ipfs_content.opened(settings) as local, _with_network(settings, local, address) as store:
+    with (
+        content_store.opened(settings.home) as archives,
+        _for_links(settings, archives, address) as store,
+        _outages(store),
+    ):
+        yield store
+
+
+@contextlib.contextmanager
+def opened_to_carry(
+    settings: Settings, address: str
+) -> Iterator[tuple[FetchingBlockstore, HomeExits]]:
+    """Like `opened`, for a command that writes the content out. Raises NotPublic."""
+    with content_store.opened(settings.home) as archives, Databases(settings.home) as databases:
+        exits = HomeExits(settings, databases, archives)
+        local = _NotingMisses(exits.blocks_to_carry())
+        with _with_network(settings, local, address) as store, _outages(store):
+            try:
+                yield store, exits
+            except (NotFound, Unavailable):
+                if local.missed is None or not ArchiveBlockstore(archives).has(local.missed):
+                    raise
+                raise NotPublic(
+                    f"{address.partition('@')[0]} leads to a package that is private or blocked",
+                    hint="if it is your index, run `dpip index publish`, which leaves that out; to"
+                    " carry private packages, use `dpip snapshot create --include-private`",
+                ) from None
+
+
+class _NotingMisses:
+    """A Blockstore that remembers the last block that it could not give."""
+
+    def __init__(self, blocks: Blockstore) -> None:
+        self._blocks = blocks
+        self.has, self.size = blocks.has, blocks.size
+        self.missed: CID | None = None
+
+    def get(self, cid: CID) -> bytes:
         try:
-            yield store
-        except Unavailable as error:
-            if store.network is None:
-                raise
-            raise IndexUnavailable.because(error, str(error), hint="") from None
+            return self._blocks.get(cid)
+        except NotFound:
+            self.missed = cid
+            raise
 
 
 def fetch(
     settings: Settings, archives: Archives, address: str, progress: Callable[[int, int], object]
 ) -> CID:
     """Store all content at an address, and return its CID. Raises IndexUnavailable and NoHead."""
-    local = ArchiveBlockstore(archives)
-    with fetch_errors(address.partition("@")[0]), _with_network(settings, local, address) as store:
+    with fetch_errors(address.partition("@")[0]), _for_links(settings, archives, address) as store:
         root = resolve(settings, store, address)
+        # Stored as they are read, so that no block is fetched twice.
+        confidential.accept(settings, Replicator("", archives, store).blocks, root)
         fetch_dag(archives, store.network, root, progress=progress)
     return root
 
@@ -149,9 +214,16 @@ def keep_index(
 ) -> None:
     """Store all of an index at its known root. Raises the errors of `keep_whole`."""
     path = followed.path(settings.home) or ""
-    with ipfs_content.opened(settings) as local, _with_network(settings, local, path) as store:
-        replicator = Replicator(followed.label, local.archives, store)
-        keep_whole(replicator, unixfs.split(path)[0], progress=progress)
+    root = unixfs.split(path)[0]
+    with (
+        content_store.opened(settings.home) as archives,
+        _for_links(settings, archives, path) as store,
+    ):
+        replicator = Replicator(followed.label, archives, store)
+        with fetch_errors(f"the index at {root}"):
+            replicator.hold(root)
+            confidential.accept(settings, replicator.blocks, root)
+        keep_whole(replicator, root, progress=progress)
 
 
 def keep_whole(

@@ -2,24 +2,26 @@
 
 from __future__ import annotations
 
+import contextlib
 import sys
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.base.files import output
 from dpip.cli import team_pins
-from dpip.features.published import ipfs_content, kubo
+from dpip.features.published import confidential, ipfs_content, kubo
 from dpip.features.published.commands.ipfs.output import (
     action,
     group,
     home_settings,
+    last_segment,
     print_value,
     resolve_path,
 )
 from dpip.features.published.following import reading
 from dpip.ipfs import CID, RAW, car, unixfs
 from dpip.ipfs.disk import ContentPin
-from dpip.ipfs.errors import InvalidBlock, LimitExceeded
+from dpip.ipfs.errors import InvalidBlock, LimitExceeded, NotFound
 
 if TYPE_CHECKING:
     import argparse
@@ -49,6 +51,8 @@ def import_(args: argparse.Namespace) -> None:
                 store.put(reader)
             for root in filter(store.has, reader.roots):
                 _require_known_links(store, root)
+                with contextlib.suppress(NotFound):  # A CAR file may have only a part of a DAG.
+                    confidential.accept(home_settings(), store, root)
                 store.archives.pins.add(root)
                 team_pins.share(home_settings().home, [ContentPin(root, "")])
             roots = [str(root) for root in reader.roots]
@@ -73,11 +77,12 @@ def export(args: argparse.Namespace) -> None:
     """Write a CAR file."""
     if args.output is not None:
         output.check(args.output)
-    with reading.opened(home_settings(), args.path) as store:
+    with reading.opened_to_carry(home_settings(), args.path) as (store, exits):
         root = resolve_path(store, args.path)
+        exits.require_unblocked_below(store, root, last_segment(args.path))
         pieces = car.write([root], unixfs.walk(store, root))
         if args.output is None:
             sys.stdout.buffer.writelines(pieces)
         else:
-            with output.OutputFile(args.output) as file:
+            with output.OutputFile(args.output, private=exits.sharing.is_restricted()) as file:
                 file.writelines(pieces)

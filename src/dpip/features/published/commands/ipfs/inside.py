@@ -25,11 +25,19 @@ if TYPE_CHECKING:
     """An archive, and a path in it."""
 
 
+def is_by_name(path: str) -> bool:
+    """Return whether a path begins with the name of an archive."""
+    return path.partition("/")[0].endswith(ARCHIVE_SUFFIXES)
+
+
+def by_name(path: str) -> Place:
+    """Return where such a path leads. Raises NotInStore."""
+    filename, _, member = path.partition("/")
+    return _stored(filename), member
+
+
 def find(store: Blockstore, path: str) -> Place | None:
-    """Return where a path leads into a file; None if it does not."""
-    parts = path.split("/")
-    if parts[0].endswith(ARCHIVE_SUFFIXES):
-        return _stored(parts[0]), "/".join(parts[1:])
+    """Return where an IPFS address leads into a file; None if it does not."""
     address, gateways = split_gateways(path)
     _, kind, root, *parts = address.split("/")
     if (path.partition("@")[0] if gateways else path).endswith("/"):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import sys
 from typing import TYPE_CHECKING, Any
+from urllib.parse import unquote
 
 from dpip import settings
 from dpip.cli.arguments import add_json
@@ -51,6 +52,11 @@ def print_value(args: argparse.Namespace, value: Any, text: str) -> None:
 def format_value(args: argparse.Namespace, value: Any, text: str) -> str:
     """Return the value as JSON with `--json`, else the text."""
     return json.dumps(value) if args.json else text
+
+
+def last_segment(path: str) -> str:
+    """Return the name of what an IPFS address leads to."""
+    return unquote(reading.split_gateways(path)[0].rpartition("/")[2])
 
 
 def resolve_path(store: Blockstore, path: str) -> CID:

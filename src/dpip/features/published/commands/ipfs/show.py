@@ -5,16 +5,20 @@ from __future__ import annotations
 import sys
 from typing import TYPE_CHECKING
 
+from dpip.features.published import ipfs_content
 from dpip.features.published.commands.ipfs import inside
 from dpip.features.published.commands.ipfs.output import (
     action,
     home_settings,
+    last_segment,
     print_value,
     resolve_path,
 )
+from dpip.features.published.exits import HomeExits
 from dpip.features.published.following import reading
 from dpip.ipfs import recipes, unixfs
 from dpip.ipfs.unixfs import Kind
+from dpip.store.databases import Databases
 
 if TYPE_CHECKING:
     import argparse
@@ -37,18 +41,41 @@ def declare(actions: Actions) -> None:
 
 def cat(args: argparse.Namespace) -> None:
     """Write a file to standard output."""
-    with reading.opened(home_settings(), args.path) as store:
-        place = inside.find(store, args.path)
-        # Without a slash, the name of a stored archive stands for the archive itself.
-        if place and "/" in args.path:
+    if inside.is_by_name(args.path):
+        _cat_stored(args.path)
+        return
+    with reading.opened_to_carry(home_settings(), args.path) as (store, exits):
+        if place := inside.find(store, args.path):
             pieces = recipes.read_file(store, *place)
         else:
-            pieces = store.read_file(place[0] if place else resolve_path(store, args.path))
+            cid = resolve_path(store, args.path)
+            exits.require_unblocked_below(store, cid, last_segment(args.path))
+            pieces = store.read_file(cid)
+        sys.stdout.buffer.writelines(pieces)
+
+
+def _cat_stored(path: str) -> None:
+    """Write a stored archive, or a file in it. The owner has named it, so it may be private."""
+    settings = home_settings()
+    with ipfs_content.opened(settings) as store, Databases(settings.home) as databases:
+        root, member = inside.by_name(path)
+        # Without a slash, the name stands for the archive itself.
+        if "/" in path:
+            pieces = recipes.read_file(store, root, member)
+        else:
+            HomeExits(settings, databases, store.archives).require_unblocked_below(
+                store, root, path
+            )
+            pieces = unixfs.read(store, root)
         sys.stdout.buffer.writelines(pieces)
 
 
 def ls(args: argparse.Namespace) -> None:
     """List a directory: CID, size of everything below, name. Chunks of a file have no name."""
+    if inside.is_by_name(args.path):
+        with ipfs_content.opened(home_settings()) as stored:
+            inside.ls(args, stored, inside.by_name(args.path))
+        return
     with reading.opened(home_settings(), args.path) as store:
         if place := inside.find(store, args.path):
             inside.ls(args, store, place)
