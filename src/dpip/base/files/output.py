@@ -36,6 +36,28 @@ def check(path: "Path", *, private: bool = False) -> None:
         raise _failure(path, error) from None
 
 
+def check_replaceable(path: "Path", kind: str, is_of_kind: "Callable[[], bool]") -> None:
+    """Raise UsageError unless an output is new, empty, a stream, or of the kind that is written.
+
+    A name is easily mistyped or completed to that of an input, a lock file or a database. `kind`
+    is for the message, as in "a backup". Raises what `check` does, too.
+    """
+    check(path)
+    if is_stream(path) or not os.path.exists(path) or not os.path.getsize(path):
+        return
+    try:
+        if is_of_kind():
+            return
+    except OSError:
+        pass  # What cannot be read may be anything.
+    from dpip.base.errors import UsageError
+
+    raise UsageError(
+        f"{path} is not {kind}, and would be overwritten",
+        hint="name another file, or delete this one first",
+    )
+
+
 def write(path: "Path", body: bytes, *, private: bool = False, executable: bool = False) -> None:
     """Write a whole file, see `OutputFile`. Raises OutputNotWritable and DiskFull."""
     try:

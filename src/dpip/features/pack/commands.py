@@ -134,11 +134,7 @@ def _check_may_replace(name: str, given: CommandInputs) -> None:
         return
     check_is_no_input(name, None, given)
     # A build may read any file of a project, such as its README.
-    if path.stat().st_size > 0 and path.resolve().suffix != ".pyz":
-        raise UsageError(
-            f"{name} is not a packed program, and would be overwritten",
-            hint="name another file with -o, such as app.pyz",
-        )
+    output.check_replaceable(name, "a packed program", lambda: path.resolve().suffix == ".pyz")
 
 
 def _for_target(options: ResolveOptions, python: str, platform: str | None) -> ResolveOptions:

@@ -41,6 +41,7 @@ from dpip.features.prefetch.verdict import InstallFrom, Status, verdict_on
 from dpip.features.published import kubo
 from dpip.features.published.commands import following
 from dpip.features.published.exits import HomeExits
+from dpip.features.published.ipfs_content import is_car
 from dpip.features.snapshots import verdicts
 from dpip.features.snapshots.across_plans import AllReleases, left_out
 from dpip.features.snapshots.common import (
@@ -207,24 +208,8 @@ def _check_file_options(args: argparse.Namespace) -> None:
                 f"cannot write {args.output}: it is a directory",
                 hint="name a file; for a folder of packages, add --format wheelhouse",
             )
-        output.check(args.output)
         # Most inputs are not named: they are found in a folder, or another file includes them.
-        if not output.is_stream(args.output) and _has_other_content(args.output):
-            raise UsageError(
-                f"{args.output} is not a snapshot, and would be overwritten",
-                hint="name another file with -o, such as packages.car",
-            )
-
-
-def _has_other_content(path: Path) -> bool:
-    """Return whether a file exists, and is neither empty nor a CAR file."""
-    try:
-        root_of(path)
-    except BadSnapshot:
-        return path.stat().st_size > 0
-    except OSError:
-        return path.exists()
-    return False
+        output.check_replaceable(args.output, "a snapshot", lambda: is_car(args.output))
 
 
 def _create_car(config: Settings, args: argparse.Namespace) -> _Contents:

@@ -12,7 +12,7 @@ from __future__ import annotations
 import hashlib
 import io
 import tarfile
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from datetime import datetime  # noqa: TC003 - msgspec reads the type
 from pathlib import Path, PurePosixPath
 from typing import IO, TYPE_CHECKING
@@ -147,6 +147,19 @@ def files_in(archive: tarfile.TarFile) -> Iterator[tuple[str, tarfile.TarInfo]]:
         if member.isfile():
             # Somebody may have packed it again, with "./" before each name.
             yield str(PurePosixPath(member.name)), member
+
+
+def is_backup(path: Path) -> bool:
+    """Return whether a file is a backup, or the start of one. Raises OSError."""
+    databases = {Home.state.as_posix(), Home.catalog.as_posix()}
+    with suppress(tarfile.TarError, EOFError, ValueError), open_backup(path) as archive:
+        for name, member in files_in(archive):
+            if name in databases:
+                return True
+            # Other archives, such as images of containers, have a file of this name too.
+            if name == MANIFEST and (content := archive.extractfile(member)):
+                return bool(Manifest.decode(content.read()))
+    return False
 
 
 def verify(path: Path, progress: ShowProgress = lambda *_: None) -> Manifest:

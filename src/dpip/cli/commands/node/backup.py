@@ -14,6 +14,7 @@ from dpip.base.units import counted, format_size
 from dpip.cli import team_pins
 from dpip.cli.output import Progress, print_result
 from dpip.store.backup import backup, restore
+from dpip.store.backup.manifest import is_backup
 from dpip.store.checks.home_check import REPAIR_HINT
 from dpip.store.state.restores import RESUME_HINT, WAITING
 from dpip.store.team_config import is_server_of_team
@@ -28,6 +29,8 @@ if TYPE_CHECKING:
 
 def run_backup(home: Path, args: argparse.Namespace) -> int:
     """Write a backup, and say what it lacks; returns the exit code."""
+    if args.file.is_file():
+        output.check_replaceable(args.file, "a backup", lambda: is_backup(args.file))
     with sigterm_as_interrupt(), Progress("backing up", unit="B") as progress:
         manifest = backup(home, args.file, packages_only=args.packages_only, progress=progress.show)
     if manifest.left_out:

@@ -76,7 +76,9 @@ def _require_known_links(store: Blockstore, root: CID) -> None:
 def export(args: argparse.Namespace) -> None:
     """Write a CAR file."""
     if args.output is not None:
-        output.check(args.output)
+        output.check_replaceable(
+            args.output, "a CAR file", lambda: ipfs_content.is_car(args.output)
+        )
     with reading.opened_to_carry(home_settings(), args.path) as (store, exits):
         root = resolve_path(store, args.path)
         exits.require_unblocked_below(store, root, last_segment(args.path))

@@ -76,7 +76,14 @@ def export(args: argparse.Namespace) -> None:
     if target.resolve().is_relative_to(Home(home_settings().home).keys.resolve()):
         # It could replace the key itself, which is stored in another format.
         raise UsageError(f"{target} is among the stored keys", hint="choose another directory")
-    output.write(target, _keys().get(args.name).to_protobuf(), private=True)
+    exported = _keys().get(args.name).to_protobuf()
+
+    def is_this_key() -> bool:
+        # The file of another key may be the only copy of that.
+        return target.stat().st_size == len(exported) and target.read_bytes() == exported
+
+    output.check_replaceable(target, "an export of this key", is_this_key)
+    output.write(target, exported, private=True)
     output.report(target, format_value(args, {"Name": args.name, "File": str(target)}, str(target)))
 
 
