@@ -72,6 +72,8 @@ class Machine:
             "DPIP_CACHE_DIR": str(folder / "cache"),
             "DPIP_NAME": folder.name,
             "DPIP_PORT": "0",
+            # pip's index may be a mirror. The demo takes only well-known packages from it.
+            "DPIP_SHARE_UPSTREAM": "on",
             "VIRTUAL_ENV": str(folder / ".venv"),
             # Files from the user's cache or folders would not pass through the node.
             "PIP_CACHE_DIR": str(folder / "pip-cache"),

@@ -161,8 +161,15 @@ def _publisher(
     state.parent.mkdir(parents=True, exist_ok=True)
     lock = FileLock(state.with_suffix(".lock"), timeout=settings.timeouts.publishing_lock)
     try:
-        with lock, contextlib.closing(Publisher(state, store, key, pin=pin)) as publisher:
-            yield publisher
+        with lock:
+            is_new = not state.exists()
+            try:
+                with contextlib.closing(Publisher(state, store, key, pin=pin)) as publisher:
+                    yield publisher
+            except NotPublic:
+                if is_new:
+                    state.unlink()  # The home would be listed as a publisher.
+                raise
     except Timeout:
         raise AlreadyRunning(
             f"the index {state.stem} is already being published", hint="wait until it is done"

@@ -104,7 +104,10 @@ class PublishedService(Service):
 
     def publishes_to_strangers(self) -> bool:
         """Return whether the home has a publication that strangers may follow."""
-        return bool({*self._core.stored.home.published_names()} - {*self._withheld_names()})
+        stored = self._core.stored
+        names = {*stored.home.published_names()} - {*self._withheld_names()}
+        # Only a finished one has the pin, and is known not to be withheld.
+        return any(stored.contents.pins.named(PUBLISHED + name) for name in names)
 
     def _content_for(self, request: Request, blocks: Blockstore) -> tuple[Blockstore, DiskRecords]:
         """Return the blocks and records, for a stranger without the withheld publications."""
