@@ -101,25 +101,40 @@ def redirecting(location: str) -> contextlib.AbstractContextManager[str]:
 
 
 @pytest.mark.parametrize(
-    "target", ["/private.whl", f"/private.whl;/ipfs/{BLOCK}?format=raw", "/?format=raw&file=1"]
+    "target", ["/private.whl", f"/private.whl;/ipfs/{BLOCK}?format=raw", "/?format=raw"]
 )
 def test_a_redirect_does_not_turn_a_file_of_the_intranet_into_a_block(target: str) -> None:
-    with (
-        serving(lambda _: [OK]) as intranet,
-        redirecting(intranet + target) as hostile,
-        pytest.raises(Unavailable, match="redirects to an address that is no gateway"),
-    ):
-        get(hostile)
+    assert not requests_after_redirect(lambda intranet: intranet + target)
 
 
-@pytest.mark.parametrize("path", [f"/ipfs/{BLOCK}", "/"])
-def test_a_redirect_to_another_gateway_asks_only_for_public_blocks(path: str) -> None:
+def test_not_even_the_same_request_goes_to_another_host() -> None:
+    same = f"/ipfs/{BLOCK}?format=raw"
+    assert not requests_after_redirect(lambda url: url.replace("127.0.0.1", "localhost") + same)
+
+
+def requests_after_redirect(location: Callable[[str], str]) -> list[bytes]:
     requests: list[bytes] = []
 
     def respond(request: bytes) -> Iterator[bytes]:
         requests.append(request)
         yield OK
 
-    with serving(respond) as other, redirecting(f"{other}{path}?format=raw") as gateway:
+    with (
+        serving(respond) as intranet,
+        redirecting(location(intranet)) as hostile,
+        pytest.raises(Unavailable, match="redirects to an address that is not this gateway's"),
+    ):
+        get(hostile)
+    return requests
+
+
+def test_a_redirect_to_another_port_asks_only_for_public_blocks() -> None:
+    requests: list[bytes] = []
+
+    def respond(request: bytes) -> Iterator[bytes]:
+        requests.append(request)
+        yield OK
+
+    with serving(respond) as other, redirecting(f"{other}/ipfs/{BLOCK}?format=raw") as gateway:
         assert get(gateway) == DATA
     assert PUBLIC_ONLY.encode() in requests[0]

@@ -12,6 +12,7 @@ from urllib.parse import urlsplit
 
 import pytest
 from tests.features.published.following.commands import ask, get, run
+from tests.ipfs.remote.distant_gateway import distant_gateway
 from tests.ipfs.trees import has_all
 from tests.lib.nodes import dpip, node
 from tests.lib.ports import free_port
@@ -44,11 +45,12 @@ def head(value: object, sequence: int = 5, lifetime: int = HOUR, key: PrivateKey
 
 
 class Gateway(ThreadingHTTPServer):
-    """A gateway and proxy. Below `/moved` it redirects, and below `/STATUS` it fails."""
+    """A gateway and proxy. Below `/moved` and `/locked` it redirects, and below `/STATUS` it fails."""
 
     def __init__(self) -> None:
         super().__init__(("127.0.0.1", 0), Handler)
         self.url = f"http://127.0.0.1:{self.server_port}"
+        self.by_name = f"http://localhost:{self.server_port}"
         self.store = MemoryBlockstore()
         self.file = put_file(self.store, b"content" * 200_000)
         directory = Directory(self.store)
@@ -70,6 +72,11 @@ class Handler(BaseHTTPRequestHandler):
         if first == "moved":
             status, target = 301, self.path.removeprefix("/moved")
             location = f"http://any.localhost:{self.server.server_port}{target}"
+        elif first == "locked":
+            status, target = 301, self.path.removeprefix("/locked")
+            location = f"http://locked.localhost:{self.server.server_port}{target}"
+        elif self.headers["Host"].startswith("locked."):
+            status, body = 403, b"out of order"
         elif last in self.server.limited:
             status, body = 429, b"slow down"
         elif first.isdigit():
@@ -161,12 +168,12 @@ def test_an_install_that_meets_a_rate_limit_works_later(gateway: Gateway, tmp_pa
 
 
 def test_redirect_to_a_subdomain_after_a_failing_gateway(gateway: Gateway, tmp_path: Path) -> None:
-    index = f"{NAME}@{gateway.url}/502+{gateway.url}/moved"
+    index = f"{NAME}@{gateway.url}/502+{gateway.by_name}/moved"
     assert refreshed(tmp_path, index) == f"/ipfs/{gateway.root}"
 
 
 def test_errors_of_another_server_are_not_repeated(gateway: Gateway, tmp_path: Path) -> None:
-    said = refreshed(tmp_path, f"{NAME}@{gateway.url}/moved/403", code=1)
+    said = refreshed(tmp_path, f"{NAME}@{gateway.by_name}/locked", code=1)
     assert "status 403" in said
     assert "order" not in said
 
@@ -196,6 +203,32 @@ def test_expired_head_is_called_expired_with_a_way_on(gateway: Gateway, tmp_path
         run(tmp_path, *command.split()[1:])
     (row,) = ask(tmp_path, "index", "refresh", "--wait")
     assert (row["root"], row["only"]) == (f"/ipfs/{gateway.root}", True)
+
+
+@pytest.mark.parametrize("is_following", [False, True])
+def test_a_replayed_record_does_not_beat_a_newer_one_that_has_expired(
+    gateway: Gateway, tmp_path: Path, *, is_following: bool
+) -> None:
+    index, old = f"{NAME}@{gateway.url}", head(gateway.file.cid, sequence=4)
+    if is_following:
+        gateway.record = old
+        refreshed(tmp_path, index)
+    for record in (head(gateway.root, lifetime=-HOUR), old):
+        gateway.record = record
+        assert refreshed(tmp_path, index, code=1).startswith("index-expired")
+        (row,) = ask(tmp_path, "index", "list")
+        assert row["root"] == (f"/ipfs/{gateway.root}" if is_following else None)
+    gateway.record = head(gateway.root)
+    assert refreshed(tmp_path, index) == f"/ipfs/{gateway.root}"
+
+
+def test_nor_if_two_gateways_send_them_at_once(gateway: Gateway, tmp_path: Path) -> None:
+    gateway.record = head(gateway.root, lifetime=-HOUR)
+    with distant_gateway(gateway.store) as replaying:
+        replaying.record = head(gateway.file.cid, sequence=4)
+        said = refreshed(tmp_path, f"{NAME}@{replaying.url}+{gateway.url}", code=1)
+    assert said.startswith("index-expired")
+    assert ask(tmp_path, "index", "list")[0]["root"] is None
 
 
 def test_pin_means_stored(gateway: Gateway, tmp_path: Path) -> None:

@@ -19,6 +19,7 @@ from typing import Any
 import pytest
 from tests.features.snapshots.exporting import export, state
 from tests.ipfs.trees import add_tree, write_tree
+from tests.lib.nodes import dpip, node
 from tests.lib.stand_ins import returning
 from tests.lib.timeouts import patient
 from tests.lib.wheels import Archive, noise, sdist, wheel
@@ -380,6 +381,25 @@ def test_a_snapshot_has_only_what_is_shown(kind: str, use: Use, tmp_path: Path) 
     assert (kind if kind == "quarantine" else name.removesuffix("/index.html")) in error
     assert main(["snapshot", "show", str(tmp_path / "other.car")]) == 1
     assert state() == before
+
+
+@pytest.mark.process
+def test_a_snapshot_by_its_cid_cannot_leave_a_quarantine(tmp_path: Path) -> None:
+    def forge(tree: Path) -> None:
+        page = tree / "lamp" / "index.json"
+        page.write_bytes(page.read_bytes().replace(b'"active"', b'"quarantined"'))
+
+    chunked_anew(tmp_path, forge)
+    root = dpip("ipfs", "car", "import", str(tmp_path / "other.car")).stdout.strip()
+    refused = dpip("snapshot", "use", "--only", root)
+    assert (refused.returncode, "is refused" in refused.stderr) == (1, True)
+    assert not settings.load().followed_indexes
+    # The command cannot check a snapshot that only the node can reach.
+    with node(settings.load().home, "--offline", DPIP_FOLLOWED_INDEXES=f"only:{root}") as running:
+        page = running.ask("/simple/lamp/").json()
+        assert [file["filename"] for file in page["files"]] == [LAMP.filename]
+        running.wait_until_idle()
+    assert "quarantine" not in dpip("rules").stdout
 
 
 def test_both_pages_cannot_link_elsewhere(use: Use, tmp_path: Path) -> None:

@@ -71,6 +71,8 @@ class Request(msgspec.Struct, frozen=True):
     url: str
     headers: Mapping[str, str] = msgspec.field(default_factory=dict)
     method: str = "GET"
+    check_redirect: Callable[[str], None] | None = None
+    """Gets each new URL before it is requested, and raises to prevent that."""
 
 
 class RelayGone(Exception):
@@ -170,6 +172,8 @@ class Transport:
                 return response
             response.close()
             request = replace(request, url=redirected(response.url, target))
+            if request.check_redirect is not None:
+                request.check_redirect(request.url)
         raise BadAnswer(f"{request.url}: more than {MAX_REDIRECTS} redirects")
 
     def close(self) -> None:

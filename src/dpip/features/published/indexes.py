@@ -97,10 +97,23 @@ class Subscription:
         return any({self.name, self.domain, self.root} & {other.name, other.domain, other.root})
 
     def head(self, home: Path) -> ipns.Record | None:
-        """Return the newest known record of the IPNS name, even if it has expired."""
+        """Return the record of the IPNS name that is in use, even if it has expired since."""
+        head = self._record_in(DiskRecords(Home(home).ipns_records))
+        refused = self.refused_head(home)
+        return None if head and refused and head.sequence < refused.sequence else head
+
+    def refused_head(self, home: Path) -> ipns.Record | None:
+        """Return the newest record that had expired before any was in use. It outdates others."""
+        return self._record_in(self.refused_heads(home))
+
+    def refused_heads(self, home: Path) -> DiskRecords:
+        """Return where that record is stored."""
+        return DiskRecords(self.folder(home) / "expired")
+
+    def _record_in(self, records: DiskRecords) -> ipns.Record | None:
         with contextlib.suppress(NotFound):
             if self.name:
-                return DiskRecords(Home(home).ipns_records).get(parse_name(self.name))
+                return records.get(parse_name(self.name))
         return None
 
     def path(self, home: Path) -> str | None:

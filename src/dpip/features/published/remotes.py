@@ -54,8 +54,16 @@ class GatewayHttp:
         url = self.url + request.target
         # Any index can link to the blocks of a private file, which would then be public here.
         headers = {**request.headers, PUBLIC_ONLY: "1"}
+
+        def check_redirect(target: str) -> None:
+            if not _is_at_the_gateway(target, url, request.target):
+                raise Unavailable(
+                    f"{self.url} redirects to an address that is not this gateway's, on"
+                    f" {origin_of(target).host}; if that is a gateway, name it after the @"
+                )
+
         with self._as_unavailable(url):
-            response = self._opened().send(Request(url, headers, request.method))
+            response = self._opened().send(Request(url, headers, request.method, check_redirect))
 
         def chunks() -> Iterator[bytes]:
             # A gateway must not make us repeat the errors of a server in our own network.
@@ -64,8 +72,6 @@ class GatewayHttp:
                     yield from response.chunks(at_once=True)
 
         with response:
-            if response.status == 200 and not _is_at_a_gateway(response.url, url, request.target):
-                raise Unavailable(f"{self.url} redirects to an address that is no gateway")
             yield Answer(response.status, response.headers, chunks())
 
     @contextlib.contextmanager
@@ -97,18 +103,21 @@ class GatewayHttp:
         return connection_settings()
 
 
-def _is_at_a_gateway(final_url: str, url: str, target: str) -> bool:
-    """Return whether redirects have led to the same server, or to the same request at another.
+def _is_at_the_gateway(new_url: str, url: str, target: str) -> bool:
+    """Return whether a redirect stays at a server, or repeats the request on its host or below.
 
-    The CID of a raw block is its SHA-256, which lock files have. So an index could link to a
-    private file, and its gateway could redirect to that file in our own network, with our
-    credentials. It would pass as a block of the index, and this node would serve it.
+    A gateway is not trusted. It could send us to any address in our own network, with our
+    credentials. And the CID of a raw block is its SHA-256, which lock files have: a private file
+    from there would pass as a block of the index, and this node would serve it.
     """
-    final, asked = urlsplit(final_url), urlsplit(url)
-    # A gateway with subdomains has the CID in the name of its host, and the path "/".
-    paths = {asked.path, urlsplit(target).path, "/"}
-    is_same_request = final.path in paths and parse_qs(final.query) == parse_qs(asked.query)
-    return is_same_request or origin_of(final_url) == origin_of(url)
+    there, here = origin_of(new_url), origin_of(url)
+    new, asked = urlsplit(new_url), urlsplit(url)
+    paths = {asked.path, urlsplit(target).path}
+    if there.host.endswith(f".{here.host}"):
+        paths.add("/")  # A gateway with subdomains has the CID in the name of its host.
+    elif there.host != here.host:
+        return False
+    return there == here or (new.path in paths and parse_qs(new.query) == parse_qs(asked.query))
 
 
 class TeamGatewayHttp(GatewayHttp):

@@ -36,6 +36,7 @@ from dpip.features.private.changes import add_upload
 from dpip.features.private.packages import SNAPSHOT_UPLOADER, PrivatePackages
 from dpip.features.published import confidential, ipfs_content, kubo
 from dpip.features.published.commands import following
+from dpip.features.published.exits import NotPublic
 from dpip.features.published.following import reading
 from dpip.features.published.indexes import Subscription
 from dpip.features.published.project_page import read_page
@@ -59,6 +60,7 @@ from dpip.features.snapshots.common import (
 from dpip.features.snapshots.creating import create_snapshot
 from dpip.features.snapshots.importing import (
     BadSnapshot,
+    MissingBlocks,
     files_of,
     store_index,
     verified,
@@ -247,8 +249,12 @@ def _files_if_readable(config: Settings, address: str, root: str) -> list[Snapsh
     """Return the files of a snapshot by its CID. Only the node may be able to reach its source."""
     try:
         with reading.opened(config, address) as blocks:
-            return _files_in(blocks, root)
+            files = files_of(blocks, CID.parse(root))
+            confidential.accept(config, blocks, CID.parse(root))
+            return files
     except DpipError as error:
+        if isinstance(error, BadSnapshot | NotPublic) and not isinstance(error, MissingBlocks):
+            raise
         reason = printable(error.message)
         sys.stderr.write(f"warning: the snapshot was not compared with the index: {reason}\n")
         return []

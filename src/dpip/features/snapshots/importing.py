@@ -75,6 +75,10 @@ class BadSnapshot(DpipError):
     default_hint = "copy the file again; nothing was imported"
 
 
+class MissingBlocks(BadSnapshot):
+    """A part of a snapshot is not there. What is there may be sound."""
+
+
 @dataclass(frozen=True, slots=True)
 class VerifiedFile:
     """An archive of the index, its CID and its metadata's, and its copy in the scratch folder."""
@@ -158,7 +162,7 @@ def _blaming(path: Path | CID, part: str) -> Iterator[None]:
     try:
         yield
     except NotFound:
-        raise BadSnapshot(
+        raise MissingBlocks(
             f"{path} is incomplete: {part} is missing",
             hint="copy the file again; if it was made with --since, import that snapshot first",
         ) from None

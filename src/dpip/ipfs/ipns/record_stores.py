@@ -50,7 +50,7 @@ class DiskRecords:
             raise NotFound(f"no IPNS record for {name.encode('k')}")
         return record
 
-    def put(self, name: CID, raw: bytes, now: int, *, guest: bool = False) -> records.Record:
+    def put(self, name: CID, raw: bytes, now: int | None, *, guest: bool = False) -> records.Record:
         """Store a record if it is better than the existing one. Raises InvalidRecord.
 
         Returns the best one. A guest's record also replaces an older one that is not from a guest.
@@ -58,7 +58,8 @@ class DiskRecords:
         Args:
             name: The IPNS name, whose key must have signed the record.
             raw: The record in its protobuf encoding.
-            now: The current time in nanoseconds since 1970, to check its expiry.
+            now: The current time in nanoseconds since 1970, to check its expiry; None accepts
+                an expired record.
             guest: Whether an unknown client has sent it, so that newer records may evict it.
         """
         record = records.verify(raw, name, now)

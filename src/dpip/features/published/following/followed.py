@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import logging
 import time
+from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -92,9 +93,15 @@ class FollowedIndex(PublishedIndex):
         """Return a project's page from the current head."""
         self.reading_since.append(began := time.monotonic())
         try:
-            return await super().fetch(name, known)
+            fetched = await super().fetch(name, known)
         finally:
             self.reading_since.remove(began)
+        if not self.fills_gaps or fetched.project is None:
+            return fetched
+        # Anybody can make a snapshot, and its quarantine would pass for upstream's and outlast it.
+        return replace(
+            fetched, project=replace(fetched.project, status="active", status_reason=None)
+        )
 
     def _find(self, root: CID, name: str) -> CID:
         folder = super()._find(root, name)

@@ -142,16 +142,19 @@ def _search_name(
 ) -> ipns.Record:
     """Store the records of all sources, each as it arrives; return the best. Raises NoHead."""
     name, now = parse_name(followed.name), time.time_ns()
+    known = followed.head(settings.home)
 
     def ask(remote: Remote) -> list[ipns.Record]:
         verified = [ipns.verify(raw, name) for raw in remote.records(followed.name)]
         for record in verified:
-            if record.expires > now:
-                with disk_errors(settings.home):
-                    records(settings).put(name, record.raw, now)
+            # An expired record counts too, or a gateway could replay an older one that is valid for
+            # longer. But only a home that already uses the index goes on to its state.
+            is_usable = record.expires > now or known is not None
+            with disk_errors(settings.home):
+                store = records(settings) if is_usable else followed.refused_heads(settings.home)
+                store.put(name, record.raw, None)
         return verified
 
-    known = followed.head(settings.home)
     verified: list[ipns.Record] = []
     failures: list[IpfsError] = []
     # Peers announce each head, but only once: perhaps before this home followed the index.
@@ -174,8 +177,9 @@ def _search_name(
         limits.retrying(ask_all)
     for remote in remotes:
         remote.close()
-    best = ipns.best([*filter(None, [followed.head(settings.home)]), *verified])
-    if best is not None and best.expires <= now and followed.head(settings.home) in {None, known}:
+    stored = followed.head(settings.home), followed.refused_head(settings.home)
+    best = ipns.best(filter(None, stored))
+    if best is not None and best.expires <= now:
         raise _expired(followed, best, is_in_use=known is not None)
     if best is not None and (verified or not remotes):
         return best
