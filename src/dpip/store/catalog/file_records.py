@@ -70,6 +70,11 @@ class FileRecord(NamedTuple):
         return self.index_url in {OWN_INDEX, PUBLIC_URLS}
 
     @property
+    def is_from_ipfs(self) -> bool:
+        """Whether a snapshot or a followed index has added it to its page."""
+        return self.url.startswith("ipfs://")
+
+    @property
     def digest_path(self) -> DigestPath | None:
         """What its URL says about a shareable file, if that has a BLAKE2b digest."""
         return DigestPath.of(self.url) if self.is_shareable else None

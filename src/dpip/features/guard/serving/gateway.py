@@ -105,7 +105,7 @@ class _ArchiveFinder:
     def reason(self, sha256: str, filename: str) -> str | None:
         """Return why a file is blocked. Its name counts unless upstream has another for it."""
         files = self._guard.catalog.files_with_hash(sha256)
-        is_named = any(not file.url.startswith("ipfs://") for file in files)
+        is_named = any(not file.is_from_ipfs for file in files)
         notice = self._guard.about_file(sha256, "" if is_named else filename)
         return notice.message if notice and notice.kind is NoticeKind.BLOCKED else None
 
