@@ -45,7 +45,7 @@ def head(value: object, sequence: int = 5, lifetime: int = HOUR, key: PrivateKey
 
 
 class Gateway(ThreadingHTTPServer):
-    """A gateway and proxy. Below `/moved` and `/locked` it redirects, and below `/STATUS` it fails."""
+    """A gateway and proxy. It redirects `/moved` and `/locked`, and fails below `/STATUS`."""
 
     def __init__(self) -> None:
         super().__init__(("127.0.0.1", 0), Handler)
