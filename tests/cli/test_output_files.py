@@ -119,12 +119,12 @@ def test_an_unwritable_output_is_reported_before_any_request(
 def test_a_key_and_a_backup_are_for_their_owner(tmp_path: Path) -> None:
     for command in (["ipfs", "key", "export", "self", "-o"], ["node", "backup"]):
         assert dpip("ipfs", "key", "list").returncode == 0
-        target = tmp_path / "target"
-        target.write_text("old")
+        target = tmp_path / command[0]
+        target.touch()
         target.chmod(0o644)
         assert dpip(*command, str(target)).returncode == 0
         assert stat.S_IMODE(target.stat().st_mode) == 0o600
-        assert target.read_text("latin-1") != "old"
+        assert target.read_bytes()
 
 
 @pytest.mark.parametrize("command", ["ipfs key export self -o", "node backup"])

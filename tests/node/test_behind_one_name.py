@@ -95,7 +95,10 @@ def pip(index_url: str, what: str, into: Path) -> subprocess.CompletedProcess[st
 
 
 @pytest.mark.full
-def test_two_nodes_with_one_key_behind_one_address(tmp_path: Path) -> None:
+def test_two_nodes_with_one_key_behind_one_address(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("DPIP_SHARE_UPSTREAM", "on")
     with FixtureIndex() as index:
         index.add("demo", wheel("demo", "1.0", requires=["other"]))
         index.add("other", wheel("other", "1.0"))

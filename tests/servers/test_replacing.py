@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import subprocess
 import sys
+import tarfile
 import threading
 from pathlib import Path
 from typing import Any
@@ -329,7 +330,9 @@ def test_a_server_that_lacks_a_pin_is_not_ok(team: PostgresTeam) -> None:
     status = team.run("new", "status")
     assert "status: degraded" in status
     assert f"({root}: the bucket has lost {LAMP.filename})" in status
-    (earlier := team.folder / "earlier.tar").write_text("It may be the last copy of the pin.")
+    # It may have the last copy of the pin.
+    with tarfile.open(earlier := team.folder / "earlier.tar", "w") as backup:
+        backup.addfile(tarfile.TarInfo("state.db"))
     assert "would lack a pin" in team.attempt("job", "node", "backup", str(earlier)).stderr
     team.run("new", "store", "unpin", root, **WAITS)
     assert team.json("new", "status")["status"] == "ok"
