@@ -16,6 +16,7 @@ from collections.abc import Callable, Iterator
 from contextlib import closing
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Any
 
 import pytest
 from tests.lib.fixture_index import FixtureIndex
@@ -40,7 +41,7 @@ _METADATA = b"Metadata-Version: 2.1\nName: lamp\nVersion: 2.0\n"
 _CONTENT = wheel_bytes("lamp-2.0", _METADATA, {"lamp.py": SECRET}, compression=zipfile.ZIP_STORED)
 LAMP = Archive("lamp-2.0-py3-none-any.whl", _CONTENT, metadata=_METADATA)
 AS_BLOCK = CID.of(LAMP.content)
-STRANGER = {"via": "1.1 elsewhere"}
+STRANGER: dict[str, Any] = {"via": "1.1 elsewhere"}
 
 
 @dataclass
@@ -75,7 +76,7 @@ class Site:
         assert not (has_it and done.returncode), done.stderr
         return has_it
 
-    def sends(self, path: str, **headers: str) -> bool:
+    def sends(self, path: str, **headers: Any) -> bool:
         return SECRET in self.node.ask(path, **headers).body
 
     def as_reader(self) -> dict[str, str]:

@@ -66,7 +66,7 @@ class MemoryRecords(DiskRecords):
         except KeyError:
             raise NotFound(f"no IPNS record for {name.encode('k')}") from None
 
-    def put(self, name: CID, raw: bytes, now: int, *, guest: bool = False) -> ipns.Record:
+    def put(self, name: CID, raw: bytes, now: int | None, *, guest: bool = False) -> ipns.Record:
         """Store a record if it is better than the existing one. Raises InvalidRecord."""
         record = ipns.verify(raw, name, now)
         with self._lock:

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
+from typing import Any
 
 import pytest
 from tests.features.published.following.commands import ask, run
@@ -27,8 +27,8 @@ pytestmark = pytest.mark.process
 
 LAMP, BULB = wheel("lamp", "2.0", size=1_500_000), wheel("bulb", "1.0")
 LAMP_CID = put_file(MemoryBlockstore(), LAMP.content).cid
-STRANGER = {"via": "1.1 elsewhere"}
-OPEN = {"DPIP_PUBLIC_SERVICES": "public-packages,ipfs-gateway"}
+STRANGER: dict[str, Any] = {"via": "1.1 elsewhere"}
+OPEN: dict[str, Any] = {"DPIP_PUBLIC_SERVICES": "public-packages,ipfs-gateway"}
 
 
 def fetch(running: LocalNode, *archives: Archive) -> None:
@@ -72,7 +72,7 @@ def test_strangers_follow_an_unlisted_upstream_only_with_the_setting(publisher: 
     assert {publisher.ask(path, **STRANGER).status for path in paths} == {403}
     publisher.stop()
 
-    def statuses(**variables: str) -> set[int]:
+    def statuses(**variables: Any) -> set[int]:
         # The packages stay a company's when the node gets another upstream.
         with node(publisher.home, "--offline", port=0, **variables) as later:
             record = later.ask(
@@ -153,9 +153,7 @@ def test_an_export_from_a_gateway_stops_at_a_block(publisher: LocalNode, tmp_pat
 
 
 @pytest.fixture(params=["snapshot", "mirror"])
-def confidential_file(
-    request: pytest.FixtureRequest, index: FixtureIndex, tmp_path: Path
-) -> Iterator[Path]:
+def confidential_file(request: pytest.FixtureRequest, index: FixtureIndex, tmp_path: Path) -> Path:
     """A file with bulb, which was made from an index that needs a password."""
     index.switches.credentials = "alice", "secret"
     index.add("bulb", BULB)
