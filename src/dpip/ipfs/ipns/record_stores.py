@@ -13,6 +13,7 @@ from ..errors import InvalidRecord, NotFound
 from . import records
 
 if TYPE_CHECKING:
+    from collections.abc import Collection
     from pathlib import Path
 
     from ..cid import CID
@@ -30,9 +31,11 @@ class DiskRecords:
 
     Args:
         directory: Holds the records, and the subdirectory `guests`. It need not exist yet.
+        hidden: Names for which `get` finds nothing.
     """
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, hidden: Collection[CID] = ()) -> None:
+        self._hidden = {name.multihash for name in hidden}
         self._directory = directory
         self._guests = directory / "guests"
 
@@ -43,11 +46,11 @@ class DiskRecords:
             name: The IPNS name, as `parse_name` returns it.
         """
         record = records.best(self._records_by_place(name).values())
-        if record is None:
+        if record is None or name.multihash in self._hidden:
             raise NotFound(f"no IPNS record for {name.encode('k')}")
         return record
 
-    def put(self, name: CID, raw: bytes, now: int, *, guest: bool = False) -> records.Record:
+    def put(self, name: CID, raw: bytes, now: int | None, *, guest: bool = False) -> records.Record:
         """Store a record if it is better than the existing one. Raises InvalidRecord.
 
         Returns the best one. A guest's record also replaces an older one that is not from a guest.
@@ -55,7 +58,8 @@ class DiskRecords:
         Args:
             name: The IPNS name, whose key must have signed the record.
             raw: The record in its protobuf encoding.
-            now: The current time in nanoseconds since 1970, to check its expiry.
+            now: The current time in nanoseconds since 1970, to check its expiry; None accepts
+                an expired record.
             guest: Whether an unknown client has sent it, so that newer records may evict it.
         """
         record = records.verify(raw, name, now)
