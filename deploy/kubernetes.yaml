@@ -50,6 +50,11 @@ spec:
       labels:
         app.kubernetes.io/name: dpip
     spec:
+      # A pod on a machine without a node cannot install, so no taint may keep one away.
+      tolerations:
+        - operator: Exists
+      nodeSelector:
+        kubernetes.io/os: linux
       automountServiceAccountToken: false
       enableServiceLinks: false # a service named dpip would set DPIP_PORT
       securityContext:

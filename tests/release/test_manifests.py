@@ -54,6 +54,14 @@ def test_kubernetes_schemas(tmp_path: Path) -> None:
     assert subprocess.run([check, "--strict", misspelt], check=False).returncode != 0
 
 
+def test_each_linux_machine_of_a_cluster_gets_a_node_whatever_its_taints() -> None:
+    _, service, _, daemons = YAML(typ="safe").load_all(KUBERNETES.read_text())
+    assert service["spec"]["internalTrafficPolicy"] == "Local"
+    pod = daemons["spec"]["template"]["spec"]
+    assert pod["tolerations"] == [{"operator": "Exists"}]
+    assert pod["nodeSelector"] == {"kubernetes.io/os": "linux"}
+
+
 @pytest.mark.process
 def test_a_node_answers_with_the_settings_for_kubernetes(tmp_path: Path) -> None:
     *_, daemons = YAML(typ="safe").load_all(KUBERNETES.read_text())
