@@ -499,6 +499,9 @@ def connect(url: str, timeout: float = READ_TIMEOUT) -> ObjectStore:
             "timeout": timedelta(hours=1),
         }
         options["retry_config"] = {"max_retries": 3, "retry_timeout": timedelta(seconds=timeout)}
+        if location.lower().startswith("s3://"):
+            # Some providers lack `POST /?delete`, and objects are deleted one at a time anyway.
+            options["disable_bulk_delete"] = True
         return from_url(location, **options)
     except (BaseError, ValueError) as error:
         raise InvalidArgument(_summary(error)) from None
