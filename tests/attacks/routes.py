@@ -24,6 +24,7 @@ PATHS = [
     "/team/",  # only POST; tests/features/team/ asks it
     "/yank",  # tests/features/identity/ asks this and the next ones
     *(f"/_/oidc/{name}" for name in ("audience", "mint-token", "burn-token", "providers", "join")),
+    "/_/oidc/github/mint-token",
     "/admin/explain?subject=NAME",
     *("/proof?NAME", "/healthz", "/readyz", "/metrics", "/open"),
     *("/", "/search/?q=ac", "/project/NAME/", "/network", "/mirror", "/sign-in", "/uv.toml"),

@@ -29,6 +29,14 @@ def test_a_node_without_a_rule_has_no_exchange(company: Company) -> None:
     assert company.issuer.requests == []
 
 
+def test_maturin_gets_its_token_at_the_path_for_github(company: Company) -> None:
+    company.trust("release", "--claim=repository=acme/tool")
+    path = "/_/oidc/github/mint-token"
+    assert post(company.server, path, {"token": company.job_token(repository="evil/x")})[0] == 403
+    assert post(company.server, path, {"token": company.job_token()})[0] == 200
+    assert count_tokens(company) == 1
+
+
 def test_a_bad_id_token_gets_a_reason_and_no_token(company: Company) -> None:
     company.trust("release", "--claim=repository=acme/tool")
     company.trust("staff", "--client-id", CLIENT_ID, "--claim=email=*@acme.example")

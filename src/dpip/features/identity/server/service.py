@@ -73,6 +73,7 @@ class IdentityService(Service):
         self.routes = [
             self._route(protocol.AUDIENCE_PATH, GET, self._answer_audience),
             self._route(protocol.MINT_PATH, POST, partial(self._exchange, may_upload=True)),
+            self._route(protocol.GITHUB_MINT_PATH, POST, partial(self._exchange, may_upload=True)),
             self._route(protocol.BURN_PATH, POST, self._burn),
             self._route(protocol.OPTIONS_PATH, GET, self._answer_options),
             self._route(protocol.JOIN_PATH, POST, partial(self._exchange, may_upload=False)),
