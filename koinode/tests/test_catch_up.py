@@ -347,6 +347,26 @@ def test_a_journal_that_does_not_advance_is_a_failure(
     assert "journal" in problem(ring)
 
 
+def test_endless_empty_pages_are_read_slowly_and_reported_until_they_end(
+    ring: Ring, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    ring.add()
+    wait(ring)
+    asked = forge_pages(
+        ring, monkeypatch, lambda count: {"cursor": f"a:{1000 + count}", "more": count < 60}
+    )
+    for _ in range(40):
+        ring.step()
+        ring.advance(1)
+    assert len(asked) <= 41
+    assert "empty pages in a row" in problem(ring)
+    for _ in range(40):
+        ring.step()
+        ring.advance(1)
+    assert len(asked) >= 60
+    assert problem(ring) == ""
+
+
 def test_a_long_read_ends_when_its_provider_is_forgotten(
     ring: Ring, provider: Provider, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -42,6 +42,12 @@ MAX_BACKOFF = 300.0
 MAX_PAGES = 100_000
 LASTING_FAILURES = 5
 """After so many failures in a row, a catch-up is reported. They take longer than a restart."""
+EMPTY_PAGE_PAUSE = 0.05
+MAX_EMPTY_PAGE_PAUSE = 1.0
+"""Seconds. The pause grows with each empty page, but stays short: a provider that hides objects
+from this node sends such pages too, and they must be read to the end."""
+MANY_EMPTY_PAGES = 25
+"""After so many in a row, a catch-up is reported."""
 MAX_SLOW_LISTINGS = 3
 """After so many time-outs in a row, a listing is given up."""
 LISTING_TIMEOUT = 120.0
@@ -97,6 +103,7 @@ class CatchUp:
         self._listings: dict[RIDType, Sequence[Manifest]] = {}
         """The listings whose objects have not all arrived."""
         self._failures = 0
+        self._empty_pages = 0
         self._backoff = FIRST_BACKOFF
 
     async def run(self) -> None:
@@ -122,9 +129,18 @@ class CatchUp:
         return self._caller.graph.get_node_profile(self._node) is None
 
     def _note_progress(self) -> None:
-        self._failures, self._backoff = 0, FIRST_BACKOFF
+        self._failures, self._empty_pages, self._backoff = 0, 0, FIRST_BACKOFF
         peer = self._caller.peers.record(self._node)
         peer.catch_up_problem = next(iter(peer.abandoned_listings.values()), "")
+
+    async def _pause_after_empty_page(self) -> None:
+        """Slow down: a higher cursor alone is no progress, and a provider can make up any."""
+        self._empty_pages += 1
+        if self._empty_pages >= MANY_EMPTY_PAGES:
+            problem = f"its journal has had {self._empty_pages} empty pages in a row"
+            self._caller.peers.record(self._node).catch_up_problem = problem
+        pause = min(self._empty_pages * EMPTY_PAGE_PAUSE, MAX_EMPTY_PAGE_PAUSE)
+        await self._caller.runner.sleep(pause)
 
     def _note_failure(self, error: Exception) -> None:
         self._failures += 1
@@ -178,7 +194,10 @@ class CatchUp:
             if not answer.page.more:
                 await self._forget_unlisted(rid_types, answer.sender)
                 break
-            self._note_progress()
+            if _has_any(answer.page, rid_types):
+                self._note_progress()
+            else:
+                await self._pause_after_empty_page()
             # A long read must not hold up more urgent types, or go on after its peer's removal.
             if self.wanted or self._is_forgotten():
                 return False
@@ -354,6 +373,11 @@ class CatchUp:
             await self._caller.runner.sleep(delay)
             delay = BACKLOG_INTERVAL
         self._accept(objects)
+
+
+def _has_any(page: Page, rid_types: Sequence[RIDType]) -> bool:
+    rids = [*(one.rid for one in page.changed), *(one.rid for one in page.forgotten)]
+    return any(type(rid) in rid_types for rid in rids)
 
 
 def one_line(problem: Exception | str) -> str:
