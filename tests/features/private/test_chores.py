@@ -183,6 +183,40 @@ def test_the_release_that_installers_choose_is_kept_beside_a_newer_yanked_one() 
     assert narrowed(files, keep=0) == files
 
 
+@pytest.mark.parametrize(
+    ("old", "new", "is_spared"),
+    [
+        ("cp312-cp312-win_amd64", "cp312-cp312-manylinux2014_x86_64", True),
+        ("cp312-cp312-win_amd64", "cp313-cp313-win_amd64", True),
+        ("cp313-cp313t-win_amd64", "cp39-abi3-win_amd64", True),
+        ("cp312-cp312-win_amd64", "source", True),
+        ("py3-none-any", "cp312-cp312-win_amd64", True),
+        ("source", "cp312-cp312-win_amd64", True),
+        ("cp312-cp312-win_amd64", "cp312-cp312-win_amd64.win32", False),
+        ("cp312-cp312-win_amd64", "cp39-abi3-win_amd64", False),
+        ("cp312-cp312-win_amd64", "py3-none-any", False),
+        ("source", "py3-none-any", False),
+    ],
+)
+def test_the_last_release_for_a_platform_is_kept(old: str, new: str, is_spared: bool) -> None:
+    now = datetime.now(UTC)
+    files = [
+        UploadedFile(
+            f"acme-{version}" + (".tar.gz" if tag == "source" else f"-{tag}.whl"),
+            *("acme", version, now, 1),
+        )
+        for version, tag in (("1", old), ("2", old), ("3", new))
+    ]
+    assert narrowed(files, keep=1) == files[: 1 if is_spared else 2]
+
+
+def test_the_last_release_for_a_python_is_kept(home: Path) -> None:
+    pythons = {"1": ">=3.9", "2": ">=3.9", "3": ">=3.12.1"}
+    add_uploads(home, *(wheel("acme", each, requires_python=pythons[each]) for each in pythons))
+    assert dpip("private", "delete", "acme", "--keep", "1").returncode == 0
+    assert len(facts("private", "list")) == 2
+
+
 def test_a_release_is_deleted_whole_however_its_version_is_spelled() -> None:
     now = datetime.now(UTC)
     built = UploadedFile("acme-1.0-py3-none-any.whl", "acme", "1.0", now, 1)

@@ -439,11 +439,19 @@ class PrivatePackages:
 
     def files(self, project: str | None = None) -> list[UploadedFile]:
         """Return the files that are not deleted: all, or those of a normalized project."""
-        columns = "filename, project, version, uploaded, size, yanked IS NOT NULL"
+        columns = "filename, project, version, uploaded, size, yanked IS NOT NULL, requires_python"
         rows = self._rows_of(project, f"SELECT {columns} FROM uploads WHERE deleted=0")
         return [
-            UploadedFile(name, project_of(page), version, _parse_time(at), size, bool(is_yanked))
-            for name, page, version, at, size, is_yanked in rows
+            UploadedFile(
+                filename=name,
+                project=project_of(page),
+                version=version,
+                uploaded=_parse_time(at),
+                size=size,
+                is_yanked=bool(is_yanked),
+                requires_python=requires_python or "",
+            )
+            for name, page, version, at, size, is_yanked, requires_python in rows
         ]
 
     def _rows_of(self, project: str | None, query: str) -> list[Any]:

@@ -11,6 +11,7 @@ from packaging.specifiers import InvalidSpecifier, SpecifierSet
 from packaging.version import Version
 
 from dpip.base.errors import UsageError
+from dpip.features.private.environments import Environment, covers, environments_of
 from dpip.simple.filenames import parse_version
 from dpip.simple.names import normalize
 
@@ -29,6 +30,7 @@ class UploadedFile(NamedTuple):
     size: int
     is_yanked: bool = False
     is_blocked: bool = False
+    requires_python: str = ""
 
     @property
     def release(self) -> Version | str:
@@ -87,7 +89,7 @@ def narrowed(
     """Return the files that meet all conditions. Raises UsageError.
 
     Each of `versions` is a specifier such as `<2` (PEP 440), or a pattern such as `*.dev*`. Of the
-    releases that match, the last `keep` are left out, and with them the one that installers choose.
+    releases that match, the last `keep` are left out, and with them those that installers choose.
     So are those with a file from `before` or later: half a release would install on some platforms
     only.
     """
@@ -113,22 +115,28 @@ def narrowed(
 def installers_choices(files: Iterable[UploadedFile]) -> set[tuple[str, Version]]:
     """Return the projects and releases that `pip install NAME` takes, with and without the blocks.
 
-    Both count, because a block may be lifted tomorrow. Platforms and Pythons are not considered.
+    Both count, because a block may be lifted tomorrow. So does each platform and each Python.
     """
     not_yanked = [file for file in files if not file.is_yanked]
     return _highest(not_yanked) | _highest(file for file in not_yanked if not file.is_blocked)
 
 
 def _highest(files: Iterable[UploadedFile]) -> set[tuple[str, Version]]:
-    offered: dict[str, list[Version]] = defaultdict(list)
+    """Return the releases that serve some environment which no preferred release serves."""
+    offered: dict[tuple[str, Version], set[Environment]] = defaultdict(set)
     for file in files:
         if isinstance(release := file.release, Version):
-            offered[file.project].append(release)
+            offered[file.project, release] |= environments_of(file.filename, file.requires_python)
+    chosen = set()
+    served: dict[str, set[Environment]] = {}
     # Installers take a pre-release only if there is no final one.
-    return {
-        (project, max(versions, key=lambda version: (not version.is_prerelease, version)))
-        for project, versions in offered.items()
-    }
+    by_preference = sorted(offered, key=lambda each: (not each[1].is_prerelease, each[1]))
+    for project, version in reversed(by_preference):
+        environments = offered[project, version]
+        if project not in served or not covers(served[project], environments):
+            chosen.add((project, version))
+            served.setdefault(project, set()).update(environments)
+    return chosen
 
 
 def _last_uploaded(uploaded: dict[Version | str, datetime], count: int) -> list[Version | str]:
