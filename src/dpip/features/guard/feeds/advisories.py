@@ -43,6 +43,12 @@ class FeedCopy(msgspec.Struct):
     records: int = 0
     invalid: int = 0
     malicious: list[Advisory] = []
+    downloaded_at: float = 0.0
+    """When the whole feed was read, in seconds since the epoch."""
+    newest: float = 0.0
+    """The latest time at which one of its records was modified then."""
+    changes: list[str] = []
+    """The lines of its list of changes that have been applied since (`changes.py`)."""
 
 
 def copy_of(home: Path, feed: str) -> Path:

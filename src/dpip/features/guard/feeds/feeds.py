@@ -1,7 +1,7 @@
 """Loads OSV feeds: a ZIP file as OSV exports it, or JSON with one record or a list of them.
 
 The copy of a feed is replaced only when all of the new one has been read. So a feed that is broken,
-empty, truncated or unreachable never lifts a block.
+empty, truncated or unreachable never lifts a block. `changes.py` saves most downloads.
 """
 
 from __future__ import annotations
@@ -25,6 +25,7 @@ from dpip.base.http.transport import Request
 from dpip.base.http.urls import is_server_url, local_path
 from dpip.base.system.files import write_atomically
 from dpip.base.system.places import expand_home
+from dpip.base.times import parse_time
 from dpip.features.guard.feeds.advisories import (
     FeedCopy,
     NoOsvData,
@@ -32,6 +33,7 @@ from dpip.features.guard.feeds.advisories import (
     in_database,
     read_copy,
 )
+from dpip.features.guard.feeds.changes import with_changes
 from dpip.features.guard.feeds.osv import decode_advisory
 from dpip.home import Home, prepare
 from dpip.store import team_config
@@ -136,20 +138,30 @@ def _fetch(
                 old = FeedCopy() if force else read_copy(target)
             except NoOsvData:
                 old = FeedCopy()  # a damaged copy is replaced
-            if place is not None:
-                validator, content = state(str(place)), _read_file(place)
-            else:
-                validator, content = _download(transport, feed, old.validator)
-            if validator == old.validator:
+            new = _current_copy(old, feed, place, transport)
+            if new is old:
                 return old
-            new = _load(_records_in(content), validator)
-            _keep_blocks(old, new)
             if shared is not None:
                 _share(shared, target, new, may_lift_blocks=force or bool(old.validator))
             write_atomically(target, msgspec.json.encode(new))
             return new
     except (OSError, DpipError, *_BAD_ZIP, *_INVALID) as error:
         raise NoOsvData(f"cannot load {feed}: {error}") from None
+
+
+def _current_copy(old: FeedCopy, feed: str, place: Path | None, transport: Transport) -> FeedCopy:
+    """Return `old` itself if the feed has not changed."""
+    if place is not None:
+        validator, content = state(str(place)), _read_file(place)
+    elif (changed := with_changes(old, feed, transport, time.time())) is not None:
+        return changed
+    else:
+        validator, content = _download(transport, feed, old.validator)
+    if validator == old.validator:
+        return old
+    new = _load(_records_in(content), validator)
+    _keep_blocks(old, new)
+    return new
 
 
 def _share(shared: State, path: Path, new: FeedCopy, *, may_lift_blocks: bool) -> None:
@@ -220,13 +232,14 @@ def _unzipped(content: bytes) -> Iterator[bytes]:
 
 
 def _load(bodies: Iterable[bytes], validator: str) -> FeedCopy:
-    loaded, kept = FeedCopy(validator), 0
+    loaded, kept = FeedCopy(validator, downloaded_at=time.time()), 0
     for body in bodies:
         try:
             advisory = decode_advisory(body)
         except _INVALID:
             loaded.invalid += 1
             continue
+        loaded.newest = max(loaded.newest, parse_time(advisory.modified) or 0.0)
         names = advisory.projects
         # The rules of a team have a record once for each of its projects.
         size = len(names) * len(msgspec.json.encode(advisory))
