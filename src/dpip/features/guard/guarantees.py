@@ -81,7 +81,7 @@ _BLOCKS: dict[Source, _Row] = {
     Source.UV_CACHE:    (None,  _NO,   None,  _NO,   None,  None),
     Source.KEPT:        (None,  _NO,   None,  _NO,   None,  None),
     Source.OTHER_CACHE: (_TOLD, _TOLD, _OPEN, _OPEN, _OPEN, None),
-    Source.LOCAL:       (_TOLD, _TOLD, _OPEN, _OPEN, _OPEN, _NO),
+    Source.LOCAL:       (_NO,   _TOLD, _OPEN, _OPEN, _OPEN, _NO),
     Source.INSTALLED:   (_TOLD, _TOLD, _OPEN, _OPEN, _OPEN, _OPEN),
 }  # fmt: skip
 _COOLDOWN: dict[Source, _Row] = {

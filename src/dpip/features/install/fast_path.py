@@ -17,6 +17,7 @@ into FallbackToPip too. Only these end the command:
 
 - A full disk, because pip would stop half-way through the install.
 - A wheel that would write outside the environment, because older pips would install it.
+- A blocked archive on the user's disk, of which the node would never hear.
 - An invalid hash or an unsafe path in the user's own files.
 - A failure to repair the environment (RepairFailed).
 
@@ -108,8 +109,8 @@ def run(examined: ExaminedCommand, kept_builds: KeptBuilds) -> None:
     `kept_builds` keeps the wheels that pip builds, so that a fallback to pip need not build them
     again.
 
-    Raises FallbackToPip, CannotWrite, RepairFailed, UnsafeWheel, InvalidHash, UnsafePath and
-    NodeNeeded.
+    Raises FallbackToPip, CannotWrite, RepairFailed, UnsafeWheel, InvalidHash, UnsafePath,
+    PackageBlocked and NodeNeeded.
     """
     start_time = time.monotonic()
     options = examined.options
@@ -166,8 +167,7 @@ def run(examined: ExaminedCommand, kept_builds: KeptBuilds) -> None:
         # A download or a build has found its disk full.
         raise CannotWrite(error.message, hint=no_space.hint) from None
     except DpipError as error:
-        if isinstance(error, UnsafePath) and "origin" in error.context:
-            # The path comes from one of the user's files, and pip would use it unchecked.
+        if _ends_command(error):
             raise
         raise FallbackToPip(error.message) from None
     except _ERRORS_LEFT_TO_PIP as error:
@@ -178,6 +178,24 @@ def run(examined: ExaminedCommand, kept_builds: KeptBuilds) -> None:
     if count and options.verbosity >= INFO:
         summary = f"{options.command.title()}ed {counted(count, 'package')}"
         print_summary(f"{summary} in {format_duration(time.monotonic() - start_time)}")
+
+
+def _ends_command(error: DpipError) -> bool:
+    """Return whether pip must not take over after an error."""
+    # The path comes from one of the user's files, and pip would use it unchecked.
+    is_users_path = isinstance(error, UnsafePath) and "origin" in error.context
+    # By its slug, because PackageBlocked is imported only if there are rules.
+    return is_users_path or error.slug == "blocked"
+
+
+def _refuse_blocked(examined: ExaminedCommand, urls: Iterable[str]) -> None:
+    """Raise PackageBlocked if one of some URLs is that of a blocked archive on this machine."""
+    paths = [local_path(url.partition("#")[0]) for url in urls if url.startswith("file:")]
+    if paths and (home := examined.command.home_with_rules):
+        from dpip.client.node import queries  # noqa: PLC0415 - slow, only with rules
+        from dpip.features.guard.copies import local_archives  # noqa: PLC0415 - the same
+
+        local_archives.refuse_blocked(queries.admin(home), paths)
 
 
 def _build_direct(
@@ -194,6 +212,8 @@ def _build_direct(
         map(options.get, (Option.TARGET, Option.IGNORE_INSTALLED, Option.FORCE_REINSTALL))
     )
     requirements = [direct.parsed for direct in packages.direct]
+    # Before the builds, which would run the code of a source archive.
+    _refuse_blocked(examined, map(_url_of, requirements))
     remote_sources = [direct for direct in requirements if _is_remote_source(direct)]
     if remote_sources and not always_builds:
         installed = installed_in(python.path)
@@ -272,7 +292,7 @@ class _Job:
         with closing(PipFetcher(self._examined, self._folder)) as fetcher:
             request = self._pip_request(self._wanted.named, fetcher.sources)
             fetcher.download_locked(request)
-            choices = fetcher.choose(request, self._build_sdists)
+            choices = self._choose(fetcher, request)
             paths = fetcher.fetch_each(choices, partial(fetcher.download, dest=target))
         # The metadata of source archives has come from pip, and is in `self._built`.
         wheels = {
@@ -321,7 +341,7 @@ class _Job:
             # Start unpacking any wheel that is downloaded while resolving; most will be installed.
             preparation.start_early({required.requirement.name for required in requirements})
             fetcher.download_locked(request, preparation.is_prepared)
-            choices = fetcher.choose(request, self._build_sdists)
+            choices = self._choose(fetcher, request)
             new = self._fetch_new(choices, fetcher, preparation)
             trees = preparation.finish(new, self._spellings)
         for choice in choices:
@@ -358,6 +378,12 @@ class _Job:
                 raise FallbackToPip("another install has just created the user's site")
 
     # Choosing and downloading
+
+    def _choose(self, fetcher: PipFetcher, request: PipRequest) -> list[PipChoice]:
+        """Return pip's choices, unless a blocked file is among them, as from `--find-links`."""
+        choices = fetcher.choose(request, self._build_sdists)
+        _refuse_blocked(self._examined, [choice.file.url for choice in choices if choice.file])
+        return choices
 
     def _fetch_new(
         self, choices: Sequence[PipChoice], fetcher: PipFetcher, preparation: Preparation
@@ -503,6 +529,7 @@ class _Job:
         has_unparsed_filename = len(releases) != len(files)
         if has_unparsed_filename or lacks_hash or options.has_platform_options:
             raise FallbackToPip(f"dpip cannot have {files[0].filename} built")
+        _refuse_blocked(self._examined, [file.url for file in files])
         requirements = [archive_requirement(name, file) for file, (name, _) in releases.items()]
         if options.command == "install":
             wheels = self._builds.build(requirements)

@@ -27,6 +27,7 @@ from dpip.base.system.safe_path import with_safe_path
 from dpip.client.environments.target_environment import named_python
 from dpip.features.install.pip_command.option_names import Option
 from dpip.features.install.pip_command.options import FallbackToPip
+from dpip.settings import find_home
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -140,6 +141,12 @@ class PipCommand:
             self.start, self.arguments = list(argv[:5]), list(argv[5:])
             self.python = target_python
             self.pip_folder = str(pip_package.parent)
+
+    @property
+    def home_with_rules(self) -> Path | None:
+        """The data directory, if its node has rules for packages, such as blocks."""
+        routing = self.session.routing
+        return find_home(environ=self.environ) if routing and routing.has_rules else None
 
 
 def _find_pip_package(python: str) -> Path | None:

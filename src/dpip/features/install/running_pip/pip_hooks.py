@@ -1,15 +1,16 @@
 """A script that runs pip with a few of its internal functions wrapped. `with_pip.py` starts it.
 
-dpip runs pip like this in two cases:
+dpip runs pip like this in three cases:
 
 - To build wheels that dpip then installs itself (`builds.py`). No command of pip outputs an
   editable wheel, so the hooks make `pip install` copy its wheels to a folder instead of installing.
 - To run the whole command after dpip has begun it and given up. The hooks make pip reuse the wheels
   from the first case, as pip's cache keeps no wheel of a local folder. They also make it refuse
   *hostile* wheels, which would write outside the environment or replace its Python.
+- To run any command of a user with rules. The hooks make it refuse a blocked archive on the disk.
 
 The user's Python runs this text with `-c`, and `with_pip.py` appends the call of `main`. The
-arguments are five paths, followed by pip's own:
+arguments are these six, followed by pip's own:
 
 1. The folder that has pip; empty if pip is in the environment.
 2. The folder of kept builds. A project that has a wheel there is not built again.
@@ -17,7 +18,9 @@ arguments are five paths, followed by pip's own:
    empty, pip installs as usual: dpip has given up, and pip does the whole job.
 4. dpip's own folder, for the code that finds hostile wheels.
 5. The file in which to say why a wheel was refused. With an output folder it is not used,
-   because dpip then checks the wheels itself.
+   because dpip then checks the wheels itself. If it is empty, hostile wheels are left to pip.
+6. A command, in JSON, that judges local archives. It is empty without rules. If one is blocked, it
+   creates the file that is its last argument.
 
 pip's internal functions are no stable interface. If one is missing in the first case, this script
 fails before anything is built, and dpip goes on to the second case. There, pip can do without the
@@ -30,15 +33,19 @@ import contextlib
 import hashlib
 import importlib.machinery
 import importlib.util
+import json
 import os
 import re
 import runpy
 import shutil
+import subprocess
 import sys
 import types
 import zipfile
 from pathlib import Path
 from typing import Any
+from urllib.parse import urlsplit
+from urllib.request import url2pathname
 
 
 def _module(name: str) -> Any:
@@ -155,17 +162,41 @@ def refuse_hostile_wheels(dpip_folder: str, refusal: Path) -> None:
             # For any other kind of error, pip would print a traceback.
             raise _module("exceptions").InstallationError(f"dpip refuses {filename}") from None
 
+    def check_all(requirements: Any) -> None:
+        for requirement in requirements:
+            check(requirement)
+
+    _before_placing(check_all)
+
+
+def refuse_blocked_archives(judge: list[str]) -> None:
+    """Make pip stop before it installs or saves a local archive that the command `judge` blocks."""
+
+    def check_all(requirements: Any) -> None:
+        # After a build, `link` is the built wheel. Old pips have nothing else.
+        origins = (getattr(each, "download_info", None) or each.link for each in requirements)
+        urls = [urlsplit(origin.url) for origin in origins if origin]
+        if paths := [url2pathname(url.path) for url in urls if url.scheme == "file"]:
+            # If the node does not answer, the check after the command warns of that.
+            subprocess.run([*judge, *paths], check=False, stderr=subprocess.DEVNULL)
+            if Path(judge[-1]).exists():
+                raise _module("exceptions").InstallationError("dpip refuses a blocked file")
+
+    _before_placing(check_all)
+
+
+def _before_placing(check_all: Any) -> None:
+    """Have a function called with pip's requirements before any is installed, or one is saved."""
     command = _module("commands.install")
     preparer = _module("operations.prepare").RequirementPreparer
     install_all, save = command.install_given_reqs, preparer.save_linked_requirement
 
     def check_and_install_all(requirements: Any, *args: Any, **kwargs: Any) -> Any:
-        for requirement in requirements:
-            check(requirement)
+        check_all(requirements)
         return install_all(requirements, *args, **kwargs)
 
     def check_and_save(self: Any, requirement: Any) -> Any:
-        check(requirement)
+        check_all([requirement])
         return save(self, requirement)
 
     command.install_given_reqs = check_and_install_all
@@ -174,8 +205,8 @@ def refuse_hostile_wheels(dpip_folder: str, refusal: Path) -> None:
 
 def main() -> None:
     """Install the hooks, and run pip."""
-    pip_folder, kept, output, dpip_folder, refusal = sys.argv[1:6]
-    del sys.argv[1:6]
+    pip_folder, kept, output, dpip_folder, refusal, judge = sys.argv[1:7]
+    del sys.argv[1:7]
     if pip_folder:
         # Only pip is taken from there, and not the packages beside it.
         spec = importlib.machinery.PathFinder.find_spec("pip", [pip_folder])
@@ -188,7 +219,7 @@ def main() -> None:
         _module("commands.install")
         reuse_builds(Path(kept), keeps_new=True)
         hand_over_wheels(Path(output))
-    else:
+    elif refusal:
         try:
             refuse_hostile_wheels(dpip_folder, Path(refusal))
         except (ImportError, AttributeError) as error:
@@ -199,6 +230,10 @@ def main() -> None:
         # This hook is optional: without it, pip merely builds the wheels again.
         with contextlib.suppress(ImportError, AttributeError):
             reuse_builds(Path(kept), keeps_new=False)
+    if not output and json.loads(judge):
+        # Without this hook, the check after the command still reports a blocked package.
+        with contextlib.suppress(ImportError, AttributeError):
+            refuse_blocked_archives(json.loads(judge))
     if sys.path[0] == str(Path.cwd()):
         # This entry is from PYTHONPATH, but pip removes it, taking it for the one that -m adds.
         sys.path.insert(0, sys.path[0])

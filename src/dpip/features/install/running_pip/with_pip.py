@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import contextlib
 import csv
+import json
 import sys
 import tempfile
 from pathlib import Path
@@ -37,6 +38,8 @@ if TYPE_CHECKING:
     )
     from dpip.features.install.pip_command.options import PipOptions
 
+_JUDGE = "dpip.features.guard.copies.local_archives"
+
 
 class _RecordState(NamedTuple):
     """What is noted about a RECORD file. If pip writes it anew, its inode or its time changes."""
@@ -54,7 +57,8 @@ class KeptBuilds:
     over reuses these wheels through the hooks of `pip_hooks.py`, so nothing is built twice.
 
     The same hooks make that pip refuse a *hostile* wheel, which would write outside the environment
-    or replace its Python. They leave the reason in a file of this folder, for `raise_if_refused`.
+    or replace its Python. With rules, it also refuses a blocked archive on the user's disk. They
+    leave the reason in a file of this folder, for `raise_if_refused`.
     """
 
     def __init__(self) -> None:
@@ -66,15 +70,20 @@ class KeptBuilds:
             self._folder.cleanup()
 
     def raise_if_refused(self) -> None:
-        """Raise UnsafeWheel if a pip from `pip_argv` has stopped at a hostile wheel."""
-        if self._folder is None or not self._refusal_file().exists():
+        """Raise UnsafeWheel or PackageBlocked if a pip from `pip_argv` has stopped at a file."""
+        if self._folder is None:
             return
-        from dpip.features.install.choosing.wheels import UnsafeWheel  # noqa: PLC0415 - slow
+        if (hostile := self._refusal_file("hostile")).exists():
+            from dpip.features.install.choosing.wheels import UnsafeWheel  # noqa: PLC0415 - slow
 
-        raise UnsafeWheel(self._refusal_file().read_text("utf-8"))
+            raise UnsafeWheel(hostile.read_text("utf-8"))
+        if (blocked := self._refusal_file("blocked")).exists():
+            from dpip.features.guard.copies.local_archives import refusal  # noqa: PLC0415 - slow
 
-    def _refusal_file(self) -> Path:
-        return self._subfolder("work") / "refusal.txt"
+            raise refusal(blocked.read_text("utf-8"))
+
+    def _refusal_file(self, kind: str) -> Path:
+        return self._subfolder("work") / f"{kind}.txt"
 
     def new_folder(self) -> Path:
         """Return an empty folder that only the user can read, until `close`. Raises OSError."""
@@ -88,21 +97,31 @@ class KeptBuilds:
         return folder
 
     def pip_argv(
-        self, command: PipCommand, arguments: Sequence[str], output: Path | None = None
+        self,
+        command: PipCommand,
+        arguments: Sequence[str],
+        output: Path | None = None,
+        *,
+        checks_wheels: bool = True,
     ) -> list[str]:
         """Return the command line of a pip that reuses these wheels. Raises OSError.
 
         With `output`, that pip saves the wheels that it builds for reuse, and copies its wheels to
-        `output` instead of installing them.
+        `output` instead of installing them. Without `checks_wheels`, hostile ones are left to pip.
         """
+        judge = []
+        if home := command.home_with_rules:
+            program = with_safe_path(sys.executable, "-m", _JUDGE)
+            judge = [*program, str(home), str(self._refusal_file("blocked"))]
         code = Path(__file__).with_name("pip_hooks.py").read_text("utf-8") + "\nmain()"
-        # The docstring of `pip_hooks.py` explains these five arguments.
+        # The docstring of `pip_hooks.py` explains these six arguments.
         hook_arguments = [
             command.pip_folder,
             self._subfolder("kept"),
             output or "",
             Path(dpip.__file__).parent,
-            self._refusal_file(),
+            self._refusal_file("hostile") if checks_wheels else "",
+            json.dumps(judge),
         ]
         return with_safe_path(command.python, "-c", code, *hook_arguments, *arguments)
 
@@ -132,9 +151,10 @@ def run_pip(
     def run_with(*options: str) -> int:
         arguments = [*command.arguments, *options]
         with children:
-            if not after_fast_path:
+            if not (after_fast_path or command.home_with_rules):
                 return children.run(*pip_process([*command.start, *arguments], environ))
-            code = children.run(builds.pip_argv(command, arguments), environ)
+            argv = builds.pip_argv(command, arguments, checks_wheels=after_fast_path)
+            code = children.run(argv, environ)
         builds.raise_if_refused()
         return code
 
