@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import sqlite3
 from contextlib import closing
 from pathlib import Path
@@ -9,9 +10,11 @@ from pathlib import Path
 import pytest
 from tests.contract.make_home import OLDEST_BACKUP, WHOLE, fetch
 from tests.lib.nodes import dpip, node
+from tests.lib.programs import ROOT
 from tests.lib.waiting import until
 
 from dpip.base.system.databases import DatabaseFormat, connect
+from dpip.features.published.own_index import TREE_VERSION
 from dpip.store.backup import restore
 
 pytestmark = pytest.mark.process
@@ -40,6 +43,18 @@ def test_every_database_has_a_version(home: Path) -> None:
     databases = [*home.glob("*.db"), *home.rglob("*.sqlite"), *home.rglob("*.sqlite3")]
     assert len(databases) == 8, "with the copy from before the migration"
     assert all(version(path) > 0 for path in databases)
+
+
+def test_the_reference_has_the_version_of_each_database(home: Path) -> None:
+    with node(home, "--offline") as running:
+        until(lambda: fetch(running.url, "warm") == WHOLE.content)
+    assert dpip("index", "publish", DPIP_HOME=str(home)).returncode == 0
+    page = (ROOT / "docs/reference/data-directory.md").read_text("utf-8")
+    rows = re.findall(r"(?m)^\| [^|]+ \| `(\S+\.(?:db|sqlite3?))`[^|]* \| (\d+) \|$", page)
+    listed = {path: int(number) for pattern, number in rows for path in home.glob(pattern)}
+    databases = [home / "state.db", home / "cache.db", *home.rglob("*.sqlite")]
+    assert listed == {path: version(path) for path in (*databases, *home.rglob("*.sqlite3"))}
+    assert f"| below its CID | {TREE_VERSION} |" in page
 
 
 @pytest.mark.parametrize("name", NEEDED)
