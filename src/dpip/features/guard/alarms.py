@@ -1,4 +1,4 @@
-"""The alarms: facts about releases that the owner should know of, and that block nothing. Pure."""
+"""The alarms: facts about releases that the owner should know of. Pure."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 
 from dpip.features.guard.rules import Notice, NoticeKind, short_line
 from dpip.simple.names import version_in
+from dpip.store.catalog.tombstones import YOUNG_DAYS
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -47,3 +48,16 @@ def vanished(name: str, filename: str, *, is_stored: bool = True, is_kept: bool 
     version = version_in(filename, name)
     hint = f"if it is malicious: `dpip block {name}=={version} --why TEXT`"
     return Notice(NoticeKind.VANISHED, name, version, filename, short_line(message), hint)
+
+
+def vanished_young(name: str, filename: str, *, is_stored: bool) -> Notice:
+    """Return the refusal of a file that its index has deleted soon after its upload."""
+    message = (
+        f"{filename} has left its index within {YOUNG_DAYS} days of its upload,"
+        " as a release does that is in quarantine for malware"
+    )
+    hint = "the node has no copy to pin, so require another version, and update your lock file"
+    if is_stored:
+        hint = f"find out why it is gone; only `dpip store pin {filename}` brings it back"
+    version = version_in(filename, name)
+    return Notice(NoticeKind.BLOCKED, name, version, filename, short_line(message), hint)

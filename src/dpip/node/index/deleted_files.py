@@ -9,7 +9,8 @@ and somebody must have asked for this very file:
 - the owner, with `dpip store pin` or `dpip prefetch`;
 - or the command that requests the page, by a hash in its lock file or its requirements.
 
-Even then, a file that a rule blocks or that was in quarantine stays away.
+Even then, a file that a rule blocks or that was in quarantine stays away. One that was deleted soon
+after its upload needs the pin (`features/guard/policy/young_deletions.py`).
 
 The node knows of a deletion by the tombstone that it writes when a page changes. For a file that
 it has never seen on the page, `unlisted_files.py` writes one.
@@ -105,7 +106,7 @@ class DeletedFiles:
 
     def require_kept(self, file: FileRecord) -> None:
         """Raise FileNotFound unless a deleted archive by URL is pinned or prefetched. Blocks."""
-        if _is_pinned(self._stored.contents, file):
+        if is_pinned(self._stored.contents, file):
             return
         if _is_prefetched(self._stored.catalog, file, prefetched_names(self._stored.state)):
             return
@@ -160,8 +161,8 @@ class DeletedFiles:
         if not files:
             return None
         allowed = [each for each in files if self._rules.refusal(each.record) is None]
-        if not allowed:
-            # A pin would not help.
+        if not allowed or files[-1].was_young:
+            # The refusal says whether a pin would help.
             return self._rules.refusal(files[-1].record)
         listed = [each.record for each in allowed if each.was_listed]
         names = [each.filename for each in listed]
@@ -242,7 +243,8 @@ def kept_files(
         if file.record.key not in stored:
             continue
         # Prefetching a stranger's project must not add a release to anybody else's page.
-        is_prefetched = file.was_listed and _is_prefetched(catalog, file.record, prefetched)
+        may_be_prefetched = file.was_listed and not file.was_young
+        is_prefetched = may_be_prefetched and _is_prefetched(catalog, file.record, prefetched)
         if is_prefetched or _is_allowed_by_pin(catalog, archives, file):
             kept.append(file.record)
     return kept
@@ -256,10 +258,11 @@ def _is_prefetched(catalog: Catalog, file: FileRecord, names: Collection[str]) -
 def _is_allowed_by_pin(catalog: Catalog, archives: Archives, file: DeletedFile) -> bool:
     # `dpip store pin lamp` pins whatever is stored under that name, wherever it came from.
     is_believed = file.was_listed or deletions.is_vouched_for(catalog, file.record.key)
-    return is_believed and _is_pinned(archives, file.record)
+    return is_believed and is_pinned(archives, file.record)
 
 
-def _is_pinned(archives: Archives, record: FileRecord) -> bool:
+def is_pinned(archives: Archives, record: FileRecord) -> bool:
+    """Return whether the owner has pinned a file."""
     with ipfs_errors():
         archive = archives.find(record.key)
         if archive is None or archive.filename != record.filename:

@@ -10,11 +10,13 @@ the home can use it, and peers learn nothing about it.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import time
 from typing import TYPE_CHECKING, Protocol
 
 from cachetools import LRUCache
 
+from dpip.base.errors import DpipError
 from dpip.base.secrets.url_secrets import bare_url
 from dpip.cache.outages import HostHealth
 from dpip.cache.pages.available import AvailableFiles
@@ -25,6 +27,8 @@ from dpip.cache.pages.nearest import NearestPages
 from dpip.cache.pages.writes import PageWrites
 from dpip.node.index.deleted_files import DeletedFiles
 from dpip.node.index.unlisted_files import UnlistedFiles
+from dpip.node.index.young_files import YoungFiles
+from dpip.simple.page import Freshness, PageRequest
 from dpip.simple.repository import ProjectNotFound
 from dpip.simple.routing import DEFAULT_SOURCE, routed_entries
 from dpip.simple.server import PageWorkers, RenderedPages
@@ -41,7 +45,7 @@ if TYPE_CHECKING:
     from dpip.node.interfaces.rules import ReleaseRules
     from dpip.settings import Settings
     from dpip.simple.model import ProjectEntry
-    from dpip.simple.page import Page, PageFilter, PageRequest
+    from dpip.simple.page import Page, PageFilter
     from dpip.store.catalog.file_records import FileRecord
     from dpip.store.stores import Stores
 
@@ -100,6 +104,7 @@ class Pages:
         self.writes = PageWrites(settings.timeouts)
         self.unlisted = UnlistedFiles(stored, index, self.writes, file_names)
         self.deleted = DeletedFiles(stored, index, rules, self.unlisted)
+        self.young = YoungFiles(stored.catalog)
         self.workers = PageWorkers()
         self.rendered = RenderedPages(self.workers)
         self._peers = peers
@@ -163,6 +168,14 @@ class Pages:
         """Bring a stored page up to date. No client has asked for it, so no filter counts it."""
         await self.of_source(self._index.routes().source_of(request.name)).get(request)
         await self.writes.finish(request.name)
+
+    async def confirm_if_young(self, name: str, filename: str) -> None:
+        """Have the source of a public project confirm its page, before a young file is sent."""
+        if not self._index.is_private(name) and await self.young.is_young(name, filename):
+            with contextlib.suppress(DpipError):
+                await self.update(PageRequest(name, Freshness.CONFIRMED))
+            # `update` has not waited for that if the whole project is gone.
+            await self.writes.finish(name)
 
     def projects(self) -> AsyncIterator[ProjectEntry]:
         """Yield all projects, each from its own source."""

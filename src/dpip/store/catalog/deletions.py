@@ -6,12 +6,15 @@ import json
 from dataclasses import replace
 from typing import TYPE_CHECKING, NamedTuple
 
+from dpip.base.times import parse_time
 from dpip.simple.model import File
 from dpip.store.catalog import page_rows
 from dpip.store.catalog.file_records import FileRecord
 from dpip.store.catalog.tombstones import (
     TOMBSTONE_COLUMNS,
+    YOUNG_DAYS,
     Circumstance,
+    Reason,
     Tombstone,
     add_if_name_has_none,
     entry_mark,
@@ -37,6 +40,20 @@ class DeletedFile(NamedTuple):
 
     record: FileRecord
     was_listed: bool
+    was_young: bool
+
+
+def is_young(upload_time: str | None, at: float) -> bool:
+    """Return whether a file was a recent upload at a time; False if its age is unknown."""
+    uploaded = parse_time(upload_time)
+    return uploaded is not None and at - uploaded < YOUNG_DAYS * 86400
+
+
+def _was_young(catalog: Catalog, tombstone: Tombstone, file: FileRecord) -> bool:
+    """Return whether a file was young when the node found that its own index had deleted it."""
+    if tombstone.reason is not Reason.DELETED or tombstone.circumstance is not Circumstance.NONE:
+        return False
+    return is_young(former_entry(catalog, file).upload_time, tombstone.since)
 
 
 def _with_files(
@@ -57,7 +74,25 @@ def deleted_files(catalog: Catalog, project: str) -> list[DeletedFile]:
         " ORDER BY since, filename"
     )
     pairs = _with_files(catalog, where, catalog.index_url, project, Circumstance.FORMER_SOURCE)
-    return [DeletedFile(file, tombstone.was_listed) for tombstone, file in pairs]
+    return [
+        DeletedFile(file, tombstone.was_listed, _was_young(catalog, tombstone, file))
+        for tombstone, file in pairs
+    ]
+
+
+def deleted_young(catalog: Catalog, sha256: str) -> list[tuple[FileRecord, float]]:
+    """Return where any index has deleted a file while it was young, and when."""
+    pairs = _with_files(catalog, "WHERE files.key=?", sha256)
+    return [(file, each.since) for each, file in pairs if _was_young(catalog, each, file)]
+
+
+def projects_with_stored_deleted(catalog: Catalog) -> list[str]:
+    """Return the projects of which the index has deleted a file that is stored."""
+    query = (
+        "SELECT DISTINCT project FROM tombstones WHERE index_url=? AND reason='deleted'"
+        " AND key IN (SELECT sha256 FROM archives)"
+    )
+    return [name for (name,) in catalog.read(query, catalog.index_url)]
 
 
 def former_entry(catalog: Catalog, record: FileRecord) -> File:

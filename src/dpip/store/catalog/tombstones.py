@@ -26,6 +26,8 @@ if TYPE_CHECKING:
 WHY_DELETED = "files are sometimes deleted because they are malware"
 YANK_REASON = f"deleted from its index, and kept by dpip; {WHY_DELETED}"
 """That of a deleted file which is put back on its page (`node/index/deleted_files.py`)."""
+YOUNG_DAYS = 30
+"""For so long after its upload, a file that leaves its page may have been withdrawn as malware."""
 QUARANTINED = "quarantined"
 """Project status (PEP 792) under which no file is offered."""
 SHA256_HEX = 64

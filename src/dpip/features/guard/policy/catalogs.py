@@ -17,6 +17,7 @@ from dpip.features.guard.policy.quarantines import UrlQuarantines
 from dpip.features.guard.rules import NoticeKind, PackageBlocked
 from dpip.simple.names import normalize, version_in
 from dpip.store.catalog.file_records import OWN_INDEX
+from dpip.store.catalog.quarantine_keys import location_digest
 
 if TYPE_CHECKING:
     from collections.abc import Collection
@@ -37,14 +38,14 @@ class ExtraIndexGuard(Guard):
         self._main = main
         self.warnings = main.warnings
 
-    def about_file(
+    def by_rules(
         self, key: str, filename: str, quarantine_of: QuarantineOf | None = None
     ) -> Notice | None:
         """Return the notice of a file. A copy of a file that is blocked upstream is blocked too."""
-        same = self._main.about_file(key, "", quarantine_of or self.quarantines.of_file)
+        same = self._main.by_rules(key, "", quarantine_of or self.quarantines.of_file)
         if same is not None and same.filename and same.kind is NoticeKind.BLOCKED:
             return same
-        return super().about_file(key, filename, quarantine_of)
+        return super().by_rules(key, filename, quarantine_of)
 
 
 class GuardsByIndex:
@@ -102,11 +103,18 @@ class GuardsByIndex:
             rules = replace(self.main.rules(name), quarantine=quarantine)
             by_name = rules.block(version_in(filename, name), filename, sha256)
             # Only the URL says whose quarantine applies: any index can list a file of this name.
-            by_hash = (
-                guard.about_file(file.key, filename, lambda *_: None)
+            known = [
+                (guard, file)
                 for guard in self.all(name)
                 for file in guard.catalog.files_named(name, filename, listed=False)
+            ]
+            by_hash = (guard.by_rules(file.key, filename, lambda *_: None) for guard, file in known)
+            # The host of an index may go on sending a file that has left the page.
+            at_url = (
+                guard.young_deletion(file.key)
+                for guard, file in known
+                if url and location_digest(file.url) == location_digest(url)
             )
-            for notice in (by_name, *by_hash):
+            for notice in (by_name, *by_hash, *at_url):
                 if notice is not None and notice.kind is NoticeKind.BLOCKED:
                     raise PackageBlocked(notice.message, hint=notice.hint)

@@ -25,6 +25,7 @@ from dpip.features.guard.feeds.overdue import OverdueFeeds
 from dpip.features.guard.policy.first_seen import first_seen
 from dpip.features.guard.policy.quarantines import QuarantineScope
 from dpip.features.guard.policy.store import RuleLog, team_rules, team_serial
+from dpip.features.guard.policy.young_deletions import YoungDeletions, young_deletion
 from dpip.features.guard.rules import (
     TEAM_ISSUER,
     Action,
@@ -298,6 +299,7 @@ class Guard:
         self.source_of = source_of
         self.upstream = upstream
         self.quarantines = QuarantineScope(policy.quarantines, catalog, source_of)
+        self.young_deletions = YoungDeletions(policy.settings.home, catalog)
         self._checked: dict[tuple[str, str, bool], Notice | None] = {}
         self._checked_at = (0, 0.0)
         self._young: dict[str, tuple[object, dict[str, Notice]]] = {}
@@ -370,7 +372,8 @@ class Guard:
         # A release has one alarm: the last. That should be about the file that the node has.
         gone.sort(key=lambda each: each.key in kept)
         notices = [
-            alarms.vanished(
+            self._young_alarm(each.key)
+            or alarms.vanished(
                 name, each.filename, is_stored=each.key in stored, is_kept=each.key in kept
             )
             for each in gone
@@ -379,6 +382,14 @@ class Guard:
         if self.of_unknown_age(name):
             notices.append(alarms.age_unknown(name))
         return notices
+
+    def _young_alarm(self, key: str) -> Notice | None:
+        notice = self.young_deletion(key)
+        if notice is None:
+            return None
+        message = f"{notice.message}; {notice.hint}"
+        hint = alarms.vanished(notice.project, notice.filename).hint
+        return msgspec.structs.replace(notice, kind=NoticeKind.VANISHED, message=message, hint=hint)
 
     async def check(self, key: str, filename: str, *, by_url: bool = False) -> Notice | None:
         """Raise PackageBlocked if a file must not be served; else return its warning, if any.
@@ -395,9 +406,11 @@ class Guard:
             # The next request may find the page of an unknown file stored, or its hash recorded.
             is_final = self._is_listed(key) and not self.depends_on_download(key)
             quarantine_of = self.quarantines.of_file_at_url if by_url else None
-            notice = self.about_file(key, filename, quarantine_of)
+            notice = self.by_rules(key, filename, quarantine_of)
             if is_final:
                 self._checked[asked] = notice
+        # This is never reused: the page may have been confirmed for this very request.
+        notice = self._unless_deleted_young(notice, key)
         if notice is not None and notice.kind is NoticeKind.BLOCKED:
             raise PackageBlocked(notice.message, hint=notice.hint)
         return notice
@@ -412,6 +425,21 @@ class Guard:
         return bool(self.policy.by_hash) and key.startswith(("url-", DIGEST_KEY))
 
     def about_file(
+        self, key: str, filename: str, quarantine_of: QuarantineOf | None = None
+    ) -> Notice | None:
+        """Return why a file is withheld, or that it has vanished. See `by_rules`."""
+        return self._unless_deleted_young(self.by_rules(key, filename, quarantine_of), key)
+
+    def young_deletion(self, key: str) -> Notice | None:
+        """Return the refusal of a file that has left its index soon after its upload."""
+        return young_deletion(self.policy.settings.home, self.catalog, key)
+
+    def _unless_deleted_young(self, notice: Notice | None, key: str) -> Notice | None:
+        # A block comes first, because no pin would end it.
+        is_blocked = notice is not None and notice.kind is NoticeKind.BLOCKED
+        return notice if is_blocked else self.young_deletion(key) or notice
+
+    def by_rules(
         self, key: str, filename: str, quarantine_of: QuarantineOf | None = None
     ) -> Notice | None:
         """Return why a file is blocked, or that it has vanished; under all names that it has.

@@ -15,9 +15,9 @@ The hash comes from the first of these that has it:
   (`node/relay/link_pages.py`).
 - Nowhere: the file is what that very URL has sent last (`direct_urls.py`).
 
-The first two need no page, unless there is a cooldown. It is fetched afterwards (`late_pages.py`),
-so that the command can warn of a deleted file. `tests/node/relay/files/test_file_decision.py`
-has the table of all cases.
+The first two need no page, unless there is a cooldown or the file is young. It is fetched
+afterwards (`late_pages.py`), so that the command can warn of a deleted file.
+`tests/node/relay/files/test_file_decision.py` has the table of all cases.
 
 `dpip node logs` has one line for each download, and for each file that a tool had to fetch itself:
 

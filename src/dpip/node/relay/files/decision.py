@@ -33,6 +33,7 @@ a URL has decides which bytes the client gets. The hash is taken from the first 
 
 1. The caller, as from a lock file. The file is then found even if its host has deleted it, and the
    project's page is not needed. The hash that one caller gives changes nothing for others.
+   Only for a requirement by URL that the node has never fetched is the host asked first.
 2. The URL itself: those of PyPI contain a digest.
 3. A project page that lists the URL. `file_claims.py` says how far a page is trusted.
 4. For a direct URL without a hash, the last download, if the host says that nothing has changed.
@@ -311,9 +312,19 @@ def _plan_for_direct_url(query: FileQuery, state: FileState) -> FilePlan | Looku
         return Lookup.BLOCK
     if not _has_usable_hash(query, state):
         return _plan_by_last_download(query, state)
+    if state.is_new_url and not (state.is_host_down or query.is_offline or query.only_stored):
+        return _plan_for_new_url(query)
     return (
         _plan_for_index_link(query, state) if query.project else _plan_by_callers_hash(query, state)
     )
+
+
+def _plan_for_new_url(query: FileQuery) -> FilePlan:
+    """Plan to ask the host first: people change the URL of a requirement, and forget its hash."""
+    file = _record_by_url(query, query.sha256)
+    download = _download(query, file, HashSource.CALLER, must_ask_host=True)
+    plan = _plan_with_fallbacks(query, download)
+    return replace(plan, steps=(download, SourceKind.STALE_COPY, SourceKind.TOOL))
 
 
 def _plan_by_last_download(query: FileQuery, state: FileState) -> FilePlan | Lookup:

@@ -1,11 +1,11 @@
 """Archives that a command names by their URL, as in `lamp @ https://…`, and not on an index.
 
-With a hash, such a file is found like any other. Without one, nobody can vouch for it
-but its host: no page, no peer, and no lock file of an earlier command. So it is what that very URL
-has sent last (`store/catalog/url_contents.py`). Each time, the host is asked whether that has
-changed; only if it cannot be asked is the stored copy sent as it is. If the host has
-deleted it, the rules of `node/index/deleted_files.py` apply: it must have been pinned or
-prefetched.
+With a hash, such a file is found like any other once its URL has sent it, or if the host fails.
+Without one, nobody can vouch for it but its host: no page, no peer, and no lock file of an earlier
+command. So it is what that very URL has sent last (`store/catalog/url_contents.py`). Each time, the
+host is asked whether that has changed; only if it cannot be asked is the stored copy sent as it is.
+If the host has deleted it, the rules of `node/index/deleted_files.py` apply: it must have been
+pinned or prefetched.
 
 Tools have caches of their own, by URL. What the node has found by a hash must not stay in there
 unless the URL is known to have it: a lock file with a wrong hash would change later commands.

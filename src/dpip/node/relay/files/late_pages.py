@@ -1,7 +1,8 @@
 """Fetches the page of a file that was served by its hash alone.
 
 An install from a lock file does not wait for pages. But the node needs them later: to resolve
-during an outage, to offer the file to peers, and to learn that it is deleted or in quarantine.
+during an outage, to offer the file to peers, and to learn that it is deleted or in quarantine. Only
+a young file waits for its page (`node/index/young_files.py`).
 """
 
 from __future__ import annotations
@@ -44,6 +45,23 @@ class LatePages:
     connections: ToolConnections
     max_age: float
     """Seconds after which the page of an extra index may be too old to show a quarantine."""
+
+    async def confirm_if_young(self, request: ToolRequest, query: FileQuery) -> None:
+        """Fetch the page of a file now, if the stored one lists it as a recent upload."""
+        name, filename = query.project, query.filename
+        if not name or query.has_read_page or query.only_stored or query.is_offline:
+            return
+        if query.is_replaced or query.is_synthetic_url:
+            return  # The node's own index answers, and its host must not be asked.
+        if not query.kind.has_proxy:
+            if query.is_at_default_host:
+                await self.own_pages.confirm_if_young(name, filename)
+            return
+        for index_url in (OWN_INDEX, *self.catalog.indexes(name)):
+            if await self.own_pages.young.is_young(name, filename, index_url):
+                # Its host may be down while the index is not, as PyPI has two.
+                await self.listings.fetch_pages(request)
+                return
 
     def fetch_as_tool(self, request: ToolRequest, query: FileQuery) -> None:
         """Have the page of a file fetched after the install, unless a stored one lists it."""

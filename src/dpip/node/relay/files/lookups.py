@@ -17,7 +17,7 @@ from dpip.simple.repository import FileNotFound
 from dpip.simple.server import agent_of
 from dpip.store.catalog.digest_paths import DigestPath
 from dpip.store.catalog.file_records import PUBLIC_URLS
-from dpip.store.catalog.url_contents import record_at
+from dpip.store.catalog.url_contents import last_content, record_at
 
 if TYPE_CHECKING:
     from dpip.cache.files.files import Files
@@ -96,7 +96,15 @@ class FileLookups:
         return FileState(
             is_host_down=self.connections.is_down(request),
             is_stored=bool(query.sha256) and self.catalog.is_stored(query.sha256),
+            is_new_url=self._is_new_url(query),
         )
+
+    def _is_new_url(self, query: FileQuery) -> bool:
+        # A URL of PyPI has a digest, which shows a wrong hash without a download.
+        if not (query.is_requirement and query.sha256) or query.is_at_pypi:
+            return False
+        last = last_content(self.catalog, query.url, verify_tls=query.verify_tls)
+        return last is None or last.sha256 != query.sha256
 
     async def look_up(
         self, lookup: Lookup, request: ToolRequest, query: FileQuery, known: FileState

@@ -152,6 +152,8 @@ class FileState:
     """Whether the host has failed a moment ago, or must not be asked."""
     is_stored: bool = False
     """Whether the store has a file with the caller's hash."""
+    is_new_url: bool = False
+    """Whether the command requires a URL with a hash that this URL is not known to have."""
     is_stored_file_private: bool = False
     """Whether the store may have the file, and not for everybody."""
     refusal: DpipError | None = None
@@ -201,7 +203,7 @@ class SourceKind(enum.StrEnum):
     HOST = "host"
     """The node downloads it from the URL."""
     STALE_COPY = "stale copy"
-    """The store after all, if the host is down."""
+    """The store after all, if the host has failed."""
     PAGE = "page"
     """A new plan, by the SHA-256 on the project's page in place of the digest in the URL."""
     OWN_INDEX = "own index"

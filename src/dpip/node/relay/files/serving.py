@@ -87,6 +87,7 @@ class RelayedFiles:
         Raises NotForPackages to have the proxy ask the host itself.
         """
         query = replace(self.lookups.query(request, kind), is_stranger=not own.is_reader)
+        await self.late_pages.confirm_if_young(request, query)
         return await self._answer(request, own, query, self.lookups.state(request, query))
 
     async def _answer(
@@ -150,6 +151,12 @@ class RelayedFiles:
         return await job.own.serve_file(asked.http, key, filename)
 
     async def _from_stale_copy(self, job: _Job, error: DpipError | None) -> Response | None:
+        if job.known.is_new_url:
+            # If the host has other content, the tool has to report that.
+            if isinstance(error, UpstreamInvalid) and not isinstance(error, ForbiddenAddress):
+                return None
+            known = replace(job.known, is_new_url=False)
+            return await self._answer(job.request, job.own, job.query, known)
         # Refused credentials are an UpstreamUnavailable too, but the tool must hear of them.
         is_outage = isinstance(error, UpstreamUnavailable) and not isinstance(error, AccessDenied)
         if not is_outage or job.known.listing is None:
