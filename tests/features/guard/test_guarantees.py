@@ -182,7 +182,9 @@ class Case:
             case Source.URL:
                 return (self._url,)
             case Source.LOCAL:
-                return (self._local_file(),)
+                # As an argument, `dpip run` would refuse it too. The table has the least.
+                (listed := self._folder / "local.txt").write_text(self._local_file())
+                return ("-r", str(listed))
         return (self.name,)
 
     def _packed(self) -> Sequence[str]:

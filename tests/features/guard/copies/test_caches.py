@@ -166,8 +166,10 @@ def test_a_download_from_a_folder_is_judged_and_its_name_stays_here(
         Path("wheels", archive.filename).write_bytes(archive.content)
     with node(home, DPIP_COOLDOWN="7 days"):
         command(home, "block", NEW.sha256, "--why", "steals tokens")
-        done = dpip("download", "--no-index", "-f", "wheels", "-d", "got", "demo", "secret")
-        again = dpip("download", "--no-index", "-f", "wheels", "-d", "got", "demo")
+        # `dpip download` would refuse the file before it is saved.
+        download = ("download", "--no-index", "-f", "wheels", "-d", "got")
+        done = dpip("run", "--", str(require("pip")), *download, "demo", "secret")
+        again = dpip(*download, "secret")
     assert "got: demo==2.0 is blocked" in again.stderr
     assert (done.returncode, "steals tokens" in done.stderr) == (1, True)
     assert "cooldown, as the node does not know the files: secret==1.0" in done.stderr

@@ -91,12 +91,13 @@ def test_the_query_belongs_to_the_url_and_is_not_stored(world: ProxiedNode) -> N
 def test_neither_a_lock_nor_a_page_says_what_a_url_has(world: ProxiedNode) -> None:
     world.network.hosts[STORE] = Index([FORGED])
     assert get(world, FILE, host=STORE) == (200, FORGED.content)
-    assert get(world, FILE, FORGED_HASH) == (200, FORGED.content)
+    assert get(world, FILE, FORGED_HASH) == (200, LAMP.content), "the tool reports the mismatch"
     link = f'<a href="{FILE}#sha256={FORGED_HASH}">lamp</a>'
     world.company.replaced["lamp"] = Response(200, link.encode(), {"Content-Type": "text/html"})
     with world.command() as command:
         assert command.get(COMPANY, PAGE).status == 200
     world.network.is_down = True
+    assert get(world, FILE, FORGED_HASH) == (200, FORGED.content)
     assert get(world, FILE).status >= 500
 
 
