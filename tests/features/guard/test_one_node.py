@@ -174,24 +174,25 @@ def test_private_packages_are_not_held_back_and_not_revealed(home: Path, tmp_pat
 
 
 def test_quarantine_blocks_but_deletion_only_warns(home: Path, index: FixtureIndex) -> None:
-    bad = wheel("evil", "1.0")
+    bad, old = wheel("evil", "1.0"), wheel("demo", "0.1")
     index.add("evil", bad)
+    index.add("demo", old)
     with node(home) as running:
-        for name, archive in (("demo", OLD), ("evil", bad)):
+        for name, archive in (("demo", old), ("evil", bad)):
             assert filenames(running.url, name)
             assert ask(running.url + path_of(archive))[0] == 200
-        index.projects["demo"].remove(OLD)
+        index.projects["demo"].remove(old)
         index.status["evil"] = ("quarantined", "malware")
         until(lambda: not filenames(running.url, "evil"))
         until(lambda: ask(running.url + path_of(bad))[0] == 403)
         del index.projects["evil"]
         until(lambda: page(running.url, "evil") is None)
-        until(lambda: filenames(running.url, "demo") == [NEW.filename])
+        until(lambda: filenames(running.url, "demo") == [OLD.filename, NEW.filename])
     with node(home, "--offline") as running:
         assert b"quarantine: malware" in ask(running.url + path_of(bad))[1]
         assert ask(f"{running.url}/ipfs/f01551220{bad.sha256}")[0] == 410
-        assert ask(running.url + path_of(OLD)) == (200, OLD.content)
-        assert f"vanished: {OLD.filename}" in command(home, "status")
+        assert ask(running.url + path_of(old)) == (200, old.content)
+        assert f"vanished: {old.filename}" in command(home, "status")
 
 
 def test_no_file_vanishes_because_of_a_route(home: Path) -> None:

@@ -21,7 +21,7 @@ _ANY = "any"
 _PYTHONS = ((2, 7), *((3, minor) for minor in range(30)))
 
 
-class Environment(NamedTuple):
+class InstallTarget(NamedTuple):
     """A kind of machine. `interpreter` is such as "cp", or "cpt" for a free-threaded CPython."""
 
     platform: str
@@ -29,11 +29,11 @@ class Environment(NamedTuple):
     python: tuple[int, int]
 
 
-def environments_of(filename: str, requires_python: str) -> set[Environment]:
+def environments_of(filename: str, requires_python: str) -> set[InstallTarget]:
     """Return the environments that a file serves."""
     pythons = _allowed_by(requires_python)
     if (wheel := wheel_name(filename)) is None:
-        return {Environment("source", _ANY, each) for each in pythons if each >= (3, 0)}
+        return {InstallTarget("source", _ANY, each) for each in pythons if each >= (3, 0)}
     environments = set()
     for python_tag, abi, platform in wheel.tags():
         if not (match := re.fullmatch(r"([a-z]+)([0-9])([0-9]{0,2})", python_tag)):
@@ -42,18 +42,18 @@ def environments_of(filename: str, requires_python: str) -> set[Environment]:
         interpreter = _ANY if name == "py" else name + "t" * abi.endswith("t")
         runs_on_later = name == "py" or abi.startswith("abi3") or not match[3]
         environments |= {
-            Environment(platform, interpreter, each)
+            InstallTarget(platform, interpreter, each)
             for each in pythons
             if each == lowest or (runs_on_later and each[0] == lowest[0] and each > lowest)
         }
     return environments
 
 
-def covers(served: Set[Environment], wanted: Iterable[Environment]) -> bool:
+def covers(served: Set[InstallTarget], wanted: Iterable[InstallTarget]) -> bool:
     """Return whether files for `served` install in all of the environments `wanted`."""
     return all(
         any(
-            Environment(platform, interpreter, each.python) in served
+            InstallTarget(platform, interpreter, each.python) in served
             for platform in (each.platform, _ANY)
             for interpreter in (each.interpreter, _ANY)
         )

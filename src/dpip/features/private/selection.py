@@ -11,7 +11,7 @@ from packaging.specifiers import InvalidSpecifier, SpecifierSet
 from packaging.version import Version
 
 from dpip.base.errors import UsageError
-from dpip.features.private.environments import Environment, covers, environments_of
+from dpip.features.private.environments import InstallTarget, covers, environments_of
 from dpip.simple.filenames import parse_version
 from dpip.simple.names import normalize
 
@@ -123,12 +123,12 @@ def installers_choices(files: Iterable[UploadedFile]) -> set[tuple[str, Version]
 
 def _highest(files: Iterable[UploadedFile]) -> set[tuple[str, Version]]:
     """Return the releases that serve some environment which no preferred release serves."""
-    offered: dict[tuple[str, Version], set[Environment]] = defaultdict(set)
+    offered: dict[tuple[str, Version], set[InstallTarget]] = defaultdict(set)
     for file in files:
         if isinstance(release := file.release, Version):
             offered[file.project, release] |= environments_of(file.filename, file.requires_python)
     chosen = set()
-    served: dict[str, set[Environment]] = {}
+    served: dict[str, set[InstallTarget]] = {}
     # Installers take a pre-release only if there is no final one.
     by_preference = sorted(offered, key=lambda each: (not each[1].is_prerelease, each[1]))
     for project, version in reversed(by_preference):

@@ -443,12 +443,6 @@ class Catalog:
         keys = {file.key for file in records}
         return records if listed else records + [row for row in rows if row.key not in keys]
 
-    def entries_named(self, project: str, filename: str) -> list[File]:
-        """Return the entries with this name on a project's page."""
-        decoded = self._decode(project, lambda page: page.with_files_named(filename))
-        files = decoded.project.files if decoded else ()
-        return [file for file in files if file.filename == filename]
-
     def lists(self, project: str, key: str) -> bool:
         """Return whether a project's page lists a file with this key, without decoding the page."""
         return project in self._listing(key)
