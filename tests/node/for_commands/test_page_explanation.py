@@ -17,7 +17,7 @@ from tests.lib.uploading import token, upload
 from tests.lib.wheels import Archive, wheel
 
 pytestmark = pytest.mark.process
-ONE, TWO, THREE = (aged(wheel("lamp", version), 20) for version in ("1.0", "2.0", "3.0"))
+ONE, TWO, THREE = (aged(wheel("lamp", version), 40) for version in ("1.0", "2.0", "3.0"))
 
 
 @pytest.fixture

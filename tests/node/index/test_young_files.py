@@ -8,7 +8,10 @@ import pytest
 from tests.features.guard.records import aged, ask, command, path_of
 from tests.features.peers.processes import filenames
 from tests.lib.fixture_index import FixtureIndex
+from tests.lib.machine import Machine
 from tests.lib.nodes import dpip, node
+from tests.lib.public_index import PublicIndex
+from tests.lib.timeouts import expiring
 from tests.node.index.deleted_release import (
     GONE,
     OLD,
@@ -20,6 +23,7 @@ from tests.node.index.deleted_release import (
     yanked,
 )
 
+from dpip.client.node import queries
 from dpip.store.state.prefetched import keep_prefetched
 
 __all__ = ["home", "index"]  # fixtures
@@ -136,3 +140,24 @@ def test_another_index_cannot_withhold_a_file_of_upstream(index: FixtureIndex, h
         withdraw(other)
         assert dpip(*argv).returncode == 0
         assert ask(running.url + path_of(GONE)) == (200, GONE.content)
+
+
+@pytest.mark.full_except("plain uv")
+@pytest.mark.parametrize("client", ["plain uv", "dpip install"])
+def test_the_digest_in_a_url_of_pypi_does_not_bring_it_back(
+    machine: Machine, tmp_path: Path, client: str
+) -> None:
+    with PublicIndex(folder=tmp_path) as pypi:
+        upload(pypi)
+        for name in ("DPIP_INDEX_URL", "PIP_INDEX_URL", "UV_DEFAULT_INDEX"):
+            machine.environ.pop(name, None)
+        machine.environ |= pypi.variables | expiring(confirmed_page=0)
+        machine.dpip("install", "demo")
+        url = pypi._file_url(GONE)
+        withdraw(pypi)
+        if client == "plain uv":
+            node_url = queries.running(machine.data).url
+            status, body = ask(f"{node_url}/upstream/{url.removeprefix('https://')}")
+            assert (status, PIN in body.decode()) == (403, True)
+        else:
+            assert PIN in machine.dpip("install", "--force-reinstall", url, code=1).stderr
