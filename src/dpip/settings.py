@@ -12,6 +12,7 @@ from dpip.base.files import toml
 from dpip.base.http.invitation import Invitation
 from dpip.base.http.public_hosts import PublicHosts
 from dpip.base.http.urls import is_http_url
+from dpip.base.old_settings import migrated
 from dpip.base.system.places import default_home, expand_home
 from dpip.base.timeouts import Timeouts
 from dpip.base.units import OFF, parse_duration, parse_size
@@ -529,6 +530,7 @@ def from_file(path: Path) -> dict[str, Any]:
         values = toml.parse(path.read_text("utf-8"))
     except (OSError, ValueError) as error:
         raise UsageError(f"cannot read {path}: {error}") from None
+    values = migrated(path, values)
     for name in values:
         check_name(name, path)
     return values
@@ -544,6 +546,8 @@ def check_name(name: str, path: Path | None = None) -> None:
     place = f"{path}: " if path else ""
     similar = _similar(name, names())
     hint = f"did you mean {similar}?" if similar else "see `dpip config list`"
+    if path and not similar and name.isidentifier():
+        hint = f"remove it with `dpip config unset {name}`"
     raise UsageError(f"{place}unknown setting {name!r}", hint=hint)
 
 

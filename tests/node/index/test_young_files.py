@@ -12,6 +12,7 @@ from tests.lib.machine import Machine
 from tests.lib.nodes import dpip, node
 from tests.lib.public_index import PublicIndex
 from tests.lib.timeouts import expiring
+from tests.lib.waiting import until
 from tests.node.index.deleted_release import (
     GONE,
     OLD,
@@ -89,6 +90,35 @@ def test_a_prefetch_or_a_link_is_enough_only_for_other_files(
         assert bool(yanked(running)) == (status == 200)
         assert ask(running.url + path_of(GONE))[0] == status
         assert (PIN in command(home, "status")) == (status == 403)
+
+
+def test_a_link_of_the_node_waits_for_the_page_and_works_again_after_a_false_alarm(
+    index: FixtureIndex, home: Path
+) -> None:
+    upload(index)
+    with node(home) as running:
+        download(running)
+        del index.projects["demo"]
+        status, body = ask(running.url + path_of(GONE))
+        assert (status, PIN in body.decode()) == (403, True)
+    upload(index)
+    with node(home, port=0, **expiring(confirmed_page=0)) as running:
+        assert ask(running.url + path_of(GONE)) == (200, GONE.content)
+
+
+def test_the_gateway_withholds_it_until_the_pin(index: FixtureIndex, home: Path) -> None:
+    path = f"/ipfs/f01551220{GONE.sha256}"
+    upload(index)
+    with node(home) as running:
+        download(running)
+        assert ask(running.url + path)[0] != 410
+        withdraw(index)
+        assert filenames(running.url, "demo") == [OLD.filename]
+        until(lambda: ask(running.url + path)[0] == 410)
+    with node(home, "--offline") as running:
+        assert ask(running.url + path)[0] == 410
+        command(home, "store", "pin", GONE.filename)
+        until(lambda: ask(running.url + path) == (200, GONE.content))
 
 
 @pytest.mark.parametrize("status", [401, 403, 503])

@@ -96,7 +96,8 @@ class AccessControl:
         client, forwarded = request.get("client"), header(request, b"x-forwarded-for") or ""
         # Each proxy appends its client; what comes before that is the client's own claim.
         for text in reversed(forwarded.split(",")):
-            address = parse_address(text.strip())
+            # Azure's Application Gateway adds the port, as in 192.0.2.7:4711 or [2001:db8::7]:4711.
+            address = parse_address(text.strip()) or parse_address(_hostname(text.strip()))
             if address is None or client is None or not is_inside(client[0], self._proxies):
                 break
             client = request.scope["client"] = (str(address), 0)

@@ -259,7 +259,7 @@ class Policy:
     async def _after_quarantine_check(
         self, serve: FileHandler, request: Request, file: RequestedFile
     ) -> Response:
-        """Have `serve` send a file. If its project is in quarantine, update its page first."""
+        """Have `serve` send a file. If it is or may be in quarantine, update its page first."""
         # Only the project's own page shows that its quarantine has ended, or that a file which an
         # extra index has put in quarantine is also upstream's.
         name = project_from_filename(file.archive_name) or ""
@@ -268,6 +268,8 @@ class Policy:
         ):
             with contextlib.suppress(DpipError):
                 await self._pages.update(PageRequest(name))
+        if not (file.only_stored or file.is_metadata):
+            await self._pages.confirm_if_young(name, file.archive_name)
         return await serve(request, file)
 
     async def _if_admitted(

@@ -139,6 +139,7 @@ class _ArchiveFinder:
         """Yield the SHA-256 of each file that may be blocked, and its name if that is known."""
         catalog, policy = self._guard.catalog, self._guard.policy
         yield from ((sha256, "") for sha256 in policy.by_hash)
+        yield from self._guard.young_deletions.withheld()
         quarantined = {each.project for each in policy.quarantines.in_force}
         for name in {*policy.by_name, *self._with_malware.current(), *quarantined}:
             rules = self._guard.rules(name)
@@ -224,6 +225,7 @@ class BlockedContent:
         self._refreshing = asyncio.Lock()
         self._refreshed_in: tuple[int, float] | None = None
         self._found_at: tuple[object, ...] = ()
+        self._young = guard.young_deletions
 
     def reason(self, cid: CID) -> str | None:
         """Return why a CID is not served, which may be empty; None if it is served."""
@@ -272,7 +274,9 @@ class BlockedContent:
 
     def find_hidden(self) -> None:
         """Work out the CIDs under the present rules. Blocks."""
-        if (version := self._finder.version()) == self._found_at:
+        # A pin ends the refusal of a young deleted file, and changes no version.
+        version = (*self._finder.version(), self._young.withheld())
+        if version == self._found_at:
             return
         blocked = self._finder.blocked()
         # Only after a change, because the released chunks are then hidden again.
