@@ -176,7 +176,8 @@ OTHER_NAMES: dict[str, str] = {
 
 def print_cached_result(argv: Sequence[str]) -> bool:
     """Print the result that a command line had before, if it still holds; return whether it did."""
-    if argv[0] != "resolve":
+    # Under sudo, the result also depends on the rules of the caller (`cli/as_root.py`).
+    if argv[0] != "resolve" or "SUDO_UID" in os.environ:
         return False
     from dpip.features.resolve import command_cache
 
@@ -210,11 +211,18 @@ def rules_in_force(settings: Settings) -> RulesInForce:
     return in_force.rules_in_force(settings)
 
 
+def list_rules(settings: Settings) -> Sequence[tuple[str, str, str, str]]:
+    """Return each thing that a home has chosen about packages, as an `OwnerChoice`."""
+    from dpip.features.guard.policy.choices import choices_of
+
+    return list(choices_of(settings))
+
+
 def import_rules() -> None:
     """Import all that is needed to read a home's rules, before root gives up its rights."""
     from importlib import import_module
 
-    for name in ("policy.in_force", "policy.policy"):
+    for name in ("policy.choices", "policy.in_force", "policy.policy"):
         import_module(f"dpip.features.guard.{name}")
     for name in ("dpip.store.state.shared_state", "encodings.idna", "filelock", "msgspec"):
         import_module(name)

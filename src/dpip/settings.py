@@ -21,7 +21,6 @@ DEFAULT_HOST = "127.0.0.1"
 DEFAULT_PORT = 4747
 DEFAULT_INDEX_FILE = Path(__file__).with_name("default-index.txt")
 """Written by `make release INDEX=…`: the published index that a new installation follows."""
-THIS_MACHINE = ("127.0.0.0/8", "::1/128")
 ENVIRONMENT_PREFIX = "DPIP_"
 SECRETS = frozenset({"cluster_secret", "database_url", "team"})
 """Settings that hold a password or a token. URLs may contain one too."""
@@ -230,6 +229,7 @@ Text = Annotated[str, _Kind("text", str)]
 Flag = Annotated[bool, _Kind("on or off", _parse_flag)]
 OptionalFlag = Annotated[bool | None, _Kind("on or off", _parse_flag)]
 TextList = Annotated[tuple[str, ...], _Kind("a list of strings", _parse_list)]
+OptionalTextList = Annotated[tuple[str, ...] | None, _Kind("a list of strings", _parse_list)]
 FeedList = Annotated[tuple[str, ...], _Kind("on, off or a list of strings", _parse_feeds)]
 HostList = Annotated[tuple[str, ...], _Kind("a list of hosts", _parse_hosts)]
 Port = Annotated[int, _Kind("a port from 0 to 65535", int, highest=65535)]
@@ -308,9 +308,10 @@ class Settings(NamedTuple):
     """URL at which others reach this node, with a proxy's path. Default: where it listens."""
     public_services: ServiceList = ()
     """Services that clients without a token may use, separated by commas: "public-packages",
-    "koi-net", "ipfs-gateway" and "ipns-publishing". Without this setting, all packages need a token
-    or an address in `private_readers`. KOI-net is then open only on a node with `first_contact`,
-    `trusted_nodes` or an added peer, and the gateway only on one that publishes an index."""
+    "koi-net", "ipfs-gateway" and "ipns-publishing". Without this setting, other machines need a
+    token or an address in `private_readers`. KOI-net is then open only on a node with
+    `first_contact`, `trusted_nodes` or an added peer, and the gateway only on one that publishes an
+    index."""
     allowed_hosts: TextList = ()
     """Additional host names that clients may use, such as pypi.example, separated by commas."""
     trusted_proxies: TextList = ()
@@ -323,8 +324,10 @@ class Settings(NamedTuple):
     by commas."""
     allow_unsigned: Flag = False
     """Accept peers that use KOI-net 1.0, which has no signatures."""
-    private_readers: TextList = THIS_MACHINE
-    """Networks whose clients may read private packages without a token, separated by commas."""
+    private_readers: OptionalTextList = None
+    """Networks whose clients may read all packages without a token, separated by commas. All other
+    clients need one, also on this machine. Default: this machine's clients get public packages
+    without a token, and nobody gets private ones."""
     cooldown: Duration = ""
     """Minimum age of the files on project pages, such as "7 days". Private packages are exempt."""
     cooldown_exceptions: TextList = ()
@@ -581,7 +584,8 @@ def _validated(value: object, value_type: Any, kind: _Kind) -> Any:
     if isinstance(value, list | tuple):
         value = tuple(value)
         are_strings = all(isinstance(item, str) for item in value)
-        is_valid = value_type == tuple[str, ...] and are_strings and len(value) <= kind.highest
+        is_list = tuple[str, ...] in {value_type, *get_args(value_type)}
+        is_valid = is_list and are_strings and len(value) <= kind.highest
     elif isinstance(value, int | float):
         if value_type is float and type(value) is int:
             value = float(value)

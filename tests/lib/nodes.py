@@ -6,6 +6,9 @@
 Both run inside the test's process, which takes a fortieth of the time of starting Python. Use
 `node_process` and `dpip_process` only if the test is about processes: kills, signals, limits, the
 start, file descriptors, or commands at the same time.
+
+A test asks these nodes without a token, so they have this machine in `private_readers`. For a node
+with dpip's default, pass `**DEFAULT_READERS`. The nodes that commands start have the default.
 """
 
 from __future__ import annotations
@@ -21,6 +24,7 @@ import threading
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Any
 from unittest.mock import patch
 
 import pytest
@@ -30,10 +34,13 @@ from tests.lib.in_process import NodeThread
 
 from dpip import settings
 from dpip.__main__ import main
+from dpip.base.http.addresses import THIS_MACHINE
 from dpip.client.command import pip_commands
 from dpip.client.node import users
 
 Done = subprocess.CompletedProcess[str]
+DEFAULT_READERS: dict[str, Any] = {"DPIP_PRIVATE_READERS": ""}
+_TEST_IS_READER = {"DPIP_PRIVATE_READERS": ",".join(THIS_MACHINE)}
 
 
 class AnyNode:
@@ -84,7 +91,8 @@ def node(home: Path, *flags: str, port: int = 0, **environ: str) -> Iterator[Loc
     """Run a node with these options of `dpip node run` and variables; stop it at the end."""
     assert "PYTHONPATH" not in environ, "only a new process reads it: use `node_process`"
     running = LocalNode(
-        ["run", "--home", str(home), "--port", str(port), *flags], os.environ | environ
+        ["run", "--home", str(home), "--port", str(port), *flags],
+        _TEST_IS_READER | os.environ | environ,
     )
     running.home = home
     # `dpip node stop` would end the whole test run, because that is the node's process.
@@ -109,7 +117,7 @@ def node_process(home: Path, *flags: str, port: int = 0, **environ: str) -> Iter
         stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,
         text=True,
-        env={**os.environ, **environ},
+        env={**_TEST_IS_READER, **os.environ, **environ},
     )
     assert process.stdout is not None
     assert process.stderr is not None

@@ -8,6 +8,9 @@ and the owner's links and records could lead it to write or kill anything.
                                                   stops if that would lose something of the owner's:
                                                   `in_own_directories`
 
+Plain sudo gives root a data directory of its own. A command that chooses packages then stops if the
+caller's has a team, an index or rules that root's lacks.
+
 Root never copies the owner's settings, and never turns the files of a tool off. A copy that misses
 one setting would install a stranger's package as root.
 """
@@ -18,6 +21,7 @@ import contextlib
 import json
 import os
 import sys
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip import settings
@@ -30,9 +34,11 @@ from dpip.home import OWN_HOME_HINT, Home
 if TYPE_CHECKING:
     import argparse
     from collections.abc import Iterator
-    from pathlib import Path
 
     from dpip.cli.additions import CommandTable
+
+_STORE_PACKAGES = frozenset({"prefetch", "snapshot create", "mirror sync"})
+"""Commands that choose packages, and keep them in the data directory."""
 
 
 @contextlib.contextmanager
@@ -48,7 +54,11 @@ def for_command(names: set[str], args: argparse.Namespace, table: CommandTable) 
     home = settings.named_home().absolute()
     owner = users.other_owner(home)
     if owner is None and "completion" not in names:
-        _warn_of_folder_above(home)
+        if "node stop" in names and users.can_replace(home) and _stop_node_of_root(home):
+            raise SystemExit(0)
+        _refuse_folder_above(home)
+        if names & _STORE_PACKAGES:
+            _require_rules_of_caller(table)
     # Only root can install a unit of systemd, which then runs as the owner.
     needs_root = "node service" in names and sys.platform == "linux"
     if owner is not None and not needs_root and "completion" not in names:
@@ -167,13 +177,8 @@ def in_own_directories(table: CommandTable, *, installs: bool = True) -> Iterato
         _leave_cache_of_uv()
     home = settings.named_home().absolute()
     if (owner := users.other_owner(home)) is None:
-        _warn_of_folder_above(home)
-        # The variable comes first, because `default_home` imports a slow library.
-        is_sudo = installs and not _is_without_sudo()
-        if is_sudo and (caller := users.sudo_caller_with(default_home())) is not None:
-            sys.stderr.write(
-                f"dpip: warning: under sudo, the team and the rules of {caller} do not apply\n"
-            )
+        _refuse_folder_above(home)
+        _require_rules_of_caller(table)
         yield
         return
     from dpip.client.run import temporary_home, without_node  # noqa: PLC0415 - rarely needed
@@ -185,6 +190,7 @@ def in_own_directories(table: CommandTable, *, installs: bool = True) -> Iterato
             raise _refusal(home, owner, problem)
         if installs and settings.load().offline:
             raise _refusal(home, owner, "root cannot install offline what that user has stored")
+        _require_rules_of_caller(table)
         name = users.name_of(owner)
         sys.stderr.write(f"dpip: not cached: root does not use {home}, which belongs to {name}\n")
         if _is_without_sudo():
@@ -192,12 +198,55 @@ def in_own_directories(table: CommandTable, *, installs: bool = True) -> Iterato
         yield
 
 
-def _warn_of_folder_above(home: Path) -> None:
-    """Warn if another user could replace a data directory of root. Root has chosen that path."""
-    if (owner := users.other_owner_above(home)) is not None:
-        sys.stderr.write(
-            f"dpip: warning: root's data directory {home} is below a folder of"
-            f" {users.name_of(owner)}, who can replace it, and so make root write anywhere\n"
+def _require_rules_of_caller(table: CommandTable) -> None:
+    """Raise HomeOfAnotherUser if sudo's caller has a team, an index or rules that root lacks."""
+    # The variable comes first, because `default_home` imports a slow library.
+    if _is_without_sudo() or not users.is_root():
+        return
+    if (found := users.of_sudo_caller(default_home())) is None:
+        return
+    caller, home = found[0], Path(found[1])
+    name = users.name_of(caller)
+    table.import_rules()
+    without_sudo = f"run the command as {name}, without sudo"
+    try:
+        # Even reading a database creates files beside it, which must not belong to root.
+        answer = users.call_as(caller, lambda: json.dumps(table.list_rules(settings.saved(home))))
+    except ChildProcessError as error:
+        message = f"root cannot tell whether {name} has a team or rules: {error}"
+        raise HomeOfAnotherUser(message, hint=without_sudo) from None
+    if not (of_caller := json.loads(answer)):
+        return
+    from dpip.base.http.urls import index_root  # noqa: PLC0415 - rarely needed
+    from dpip.base.pip.indexes import pip_index, public_index_url  # noqa: PLC0415 - rarely needed
+
+    own = settings.load()
+    of_root = {(kind, value) for kind, value, *_ in table.list_rules(own)}
+    if any(kind == "index" for kind, *_ in of_caller):
+        # `dpip setup` always sets `index_url`, mostly to PyPI or to what root's pip has too.
+        urls = public_index_url(), own.index_url or pip_index("", os.environ) or ""
+        of_root |= {("index", index_root(url) or "") for url in urls}
+    lost = [
+        (what, command) for kind, value, what, command in of_caller if (kind, value) not in of_root
+    ]
+    if lost:
+        commands = ", ".join(f"`sudo -H {command}`" for _, command in lost[:3])
+        more = f" and {len(lost) - 1} more" if len(lost) > 1 else ""
+        raise HomeOfAnotherUser(
+            f"under sudo, root would ignore what {name} has set: {lost[0][0]}{more}",
+            hint=f"{without_sudo}, or first give root the same: {commands}",
+        )
+
+
+def _refuse_folder_above(home: Path) -> None:
+    """Raise HomeOfAnotherUser if another user could replace a data directory of root."""
+    if (owner := users.can_replace(home)) is not None:
+        name = users.name_of(owner)
+        raise HomeOfAnotherUser(
+            f"root's data directory {home} is below a folder of {name}, who can replace it, and so"
+            " make root write anywhere",
+            hint=f"run the command as {name}, or give root another place, with"
+            " `export DPIP_HOME=/var/cache/dpip`",
         )
 
 

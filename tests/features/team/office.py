@@ -20,6 +20,7 @@ from tests.lib.timeouts import patient
 from tests.lib.wheels import Archive, wheel
 
 from dpip.__main__ import main
+from dpip.base.http.addresses import THIS_MACHINE
 from dpip.base.http.invitation import Invitation
 from dpip.compose import CompleteNode, build
 from dpip.features.guard.policy.store import RuleLog
@@ -74,6 +75,7 @@ class Office(contextlib.AsyncExitStack):
         settings.setdefault("index_url", self.index.url)
         # On a closed node, each test that a stranger gets nothing would pass.
         settings.setdefault("public_services", ("public-packages",))
+        settings.setdefault("private_readers", THIS_MACHINE)
         settings.setdefault("timeouts", patient())
         node = build(Settings(home=self.folder / name, **settings))
         self.push_async_callback(node.aclose)

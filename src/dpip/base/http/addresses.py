@@ -10,9 +10,19 @@ from dpip.base.errors import UsageError
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
+THIS_MACHINE = ("127.0.0.0/8", "::1/128")
 
-def is_reader_address(networks: Sequence[str], address: str) -> bool:
-    """Return whether an address is in `private_readers`. Raises UsageError for invalid networks."""
+
+def admitted_networks(private_readers: Sequence[str] | None) -> Sequence[str]:
+    """Return the networks that need no token for what is public.
+
+    An owner who has left this machine out of the setting may have a proxy or a tunnel on it.
+    """
+    return THIS_MACHINE if private_readers is None else private_readers
+
+
+def is_listed_address(networks: Sequence[str], address: str) -> bool:
+    """Return whether an address, or "localhost", is in some networks. Raises UsageError."""
     return is_inside("127.0.0.1" if address == "localhost" else address, parse_networks(networks))
 
 

@@ -13,7 +13,7 @@ from .files import user_id
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterator
     from pathlib import Path
 
 
@@ -36,15 +36,18 @@ def other_owner(path: "str | os.PathLike[str]") -> int | None:
 
 def other_owner_above(path: "str | os.PathLike[str]") -> int | None:
     """Return a user who owns a folder above a path, if this is root and that user is not."""
+    return next(_other_owners_above(path), None)
+
+
+def _other_owners_above(path: "str | os.PathLike[str]") -> "Iterator[int]":
     if not is_root():
-        return None
+        return
     for spelling in (os.path.abspath(path), os.path.realpath(path)):
         folder = spelling
         while (parent := os.path.dirname(folder)) != folder:
             if (owner := _owner_unless_root(folder)) is not None and not _is_for_everybody(folder):
-                return owner
+                yield owner
             folder = parent
-    return None
 
 
 def _is_for_everybody(folder: str) -> bool:
@@ -97,22 +100,37 @@ def is_in_session_of(user: int) -> bool:
     return user in map(_owner_unless_root, inherited)
 
 
-def sudo_caller_with(path: "os.PathLike[str]") -> str | None:
-    """Return the name of the user who has run sudo, if they have a path that root has in its home.
+def can_replace(path: "str | os.PathLike[str]") -> int | None:
+    """Return a user who owns a folder above a path of root, and has an account on this machine.
 
-    For root's `~/.cache`, that is whether `~alice/.cache` exists. Nothing there is read.
+    The owner of a folder that is mounted into a container has none, and so runs nothing there.
+    """
+    return next((owner for owner in _other_owners_above(path) if _folder_of(owner)), None)
+
+
+def of_sudo_caller(path: "os.PathLike[str]") -> tuple[int, str] | None:
+    """Return the user who has run sudo, and their path for one that root has in its home.
+
+    For root's `~/.cache`, that is `~alice/.cache`. Returns None unless it exists.
     """
     caller = os.environ.get("SUDO_UID", "")
-    if sys.platform != "win32" and is_root() and caller.isdecimal() and int(caller) != 0:
+    if not (is_root() and caller.isdecimal() and int(caller) != 0):
+        return None
+    if (folder := _folder_of(int(caller))) is None:
+        return None
+    theirs = os.path.join(folder, os.path.relpath(path, os.path.expanduser("~")))
+    return (int(caller), theirs) if os.path.lexists(theirs) else None
+
+
+def _folder_of(user: int) -> str | None:
+    """Return the home directory of a user; None if there is no such account."""
+    if sys.platform != "win32":
         import pwd
 
         try:
-            account = pwd.getpwuid(int(caller))
+            return pwd.getpwuid(user).pw_dir or "/"
         except (KeyError, OverflowError):
-            return None
-        below_home = os.path.relpath(path, os.path.expanduser("~"))
-        if os.path.lexists(os.path.join(account.pw_dir, below_home)):
-            return account.pw_name
+            pass
     return None
 
 

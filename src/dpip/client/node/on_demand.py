@@ -41,6 +41,7 @@ from dpip.base.errors import (
 )
 from dpip.base.files.cache_directory import state
 from dpip.base.http.addresses import is_loopback
+from dpip.base.http.invitation import Invitation
 from dpip.base.timeouts import Timeouts
 from dpip.client.node import node_environment
 from dpip.client.node.control import (
@@ -173,8 +174,24 @@ def _check_settings_for_new_node(settings: Settings) -> None:
     `DPIP_OFFLINE=1 dpip install` must not leave an offline node to other machines, or to the pip
     and uv that use its port after `dpip setup`.
     """
-    if serves_others(settings.home) or has_fixed_port(settings.home):
+    home = settings.home
+    if serves_others(home):
         _require_same_settings(settings, None)
+    elif has_fixed_port(home):
+        # `dpip join` does not save DPIP_TEAM, but it has set up plain tools for that team.
+        if settings.team and not saved(home).team and _has_joined(home, settings.team):
+            settings = settings._replace(team="")
+        _require_same_settings(settings, None)
+
+
+def _has_joined(home: Path, invitation: str) -> bool:
+    if not Home(home).has_state():
+        return False
+    from dpip.store.state.state import State  # noqa: PLC0415 - slow, rarely needed
+
+    with contextlib.closing(State(home)) as state:
+        key = Invitation.parse(invitation).key
+        return bool(state.read("SELECT 1 FROM teams WHERE is_joined=1 AND key=?", key))
 
 
 def start_if_missing(settings: Settings) -> RunningNode:

@@ -76,7 +76,7 @@ def note_only_here(home: Path, what: str) -> None:
 
 
 def warn_that_members_ignore_mirror_rules(home: Path) -> None:
-    """Warn that a mirror's rules do not restrict team members, if a home has a mirror and members.
+    """Warn that most rules of a mirror do not restrict members, if a home has a mirror and members.
 
     The rules in `mirror.toml` select the packages that the home mirrors, and an administrator could
     take them for a policy of the team. The warning is printed once for each version of the rules,
@@ -86,7 +86,7 @@ def warn_that_members_ignore_mirror_rules(home: Path) -> None:
         rules = toml.parse(Home(home).mirror_config.read_text("utf-8")).get("mirror")
     except (OSError, ValueError):
         return  # There is no mirror, or its own commands report the error.
-    if not isinstance(rules, dict) or not rules.keys() - {"publish"}:
+    if not isinstance(rules, dict) or not rules.keys() - {"publish", "deny"}:
         return  # The mirror has no rule that selects packages.
     version = hashlib.sha256(repr(rules).encode()).hexdigest()
     # A database that is full or damaged is for the command itself to report.
@@ -96,9 +96,9 @@ def warn_that_members_ignore_mirror_rules(home: Path) -> None:
         if databases.catalog.get_mark(_WARNED_OF_RULES) == version:
             return
         sys.stderr.write(
-            "warning: the mirror's rules, such as its allow list, do not bind the members of a"
-            " team: they get from the index what the mirror leaves out\n"
-            "hint: what binds them is `dpip block`, the settings cooldown and osv_feeds, and"
+            "warning: except for deny, the mirror's rules only choose what is stored, and do not"
+            " bind the members of a team: they get from the index what the mirror leaves out\n"
+            "hint: what binds them is deny, `dpip block`, the settings cooldown and osv_feeds, and"
             " `dpip rules route`\n"
         )
         databases.catalog.set_mark(_WARNED_OF_RULES, version).result()

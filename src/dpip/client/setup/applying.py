@@ -52,6 +52,7 @@ def apply(plan: SetupPlan, record: SetupRecord, *, as_service: bool) -> str | No
         service_file = _start(config, as_service=as_service)
         record.port = config.port
         _write_files(plan, record)
+        record.needs_token |= plan.scope == "user"
         _forget_restored_files(plan, record)
     return service_file
 

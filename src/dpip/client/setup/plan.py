@@ -15,8 +15,6 @@ from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
 
 from dpip import settings
-from dpip.base.http.addresses import is_reader_address
-from dpip.base.http.credentials import Credentials
 from dpip.base.http.invitation import Invitation
 from dpip.base.http.public_hosts import PublicHosts
 from dpip.base.pip.config import is_on_node
@@ -44,7 +42,7 @@ FIRST_PORT, PORTS = 20000, 10000
 
 @dataclass(frozen=True)
 class SetupPlan:
-    """What `dpip setup` will write. `node_url` has a token if reading needs one."""
+    """What `dpip setup` will write. `node_url` may have a token."""
 
     config: Settings
     own_settings: Mapping[str, Any]
@@ -76,12 +74,14 @@ def make_plan(
     config: Settings, own: Mapping[str, Any], scope: str, uv_method: UvConfigMethod
 ) -> SetupPlan:
     """Work out the new text of each file of the package tools and of the shells."""
-    node_url = _url(config, scope)
+    # Tokens are this user's secrets, so they are written for no other scope. What DPIP_TEAM allows
+    # ends with that variable: the next job on a runner may be a stranger's.
+    has_tokens = scope == "user" and config.team == settings.saved(config.home).team
+    node_url = _url(config, with_reader_token=has_tokens)
     url = node_url + SETUP_PREFIX
     indexes = _public_hosts(config).indexes
     team = None
-    # The token is this user's secret, so it is written for no other scope.
-    if config.team and scope == "user":
+    if config.team and has_tokens:
         team = Invitation.parse(config.team)
         indexes = {**indexes, **team_credentials.proxied_index(team)}
 
@@ -131,18 +131,14 @@ def _public_hosts(config: Settings) -> PublicHosts:
         return PublicHosts([*config.public_hosts, *databases.state.team_hosts()])
 
 
-def _url(config: Settings, scope: str) -> str:
-    """Return the URL by which tools reach the home's node, with a token if reading needs one."""
+def _url(config: Settings, *, with_reader_token: bool) -> str:
+    """Return the URL by which tools reach the home's node."""
     host = {"0.0.0.0": "127.0.0.1", "::": "::1"}.get(config.http_host, config.http_host)
     url = config._replace(host=host).url
-    if scope == "global":
+    if not with_reader_token:
         return url
-    # Without a token, tools would send the credentials that netrc has for this host, and be
-    # refused.
-    if Credentials().find(url) or not is_reader_address(config.private_readers, host):
-        prepare(config.home)  # The key of the token is kept there.
-        return with_token(url, Owner(config.home).reader_token())
-    return url
+    prepare(config.home)  # The key of the token is kept there.
+    return with_token(url, Owner(config.home).reader_token())
 
 
 def own_settings(config: Settings, port: int | None, record: SetupRecord) -> dict[str, Any]:

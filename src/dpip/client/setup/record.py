@@ -31,6 +31,8 @@ class SetupRecord:
     node: str = ""
     port: int = 0
     is_for_team: bool = False
+    needs_token: bool = False
+    """The owner's tools have the token that they are to have, so the node trusts no socket."""
     has_installed_service: bool = True
     """False if the home has no service, or one that the user has installed."""
     has_started_node: bool = False

@@ -27,7 +27,7 @@ from urllib.parse import urlsplit
 from starlette.responses import Response
 
 from dpip.base.errors import DiskFull, DpipError, HomeNotWritable
-from dpip.base.http.addresses import is_reader_address
+from dpip.base.http.addresses import admitted_networks, is_listed_address
 from dpip.base.system.files import make_private
 from dpip.features.peers.added_peers import AddedPeers
 from dpip.features.peers.blocked_nodes import BlockedNodes
@@ -418,7 +418,8 @@ class KoiNode:
         if PublicService.KOI_NET in open_services(settings, choices):
             return True
         with contextlib.suppress(ValueError):
-            if is_reader_address(settings.private_readers, urlsplit(url).hostname or ""):
+            networks = admitted_networks(settings.private_readers)
+            if is_listed_address(networks, urlsplit(url).hostname or ""):
                 return True
         text = "a node has not become a peer, because koi-net is not in the setting public_services"
         log.warning(text, extra={"cause": "closed to peers"})

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from functools import partial
 from typing import TYPE_CHECKING
 
 from prometheus_client.core import GaugeMetricFamily
@@ -33,7 +34,9 @@ if TYPE_CHECKING:
 
     from prometheus_client import Metric
     from starlette.requests import Request
+    from starlette.responses import Response
 
+    from dpip.base.handlers.responses import Handler
     from dpip.features.peers.discovery.koi import PeerGraph
     from dpip.features.peers.events.index_heads import IndexHeads
     from dpip.features.peers.koi_node import KoiConnection
@@ -95,7 +98,13 @@ class PeersService(Service, Explainer):
         server = PeerServer(
             self.network, sources.exchange.contents, sources.access, sources.recipes
         )
-        self.port = PeerPort(core.settings, self.network, server.on_peer_port, core.stranger_budget)
+
+        async def unless_restored(answer: Handler, request: Request) -> Response:
+            await core.rule_checks.require_nothing_forgotten()
+            return await answer(request)
+
+        on_peer_port = partial(unless_restored, server.on_peer_port)
+        self.port = PeerPort(core.settings, self.network, on_peer_port, core.stranger_budget)
 
         self.routes = [
             Route(
@@ -109,7 +118,7 @@ class PeersService(Service, Explainer):
                 f"/peer{AND_BELOW}",
                 None,
                 Access.OWN_CREDENTIALS,
-                lambda _: server.answer,
+                lambda _: partial(unless_restored, server.answer),
                 service=_service_of_peer,
             ),
         ]

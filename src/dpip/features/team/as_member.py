@@ -128,11 +128,13 @@ class MemberRole:
             supervisor.start("renewal of access", self._renew_access, every=CHECK_INTERVAL)
 
     def _refused_invitation(self) -> Problem | None:
-        if not isinstance(refusal := self._client.problem, InvitationRefused):
+        if not isinstance(
+            refusal := self.membership.refusal or self._client.problem, InvitationRefused
+        ):
             return None
         if self._client.renewal.failure is not None:
             return None  # `_renew_access` reports the cause.
-        message = "The team server refuses this machine, so new blocks and rules do not arrive."
+        message = "The team server refuses this machine, so it serves no packages."
         return Problem("team", message, refusal.hint, refusal.message, is_degraded=True)
 
     async def aclose(self) -> None:

@@ -29,6 +29,7 @@ from dpip.home import Home
 from dpip.node.access.policy import Access, Route
 from dpip.store import team_config
 from dpip.store.state.postgres.model import DatabaseUnavailable, WrongDatabase
+from dpip.store.state.restores import RESUME_HINT
 from koinode.errors import UnreadableKey
 from koinode.signing import PrivateKey, key_id
 
@@ -44,6 +45,15 @@ if TYPE_CHECKING:
     from dpip.features.team.answers import TeamAttention
     from dpip.node.core import NodeCore
     from dpip.store.state.postgres.servers import ListedServer
+
+
+class ServerWaiting(DpipError):
+    """The server was restored, and serves only its members until `dpip team resume` (HTTP 503)."""
+
+    slug = "server-waiting"
+    exit_code = 6
+    http_status = 503
+    default_hint = RESUME_HINT
 
 
 class ServerRole:
@@ -71,6 +81,7 @@ class ServerRole:
         else:
             self.members = Members(core.stored.catalog, core.stop)
         self._issuer = RulesIssuer(core, guard)
+        core.rule_checks.add_for_restores(self._require_resumed)
         server = TeamServer(core, identity_tokens, self._issuer, self.members, self._key)
         # Members believe only what the team server has signed, so it signs refusals too.
         self.route = Route(
@@ -80,6 +91,14 @@ class ServerRole:
             lambda _: server.answer,
             refuses_credentials=True,
         )
+
+    async def _require_resumed(self) -> None:
+        if await self._issuer.is_waiting():
+            # Tools show only the message.
+            raise ServerWaiting(
+                "this server was restored, and may lack blocks and private names: it serves no"
+                " packages until its owner runs `dpip team resume`"
+            )
 
     async def _key(self) -> PrivateKey:
         """Return the key by which members know the team. A single server uses its node's."""

@@ -26,7 +26,7 @@ from dpip.base.system.clock import clock_offset, is_recent
 from dpip.features.identity.client.renewal import AccessRenewal
 from dpip.features.identity.protocol import SignInUnavailable, connection_for, is_from_sign_in
 from dpip.features.team import protocol
-from dpip.ipc.relay_protocol import PUBLIC_ONLY
+from dpip.ipc.relay_protocol import HAS_TEAM_RULES, PUBLIC_ONLY
 from dpip.simple.client import IndexClient, ask, body
 from dpip.simple.repository import CERTIFICATE_HINT, NodeRefused, UpstreamUnavailable
 
@@ -45,6 +45,7 @@ PROOF_AGE = 30.0
 """Seconds for which a signed answer shows who is at the address."""
 MAX_HELLO = 4096
 """Bytes of the answer to `AskKey`, which may come from a stranger."""
+_TO_LEAVE = "to do without the team and its rules, run `dpip leave`"
 
 
 class TeamError(UpstreamUnavailable):
@@ -210,7 +211,7 @@ class TeamClient:
             if is_refused and await self.renewal.renew_after_refusal():
                 answer = await self._exchange(query)
             if isinstance(answer, protocol.TokenRefused):
-                raise self._refusal()
+                raise self._failed_renewal() or self.refusal()
         except TeamError as error:
             self.problem = error
             raise
@@ -256,24 +257,29 @@ class TeamClient:
         """Close all connections."""
         await self._pool.aclose()
 
-    def _refusal(self) -> InvitationRefused:
+    def _failed_renewal(self) -> TeamError | None:
+        """Return the outage through which the token has expired. That is no refusal."""
+        if not isinstance(failure := self.renewal.failure, SignInUnavailable):
+            return None
+        return TeamError(
+            f"your access to the team cannot be renewed at the moment: {failure.message}",
+            hint="check the network or the VPN; dpip tries again by itself",
+        )
+
+    def refusal(self) -> InvitationRefused:
+        """Return the error for a token that the team server has refused."""
         url = self.invitation.url
         if not is_from_sign_in(self.invitation):
             return InvitationRefused(
                 f"the team server {url} refuses the invitation: it is wrong, has expired or"
-                " was revoked"
-            )
-        failure = self.renewal.failure
-        if isinstance(failure, SignInUnavailable):
-            return InvitationRefused(
-                f"your access to the team cannot be renewed at the moment: {failure.message}",
-                hint="check the network or the VPN; dpip tries again by itself",
+                " was revoked; run `dpip join` with a new one",
+                hint=f"{InvitationRefused.default_hint}; {_TO_LEAVE}",
             )
         # pip and uv show only the message, so it says what to do. Other users of the machine can
         # get this error, so only `dpip status` has the failure, which may name the person.
         return InvitationRefused(
             "your access to the team has ended; sign in again with `dpip join`",
-            hint=f"the full command is `dpip join {url}`",
+            hint=f"the full command is `dpip join {url}`; {_TO_LEAVE}",
         )
 
     async def _exchange(self, query: protocol.Query) -> protocol.Answer:
@@ -360,7 +366,7 @@ class TeamClient:
                     pool=self._pool,
                     timeout=self.settings.upstream_timeout,
                     credentials=credentials,
-                    headers={PUBLIC_ONLY: "1"} if public_only else None,
+                    headers={HAS_TEAM_RULES: "1"} | ({PUBLIC_ONLY: "1"} if public_only else {}),
                 )
                 transport.client = self
                 self._files[public_only] = IndexClient(

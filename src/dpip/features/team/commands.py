@@ -3,6 +3,9 @@
 To be a member is to have the setting `team`. `join` tests the invitation before it sets that, and
 also does what `dpip setup` does, so that the rules hold for plain pip and uv. Given only a URL, it
 first gets an invitation by signing in (`features/identity/`).
+
+An invitation from the variable DPIP_TEAM stays there, because the next job on a runner may be a
+stranger's. The home gets only the rules, and plain tools a node that refuses them private names.
 """
 
 from __future__ import annotations
@@ -21,7 +24,7 @@ from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
 
 from dpip import settings
-from dpip.base.errors import DpipError, HomeTooOld, PortTaken, UsageError
+from dpip.base.errors import DpipError, HomeTooOld, NotRunning, PortTaken, UsageError
 from dpip.base.http.addresses import is_loopback
 from dpip.base.http.invitation import Invitation, is_server_url
 from dpip.base.http.public_hosts import PublicHosts
@@ -36,7 +39,7 @@ from dpip.cli.arguments import add_json
 from dpip.cli.commands import config, setup
 from dpip.cli.output import print_result, print_secret
 from dpip.client import settings_file
-from dpip.client.node import changes, on_demand, queries
+from dpip.client.node import changes, control, on_demand, queries
 from dpip.client.node.servers import note_on_member, warn_that_members_ignore_mirror_rules
 from dpip.client.setup.inspection import plain_tools
 from dpip.client.setup.record import SetupRecord
@@ -50,6 +53,7 @@ from dpip.features.identity.protocol import is_from_sign_in
 from dpip.features.private.commands import add_token, period
 from dpip.features.team.answers import TEAM_KEY
 from dpip.features.team.client import (
+    InvitationRefused,
     TeamClient,
     TeamError,
     TeamRestored,
@@ -101,6 +105,8 @@ def add_arguments_for(command: str, parser: argparse.ArgumentParser) -> None:
         add("--no-browser", action="store_true", help="Sign in by typing a code on another device")
         add("--provider", metavar="URL", help="The identity provider, if the team has several")
         add("--no-setup", action="store_true", help="Do not make plain pip and uv use the node")
+        text = f"Save the token in ${VARIABLE}, for plain pip and uv and for all later jobs"
+        add("--store-token", action="store_true", help=text)
         setup.add_uv_option(parser)
         add("--no-service", action="store_true", help=setup.NO_SERVICE_HELP)
     add_json(parser)
@@ -171,6 +177,7 @@ class _JoinPlan:
 
     invitation: Invitation
     signed_in: sign_in.SignedIn | None
+    stores_token: bool
     answer: RulesAnswer
     confirmed_at: float
     setup: _Setup
@@ -193,9 +200,12 @@ def _join(args: argparse.Namespace) -> Result:
     if plan.setup is not _Setup.NONE:
         is_new = plan.setup is _Setup.NEW
         record.is_for_team = record.is_for_team or is_new
-        uv_method = _uv_method(args.uv, plan.signed_in)
-        as_service = is_new and not args.no_service
-        done = setup.set_up(settings.load(), record, as_service=as_service, uv_method=uv_method)
+        uv_method = _uv_method(args.uv, plan)
+        if plan.stores_token:
+            as_service = is_new and not args.no_service
+            done = setup.set_up(settings.load(), record, as_service=as_service, uv_method=uv_method)
+        else:
+            done = _set_up_without_token(plan.invitation, record, uv_method)
     # With --no-setup, the settings of tools may still have the earlier token.
     is_earlier_token_in_use = plan.setup is _Setup.NONE and record.files
     if loaded.team not in {"", plan.invitation.text} and not is_earlier_token_in_use:
@@ -212,10 +222,37 @@ def _join(args: argparse.Namespace) -> Result:
     return answer, list(_describe_join(plan, rules, done, loaded))
 
 
+def _set_up_without_token(
+    invitation: Invitation, record: SetupRecord, uv_method: UvConfigMethod | None
+) -> dict[str, Any]:
+    """Set up plain tools for a node that is a member only while commands have the variable."""
+    with _team_variable(invitation):
+        loaded = settings.load()
+        done = _set_up_anew(loaded, record, uv_method)
+        # The node of a setup has the saved settings, and keeps them. An automatic one follows the
+        # variables of each command.
+        with suppress(NotRunning):
+            control.stop(loaded.home)
+        on_demand.ensure_running(settings.load())
+    return done
+
+
+@contextmanager
+def _team_variable(invitation: Invitation) -> Iterator[None]:
+    os.environ[VARIABLE] = invitation.text
+    try:
+        yield
+    finally:
+        del os.environ[VARIABLE]
+
+
 def _plan_join(args: argparse.Namespace, from_variable: str | None, loaded: Settings) -> _JoinPlan:
     invitation, signed_in = _get_invitation(args, from_variable, loaded)
     answer, confirmed_at = _current_or_stored_rules(invitation, loaded)
     record = SetupRecord.of(loaded.home)
+    # A job may also say `dpip join "$DPIP_TEAM"`.
+    is_of_variable = bool(from_variable) and args.invitation in {None, from_variable}
+    stores_token = args.store_token or not is_of_variable
     if args.no_setup:
         of_tools = _Setup.NONE
     elif record.port and "user" in record.files.values():
@@ -233,7 +270,9 @@ def _plan_join(args: argparse.Namespace, from_variable: str | None, loaded: Sett
             switch_to = team_index
         else:
             warning = _about_other_index(own_index, team_index)
-    return _JoinPlan(invitation, signed_in, answer, confirmed_at, of_tools, switch_to, warning)
+    return _JoinPlan(
+        invitation, signed_in, stores_token, answer, confirmed_at, of_tools, switch_to, warning
+    )
 
 
 def _become_member(
@@ -247,10 +286,11 @@ def _become_member(
     sys.stderr.writelines(f"warning: {line}\n" for line in overridden_lines(overridden))
     changes.change(home, log_joining, url=invitation.url, user=changes.user_name())
     with _storing_sign_in(loaded, invitation, plan.signed_in):
-        before = settings_file.change(home, "team", invitation.text)
+        before = settings_file.change(home, "team", invitation.text if plan.stores_token else None)
         if plan.index_to_switch_to is not None:
             _switch_index(home, plan.index_to_switch_to, record)
-        config.apply(home, "team", before)
+        if plan.stores_token or loaded.team or plan.index_to_switch_to is not None:
+            config.apply(home, "team", before)
     return rules, overridden
 
 
@@ -264,7 +304,12 @@ def _describe_join(
     if hosts := [entry for entry in rules.public_hosts if entry not in loaded.public_hosts]:
         yield f"public:  {', '.join(hosts)} (files from there are shared with peers too)"
     if done is not None:
-        yield from _about_tools(done)
+        yield from _about_tools(done, has_token=plan.stores_token)
+    if not plan.stores_token:
+        yield (
+            f"token:   not stored, so private packages need {VARIABLE} and `dpip install` or"
+            " `dpip run`; see --store-token"
+        )
     yield (
         "trust:   the team server sees this machine's name and address, and can see and change"
         " what you install"
@@ -295,13 +340,13 @@ def _switch_index_back(home: Path, record: SetupRecord) -> None:
             record.index_of_team = []
 
 
-def _uv_method(chosen: str | None, signed_in: sign_in.SignedIn | None) -> UvConfigMethod | None:
+def _uv_method(chosen: str | None, plan: _JoinPlan) -> UvConfigMethod | None:
     """Return how `dpip join` sets up uv; None for the default of `dpip setup`."""
     if chosen:
         return UvConfigMethod(chosen)
     # The later steps of a job read no startup file, so plain uv would bypass the rules there.
-    # But the key in the file stops an old uv, and jobs with an invitation may still have one.
-    return UvConfigMethod.FILE if signed_in and signed_in.is_job else None
+    is_job = not plan.stores_token or (plan.signed_in and plan.signed_in.is_job)
+    return UvConfigMethod.FILE if is_job else None
 
 
 @contextmanager
@@ -417,12 +462,12 @@ def _about_other_index(own_index: str, team_index: str | None) -> str:
     )
 
 
-def _about_tools(done: dict[str, Any]) -> list[str]:
+def _about_tools(done: dict[str, Any], *, has_token: bool) -> list[str]:
     """Return the result of `set_up` as one line, and one more for each tool that needs the user."""
     # Each name is that of a tool, or such as "uv's login".
     tools = dict.fromkeys(each["tool"] for each in done["changed"] if each["tool"] != SHELLS)
     line = f"set up:  {', '.join(tools) or 'nothing'}"
-    if tools.keys() - {"pip"}:
+    if tools and has_token:
         line += " (their settings now contain a token)"
     problems = list(setup.describe_problems(done))
     if done["uv"] and (command := done["uv"]["command"]):
@@ -459,6 +504,11 @@ def _current_or_stored_rules(invitation: Invitation, loaded: Settings) -> tuple[
             stored = Teams(databases.state).of(invitation.key)
         if stored is None:
             raise
+        if stored[0].is_refused:
+            raise InvitationRefused(
+                f"the team server has refused this machine's last invitation, and {error.message}",
+                hint="run `dpip join` again when the server answers",
+            ) from None
         (serial, confirmed_at), rules = stored
         age = still_holding(max(0.0, time.time() - confirmed_at))
         sys.stderr.write(f"warning: {error.message}; {age}\n")
@@ -489,14 +539,20 @@ def _summary(rules: TeamRules) -> str:
     return ", ".join(parts) or "none yet"
 
 
-def _remove_credentials(record: SetupRecord) -> list[str]:
-    """Set up the user's tools anew, without the team; returns what the user has to know."""
-    method = current_uv_method("user", os.environ)
+def _set_up_anew(
+    loaded: Settings, record: SetupRecord, uv_method: UvConfigMethod | None
+) -> dict[str, Any]:
+    """Set up the user's tools so that no credentials of an earlier setup stay."""
     # A file that has nothing but the credentials would not be written again.
     for name, scope in record.files.items():
         if scope == "user" and Path(name).is_file():
             write(Path(name), record.original_text(Path(name)))
-    done = setup.set_up(settings.load(), record, as_service=False, uv_method=method)
+    return setup.set_up(loaded, record, as_service=False, uv_method=uv_method)
+
+
+def _remove_credentials(record: SetupRecord) -> list[str]:
+    """Set up the user's tools anew, without the team; returns what the user has to know."""
+    done = _set_up_anew(settings.load(), record, current_uv_method("user", os.environ))
     lines = [
         "Your own `dpip setup` still applies, without the team's credentials",
         *done["warnings"],

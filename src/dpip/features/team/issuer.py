@@ -13,10 +13,12 @@ from typing import TYPE_CHECKING
 import msgspec
 from msgspec.structs import replace
 
-from dpip.base.errors import DpipError
+from dpip.base.errors import DpipError, UsageError
+from dpip.base.files.cache_directory import state as file_state
 from dpip.features.guard.rules import Action
 from dpip.features.guard.team_rules import TeamRules, encode_rules
 from dpip.features.team import receipts, recovery
+from dpip.features.team.denied import denied_projects
 from dpip.features.team.protocol import RulesAnswer, index_id
 from dpip.features.team.receipts import Receipt
 from dpip.features.team.stored_rules import RulesOutdated, Teams
@@ -25,6 +27,7 @@ from dpip.store.checks.problems import Problem
 from dpip.store.state import owner_log, restores
 
 if TYPE_CHECKING:
+    from dpip.features.guard.rules import RuleEntry
     from dpip.features.guard.service import GuardService
     from dpip.node.core import NodeCore
     from koinode.signing import PrivateKey
@@ -58,6 +61,9 @@ class RulesIssuer:
         self._issue: _Issue | None = None
         """None while the node waits for its owner."""
         self._built_for: object = None
+        self._waiting: tuple[object, bool] = None, False
+        """`is_waiting`, with the version of the state for which it was read."""
+        self._denied: list[RuleEntry] | None = None
 
     def version(self) -> object:
         """Return a value that changes whenever the rules may have changed."""
@@ -65,10 +71,19 @@ class RulesIssuer:
         health = index.upstream.health
         roots = () if health.has_ever_answered else index.snapshot_roots
         snapshots = roots and (roots, health.failure is None)
+        mirror = file_state(str(self._core.stored.home.mirror_config))
+        return index.routes(), self._guard.policy.version, self._changes(), snapshots, mirror
+
+    def _changes(self) -> object:
         # The position also changes when another server issues rules.
         database = self._state.database
-        changes = (self._core.changes.count, database and database.position)
-        return index.routes(), self._guard.policy.version, changes, snapshots
+        return self._core.changes.count, database and database.position
+
+    async def is_waiting(self) -> bool:
+        """Return whether the node waits for its owner after a restore. Each request asks this."""
+        if self._waiting[0] != (changes := self._changes()):
+            self._waiting = changes, await asyncio.to_thread(restores.is_waiting, self._state)
+        return self._waiting[1]
 
     async def serial(self) -> int | None:
         """Return the serial of the rules that members get now; None if they get none."""
@@ -160,13 +175,14 @@ class RulesIssuer:
         if restores.is_waiting(self._state):
             return None
         now = time.time()
+        denied = self._read_denied()
         decisions = self._decisions()
         policy = self._guard.policy
         in_force = (entry for entry in decisions.rule_entries if entry.action is not Action.UNBLOCK)
         rules = TeamRules(
             name=policy.settings.name,
             routes=decisions.routes,
-            rule_entries=[replace(entry, issuer="") for entry in in_force],
+            rule_entries=[*(replace(entry, issuer="") for entry in in_force), *denied],
             # The server of another office passes on the rules of its own team too.
             cooldown=policy.longest_cooldown,
             cooldown_exceptions=policy.common_cooldown_exceptions(),
@@ -187,6 +203,16 @@ class RulesIssuer:
         else:
             serial = self._teams.own_serial(digest, now, state_version, body)
         return _Issue(rules, replace(decisions, serial=serial, issued_at=now), built_from)
+
+    def _read_denied(self) -> list[RuleEntry]:
+        """Return the blocks for what a mirror denies. Like the mirror, they spare private names."""
+        try:
+            self._denied = denied_projects(self._core.stored.home.mirror_config)
+        except UsageError:
+            # A slip in that file must neither lift these blocks, nor hold back others.
+            if self._denied is None:
+                raise
+        return [each for each in self._denied if not self._core.index.is_private(each.subject.name)]
 
     def _issued_by_another(
         self, built_from: tuple[object, str], snapshots: tuple[str, ...]
@@ -231,6 +257,7 @@ class RulesIssuer:
             feed_count=policy.feed_count,
             lists={
                 "cooldown_exceptions": policy.cooldown.exceptions_without_credentials(),
+                "deny of the mirror": tuple(each.subject.name for each in self._read_denied()),
                 "public_hosts": self._core.defaults.public_hosts.entries,
             },
         )

@@ -5,6 +5,9 @@ rules before its first install, and nothing has to reach it. In the background i
 open, which the team server answers when the rules change: so they are recent when the network is
 gone. The last rules hold until newer ones arrive. If those cannot be stored, nothing is served.
 
+Nothing is served either once the server has refused the token, because new rules would never
+arrive. That is stored, so that no restart or outage ends it, but only the server's next answer.
+
 Away from the office, the team server often does not refuse a connection: the packets are just
 dropped. Then each request of an install would wait for a time-out. So after one such wait the node
 counts as *unresponsive*. It is then asked less often and waited for only briefly, until it answers
@@ -43,7 +46,7 @@ from dpip.features.team.protocol import (
     RulesAnswer,
 )
 from dpip.features.team.receipts import dropped
-from dpip.features.team.stored_rules import KeptRules
+from dpip.features.team.stored_rules import REFUSED, KeptRules
 from dpip.simple.routing import DEFAULT_SOURCE, TEAM, Routes
 from dpip.store.state.shared_state import FROM_PRIMARY
 
@@ -170,10 +173,15 @@ class Membership:
         self._is_unresponsive = False
 
     async def require_rules(self) -> None:
-        """Return when the rules are current, or cannot be had. Raises TeamError without any."""
+        """Return when the rules are current, or cannot be had.
+
+        Raises TeamError without any, and InvitationRefused.
+        """
         max_age = INTERVAL if self._is_unresponsive else MAX_AGE
         if self._client.has_slept or not is_recent(self._asked_at, max_age):
             await self.refresh()
+        if self.refusal is not None:
+            raise self.refusal
         if self._stored_rules is None:
             # Old rules will do, but without any the team's names are unknown, and would be
             # requested from the public index.
@@ -182,6 +190,12 @@ class Membership:
             # This one keeps its status, which uv neither retries nor hides.
             kind = InvitationRefused if isinstance(problem, InvitationRefused) else TeamError
             raise kind(message, hint=problem.hint)
+
+    @property
+    def refusal(self) -> InvitationRefused | None:
+        """Why a member that has rules serves nothing; None if it does."""
+        is_refused = self._stored_rules is not None and self._stored_rules.is_refused
+        return self._client.refusal() if is_refused else None
 
     def forget_rules(self) -> None:
         """Note that the stored rules were deleted, so that the next request asks for them."""
@@ -234,7 +248,9 @@ class Membership:
         """Return the `url`, the `age` of the rules in seconds or None, and a `problem` or None."""
         problem = self._problem or (self._client.why_not() if self._is_unresponsive else None)
         age = None
-        if self._stored_rules:
+        if self.refusal is not None:
+            problem = self.refusal
+        elif self._stored_rules:
             age = max(0.0, time.time() - self._stored_rules.confirmed_at)
         return {
             "url": self._client.invitation.url,
@@ -262,12 +278,21 @@ class Membership:
             if self._problem is None or self._problem.slug != error.slug:
                 log.warning("%s", error.message)
             self._problem = error
+            if isinstance(error, InvitationRefused):
+                await self._note_refusal()
         else:
             self._problem = None
         was_slow = time.monotonic() - began > self._timeouts.team_rules_after_silence
         # A quick failure, such as a refused connection, delays nobody, so it does not count.
         self._is_unresponsive = was_slow and not self._client.is_connected
         self._asked_at = time.time()
+
+    async def _note_refusal(self) -> None:
+        if (kept := self._stored_rules) is not None and not kept.is_refused:
+            self._stored_rules, self._saved_at = KeptRules(kept.serial, REFUSED), 0.0
+            # After a restart, the server is asked before anything is served.
+            with contextlib.suppress(DiskFull, HomeNotWritable):
+                await asyncio.to_thread(self._teams.confirm, REFUSED)
 
     async def _update(self, pushed: RulesAnswer | None) -> None:
         """Apply new rules or confirm the stored ones, and answer the team's `who-has`."""

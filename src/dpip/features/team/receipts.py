@@ -26,6 +26,7 @@ import msgspec
 
 from dpip.features.guard.rules import Action, RuleEntry
 from dpip.features.guard.team_rules import SignedReceipt
+from dpip.features.team import denied
 from dpip.store.quarantine import Quarantine  # noqa: TC001 - msgspec needs it to decode
 from dpip.store.state.lost_names import lost_names
 from koinode.signing import verifies
@@ -123,6 +124,9 @@ def dropped(stored: TeamRules, serial: int, new: TeamRules) -> list[str]:
     blocks = [
         f"the block of {entry.subject}"
         for entry in newer_rule_entries(stored.rule_entries, later.rule_entries)
-        if entry.action is Action.BLOCK and entry.subject.key not in blocked
+        if entry.action is Action.BLOCK
+        and entry.subject.key not in blocked
+        # The end of a mirror's `deny` leaves no record.
+        and entry.by != denied.AUTHOR
     ]
     return [*(f"the private name {name}" for name in names), *blocks]

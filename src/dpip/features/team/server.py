@@ -126,9 +126,9 @@ class TeamServer:
         if not secret or (grant := await self._tokens.check_again(secret)) is None:
             if secret:
                 self._refusals.note("a member", client_address(request))
-            return TokenRefused()
+            return await self._refusal()
         # The server of another office must not answer without the rules of its own team.
-        await self._core.rule_checks.require()
+        await self._core.rule_checks.require(is_for_member=True)
         if isinstance(query, protocol.AskFiles):
             return await self._files(query.name)
         if isinstance(query, AskPage):
@@ -136,6 +136,10 @@ class TeamServer:
         if isinstance(query, protocol.AskTicket):
             return protocol.TicketAnswer(self._core.owner.ticket(member=token_digest(secret)))
         return await self._about_rules(query, grant.owner, secret, key)
+
+    async def _refusal(self) -> Answer:
+        # A refusal stops the member, whose token this server may just have forgotten.
+        return _RESTORED if await self._issuer.is_waiting() else TokenRefused()
 
     async def _about_rules(
         self,
@@ -175,7 +179,7 @@ class TeamServer:
             await members.await_change(self._issuer.version)
             # The token may have been revoked in the meantime.
             if await self._tokens.check_again(secret) is None:
-                return TokenRefused()
+                return await self._refusal()
             return await self._rules_update(query, key)
         return update
 

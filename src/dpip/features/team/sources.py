@@ -140,13 +140,23 @@ class TeamIndex(FilesByUrl):
         return _TeamReader(OriginSource(lambda _: _PublicFiles(client)).open(there))
 
 
+class InvitationMissing(DpipError):
+    """A private name of a team was asked for, but the setting `team` is missing."""
+
+    # It is no outage, in which stored pages are served: a CI job may lack the secret on purpose.
+    slug = "invitation-missing"
+    exit_code = 6
+    http_status = 424
+    default_hint = SETTING_LOST_HINT
+
+
 class NoInvitation(FilesByUrl):
     """The source of the team's names in a home that has lost the setting `team`. It has nothing."""
 
     async def fetch(self, name: str, known: Validators | None = None) -> Fetched:
-        """Raise TeamError."""
+        """Raise InvitationMissing."""
         del known
-        raise TeamError(f"{name} is a private name: {SETTING_LOST}", hint=SETTING_LOST_HINT)
+        raise InvitationMissing(f"{name} is a private name: {SETTING_LOST}")
 
     def projects(self) -> AsyncIterator[ProjectEntry]:
         """Raise, so that the stored projects are listed."""

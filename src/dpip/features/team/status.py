@@ -58,11 +58,15 @@ def ensure_current(settings: Settings) -> RunningNode:
 def require_rules(settings: Settings, node: RunningNode) -> None:
     """Have the node of a member ask for the team's rules, and warn if they cannot be had.
 
-    Raises NoTeamRules if it has never received any.
+    Raises NoTeamRules if it has never received any, and InvitationRefused.
     """
     team = Admin(settings.home, node).get(TEAM_STATUS) if settings.team else None
     if team is None or (problem := team["problem"]) is None:
         return
+    if _is_refused(team):
+        from dpip.features.team.client import InvitationRefused  # noqa: PLC0415 - slow
+
+        raise InvitationRefused(problem["message"], hint=problem["hint"])
     if team["age"] is None:
         message = f"the rules of the team are not known yet: {problem['message']}"
         raise NoTeamRules(message, hint=problem["hint"])
@@ -70,6 +74,10 @@ def require_rules(settings: Settings, node: RunningNode) -> None:
     is_runner = bool(os.environ.get(VARIABLE))
     if is_runner or problem["error"] != "team-unreachable" or team["age"] > OLD_RULES:
         sys.stderr.write(f"dpip: warning: {problem['message']}; {rules_age(team)}\n")
+
+
+def _is_refused(team: TeamContact) -> bool:
+    return team["problem"] is not None and team["problem"]["error"] == "invitation-refused"
 
 
 def team_status(admin: Admin) -> StatusReport:
@@ -138,8 +146,7 @@ def team_field(team: TeamStatus) -> Field:
     """Return the team server, the age of its rules and any problem, for `status` and `doctor`."""
     details = []
     problem = team["problem"]
-    is_refused = problem and problem["error"] == "invitation-refused"
-    if (person := team.get("signed_in")) and not is_refused:
+    if (person := team.get("signed_in")) and not _is_refused(team):
         until = moment(person["expires"])
         details.append(f"signed in as {person['name']}; without a renewal, until {until}")
     if problem:
@@ -163,6 +170,8 @@ def overridden_lines(names: Sequence[str]) -> list[str]:
 
 def rules_age(team: TeamContact) -> str:
     """Return how old a member's rules are, in words."""
+    if _is_refused(team):
+        return "it refuses this machine, so nothing is installed"
     if (age := team["age"]) is None:
         return "its rules are not known, so nothing is installed"
     if team["problem"] is None:

@@ -21,6 +21,8 @@ if TYPE_CHECKING:
 
 SETTING_LOST = "this node has the rules of a team, but the setting team is missing"
 SETTING_LOST_HINT = "run `dpip join` with your invitation, or end the rules with `dpip leave`"
+REFUSED = -1.0
+"""In place of the time at which rules were confirmed: they no longer count as the team's."""
 _KEEP_RULES = upsert_into("teams", "key", "is_joined", "serial", "confirmed_at", "routes", "rules")
 _ADD_SERIAL = "INSERT INTO known_serials (highest, lowest) VALUES (?,?) ON CONFLICT DO NOTHING"
 _OF_LAST_RULES = "FROM own_rules WHERE serial=(SELECT MAX(highest) FROM known_serials)"
@@ -36,6 +38,11 @@ class KeptRules(NamedTuple):
 
     serial: int
     confirmed_at: float
+
+    @property
+    def is_refused(self) -> bool:
+        """Whether the server has refused the member since it last confirmed the rules."""
+        return self.confirmed_at == REFUSED
 
 
 class Teams:
@@ -95,7 +102,7 @@ class Teams:
         return self._state.even_if_full(write)
 
     def confirm(self, now: float) -> None:
-        """Store that the rules that hold are current."""
+        """Store that the rules that hold are current, or with REFUSED, that they will not be."""
         self._state.write_locally("UPDATE teams SET confirmed_at=? WHERE is_joined", now)
 
     def last_issued(self) -> tuple[str, int] | None:

@@ -8,7 +8,8 @@ too. Three checks, in this order:
 2. Origin. Browsers say which web site a request comes from. Another site than the node's own may
    read what is public, and change nothing.
 3. Caller. Private packages are for readers: clients with an address in `private_readers`, a token
-   or a session. For all others such packages do not exist.
+   or a session. Other clients on this machine may be other accounts: they get what is public, and
+   are asked for a token for the rest. For strangers, private packages do not exist.
    Handlers ask `Readers` about it. Credentials that are not valid are refused (`policy.py`).
 
 Nothing here grants the right to change anything: uploads need a token, and settings, routes and
@@ -23,7 +24,7 @@ from urllib.parse import urlsplit
 
 from dpip.base.errors import DpipError
 from dpip.base.handlers.requests import CROSS_SITE, PUBLIC_URL, base_path, header
-from dpip.base.http.addresses import is_inside, parse_address, parse_networks
+from dpip.base.http.addresses import admitted_networks, is_inside, parse_address, parse_networks
 from dpip.simple.upload import token_from_header
 
 if TYPE_CHECKING:
@@ -40,6 +41,8 @@ _PROXIED = (b"forwarded", b"x-forwarded-", b"x-real-ip", b"via")
 """Prefixes of headers that proxies add."""
 _LINKS = frozenset({b"location", b"content-location"})
 _MAX_ADDRESSES = 10_000
+OWNERS_ACCOUNT = "dpip.owners_account"
+"""Key in a request's scope: it comes from a tool of the owner that was set up without a token."""
 
 
 class HostNotAllowed(DpipError):
@@ -132,18 +135,18 @@ class Readers:
     """Decides who may read private packages: clients in `networks`, and those with a credential.
 
     `grants` returns whether a token is valid; `has_session` whether a request has the cookie of a
-    valid session.
+    valid session. `networks` is the setting `private_readers`.
     """
 
     def __init__(
         self,
-        networks: Sequence[str],
+        networks: Sequence[str] | None,
         grants: Callable[[str], bool],
         has_session: Callable[[Request], bool] = lambda _: False,
     ) -> None:
         """Raises UsageError for an invalid network."""
-        is_near = partial(is_inside, networks=parse_networks(networks))
-        self._is_near = lru_cache(_MAX_ADDRESSES)(is_near)
+        self._is_reader = _contains(networks or ())
+        self._is_admitted = _contains(admitted_networks(networks))
         self._grants = grants
         self._has_session = has_session
 
@@ -153,10 +156,15 @@ class Readers:
 
     def is_allowed_by_address(self, request: Request) -> bool:
         """Return whether a request comes directly, without a proxy, from an allowed network."""
-        if request.get(CROSS_SITE):
-            return False
-        client = request.get("client")
-        return client is not None and self._is_near(client[0]) and not is_proxied(request)
+        return _comes_from(request, self._is_reader) or OWNERS_ACCOUNT in request.scope
+
+    def is_local(self, request: Request) -> bool:
+        """Return whether a request comes directly from where public packages need no token."""
+        return _comes_from(request, self._is_admitted)
+
+    def is_stranger(self, request: Request) -> bool:
+        """Return whether a request may use only the services that the owner has opened."""
+        return not (self.is_local(request) or self.is_allowed(request))
 
     def is_allowed_by_credential(self, request: Request) -> bool:
         """Return whether a request has a valid token or session."""
@@ -168,6 +176,17 @@ class Readers:
         """Return whether the credentials of a request are a valid token, wherever it comes from."""
         secret = token_from_header(header(request, b"authorization") or "")
         return secret is not None and self._grants(secret)
+
+
+def _contains(networks: Sequence[str]) -> Callable[[str], bool]:
+    return lru_cache(_MAX_ADDRESSES)(partial(is_inside, networks=parse_networks(networks)))
+
+
+def _comes_from(request: Request, contains: Callable[[str], bool]) -> bool:
+    client = request.get("client")
+    if client is None or request.get(CROSS_SITE):
+        return False
+    return contains(client[0]) and not is_proxied(request)
 
 
 def is_proxied(request: Request) -> bool:

@@ -1,10 +1,11 @@
 """The policy of a node: who may get what, under access control, blocks and the cooldown.
 
 No handler decides this by itself. Each route names an `Access` rule, and its handler is built
-over a `View`: the pages and blocks that one kind of caller may have. There are two, for
-readers of private packages and for everybody else. Neither has what the guard withholds.
-Packages, KOI-net and IPFS are only for readers until the owner opens them (`public_services.py`).
-If upstream needs credentials, everybody else gets no package even then (`cache/sharing.py`).
+over a `View`: the pages and blocks that one kind of caller may have. There is one for
+readers of private packages, one for the other clients on this machine, and one for strangers. None
+has what the guard withholds. Packages, KOI-net and IPFS are closed to strangers until the owner
+opens them (`public_services.py`).
+If upstream needs credentials, only readers get a package even then (`cache/sharing.py`).
 
 A request passes these steps in order, as far as they apply to its rule:
 
@@ -27,7 +28,13 @@ from dpip.base.errors import DpipError
 from dpip.base.handlers.requests import client_address, header, note_reader
 from dpip.base.handlers.responses import checked_throughout
 from dpip.base.http.async_transport import is_for_stranger
-from dpip.node.access.private_packages import PublicPages, without_sharing
+from dpip.ipc.relay_protocol import HAS_TEAM_RULES
+from dpip.node.access.private_packages import (
+    LocalPages,
+    PublicPages,
+    token_required,
+    without_sharing,
+)
 from dpip.node.access.public_services import PublicService
 from dpip.node.access.refusal_log import RefusalLog
 from dpip.node.access.sessions import has_token, is_admin
@@ -116,8 +123,8 @@ class Route:
 class Policy:
     """Applies access rules.
 
-    `require_open` raises a DpipError unless strangers may use a service, and `require_rules`
-    raises while the node's rules may be incomplete. `node/extensions.py` explains the others.
+    `require_open` raises a DpipError unless strangers may use a service, and `require_rules` is
+    `RuleChecks.require`. `node/extensions.py` explains the others.
     """
 
     def __init__(
@@ -128,7 +135,7 @@ class Policy:
         *,
         rules: ReleaseRules,
         require_open: Callable[[PublicService], None],
-        require_rules: Callable[[], Awaitable[None]],
+        require_rules: Callable[..., Awaitable[None]],
         blockstore_wrappers: Sequence[Callable[[Blockstore], Blockstore]] = (),
     ) -> None:
         self._refusals = RefusalLog()
@@ -149,6 +156,7 @@ class Policy:
         self.readers = View(True, pages, rules.guard_blocks(reader_blocks))
         public_pages = PublicPages(pages, access.index.is_private)
         self.everybody = View(False, public_pages, rules.guard_blocks(access.public_blocks))
+        self._local = View(False, LocalPages(pages, access.index), self.everybody.blocks)
 
     def with_valid_credentials(self, handler: Handler, routes: Sequence[Route] = ()) -> Handler:
         """Answer 401 to a request with credentials that are not valid, whatever it asks for.
@@ -178,7 +186,8 @@ class Policy:
                     # To leave the credentials out helps only those who read.
                     hint=_NEW_TOKEN_HINT if request.method == "POST" else None,
                 )
-            is_known = is_valid or self._access.readers.is_allowed(request)
+            await self._access.recognize_owners_tool(request)
+            is_known = is_valid or not self._access.readers.is_stranger(request)
             if is_known:
                 note_reader(request)
             is_for_stranger.set(not is_known)
@@ -194,7 +203,7 @@ class Policy:
             service = route.service(request)
             # The request decides, and not the view: a node without private files gives everybody
             # the blocks of the readers' view.
-            if service is not None and not self._access.readers.is_allowed(request):
+            if service is not None and self._access.readers.is_stranger(request):
                 self._require_open(service)
             return await endpoint(request, **parameters)
 
@@ -207,7 +216,9 @@ class Policy:
         async def protected(request: Request, *args: Any, **parameters: str) -> Response:
             if access in _PACKAGES:
                 self._require_open_packages(request)
-                await self._require_rules()
+            if access in _CONTENT:
+                is_for_member = header(request, HAS_TEAM_RULES.encode()) is not None
+                await self._require_rules(is_for_member=is_for_member)
             answer = partial(endpoint, request, *args, **parameters)
             return await (self._if_admitted(request, answer) if access in _CONTENT else answer())
 
@@ -219,11 +230,17 @@ class Policy:
             return
         if self._access.index.is_restricted():
             # To open the service would not help, so this error does not suggest it.
-            raise CredentialsRequired(_NEEDS_CREDENTIALS)
+            raise self._needs_credentials(request)
         self._require_open(PublicService.PUBLIC_PACKAGES)
+
+    def _needs_credentials(self, request: Request) -> CredentialsRequired:
+        if self._access.readers.is_local(request):
+            return token_required(_NEEDS_CREDENTIALS)
+        return CredentialsRequired(_NEEDS_CREDENTIALS)
 
     def _under_rule(self, access: Access, build: Callable[[View], Endpoint]) -> Endpoint:
         full, public = build(self.readers), build(self.everybody)
+        local = build(self._local) if access is Access.PROJECTS else public
         readers = self._access.readers
 
         async def by_caller(request: Request, *args: Any, **parameters: str) -> Response:
@@ -231,7 +248,8 @@ class Policy:
                 return await full(request, *args, **parameters)
             if readers.is_allowed_by_credential(request):
                 return without_sharing(await full(request, *args, **parameters))
-            return await public(request, *args, **parameters)
+            endpoint = local if readers.is_local(request) else public
+            return await endpoint(request, *args, **parameters)
 
         async def for_admin(request: Request, **parameters: str) -> Response:
             if not self._is_admin(request):
@@ -281,7 +299,7 @@ class Policy:
 
         async def require_admission() -> None:
             if is_restricted() and not readers.is_allowed_by_credential(request):
-                raise CredentialsRequired(_NEEDS_CREDENTIALS)
+                raise self._needs_credentials(request)
 
         if readers.is_allowed_by_address(request):
             return await answer()

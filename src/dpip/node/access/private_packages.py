@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import json
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
@@ -17,16 +18,18 @@ from starlette.responses import Response
 
 from dpip.base.errors import DpipError
 from dpip.base.handlers.requests import CLIENT_LABEL, CROSS_SITE, client_address, header
+from dpip.base.system.sockets import is_other_user
 from dpip.cache.files.restricted_files import PublicBlocks, PublicCopies, ReaderBlocks
 from dpip.ipc.relay_protocol import PUBLIC_ONLY
 from dpip.ipfs import CID, RAW, inline
 from dpip.ipfs.errors import InvalidCid
-from dpip.node.access.access_control import Readers
+from dpip.node.access.access_control import OWNERS_ACCOUNT, Readers
 from dpip.node.access.decoys import decoy_for, renamed_page, renaming_errors
 from dpip.node.access.public_services import PublicService
 from dpip.node.access.sessions import has_owner_session, has_token, is_admin, member_of_session
 from dpip.node.access.tokens import NodeTokens, TokenSource
-from dpip.simple.repository import FileNotFound
+from dpip.simple.repository import CredentialsRequired, FileNotFound
+from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.simple.server import RequestedFile
 from dpip.simple.upload import token_digest, token_from_header
 from dpip.store.state.postgres.model import DatabaseUnavailable
@@ -70,6 +73,7 @@ class PackageAccess:
         self.public_blocks = PublicBlocks(stored.contents, private_files)
         self.reader_blocks = ReaderBlocks(stored.contents, private_files)
         self._owner = owner
+        self._setup_record = stored.home.setup_record
         self._checking_blocks = asyncio.Lock()
         """Keeps all requests for blocks together to one thread of the pool that pages need."""
 
@@ -104,6 +108,29 @@ class PackageAccess:
         request.scope[CLIENT_LABEL] = label
         return secret is not None
 
+    async def recognize_owners_tool(self, request: Request) -> None:
+        """Make a reader of the owner's pip or uv, if their settings cannot have a token.
+
+        All accounts read the files of `dpip setup --global`, so there the socket tells who asks.
+        """
+        if not self.readers.is_local(request) or self.readers.is_allowed(request):
+            return
+        # To find the socket is slow, and would mostly change nothing.
+        if not self.index.is_restricted() and self.index.routes().sources == {DEFAULT_SOURCE}:
+            return
+
+        def is_owners_tool() -> bool:
+            try:
+                record = json.loads(self._setup_record.read_bytes())
+            except (OSError, ValueError):
+                return False
+            if not record.get("files") or record.get("needs_token"):
+                return False
+            return not is_other_user(request["client"], request["server"])
+
+        if await asyncio.to_thread(is_owners_tool):
+            request.scope[OWNERS_ACCOUNT] = True
+
     async def has_valid_token(self, request: Request) -> bool:
         """Return whether a request has a token of any kind. One that cannot be checked is none."""
         if header(request, b"authorization") is None:
@@ -125,7 +152,9 @@ class PackageAccess:
 
     def is_admitted(self, request: Request) -> bool:
         """Return whether a request may have any package at all."""
-        return self.serves_strangers or self.readers.is_allowed(request)
+        if self.serves_strangers or self.readers.is_allowed(request):
+            return True
+        return self.readers.is_local(request) and not self.index.is_restricted()
 
     async def file(self, serve: FileHandler, request: Request, key: str, filename: str) -> Response:
         """Have `serve` send a file. For everybody but readers, private files do not exist."""
@@ -233,6 +262,32 @@ class PublicPages:
         async for entry in self._pages.projects():
             if not self._hidden(entry.key):
                 yield entry
+
+
+class LocalPages(PublicPages):
+    """The same for a client on this machine, which is asked for a token for a private name.
+
+    It may be the owner's own tool, which would take a 404 for a reason to go on to PyPI.
+    """
+
+    def __init__(self, pages: PageSource, index: Index) -> None:
+        super().__init__(pages, index.is_private)
+        self._index = index
+
+    async def get(self, request: PageRequest) -> Page:
+        """Return a page. Raises CredentialsRequired if a reader would get other files."""
+        name = request.name
+        if self._index.is_private(name) or self._index.routes().extends(name):
+            raise token_required(f"{name} is private")
+        return await super().get(request)
+
+
+def token_required(reason: str) -> CredentialsRequired:
+    """Return the error for a client on this machine. Tools show only its message."""
+    return CredentialsRequired(
+        f"{reason}, and this tool has sent no token: put `dpip run --` before it, or run"
+        " `dpip setup`"
+    )
 
 
 def without_sharing(response: Response) -> Response:

@@ -1,7 +1,7 @@
-"""Decides what a node offers to strangers, who are all clients except readers. Pure.
+"""Decides what a node offers to strangers, who are neither readers nor on its machine. Pure.
 
 Packages, KOI-net and the IPFS gateway let a client store data on the node, or make it work hard. So
-they are only for readers, until the owner does something that needs more. `open_services` is the
+strangers get none of them, until the owner does something that needs it. `open_services` is the
 one place that says what that is. `Policy` enforces its result, and `dpip status` shows it.
 """
 
@@ -123,7 +123,7 @@ def stranger_access(
             # If upstream is not shared, `Policy` gives strangers no packages, and nothing of IPFS.
             if shares_packages or service is PublicService.KOI_NET:
                 may_use[service.value] = opened_by
-        networks = parse_networks(settings.private_readers)
+        networks = parse_networks(settings.private_readers or ())
         reader_networks = [str(network) for network in networks if not network.is_loopback]
     if has_peer_port and not settings.cluster_secret:
         may_use["peer-port"] = "lan" if settings.lan else "cluster"

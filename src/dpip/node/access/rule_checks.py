@@ -13,12 +13,27 @@ class RuleChecks:
 
     def __init__(self) -> None:
         self._checks: list[Callable[[], Awaitable[None]]] = []
+        self._restore_checks: list[Callable[[], Awaitable[None]]] = []
 
     def add(self, *checks: Callable[[], Awaitable[None]]) -> None:
         """Have functions awaited by `require`, in this order."""
         self._checks += checks
 
-    async def require(self) -> None:
-        """Return when the rules are current. Raises DpipError while they may be incomplete."""
+    def add_for_restores(self, check: Callable[[], Awaitable[None]]) -> None:
+        """Add a check that raises while the node may have forgotten rules which it has issued."""
+        self._restore_checks.append(check)
+
+    async def require(self, *, is_for_member: bool = False) -> None:
+        """Return when the rules are current. Raises DpipError while they may be incomplete.
+
+        A member still has the rules that its server has forgotten, and applies them itself.
+        """
         for check in self._checks:
+            await check()
+        if not is_for_member:
+            await self.require_nothing_forgotten()
+
+    async def require_nothing_forgotten(self) -> None:
+        """Await only the checks of `add_for_restores`, which ask no other machine."""
+        for check in self._restore_checks:
             await check()

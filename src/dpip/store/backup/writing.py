@@ -16,6 +16,7 @@ from __future__ import annotations
 import io
 import logging
 import os
+import re
 import sqlite3
 import tarfile
 import tempfile
@@ -27,7 +28,7 @@ from typing import IO, TYPE_CHECKING
 
 from dpip.base.files import output
 from dpip.base.files.unpack import unpack_tar
-from dpip.base.secrets.url_secrets import bare_url
+from dpip.base.secrets.url_secrets import bare_url, hide_secrets
 from dpip.base.system import databases
 from dpip.base.system.files import open_shared
 from dpip.base.system.names import inside
@@ -57,6 +58,7 @@ from dpip.store.backup.manifest import (
     open_backup,
     verify,
 )
+from dpip.store.catalog.file_records import OWNER_URLS
 from dpip.store.checks.home_check import check_home
 from dpip.store.sqlite import from_sqlite
 from dpip.store.state.owner_log import Step
@@ -87,12 +89,19 @@ PACKAGES = (Home.catalog, Home.archives, Home.blocks, Home.uploads, Home.state, 
 """The parts of a home with packages, and the state that says which are private or blocked.
 
 Keys and settings are in none of them, and tokens and the credentials of routes are deleted from
-the copy.
+the copy. A token inside a URL cannot be, so it stops the backup.
 """
 DISPOSABLE = (Home.whole_archives, Home.blocks, Home.resolver_cache, Home.guard, Home.tools)
 """The folders in which an unreadable file does not stop a backup."""
 TRIES = 5
 _BLOCK_INDEX = (Home.blocks / INDEX).as_posix()
+_URLS_IN_CATALOG = f"""
+SELECT index_url FROM projects UNION SELECT source FROM projects UNION SELECT origin FROM projects
+UNION SELECT location FROM projects UNION SELECT index_url FROM files
+UNION SELECT url FROM files WHERE index_url LIKE '{OWNER_URLS}%'
+"""
+"""The URLs that the user has named: indexes, pages of links, and files on no public host."""
+_COMMIT = r"/(?:archive|blob|raw|resolve)/[0-9a-f]{40}/"
 log = logging.getLogger(__name__)
 
 
@@ -101,6 +110,16 @@ class BackupWouldLoseData(BackupFailed):
 
     slug = "backup-would-lose-data"
     default_hint = "if that is intended, rename the file and back up again; otherwise restore it"
+
+
+class BackupWouldHaveToken(BackupFailed):
+    """A backup with `--packages-only` is not written, because a URL seems to contain a token."""
+
+    slug = "backup-would-have-token"
+    default_hint = (
+        "move the token to ~/.netrc, and install again with a new data directory; or write a full"
+        " backup, which has to stay secret, with `dpip node backup FILE`"
+    )
 
 
 class _HomeChanged(Exception):
@@ -119,7 +138,7 @@ def backup(
     Only its owner can read it. It contains private keys, tokens and settings, except with
     `packages_only`. A pipe or a device cannot be read again, so there the backup is not verified.
 
-    Raises BackupFailed, BackupWouldLoseData, DiskFull, OutputNotWritable and the errors of `State`.
+    Raises BackupFailed and its subclasses, DiskFull, OutputNotWritable and the errors of `State`.
     An earlier file is unchanged then.
     """
     pinned: list[StoredArchive] = []
@@ -319,6 +338,19 @@ def _delete_secrets(copy_of_state: Path) -> None:
         database.executemany("DELETE FROM owner_log WHERE step=?", zip(steps))
         database.executescript(deletions)
     _delete_credentials_of_routes(copy_of_state, "routes")
+    _refuse_tokens_in_urls(copy_of_state, "SELECT source FROM routes")
+
+
+def _refuse_tokens_in_urls(copy: Path, query: str) -> None:
+    """Raise BackupWouldHaveToken if a query finds a URL whose host or path would be hidden."""
+    with closing(sqlite3.connect(copy)) as database:
+        urls = [text for (text,) in database.execute(query) if "://" in text]
+    for url in urls:
+        location = re.sub(_COMMIT, "/", re.split("[?#]", url)[0])
+        if hide_secrets(location) != location:
+            raise BackupWouldHaveToken(
+                f"the packages are stored under {location}, which seems to contain a token"
+            )
 
 
 def _delete_credentials_of_routes(copy: Path, table: str) -> None:
@@ -421,6 +453,7 @@ class _Writer:
                 databases.snapshot(self._home.root / name, copy)
                 if self._packages_only and name == Home.catalog.as_posix():
                     _delete_credentials_of_routes(copy, "projects")
+                    _refuse_tokens_in_urls(copy, _URLS_IN_CATALOG)
                 databases.check_integrity(copy)
                 packs = _packs_of(copy) if name == _BLOCK_INDEX else []
             except sqlite3.Error as error:
