@@ -9,7 +9,7 @@ import shutil
 import subprocess
 import sys
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
@@ -26,11 +26,8 @@ from tests.lib.uploading import token, upload
 from tests.lib.wheels import wheel
 
 import dpip
-from dpip import command_table
 from dpip.base.errors import OutputNotWritable
-from dpip.base.system.places import default_home
 from dpip.base.system.processes import start_time
-from dpip.cli.as_root import in_own_directories
 from dpip.client.setup import setup
 
 NOBODY = 65534
@@ -460,13 +457,21 @@ def test_a_dpip_that_the_owner_cannot_read_says_so(laptop: UserAndRoot) -> None:
 
 @pytest.mark.full
 def test_root_keeps_a_new_data_directory_that_it_names_in_a_volume(laptop: UserAndRoot) -> None:
-    """As in dpip's image, when a CI job runs it as root."""
+    """The owner of a mounted folder has no account in the container."""
+    os.chown(laptop.home, 54321, 54321)
     environ = {"HOME": str(laptop.folder), "DPIP_HOME": str(laptop.home / "node")}
-    for command in ((*DPIP, "config", "set", "cooldown", "0"), INSTALL):
-        done = succeeds(laptop.sudo(*command, **environ))
-        assert done.stderr.count("is below a folder of nobody, who can replace it") == 1
-    assert "not cached" not in done.stderr
-    assert "warning" not in succeeds(laptop.sudo(*INSTALL, HOME=str(laptop.folder))).stderr
+    assert "not cached" not in succeeds(laptop.sudo(*INSTALL, **environ)).stderr
+
+
+@pytest.mark.parametrize("command", ["node start", "config set cooldown 1d", "download demo"])
+def test_root_uses_no_data_directory_that_another_account_can_replace(
+    laptop: UserAndRoot, command: str
+) -> None:
+    environ = {"HOME": str(laptop.folder), "DPIP_HOME": str(laptop.home / "service/node")}
+    done = laptop.sudo(*DPIP, *command.split(), **environ)
+    assert done.returncode == 3
+    assert "is below a folder of nobody, who can replace it" in done.stderr
+    assert list(laptop.home.iterdir()) == []
 
 
 @pytest.mark.full
@@ -513,8 +518,9 @@ def test_a_damaged_data_directory_names_the_owner_and_the_repair(
         laptop.data.mkdir(0o700, parents=True)
     elif damage == "running node":
         laptop.data.mkdir(0o700, parents=True)
+        os.chown(laptop.home, 0, 0)
         succeeds(laptop.sudo(*DPIP, "node", "start", "--port", "0"))
-        for folder in (laptop.data, *laptop.data.parents[:2]):
+        for folder in (laptop.data, *laptop.data.parents[:3]):
             os.chown(folder, NOBODY, NOBODY)
     else:
         succeeds(laptop.user("mkdir", "-p", str(laptop.data / "archives/whole")))
@@ -529,18 +535,69 @@ def test_a_damaged_data_directory_names_the_owner_and_the_repair(
     assert "no node" not in succeeds(laptop.user(*INSTALL)).stderr
 
 
-def test_plain_sudo_looks_only_whether_its_caller_has_a_data_directory(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+@pytest.fixture
+def plain_sudo(laptop: UserAndRoot) -> Callable[..., Done]:
+    """Runs dpip as `sudo` does by default: with root's HOME. The user's account has `home`."""
+    accounts = laptop.folder / "passwd"
+    accounts.write_text(
+        f"root:x:0:0::{laptop.folder}:/bin/sh\nnobody:x:{NOBODY}:{NOBODY}::{laptop.home}:/bin/sh\n"
+    )
+    laptop.mounts += f" mount --bind {accounts} /etc/passwd;"
+    return partial(laptop.sudo, *DPIP, HOME=str(laptop.folder), SUDO_UID=str(NOBODY))
+
+
+def test_plain_sudo_stops_until_root_has_the_rules_of_its_caller(
+    laptop: UserAndRoot, plain_sudo: Callable[..., Done]
 ) -> None:
-    pwd = pytest.importorskip("pwd")
-    account = pwd.struct_passwd(("alice", "", 1000, 1000, "", str(tmp_path / "alice"), ""))
-    monkeypatch.setattr(pwd, "getpwuid", lambda _: account)
-    monkeypatch.setenv("HOME", str(tmp_path / "root"))
-    monkeypatch.setenv("SUDO_UID", "1000")
-    monkeypatch.delenv("XDG_DATA_HOME", raising=False)
-    warning = "the team and the rules of alice do not apply"
-    with in_own_directories(command_table):
-        assert warning not in capsys.readouterr().err
-    (tmp_path / "alice" / default_home().relative_to(tmp_path / "root")).mkdir(parents=True)
-    with in_own_directories(command_table):
-        assert warning in capsys.readouterr().err
+    (laptop.folder / "requirements.txt").write_text("demo")
+    succeeds(plain_sudo("resolve", "demo"))
+    succeeds(laptop.user(*DPIP, "block", "demo", "--why", "steals"))
+    # A rule of root's own is no replacement.
+    succeeds(plain_sudo("block", "six", "--why", "old"))
+    for command in ("resolve demo", "download demo", "run true", "prefetch", "snapshot create"):
+        done = plain_sudo(*command.split())
+        assert done.returncode == 3, command
+        assert "root would ignore what nobody has set: the block of demo" in done.stderr
+    succeeds(plain_sudo(*shlex.split(done.stderr.split("`sudo -H dpip ")[1].partition("`")[0])))
+    assert "steals" in plain_sudo("download", "demo").stderr
+    assert laptop.files_of_root() == []
+
+
+@pytest.mark.full
+def test_plain_sudo_needs_the_callers_team_and_index_and_nothing_else(
+    laptop: UserAndRoot, plain_sudo: Callable[..., Done], team: Team
+) -> None:
+    succeeds(laptop.user(*DPIP, "setup"))
+    assert "warning" not in succeeds(plain_sudo("download", "demo")).stderr
+    join = ("join", "--no-setup", team.run("server", "invite", "ci"))
+    set_index = ("config", "set", "index_url", team.index.url)
+    team.index.add("demo", wheel("demo", "1.0"))
+    for change, lost in ((join, "a team"), (set_index, "an index")):
+        succeeds(laptop.user(*DPIP, *change))
+        assert f"what nobody has set: {lost}" in plain_sudo("download", "demo").stderr
+        succeeds(plain_sudo(*change))
+        succeeds(plain_sudo("download", "demo"))
+
+
+@pytest.mark.parametrize("scope", ["--user", "--global"])
+def test_another_account_reads_no_private_package_from_the_port(
+    laptop: UserAndRoot, scope: str
+) -> None:
+    (etc := laptop.folder / "etc").mkdir()
+    shutil.copy("/etc/passwd", etc)
+    laptop.mounts += f" mount --bind {etc} /etc;"
+    as_owner = partial(laptop.sudo, HOME=str(laptop.folder))
+    tool = wheel("acme", "1.0")
+    with FixtureIndex() as old_index:
+        old_index.add("acme", tool)
+        succeeds(as_owner(*DPIP, "private", "import", old_index.url, "acme"))
+    url = json.loads(succeeds(as_owner(*DPIP, "setup", scope, "--json")).stdout)["node"]
+    download = (sys.executable, "-m", "pip", "download", "--no-input", "--no-cache-dir")
+    succeeds(as_owner(*download, "acme"))
+    succeeds(laptop.user(*download, "--index-url", f"{url}/simple/", "demo"))
+    for way in (
+        ["--index-url", f"{url}/simple/", "acme"],
+        [f"{url}/files/{tool.sha256}/{tool.filename}"],
+    ):
+        assert laptop.user(*download, *way).returncode == 1
+    assert not list(laptop.home.glob("acme*"))

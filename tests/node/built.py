@@ -10,6 +10,7 @@ from typing import Any
 
 from tests.lib.timeouts import patient
 
+from dpip.base.http.addresses import THIS_MACHINE
 from dpip.compose import CompleteNode, build
 from dpip.settings import Settings
 
@@ -21,6 +22,7 @@ def built_node(
     home: Path, routes: dict[str, str] | None = None, **settings: Any
 ) -> Iterator[CompleteNode]:
     """Building takes about 50 ms, so a table of cases that change nothing should share a node."""
+    settings.setdefault("private_readers", THIS_MACHINE)
     node = build(Settings(home=home, timeouts=patient(), index_url=UPSTREAM)._replace(**settings))
     try:
         for pattern, source in (routes or {}).items():

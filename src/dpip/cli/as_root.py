@@ -54,7 +54,9 @@ def for_command(names: set[str], args: argparse.Namespace, table: CommandTable) 
     home = settings.named_home().absolute()
     owner = users.other_owner(home)
     if owner is None and "completion" not in names:
-        if "node stop" in names and users.can_replace(home) and _stop_node_of_root(home):
+        if "node stop" in names and users.can_replace(home):
+            if not _stop_node_of_root(home):
+                sys.stderr.write(f"dpip: root has no node on {home}\n")
             raise SystemExit(0)
         _refuse_folder_above(home)
         if names & _STORE_PACKAGES:

@@ -8,7 +8,7 @@ from typing import NamedTuple
 import pytest
 from tests.lib.stand_ins import async_returning, recorded_calls
 
-from dpip.base.http.addresses import is_loopback, is_reader_address
+from dpip.base.http.addresses import is_listed_address, is_loopback
 from dpip.base.http.async_transport import AsyncTransport, is_public
 from dpip.base.http.credentials import Credentials, FixedCredentials, RenewedCredentials, basic
 from dpip.base.http.errors import BadAnswer
@@ -44,7 +44,7 @@ def test_two_indexes_on_one_host_each_keep_their_password() -> None:
 )
 def test_which_hosts_are_this_machine(host: str, expected: bool) -> None:
     assert is_loopback(host) == expected
-    assert is_reader_address(["", "127.0.0.0/8"], host) == expected
+    assert is_listed_address(["", "127.0.0.0/8"], host) == expected
 
 
 @pytest.mark.parametrize(

@@ -113,11 +113,11 @@ class Office(contextlib.AsyncExitStack):
         node.stored.state.set_route(pattern, source)
         node.index.routes.reload()
 
-    def go_away(self) -> None:
+    def go_away(self, status: int = 502) -> None:
         """Let the address answer as a gateway does that has no route to the team server."""
 
         async def unavailable(_scope: Any, _receive: Any, send: Any) -> None:
-            await send({"type": "http.response.start", "status": 502, "headers": []})
+            await send({"type": "http.response.start", "status": status, "headers": []})
             await send({"type": "http.response.body", "body": b""})
 
         self.front = unavailable

@@ -14,7 +14,7 @@ import msgspec
 import pytest
 from tests.features.guard.records import command
 from tests.features.private.in_office import upload
-from tests.features.team.office import Member, Office, dpip, in_office
+from tests.features.team.office import BAD, Member, Office, dpip, in_office
 from tests.lib import nodes, uploading
 from tests.lib.fixture_index import FixtureIndex
 from tests.lib.timeouts import patient
@@ -103,7 +103,12 @@ async def make_changes(office: Office, member: Member) -> None:
 
 
 async def assert_protected(office: Office, *members: Member) -> None:
-    for member in (Member(office, office.server, office.url), *members):
+    server = Member(office, office.server, office.url)
+    if is_waiting(office.server.stored.state):
+        assert (await server.get("/simple/demo/"))[0] == 503
+    else:
+        members = (server, *members)
+    for member in members:
         assert await member.versions("demo") == ["1.0"]
         assert b"99.0" not in (await member.get("/simple/acme/"))[1]
     assert office.index.count("/simple/acme") == 0
@@ -135,6 +140,38 @@ async def test_a_restored_server_issues_no_rules_and_takes_back_what_it_has_lost
         assert await member.problem() is None
         assert blocks(member.node) == {"demo==1.1", "later"}
     await assert_protected(office, alice, runner)
+
+
+@in_office()
+async def test_a_waiting_server_serves_only_those_who_have_its_lost_rules(office: Office) -> None:
+    tool = wheel("acme", "1.0")
+    alice, token = await office.member(), (await office.invite()).token
+    await upload(office, tool)
+    assert (await Member(office, office.server, office.url).download(BAD))[0] == 200
+    assert await alice.problem() is None
+    # Nobody has returned what it has lost, so it does not know what to refuse.
+    note_restore(office.server.stored.state, None)
+    await office.server.core.changes.reload_rules()
+
+    async def status_of(path: str) -> int:
+        headers = {"authorization": f"Bearer {token}"}
+        async with office.session.get(office.url + path, headers=headers) as response:
+            assert (response.status == 503) == ("dpip team resume" in await response.text("latin1"))
+            return response.status
+
+    paths = [
+        "/simple/demo/",
+        "/private/acme/",
+        "/pypi/demo/json",
+        f"/files/{BAD.sha256}/{BAD.filename}",
+        "/ipfs/bafkqaaa",
+        "/peer/hello",
+    ]
+    assert [await status_of(path) for path in paths] == [503] * len(paths)
+    assert await alice.versions("acme") == ["1.0"]
+    assert (await alice.download(tool))[0] == 200
+    await resume(office)
+    assert 503 not in [await status_of(path) for path in paths]
 
 
 @in_office()
@@ -229,7 +266,7 @@ async def test_a_rollback_is_noticed_even_after_new_rules_and_without_a_token(
     await office.rule(Action.BLOCK, "later")
     assert await bob.problem() is None
 
-    assert await alice.problem() == "invitation-refused"
+    assert await alice.problem() == "team-restored"
     assert await bob.problem() == "team-restored"
     await assert_protected(office, alice)
     invitation = await office.invite()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import sys
 import time
 import tomllib
 from pathlib import Path
@@ -10,12 +11,15 @@ from pathlib import Path
 import pytest
 from tests.features.guard.records import command
 from tests.lib.fixture_index import FixtureIndex
+from tests.lib.machine import Machine
 from tests.lib.nodes import dpip, node
 from tests.lib.ports import free_port
+from tests.lib.team import Team
 from tests.lib.uploading import token, upload
 from tests.lib.wheels import wheel
 from tests.node.http.serving import with_tls
 
+from dpip.base.http.invitation import Invitation
 from dpip.features.team.stored_rules import Teams
 from dpip.settings import find_home
 from dpip.store.databases import Databases
@@ -55,6 +59,47 @@ def test_one_variable_gives_a_runner_the_packages_and_rules_of_its_team(tmp_path
         "acme_tool-1.0",
         "demo-1.0",
     ]
+
+
+def files_with(secret: str, folder: Path) -> list[str]:
+    files = (path for path in folder.rglob("*") if path.is_file() and not path.is_symlink())
+    return [path.name for path in files if secret.encode() in path.read_bytes()]
+
+
+@pytest.mark.parametrize("was_stored", [False, pytest.param(True, marks=pytest.mark.full)])
+def test_a_later_job_without_the_secret_gets_no_private_package(
+    team: Team, machine: Machine, was_stored: bool
+) -> None:
+    server, index = team.nodes["server"], team.index
+    index.add("demo", wheel("demo", "1.0"))
+    index.add("acme-tool", wheel("acme-tool", "99.0"))
+    assert (
+        upload(server, token(server, "--project", "acme-tool"), wheel("acme-tool", "1.0"))[0] == 200
+    )
+    secret = {"DPIP_TEAM": team.run("server", "invite", "ci")}
+    team_token = Invitation.parse(secret["DPIP_TEAM"]).token
+    del machine.environ["PIP_INDEX_URL"]
+    machine.environ.pop("PIP_CONFIG_FILE", None)
+    machine.dpip("config", "set", "index_url", index.url)
+    pip = (sys.executable, "-m", "pip", "download", "--no-input", "--no-cache-dir")
+    if was_stored:
+        machine.dpip("join", "--store-token", "--no-service", **secret)
+        machine.call(*pip, "acme-tool")
+        assert "config.toml" in files_with(team_token, machine.home)
+
+    machine.dpip("join", **secret)
+    assert "acme-tool" in machine.dpip("download", "acme-tool", **secret).stdout
+    machine.dpip("run", "--", *pip, "acme-tool", **secret)
+    machine.dpip("setup", "--no-service", **secret)
+    assert files_with(team_token, machine.home) == files_with("dpip-read-", machine.home) == []
+
+    machine.dpip("join", **secret)
+    machine.call(*pip, "demo")
+    machine.call(*pip, "acme-tool", code=1)
+    for way in ([], ["--use-pip"]):
+        assert "dpip join" in machine.dpip("download", *way, "acme-tool", code=1).stderr
+    machine.dpip("download", "demo")
+    assert index.count("/simple/acme") == 0
 
 
 @pytest.mark.full

@@ -63,7 +63,7 @@ class Gate:
             node.pages,
             rules=self.rules,
             require_open=lambda _: None,
-            require_rules=lambda: self.load_rules(),  # noqa: PLW0108 - a test replaces it
+            require_rules=lambda **_: self.load_rules(),
         )
 
         def session(secret: str) -> dict[str, str]:

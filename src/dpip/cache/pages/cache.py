@@ -61,6 +61,7 @@ from dpip.simple.model import ProjectEntry
 from dpip.simple.page import Page, PageRequest, PageResponse
 from dpip.simple.repository import (
     AccessDenied,
+    NodeRefused,
     NoResponse,
     ProjectExcluded,
     ProjectNotFound,
@@ -751,7 +752,7 @@ def _is_definite_refusal(lookup: _Lookup, error: DpipError) -> bool:
         # Indexes on object stores answer 403 for the names that they lack.
         is_stored = lookup.stored is not None and lookup.stored.content is not None
         return error.status == 403 and not is_stored
-    return isinstance(error, ProjectNotFound)
+    return isinstance(error, ProjectNotFound | NodeRefused)
 
 
 def _yanked_filenames(project: Project) -> set[str]:

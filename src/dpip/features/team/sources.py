@@ -26,6 +26,7 @@ from dpip.simple.client import Fetched, decoded
 from dpip.simple.page import HEADERS
 from dpip.simple.repository import (
     FileNotFound,
+    NodeRefused,
     ProjectNotFound,
     UpstreamInvalid,
     UpstreamUnavailable,
@@ -140,13 +141,11 @@ class TeamIndex(FilesByUrl):
         return _TeamReader(OriginSource(lambda _: _PublicFiles(client)).open(there))
 
 
-class InvitationMissing(DpipError):
+class InvitationMissing(TeamError, NodeRefused):
     """A private name of a team was asked for, but the setting `team` is missing."""
 
     # It is no outage, in which stored pages are served: a CI job may lack the secret on purpose.
     slug = "invitation-missing"
-    exit_code = 6
-    http_status = 424
     default_hint = SETTING_LOST_HINT
 
 

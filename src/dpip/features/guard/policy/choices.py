@@ -64,9 +64,9 @@ def _stored_choices(settings: Settings, state: State) -> Iterator[OwnerChoice]:
     if not settings.team:
         # It was joined with the variable DPIP_TEAM, which sudo drops.
         yield from (_team(key) for (key,) in state.read("SELECT key FROM teams WHERE is_joined=1"))
-    for page, source in state.own_routing_table().items():
-        if source != DEFAULT_SOURCE:
-            name, source = project_of(page), bare_url(source)
+    for page, url in state.own_routing_table().items():
+        if url != DEFAULT_SOURCE:
+            name, source = project_of(page), bare_url(url)
             command = shlex.join(["dpip", "rules", "route", "set", name, source])
             yield OwnerChoice("route", f"{name} {source}", f"the source of {name}", command)
     for entry in GuardPolicy(settings, state).blocks:

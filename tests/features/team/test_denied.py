@@ -1,0 +1,32 @@
+"""The key `deny` of a mirror on the server binds members; its other keys do not."""
+
+from __future__ import annotations
+
+from tests.features.private.in_office import upload
+from tests.features.team.office import GOOD, Office, in_office
+from tests.lib.wheels import wheel
+
+from dpip.features.guard.rules import Action
+
+
+@in_office()
+async def test_a_denied_project_is_blocked_for_as_long_as_it_is_denied(office: Office) -> None:
+    alice, rules = await office.member(), office.server.stored.home.mirror_config
+    await upload(office, wheel("acme", "1.0"))
+    assert (await alice.download(GOOD))[0] == 200
+
+    rules.write_text('[mirror]\ndeny = ["Demo", "acme"]\n')
+    assert await alice.problem() is None
+    status, body = await alice.download(GOOD)
+    assert (status, b"its mirror denies it" in body) == (403, True)
+    assert await alice.versions("demo") == []
+    assert await alice.versions("acme") == ["1.0"]
+
+    rules.write_text("[mirror")
+    await office.rule(Action.BLOCK, "acme")
+    assert await alice.problem() is None
+    assert await alice.versions("demo") == await alice.versions("acme") == []
+
+    rules.write_text('[mirror]\nallow = ["other"]\n')
+    assert await alice.problem() is None
+    assert await alice.versions("demo") == ["1.0", "1.1"]
