@@ -20,8 +20,9 @@ FROM ${BASE}
 COPY --from=build /opt/dpip /opt/dpip
 RUN echo 'dpip:x:10001:10001::/var/lib/dpip:/bin/sh' >> /etc/passwd \
     && echo 'dpip:x:10001:' >> /etc/group \
-    && install -d -o 10001 -g 10001 /var/lib/dpip
-# The home is a folder in the volume, so that the node owns it, whoever owns the volume.
+    && install -d -m 1777 /var/lib/dpip
+# The home is a folder in the volume, so that the node owns it, whoever owns the volume. That is
+# like /tmp, because a CI job that runs as root refuses a home which the user dpip could replace.
 ENV PATH=/opt/dpip/bin:/usr/local/bin:/usr/bin:/bin \
     DPIP_HOME=/var/lib/dpip/node \
     DPIP_HOST=0.0.0.0 \

@@ -30,7 +30,7 @@ publish:
   stage: deploy
   rules:
     - if: $CI_COMMIT_TAG
-  environment: release # only jobs in this environment may upload, and only for a protected tag
+  environment: release # may upload; with ref_type=tag and ref_protected=true, only for a protected tag
   script:
     - uv build
     - uv publish --publish-url "$SERVER/legacy/"

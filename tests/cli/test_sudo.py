@@ -519,7 +519,8 @@ def test_a_damaged_data_directory_names_the_owner_and_the_repair(
     elif damage == "running node":
         laptop.data.mkdir(0o700, parents=True)
         os.chown(laptop.home, 0, 0)
-        succeeds(laptop.sudo(*DPIP, "node", "start", "--port", "0"))
+        start = ("node", "start", "--port", "0", "--home", str(laptop.data))
+        succeeds(laptop.sudo(*DPIP, *start, HOME=str(laptop.folder)))
         for folder in (laptop.data, *laptop.data.parents[:3]):
             os.chown(folder, NOBODY, NOBODY)
     else:
@@ -590,7 +591,7 @@ def test_another_account_reads_no_private_package_from_the_port(
     tool = wheel("acme", "1.0")
     with FixtureIndex() as old_index:
         old_index.add("acme", tool)
-        succeeds(as_owner(*DPIP, "private", "import", old_index.url, "acme"))
+        succeeds(as_owner(*DPIP, "private", "import", old_index.url))
     url = json.loads(succeeds(as_owner(*DPIP, "setup", scope, "--json")).stdout)["node"]
     download = (sys.executable, "-m", "pip", "download", "--no-input", "--no-cache-dir")
     succeeds(as_owner(*download, "acme"))

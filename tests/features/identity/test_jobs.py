@@ -110,8 +110,11 @@ def test_the_rules_of_the_guide_for_gitlab(company: Company) -> None:
         "sub": "project_path:acme/tool:ref_type:tag:ref:v1",
         "project_path": "acme/tool",
         "environment": "release",
+        "ref_type": "tag",
     }
     assert upload(company.server, company.mint(ref_protected="false"), TOOL)[0] == 403
+    of_branch = company.mint(ref_protected="true", ref_type="branch")
+    assert upload(company.server, of_branch, TOOL)[0] == 403
     assert upload(company.server, company.mint(ref_protected="true"), TOOL)[0] == 200
 
 

@@ -211,7 +211,7 @@ class TeamClient:
             if is_refused and await self.renewal.renew_after_refusal():
                 answer = await self._exchange(query)
             if isinstance(answer, protocol.TokenRefused):
-                raise self._failed_renewal() or self.refusal()
+                raise self._refusal()
         except TeamError as error:
             self.problem = error
             raise
@@ -257,16 +257,16 @@ class TeamClient:
         """Close all connections."""
         await self._pool.aclose()
 
-    def _failed_renewal(self) -> TeamError | None:
-        """Return the outage through which the token has expired. That is no refusal."""
+    def _refusal(self) -> TeamError:
+        """Return what `TokenRefused` means. If an outage has let the token expire, it is one."""
         if not isinstance(failure := self.renewal.failure, SignInUnavailable):
-            return None
+            return self.access_ended()
         return TeamError(
             f"your access to the team cannot be renewed at the moment: {failure.message}",
             hint="check the network or the VPN; dpip tries again by itself",
         )
 
-    def refusal(self) -> InvitationRefused:
+    def access_ended(self) -> InvitationRefused:
         """Return the error for a token that the team server has refused."""
         url = self.invitation.url
         if not is_from_sign_in(self.invitation):

@@ -195,7 +195,7 @@ class Membership:
     def refusal(self) -> InvitationRefused | None:
         """Why a member that has rules serves nothing; None if it does."""
         is_refused = self._stored_rules is not None and self._stored_rules.is_refused
-        return self._client.refusal() if is_refused else None
+        return self._client.access_ended() if is_refused else None
 
     def forget_rules(self) -> None:
         """Note that the stored rules were deleted, so that the next request asks for them."""
