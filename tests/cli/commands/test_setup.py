@@ -658,7 +658,7 @@ def test_undoing_leaves_the_setup_of_another_data_directory(user: Path, tmp_path
 def test_undoing_names_a_line_that_has_another_name_for_the_node(user: Path) -> None:
     assert dpip("setup").returncode == 0
     config = user / ".config/pip/pip.conf"
-    config.write_text(config.read_text().replace("//127.0.0.1", "//localhost"))
+    config.write_text(config.read_text().replace("@127.0.0.1", "@localhost"))
     assert f"{config}, line" in dpip("setup", "--undo").stderr
 
 

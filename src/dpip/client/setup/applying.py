@@ -49,7 +49,11 @@ def apply(plan: SetupPlan, record: SetupRecord, *, as_service: bool) -> str | No
         _change_settings(config.home, plan.own_settings, record)
         for_all_machines = Home(config.home).shared.root
         uv_caches.remember_caches(for_all_machines, uv_caches.caches_of_user(os.environ))
-        service_file = _start(config, as_service=as_service)
+        service_file = None
+        if config.team == settings.saved(config.home).team:
+            service_file = _start(config, as_service=as_service)
+        else:
+            _start_automatic(config, record)
         record.port = config.port
         _write_files(plan, record)
         record.needs_token |= plan.scope == "user"
@@ -153,6 +157,14 @@ def _start(config: Settings, *, as_service: bool) -> str | None:
     if _is_outdated(home):
         raise control.NotRestartable("an outdated node cannot be set up", hint=RESTART_HINT)
     return None
+
+
+def _start_automatic(config: Settings, record: SetupRecord) -> None:
+    """Run a node that is a member only for as long as commands have the variable DPIP_TEAM."""
+    with contextlib.suppress(NotRunning):
+        control.stop(config.home)
+    environ = node_environment.for_command(os.environ, record.variables)
+    control.start(config, ["--port", str(config.port)], environ)
 
 
 def _has_other_settings(config: Settings) -> bool:

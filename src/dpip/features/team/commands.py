@@ -24,7 +24,7 @@ from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
 
 from dpip import settings
-from dpip.base.errors import DpipError, HomeTooOld, NotRunning, PortTaken, UsageError
+from dpip.base.errors import DpipError, HomeTooOld, PortTaken, UsageError
 from dpip.base.http.addresses import is_loopback
 from dpip.base.http.invitation import Invitation, is_server_url
 from dpip.base.http.public_hosts import PublicHosts
@@ -39,7 +39,7 @@ from dpip.cli.arguments import add_json
 from dpip.cli.commands import config, setup
 from dpip.cli.output import print_result, print_secret
 from dpip.client import settings_file
-from dpip.client.node import changes, control, on_demand, queries
+from dpip.client.node import changes, on_demand, queries
 from dpip.client.node.servers import note_on_member, warn_that_members_ignore_mirror_rules
 from dpip.client.setup.inspection import plain_tools
 from dpip.client.setup.record import SetupRecord
@@ -205,7 +205,8 @@ def _join(args: argparse.Namespace) -> Result:
             as_service = is_new and not args.no_service
             done = setup.set_up(settings.load(), record, as_service=as_service, uv_method=uv_method)
         else:
-            done = _set_up_without_token(plan.invitation, record, uv_method)
+            with _team_variable(plan.invitation):
+                done = _set_up_anew(settings.load(), record, uv_method)
     # With --no-setup, the settings of tools may still have the earlier token.
     is_earlier_token_in_use = plan.setup is _Setup.NONE and record.files
     if loaded.team not in {"", plan.invitation.text} and not is_earlier_token_in_use:
@@ -220,21 +221,6 @@ def _join(args: argparse.Namespace) -> Result:
         "has_other_index": bool(plan.about_other_index),
     }
     return answer, list(_describe_join(plan, rules, done, loaded))
-
-
-def _set_up_without_token(
-    invitation: Invitation, record: SetupRecord, uv_method: UvConfigMethod | None
-) -> dict[str, Any]:
-    """Set up plain tools for a node that is a member only while commands have the variable."""
-    with _team_variable(invitation):
-        loaded = settings.load()
-        done = _set_up_anew(loaded, record, uv_method)
-        # The node of a setup has the saved settings, and keeps them. An automatic one follows the
-        # variables of each command.
-        with suppress(NotRunning):
-            control.stop(loaded.home)
-        on_demand.ensure_running(settings.load())
-    return done
 
 
 @contextmanager
