@@ -97,6 +97,6 @@ def test_a_private_name_stays_private_without_its_feature(tmp_path: Path) -> Non
     assert dpip("rules", "route", "set", "lamp", "private", DPIP_HOME=str(home)).returncode == 0
     with FixtureIndex() as index, bare_node(home, index) as url:
         index.add("lamp", wheel("lamp", "6.6"))
-        done = subprocess.run(pip_install("lamp", url, tmp_path / "target"), check=False)
-        assert done.returncode == 1
+        command = pip_install("lamp", url, tmp_path / "target")
+        assert subprocess.run([*command, "--no-input"], check=False).returncode == 1
         assert not [request for request in index.requests if "lamp" in str(request)]

@@ -207,13 +207,14 @@ def test_an_outage_of_the_provider_only_delays_the_renewal(company: Company) -> 
     assert not Home(laptop.home).renewal_refused_mark.exists()
     company.let_tokens_expire()
     assert "dpip tries again by itself" in company.run("laptop", "status")
+    assert download(laptop, LAMP)[0] == 200
     company.issuer.is_down = False
     laptop.run_tasks(RENEWAL)
     assert "its rules are current" in company.run("laptop", "status")
 
 
 @pytest.mark.parametrize("why", ["is not active", "the claim groups is sales"])
-def test_whoever_has_left_is_not_renewed_but_keeps_the_rules(company: Company, why: str) -> None:
+def test_whoever_has_left_is_not_renewed_and_installs_nothing(company: Company, why: str) -> None:
     company.run("server", "block", "lamp", "--why", "steals keys")
     secret = company.join()
     laptop = company.start("laptop", **EAGER)
@@ -230,9 +231,8 @@ def test_whoever_has_left_is_not_renewed_but_keeps_the_rules(company: Company, w
     assert "access to the team has ended" in status
     assert f"`dpip join {company.url}`" in status
     assert not may_read(company.server, secret)
-    assert versions(laptop, "acme-tool") == ["1.0"]
-    assert download(laptop, TOOL) == (200, TOOL.content)
-    assert download(laptop, LAMP)[0] == 403
+    assert get(laptop, "/simple/acme-tool/")[0] == 424
+    assert download(laptop, TOOL)[0] == download(laptop, LAMP)[0] == 424
 
 
 def test_new_shells_ask_for_a_sign_in_only_while_it_is_needed(company: Company) -> None:

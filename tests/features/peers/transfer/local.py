@@ -17,6 +17,7 @@ from tests.lib.timeouts import patient
 from tests.lib.waiting import until_async
 from tests.lib.wheels import Archive, wheel
 
+from dpip.base.http.addresses import THIS_MACHINE
 from dpip.compose import CompleteNode, build
 from dpip.features.peers.client import HELLO, ContentKey
 from dpip.features.peers.protocol import ContentKind, proof
@@ -86,6 +87,7 @@ class LocalNetwork(contextlib.AsyncExitStack):
         home.mkdir(exist_ok=True)
         settings.setdefault("cluster", self.urls[0] if self.urls else "127.0.0.1")
         settings.setdefault("public_services", ("public-packages",))
+        settings.setdefault("private_readers", THIS_MACHINE)
         settings.setdefault("timeouts", patient())
         node = build(Settings(home=home, index_url=self.index.url, peer_port=0, **settings))
         self.push_async_callback(node.aclose)
