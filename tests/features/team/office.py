@@ -20,6 +20,7 @@ from tests.lib.timeouts import patient
 from tests.lib.wheels import Archive, wheel
 
 from dpip.__main__ import main
+from dpip.base.http.addresses import THIS_MACHINE
 from dpip.base.http.invitation import Invitation
 from dpip.compose import CompleteNode, build
 from dpip.features.guard.policy.store import RuleLog
@@ -74,6 +75,7 @@ class Office(contextlib.AsyncExitStack):
         settings.setdefault("index_url", self.index.url)
         # On a closed node, each test that a stranger gets nothing would pass.
         settings.setdefault("public_services", ("public-packages",))
+        settings.setdefault("private_readers", THIS_MACHINE)
         settings.setdefault("timeouts", patient())
         node = build(Settings(home=self.folder / name, **settings))
         self.push_async_callback(node.aclose)
@@ -111,11 +113,11 @@ class Office(contextlib.AsyncExitStack):
         node.stored.state.set_route(pattern, source)
         node.index.routes.reload()
 
-    def go_away(self) -> None:
+    def go_away(self, status: int = 502) -> None:
         """Let the address answer as a gateway does that has no route to the team server."""
 
         async def unavailable(_scope: Any, _receive: Any, send: Any) -> None:
-            await send({"type": "http.response.start", "status": 502, "headers": []})
+            await send({"type": "http.response.start", "status": status, "headers": []})
             await send({"type": "http.response.body", "body": b""})
 
         self.front = unavailable
