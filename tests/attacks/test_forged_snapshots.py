@@ -30,6 +30,7 @@ from tests.lib.wheels import Archive, wheel
 from dpip.client.setup.shell_files import script_path
 from dpip.features.published.following.followed import FollowedIndex
 from dpip.features.published.following.snapshot_rules import YANK_REASON, of_other_releases
+from dpip.ipfs import CID
 from dpip.settings import find_home
 from dpip.simple.model import File
 
@@ -303,3 +304,15 @@ def test_a_snapshot_does_not_bring_back_a_deleted_upload(
     export(file := tmp_path / "a.car", [], [bad])
     refused = dpip("snapshot", "use", str(file), "--include-private")
     assert (refused.returncode, "--allow-project acme" in refused.stderr) == (2, True)
+
+
+def test_a_snapshot_cannot_give_a_file_of_upstream_a_blocked_name(
+    index: FixtureIndex, tmp_path: Path
+) -> None:
+    use(tmp_path / "forged.car", [replace(TRUE, filename="evil-1.0-py3-none-any.whl")])
+    dpip("block", "evil", "--why", "malware").check_returncode()
+    with node(find_home()) as running:
+        running.ask("/simple/evil/")
+        assert download(running, TRUE.filename) == TRUE.content
+        assert running.ask(f"/ipfs/{CID.of(TRUE.content)}").body == TRUE.content
+        assert running.ask(f"/files/{TRUE.sha256}/evil-1.0-py3-none-any.whl").status == 403

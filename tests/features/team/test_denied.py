@@ -30,3 +30,15 @@ async def test_a_denied_project_is_blocked_for_as_long_as_it_is_denied(office: O
     rules.write_text('[mirror]\nallow = ["other"]\n')
     assert await alice.problem() is None
     assert await alice.versions("demo") == ["1.0", "1.1"]
+
+
+@in_office()
+async def test_a_pattern_blocks_the_public_projects_that_it_matches(office: Office) -> None:
+    alice = await office.member()
+    await upload(office, wheel("demo-tool", "1.0"))
+    assert (await alice.download(GOOD))[0] == 200
+    office.server.stored.home.mirror_config.write_text('[mirror]\ndeny = ["dem*"]\n')
+    assert await alice.problem() is None
+    assert (await alice.download(GOOD))[0] == 403
+    assert await alice.versions("demo") == []
+    assert await alice.versions("demo-tool") == ["1.0"]

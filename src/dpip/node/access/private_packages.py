@@ -19,6 +19,7 @@ from starlette.responses import Response
 from dpip.base.errors import DpipError
 from dpip.base.handlers.requests import CLIENT_LABEL, CROSS_SITE, client_address, header
 from dpip.base.system.sockets import is_other_user
+from dpip.cache.exits import Recipient, may_leave
 from dpip.cache.files.restricted_files import PublicBlocks, PublicCopies, ReaderBlocks
 from dpip.ipc.relay_protocol import PUBLIC_ONLY
 from dpip.ipfs import CID, RAW, inline
@@ -169,7 +170,7 @@ class PackageAccess:
 
     async def _file(self, serve: FileHandler, request: Request, file: RequestedFile) -> Response:
         is_cross_site = request.get(CROSS_SITE)
-        if not self._private_files.is_private(file.key):
+        if self._may_have(Recipient.STRANGER, file.key):
             if is_cross_site:
                 # Otherwise a web page could make the node download gigabytes.
                 file = replace(file, only_stored=True)
@@ -186,21 +187,23 @@ class PackageAccess:
         with renaming_errors(decoy.key, file.key):
             return await serve(request, decoy)
 
+    def _may_have(self, recipient: Recipient, key: str) -> bool:
+        # `Policy` has applied the restriction of upstream already, which is answered with a 401.
+        return may_leave(recipient, self._private_files.restrictions(key))
+
     async def _may_read(self, request: Request, file: RequestedFile) -> bool:
         if not self.readers.is_allowed(request) or header(request, PUBLIC_ONLY.encode()):
             return False
-        if file.key not in self._private_files.owner_files or has_token(self._owner, request):
+        recipient = Recipient.OWNER if has_token(self._owner, request) else Recipient.READER
+        if self._may_have(recipient, file.key):
             return True
         return not file.only_stored and await self._copies.release(file.key)
 
     async def require_visible(self, key: str, filename: str, *, is_reader: bool) -> None:
         """Raise FileNotFound for a file that is not for all readers, or else not for everybody."""
-        files, copies = self._private_files, self._copies
-        if is_reader:
-            is_hidden = key in files.owner_files and not await copies.release(key)
-        else:
-            is_hidden = files.is_private(key) and not await copies.is_public(key)
-        if is_hidden:
+        recipient = Recipient.READER if is_reader else Recipient.STRANGER
+        has_copy = self._copies.release if is_reader else self._copies.is_public
+        if not (self._may_have(recipient, key) or await has_copy(key)):
             raise FileNotFound(f"no page lists a file {filename!r} with that hash")
 
     async def blocks(

@@ -232,6 +232,7 @@ def test_with_kubo(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         at_a.start()
         at_b.start()
         join(at_b, at_a)
+        run(a, "config", "set", "share_upstream", "on")
         use(at_a)
         head = publish(a)
         name, root = head["name"], CID.parse(head["root"].removeprefix("/ipfs/"))

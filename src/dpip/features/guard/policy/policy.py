@@ -9,6 +9,7 @@ import threading
 import time
 from collections import Counter, deque
 from dataclasses import dataclass, field, replace
+from fnmatch import fnmatchcase
 from functools import partial
 from math import inf
 from typing import TYPE_CHECKING, NamedTuple
@@ -44,6 +45,7 @@ from dpip.features.guard.rules import (
 from dpip.features.guard.team_rules import TeamRules
 from dpip.features.peers.events.trust import key_hash
 from dpip.home import Home
+from dpip.simple.model import is_valid_name
 from dpip.simple.names import project_from_filename, version_in
 from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, TEAM, project_of, uploads_of
 from dpip.store.catalog import deletions
@@ -91,6 +93,8 @@ class GuardPolicy:
         self.rule_entries: list[RuleEntry] = []
         self.blocks: list[RuleEntry] = []
         self.by_name: dict[str, list[RuleEntry]] = {}
+        self.by_pattern: list[RuleEntry] = []
+        """Blocks of public projects by a shell pattern, from the `deny` of a team's mirror."""
         self.by_hash: dict[str, RuleEntry] = {}
         self.locked: frozenset[str] = frozenset()
         """The hashes in the lock files of the commands that are running."""
@@ -237,6 +241,8 @@ class GuardPolicy:
                 by_name.setdefault(entry.subject.name, []).append(entry)
         self.rule_entries, self.by_name = rule_entries, by_name
         self.blocks = [entry for entry in rule_entries if entry.action is Action.BLOCK]
+        named = (entry for entry in self.blocks if entry.subject.name)
+        self.by_pattern = [entry for entry in named if not is_valid_name(entry.subject.name)]
         self.by_hash = {each.subject.sha256: each for each in self.blocks if each.subject.sha256}
 
 
@@ -329,6 +335,8 @@ class Guard:
         rule_entries = [
             r for r in policy.by_name.get(name, ()) if self.applies(r, is_public=is_public)
         ]
+        if is_public:
+            rule_entries += [r for r in policy.by_pattern if fnmatchcase(name, r.subject.name)]
         records = policy.malicious(name) if is_public else []
         return ProjectRules(name, rule_entries, policy.by_hash, records, quarantine, cooldown)
 
@@ -458,9 +466,9 @@ class Guard:
             for file in self.catalog.files_with_hash(sha256):
                 names[file.project, file.filename] = self.catalog.tombstone(file)
                 sha256 = file.sha256 or sha256
-            if self.catalog.index_url not in BY_URL:
-                listed = dict(names)
-            if not listed:
+                if self.catalog.index_url not in BY_URL and not file.is_from_ipfs:
+                    listed[file.project, file.filename] = names[file.project, file.filename]
+            if not names or self.catalog.index_url in BY_URL:
                 # It is requested by its hash alone, so what any index has done to it counts.
                 for each in deletions.tombstones_with_hash(self.catalog, sha256):
                     names[each.project, each.filename] = each
@@ -477,7 +485,8 @@ class Guard:
                 names.setdefault((project, stored.filename), None)
         if names.keys() - listed and (true_names := self._names_on_own_index(sha256)):
             # Anybody can publish lamp's wheel under the name of a blocked project, and have it
-            # stored first. So a name from a URL gives way to the index, unless the client uses it.
+            # stored first. So a name from a URL or a snapshot gives way to the index, unless the
+            # client uses it.
             # The archive's own metadata is no evidence: its author can write any name there.
             used = project_from_filename(filename)
             kept = {name: each for name, each in names.items() if name in listed or name[0] == used}
@@ -485,13 +494,14 @@ class Guard:
         return _FileIdentity(sha256, names, is_stored=stored is not None)
 
     def _names_on_own_index(self, sha256: str) -> list[tuple[str, str]]:
-        """Return the `listings` on the node's own index, without those that only a lock claims."""
+        """Return the `listings` on the own index, but not what only a lock or a snapshot claims."""
         own = self.catalog.for_index(OWN_INDEX)
         with contextlib.suppress(DpipError):
             return [
                 (file.project, file.filename)
                 for file in own.files_with_hash(sha256)
-                if (tombstone := own.tombstone(file)) is None or tombstone.was_listed
+                if not file.is_from_ipfs
+                and ((tombstone := own.tombstone(file)) is None or tombstone.was_listed)
             ]
         return []
 
