@@ -12,6 +12,7 @@ from functools import lru_cache
 from typing import TYPE_CHECKING, Any
 
 from dpip.base.files import toml
+from dpip.base.files.upwards import upwards
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -66,7 +67,7 @@ def why_not_understood(path: Path) -> str:
 
 def nearest(name: str, folder: Path) -> Path | None:
     """Return the nearest file of a name in or above a folder."""
-    return next(filter(os.path.isfile, (each / name for each in (folder, *folder.parents))), None)
+    return next(filter(os.path.isfile, upwards(folder, name)), None)
 
 
 def table(value: Any, *keys: str) -> Table:

@@ -104,6 +104,8 @@ def tool_of_file(path: Path, *, is_script: bool = False) -> Tool:
         tools = (tool for tool in TOOLS if tool.install_command)
         return next((tool for tool in tools if tool.project_file == path.name), PIP)
     document = read_toml(path)
+    if path.with_name("pdm.toml").exists():
+        return PDM
     for tool in TOOLS:
         if tool.is_configured_in(document):
             return tool

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import os
 from enum import Enum, auto
+from itertools import islice
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from dpip.base.files.upwards import is_foreign, upwards
 from dpip.tools.calls import PIP_PROGRAMS, UV_PROGRAMS, Call, calls_in, calls_of, possible_values
 from dpip.tools.files import nearest
 from dpip.tools.uv_commands import RUN_A_PROGRAM, group_of
@@ -187,7 +189,7 @@ class Tool:
         """
         return False, False
 
-    # The next seven are asked for any command, because one tool may start another.
+    # The next ones are asked for any command, because one tool may start another.
 
     def indexes(self, command: CommandLine) -> Iterable[NamedIndex]:
         """Return the indexes that it may use besides those of `index_tables` and of variables."""
@@ -228,6 +230,12 @@ class Tool:
         for name, _ in self.index_tables:
             if path := nearest(name, command.project):
                 yield path
+
+    def foreign_files(self, command: CommandLine) -> Iterator[Path]:
+        """Yield the files of other users that its calls would obey, although dpip ignores them."""
+        if self.project_file and command.calls_of(self):
+            found = upwards(command.project, self.project_file, with_foreign=True)
+            yield from (path for path in islice(found, 1) if is_foreign(path, command.project))
 
     def environments(self, command: CommandLine) -> Iterable[Path]:
         """Return where it may have installed, besides `.venv` and the folders that are named."""

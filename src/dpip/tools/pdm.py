@@ -92,8 +92,8 @@ class _Pdm(Tool):
     def default_indexes(self, folder: Path, environ: Mapping[str, str]) -> list[Any]:
         sources = rows(read_toml(folder / PROJECT_FILE), *_SOURCES)
         named = [row.get("url") for row in sources if row.get("name") == "pypi"]
-        configured = [source.get("url") for source in pdm_sources(folder, environ)]
-        return [*named, environ.get("PDM_PYPI_URL"), *configured[:1]]
+        configured = [table(each, "pypi").get("url") for each in pdm_documents(folder, environ)]
+        return [*named, environ.get("PDM_PYPI_URL"), *reversed(configured)]
 
     def settings_beside(self, path: Path, environ: Mapping[str, str]) -> dict[Path, Table]:
         return {each: read_toml(each) for each in _configuration_files(path.parent, environ)}

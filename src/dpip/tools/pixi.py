@@ -10,6 +10,7 @@ import os
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from dpip.base.files.upwards import upwards
 from dpip.tools.calls import possible_options
 from dpip.tools.files import PROJECT_FILE, Table, array, read_toml, table
 from dpip.tools.model import CommandLine, NamedIndex, Tool
@@ -51,11 +52,7 @@ class _Pixi(Tool):
 
     def settings_files(self, command: CommandLine) -> Iterator[Path]:
         workspace, _ = self._workspace(command)
-        for folder in self._searched_folders(command):
-            yield folder / self.project_file
-            yield folder / PROJECT_FILE
-            if folder == workspace:
-                break
+        return (path for path in self._manifests(command) if path.is_relative_to(workspace or path))
 
     def environments(self, command: CommandLine) -> list[Path]:
         folder, _ = self._workspace(command)
@@ -65,23 +62,24 @@ class _Pixi(Tool):
         """Return the folder of the workspace that a command's pixi would use, and its manifest."""
         if not command.may_start(self):
             return None, {}
-        for folder in self._searched_folders(command):
-            manifest = read_toml(folder / self.project_file)
-            manifest = manifest or table(read_toml(folder / PROJECT_FILE), "tool", "pixi")
+        for path in self._manifests(command):
+            manifest = table(
+                read_toml(path), *(("tool", "pixi") if path.name == PROJECT_FILE else ())
+            )
             # A manifest with only `[package]` belongs to a workspace further up.
             if "workspace" in manifest or "project" in manifest:
-                return folder, manifest
+                return path.parent, manifest
         return None, {}
 
-    def _searched_folders(self, command: CommandLine) -> list[Path]:
-        """Return the folders in which pixi looks for its manifest, the nearest one first."""
+    def _manifests(self, command: CommandLine) -> Iterator[Path]:
+        """Yield the files in which pixi looks for its manifest, the nearest one first."""
         # `-m` counts only in its own calls: in `pixi run python -m pytest`, it is Python's.
         names = [call.value("manifest-path") for call in command.calls_of(self)]
         options = possible_options(command.argv, self.programs)
         names += [each.value for each in options if each.spelling == "--manifest-path"]
         named = (command.folder / name for name in names if name)
         start = Path(os.path.normpath(next(filter(os.path.exists, named), command.folder)))
-        return [start, *start.parents]
+        return upwards(start, self.project_file, PROJECT_FILE)
 
 
 PIXI = _Pixi()

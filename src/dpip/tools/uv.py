@@ -9,9 +9,10 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
 
+from dpip.base.files.upwards import is_foreign, upwards
 from dpip.base.system.places import uv_data
 from dpip.tools.calls import UV_PROGRAMS, Call, granted_by_all, is_proxy_variable
-from dpip.tools.files import PROJECT_FILE, Table, table
+from dpip.tools.files import PROJECT_FILE, Table, read_toml, table
 from dpip.tools.model import CommandLine, IndexChoice, Tool, UserAgent
 from dpip.tools.uv_commands import SUBCOMMANDS, UNKNOWN, advice_for, group_of
 from dpip.tools.uv_folders import possible_folders, project_of
@@ -156,8 +157,20 @@ class _Uv(Tool):
         starts = possible_folders(command.argv, command.folder, command.environ)
         starts += [project_of(x, command.folder, command.environ) for x in command.calls_of(self)]
         for start in starts:
-            for folder in (start, *start.parents):
-                yield folder / PROJECT_FILE
+            yield from upwards(start, PROJECT_FILE)
+
+    def foreign_files(self, command: CommandLine) -> Iterator[Path]:
+        for call in command.calls_of(self):
+            project = project_of(call, command.folder, command.environ)
+            obeyed = [
+                *settings_of_call(call, command.folder, command.environ, with_foreign=True).files
+            ]
+            if group_of(call.subcommand) not in {"tool", "self"}:
+                # The nearest one is the project, and the next one may be its workspace.
+                found = list(upwards(project, PROJECT_FILE, with_foreign=True))
+                obeyed += found[:1] if self.uses_project(command) else []
+                obeyed += (x for x in found[:2] if table(read_toml(x), "tool", "uv", "workspace"))
+            yield from (path for path in obeyed if is_foreign(path, project))
 
     def environments(self, command: CommandLine) -> list[Path]:
         words: list[str] = []

@@ -19,6 +19,7 @@ from __future__ import annotations
 import os
 from typing import TYPE_CHECKING
 
+from dpip.base.files.upwards import upwards
 from dpip.base.system.places import uv_configuration, uv_configurations
 from dpip.tools.calls import UV_PROGRAMS, Call, calls_in, calls_of, possible_options
 from dpip.tools.files import PROJECT_FILE, Table, nearest, read_toml, table
@@ -94,14 +95,17 @@ def settings_file_in(folder: Path) -> Path:
     return folder / ("uv.toml" if has_own_file else PROJECT_FILE)
 
 
-def settings_of_call(call: Call, folder: Path, environ: Mapping[str, str]) -> UvSettings:
+def settings_of_call(
+    call: Call, folder: Path, environ: Mapping[str, str], *, with_foreign: bool = False
+) -> UvSettings:
     """Return the settings of one call of uv, with the variables that the command line sets."""
     environ = call.environ(environ)
     files, root, group = {}, {}, group_of(call.subcommand)
     if group not in {"tool", "self"}:
         project = project_of(call, folder, environ)
         path = (workspace_root(project) or project) / PROJECT_FILE
-        files, root = _nearest_settings(path.parent), {path: table(read_toml(path), "tool", "uv")}
+        files = _nearest_settings(path.parent, with_foreign=with_foreign)
+        root = {path: table(read_toml(path), "tool", "uv")}
     if name := chosen_value(call, environ, "config-file", "UV_CONFIG_FILE"):
         path = working_folder(call, folder, environ) / name
         files = {path: read_toml(path)}
@@ -115,8 +119,8 @@ def settings_of_call(call: Call, folder: Path, environ: Mapping[str, str]) -> Uv
     return UvSettings(files, environ, is_for_pip=group == "pip", root=root)
 
 
-def _nearest_settings(folder: Path) -> dict[Path, Table]:
-    for path in map(settings_file_in, (folder, *folder.parents)):
+def _nearest_settings(folder: Path, *, with_foreign: bool) -> dict[Path, Table]:
+    for path in filter(os.path.isfile, upwards(folder, *_NAMES, with_foreign=with_foreign)):
         if path.name != PROJECT_FILE:
             return {path: read_toml(path)}
         # Even an empty table ends the search.

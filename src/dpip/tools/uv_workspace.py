@@ -8,7 +8,8 @@ from fnmatch import fnmatch
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from dpip.tools.files import PROJECT_FILE, Table, array, nearest, read_toml, table
+from dpip.base.files.upwards import upwards
+from dpip.tools.files import PROJECT_FILE, Table, array, read_toml, table
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -24,7 +25,8 @@ def workspace_root(
         top: The highest folder that may be the root; None for no limit.
         read: Returns the contents of a pyproject.toml. It may raise an error for an invalid one.
     """
-    if (path := nearest(PROJECT_FILE, Path(os.path.normpath(folder)))) is None:
+    found = filter(os.path.isfile, upwards(Path(os.path.normpath(folder)), PROJECT_FILE))
+    if (path := next(found, None)) is None:
         return None
     project, document = path.parent, read(path)
     own = table(document, "tool", "uv")
@@ -36,7 +38,7 @@ def workspace_root(
         return None
     # Only the next pyproject.toml counts. A project inside a member is its own root, even if the
     # workspace lists it.
-    above = nearest(PROJECT_FILE, project.parent)
+    above = next(found, None)
     if above is None or (top is not None and not above.is_relative_to(top)):
         return project
     root, workspace = above.parent, table(read(above), "tool", "uv", "workspace")

@@ -100,8 +100,11 @@ def test_a_mirror_of_a_file_has_what_pip_needs_to_install_it(
 ) -> None:
     home, path = tmp_path / "home", tmp_path / "a.txt"
     path.write_text("--extra-index-url https://me:secret@own.example/simple\nshade")
-    assert main(["mirror", "init", "--home", str(home), "-r", str(path)]) == 0
-    assert "name the index https://own.example/simple, but" in capsys.readouterr().err
+    init = ["mirror", "init", "--home", str(home), "-r", str(path)]
+    assert main(init) == 2
+    assert "takes packages from https://own.example/simple" in capsys.readouterr().err
+    assert not (home / "mirror.toml").exists()
+    assert main([*init, "--ignore-indexes"]) == 0
     found = mirror.read(home)
     assert found.selection.with_dependencies
     with FixtureIndex() as index:
@@ -153,5 +156,14 @@ def test_another_index_of_a_lock_file_is_named(
 ) -> None:
     lock = 'version = 1\n[[package]]\nname = "inhouse"\nversion = "1"\n'
     (path := tmp_path / "uv.lock").write_text(lock + 'source.registry = "https://own.example/s"')
-    assert main(["mirror", "init", "--home", str(tmp_path), "-r", str(path)]) == 0
-    assert "name the index https://own.example/s" in capsys.readouterr().err
+    assert main(["mirror", "init", "--home", str(tmp_path), "-r", str(path)]) == 2
+    assert "takes packages from https://own.example/s" in capsys.readouterr().err
+
+
+@pytest.mark.process
+def test_a_sync_stops_when_a_file_has_gained_an_index(machine, index):
+    machine.write({"a.txt": "inhouse"})
+    machine.dpip("mirror", "init", "-r", "a.txt")
+    machine.write({"a.txt": "--extra-index-url https://own.example/s\ninhouse"})
+    assert "--ignore-indexes" in machine.dpip("mirror", "sync", code=2).stderr
+    assert not index.count("/simple/inhouse")

@@ -15,6 +15,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import UsageError
+from dpip.base.files.upwards import upwards
 from dpip.base.http.urls import index_root
 from dpip.base.pip.config import settings_on
 from dpip.resolver.project_files import (
@@ -162,7 +163,7 @@ def _indexes_in_document(document: TomlDocument, filename: str) -> Iterator[Name
 
 def project_indexes(folder: Path) -> Iterator[NamedIndex]:
     """Yield the indexes for a folder, from the nearest project above it and from its workspace."""
-    for parent in (folder, *folder.parents):
+    for parent in (path.parent for path in upwards(folder, *_FILES_WITH_INDEXES)):
         indexes = _indexes_in_folder(parent)
         if indexes or os.path.isfile(parent / PROJECT_FILE):  # noqa: PTH113
             yield from indexes

@@ -16,6 +16,7 @@ import subprocess
 from pathlib import Path
 
 from dpip.base.errors import DpipError
+from dpip.base.files.upwards import upwards
 from dpip.base.system.programs import absolute_search_path, find_program
 
 TIMEOUT = 30.0
@@ -46,9 +47,7 @@ def is_tracked(path: Path) -> bool:
     # git knows a folder only by its real path. A path through a link, such as /proc/self/cwd, would
     # also lead to another folder in git's process than in this one.
     path = path.parent.resolve() / path.name
-    for root in path.parents:
-        if not os.path.lexists(root / ".git"):
-            continue
+    for root in (marker.parent for marker in upwards(path.parent, ".git")):
         # The repository is named explicitly. If git searched for it, it would also accept a
         # committed folder that looks like a bare repository. And it would refuse a repository that
         # belongs to another user, as is usual in containers.

@@ -35,6 +35,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.base.errors import DpipError
+from dpip.base.files.upwards import upwards
 from dpip.base.git.program import RepositoryUnusable, as_user, git, with_settings
 from dpip.base.git.sources import GitSource
 from dpip.client.git.from_node import NodeRepositories
@@ -209,14 +210,10 @@ class Redirects:
 
 def _remotes_of(folder: Path) -> set[str]:
     """Return the locations of the remotes of the clone that a folder is in, if it is in one."""
-    for top in (folder, *folder.parents):
-        if os.path.exists(top / ".git"):  # noqa: PTH110 - this raises nothing
-            with suppress(RepositoryUnusable):
-                output = git(top / ".git", "config", "--get-regexp", r"^remote\..*\.url$")
-                return {
-                    GitSource(line.partition(" ")[2], "").location for line in output.splitlines()
-                }
-            break
+    if repository := next(upwards(folder, ".git"), None):
+        with suppress(RepositoryUnusable):
+            output = git(repository, "config", "--get-regexp", r"^remote\..*\.url$")
+            return {GitSource(line.partition(" ")[2], "").location for line in output.splitlines()}
     return set()
 
 

@@ -12,6 +12,7 @@ import time
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from dpip.base.errors import UsageError
 from dpip.base.system.children import run
 from dpip.client.command.command_files import ToolCommand, read_text
 from dpip.client.proxy.blocked_pypi import mirror_hint
@@ -61,6 +62,13 @@ def run_through_node(
         node_use: How much `launch` depends on the node.
     """
     parsed = ToolCommand(command, Path.cwd(), os.environ)
+    for tool in TOOLS:
+        for path in tool.foreign_files(parsed):
+            raise UsageError(
+                f"{tool.name} would obey {path}, which another user has put into a folder that all"
+                " can write",
+                hint=f"move the project out of {path.parent}, or have that file removed",
+            )
     tool_variables = parsed.tool.variables  # The tool gets these with and without the node.
     # With `--cert`, pip would not trust the proxy. So the option becomes a variable.
     arguments, cert_variables = without_cert_option(command)

@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING, Any
 from dpip import settings
 from dpip.base.errors import DpipError, UsageError
 from dpip.base.http.urls import index_root, is_on_web
+from dpip.base.pip.indexes import is_public_index
 from dpip.base.units import counted, format_size
 from dpip.cache.upstream_index import upstream_of
 from dpip.cli import setting_conflicts
@@ -28,6 +29,8 @@ from dpip.cli.arguments import add_json, seconds, size
 from dpip.cli.commands.config import apply
 from dpip.cli.output import Progress, print_result
 from dpip.cli.streams import print_summary
+from dpip.client.node.options import index_url_and_offline
+from dpip.client.node.own_urls import own_urls
 from dpip.client.node.servers import note_only_here, warn_that_members_ignore_mirror_rules
 from dpip.client.settings_file import change
 from dpip.features.mirror import mirror
@@ -110,6 +113,11 @@ def _init_arguments(init: argparse.ArgumentParser) -> None:
         help="Include the projects in this requirements file, lock file or pyproject.toml",
     )
     init.add_argument(
+        "--ignore-indexes",
+        action="store_true",
+        help="Take all projects from upstream, even if those files name other indexes",
+    )
+    init.add_argument(
         "--with-dependencies",
         action="store_true",
         help="Also include all dependencies; the default with --requirements",
@@ -145,6 +153,7 @@ def _init(config: Settings, args: argparse.Namespace) -> int:
         "allow": args.allow,
         "deny": args.deny,
         "requirements": [str(Path(path).absolute()) for path in args.requirements],
+        "ignore-indexes": args.ignore_indexes,
         "with-dependencies": bool(args.with_dependencies or args.requirements) and not args.no_deps,
         "latest": args.latest,
         "pythons": args.python,
@@ -160,18 +169,13 @@ def _init(config: Settings, args: argparse.Namespace) -> int:
         given["sdists"] = False
     if args.index_url:
         setting_conflicts.check(config.home, "index_url", args.index_url)
+    configured = mirror.parse(config.home, given)
+    _refuse_other_indexes(configured, config)
     path = mirror.write(config.home, given)
     if args.index_url:
         apply(config.home, "index_url", change(config.home, "index_url", args.index_url))
-    inputs = mirror.read(config.home).inputs
-    for line in inputs.warnings:
+    for line in configured.inputs.warnings:
         sys.stderr.write(f"warning: {line}, so it is not mirrored\n")
-    for url in dict.fromkeys(inputs.other_indexes):
-        if index_root(url) != index_root(upstream_of(config).index_url):
-            sys.stderr.write(
-                f"warning: the requirements name the index {url}, but a mirror takes all packages"
-                " from its upstream; choose that with --index-url\n"
-            )
     if not (args.allow or args.requirements):
         sys.stderr.write(
             "warning: this mirrors every project, which is many terabytes for PyPI;"
@@ -181,6 +185,26 @@ def _init(config: Settings, args: argparse.Namespace) -> int:
     sys.stdout.write(f"{path}\n")
     print_summary("Wrote the rules of the mirror; `dpip mirror sync` fills it")
     return 0
+
+
+def _refuse_other_indexes(configured: mirror.ConfiguredMirror, config: Settings) -> None:
+    """Raise UsageError if upstream would be asked for names that a file expects elsewhere."""
+    if configured.table.get("ignore-indexes") or not configured.inputs.indexes:
+        return
+    upstream = index_url_and_offline(config)[0] or upstream_of(config).index_url
+    expected, own = (
+        {index_root(upstream), index_root(config.index_url or upstream)},
+        own_urls(config),
+    )
+    for url, path in configured.inputs.indexes.items():
+        if not (index_root(url) in expected or is_public_index(url) or own.find(url)):
+            raise UsageError(
+                f"{path} takes packages from {url}, but a mirror would take those names from its"
+                " upstream, where they may be a stranger's",
+                hint="to mirror that index, add `--index-url` to `dpip mirror init`; if upstream"
+                " has the right packages, or routes keep the private names from it, add"
+                " `--ignore-indexes`",
+            )
 
 
 def _sync(config: Settings, args: argparse.Namespace) -> int:
@@ -218,6 +242,7 @@ def _index_for_node(url: str | None) -> Iterator[None]:
 
 
 def _one_round(config: Settings, limits: SyncLimits, args: argparse.Namespace) -> int:
+    _refuse_other_indexes(mirror.read(config.home), config)
     progress = Progress("syncing")
 
     def show(state: SyncRound) -> None:

@@ -84,10 +84,11 @@ def read(home: Path) -> ConfiguredMirror:
     table = whole.get("mirror")
     if not isinstance(table, dict) or len(whole) != 1:
         raise UsageError(f"{path}: it must have one table, [mirror]")
-    return _configured(home, table)
+    return parse(home, table)
 
 
-def _configured(home: Path, table: dict[str, Any]) -> ConfiguredMirror:
+def parse(home: Path, table: dict[str, Any]) -> ConfiguredMirror:
+    """Return a configuration with what its files ask for. Raises UsageError."""
     inputs = read_inputs(home / name for name in requirements_files(table))
     return ConfiguredMirror(parse_config(table, inputs.required), table, inputs)
 
@@ -98,7 +99,7 @@ def write(home: Path, table: dict[str, Any]) -> Path:
     A different previous one is kept as a backup. Raises UsageError for an invalid table, and
     HomeNotWritable.
     """
-    _configured(home, table)
+    parse(home, table)
     path = Home(home).mirror_config
     text = _edited(path, table)
     prepare(home)

@@ -33,8 +33,8 @@ class MirrorInputs:
     """All files that were read."""
     warnings: list[str] = field(default_factory=list)
     """What the mirror will lack."""
-    other_indexes: list[str] = field(default_factory=list)
-    """The indexes that the files name. A mirror has the packages of upstream all the same."""
+    indexes: dict[str, Path] = field(default_factory=dict)
+    """The indexes that they name, each with a file."""
 
 
 def read_inputs(paths: Iterable[Path]) -> MirrorInputs:
@@ -48,6 +48,8 @@ def read_inputs(paths: Iterable[Path]) -> MirrorInputs:
             if inputs.problems:
                 raise UsageError(f"mirror: {inputs.problems[0]}")
             _add_requirements(inputs, mirror_inputs)
+            for url in filter(None, (inputs.index_url, *inputs.extra_index_urls)):
+                mirror_inputs.indexes[without_credentials(url)] = path
     mirror_inputs.texts = files.texts
     mirror_inputs.required = list(dict.fromkeys(mirror_inputs.required))
     mirror_inputs.warnings = list(dict.fromkeys(mirror_inputs.warnings))
@@ -61,7 +63,7 @@ def _add_lock(path: Path, files: ProjectFiles, mirror_inputs: MirrorInputs) -> N
             mirror_inputs.warnings.append(f"{path}: {package.name} is not from an index")
         else:
             if package.index:
-                mirror_inputs.other_indexes.append(without_credentials(package.index))
+                mirror_inputs.indexes[without_credentials(package.index)] = path
             try:
                 specifier = SpecifierSet(f"=={package.version}" if package.version else "")
             except InvalidSpecifier as error:
@@ -74,9 +76,6 @@ def _add_lock(path: Path, files: ProjectFiles, mirror_inputs: MirrorInputs) -> N
 
 def _add_requirements(inputs: Inputs, mirror_inputs: MirrorInputs) -> None:
     mirror_inputs.warnings += inputs.not_on_index
-    # Upstream may have a stranger's package under a name that the file expects from there.
-    for url in filter(None, (inputs.index_url, *inputs.extra_index_urls)):
-        mirror_inputs.other_indexes.append(without_credentials(url))
     for given in inputs.requirements:
         wanted = given.requirement
         if wanted.name in inputs.excluded:

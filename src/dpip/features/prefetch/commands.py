@@ -301,7 +301,7 @@ def _with_team(
         team = queries.admin(loaded.home).get(TEAM_STATUS)
         if team and team["problem"]:
             return local, [not_asked.format(printable(team["problem"]["message"]))]
-        plans = plan_without_wheels(tasks, loaded, quiet=args.quiet)
+        plans = [plan_without_wheels(task, loaded, quiet=args.quiet) for task in tasks]
     except DpipError as error:
         return local, [not_asked.format(printable(error.message))]
     answers = []

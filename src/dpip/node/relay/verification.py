@@ -33,7 +33,9 @@ async def require_verified(
     `context` is None if no proxy has sent the request.
     """
     tool = agent_of(http).tool
-    if not tool.is_known or tool.reads_pip_settings:
+    # dpip's own commands connect as the tool would for which they work.
+    is_own_command = context is not None and context.is_own_command
+    if tool.reads_pip_settings or not (tool.is_known or is_own_command):
         return
     if not is_reader and index.is_private(name):
         name = decoy_for(name)  # The answer to a stranger must not show that a name is private.
@@ -54,4 +56,6 @@ async def require_verified(
         would_verify = True
     if would_verify:
         # uv shows only the message, so that has the remedy too.
-        raise UnverifiedIndex(f"{why_unverified(source.url, tool.name)}; {UNVERIFIED_HINT}")
+        raise UnverifiedIndex(
+            f"{why_unverified(source.url, tool.name or 'the tool')}; {UNVERIFIED_HINT}"
+        )

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import UsageError
+from dpip.base.files.upwards import upwards
 from dpip.base.http.urls import is_on_web, path_of
 from dpip.resolver.formats.toml_document import TomlDocument
 from dpip.tools.files import PROJECT_FILE
@@ -114,12 +115,11 @@ class ProjectFiles:
         """
         folder = folder.resolve()
         top = self._inside or repository_of(folder, folder)
-        for each in (folder, *folder.parents):
-            if not each.is_relative_to(top):
-                top = repository_of(each, top)  # A clone can have a file `.hg` in any folder.
-            for path in (each / "uv.toml", each / PROJECT_FILE):
-                if each.is_relative_to(top) and not _is_inside(path, top):
-                    raise UsageError(f"{path} is not read: it is outside of {top}")
+        for path in upwards(folder, "uv.toml", PROJECT_FILE):
+            if not path.is_relative_to(top):
+                top = repository_of(path.parent, top)  # A clone can have `.hg` in any folder.
+            if path.is_relative_to(top) and not _is_inside(path, top):
+                raise UsageError(f"{path} is not read: it is outside of {top}")
 
     def _folder_left_by(self, path: Path) -> Path | None:
         """Return the folder in which a file has to be, if it is not in there."""
@@ -235,10 +235,7 @@ def repository_of(folder: Path, default: Path) -> Path:
         folder: Where the search for `.git` or `.hg` begins; it continues upwards.
         default: What to return if there is no repository.
     """
-    folder, home = folder.resolve(), Path.home().resolve()
-    for each in (folder, *folder.parents):
-        if home.is_relative_to(each):
-            break
-        if os.path.lexists(each / ".git") or os.path.lexists(each / ".hg"):
-            return each
-    return default
+    marker = next(upwards(folder.resolve(), ".git", ".hg"), None)
+    if marker is None or Path.home().resolve().is_relative_to(marker.parent):
+        return default
+    return marker.parent

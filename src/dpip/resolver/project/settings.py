@@ -27,7 +27,8 @@ from dpip.resolver.project.indexes import credentials_of, declared_indexes, with
 from dpip.resolver.project.workspace import UV
 from dpip.resolver.search.index_rule import INDEX_STRATEGIES
 from dpip.resolver.search.request import ALL, NEVER, RESOLUTIONS
-from dpip.tools import IndexChoice
+from dpip.tools import IndexChoice, tool_of_project
+from dpip.tools.pdm import PDM
 from dpip.tools.poetry import names_from_pypi
 from dpip.tools.uv_merge import OF_PROJECTS, UvSettings
 from dpip.tools.uv_settings import settings_file_in
@@ -149,6 +150,9 @@ def apply_settings(
     if of_uv is not own:
         _read_index_rows(of_uv, environ, has_uv_settings=True)
     _read_index_rows(own, environ, has_uv_settings=of_uv is own)
+    if not root.is_script and tool_of_project(root.folder).reads_pdm_settings:
+        named = filter(None, PDM.default_indexes(root.folder, environ))
+        inputs.index_url = inputs.index_url or next(named, None)
     for key in root.document.get(dict, "tool", "pdm", "resolution"):
         if key != "respect-source-order":
             own.warn(("tool", "pdm", "resolution", key))

@@ -15,6 +15,7 @@ from hashlib import blake2b
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from dpip.base.files.upwards import is_foreign
 from dpip.base.system.venv_file import venv_in
 from dpip.features.guard.copies.copies import declared_release
 from dpip.home import Home
@@ -58,7 +59,8 @@ def used_environments(command: Sequence[str], environ: Mapping[str, str]) -> Ite
         # environment is at the root of the project or workspace, which may be further up.
         for start in possible_folders(command, Path.cwd(), environ):
             for name in {".venv", environ.get("UV_PROJECT_ENVIRONMENT") or ".venv"}:
-                yield from (Path(venv_in(folder, name)) for folder in (start, *start.parents))
+                places = (Path(venv_in(folder, name)) for folder in (start, *start.parents))
+                yield from (path for path in places if not is_foreign(path, start))
 
 
 def remember_environments(home: Path, folders: Iterable[Path]) -> set[Path]:

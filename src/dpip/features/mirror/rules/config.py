@@ -40,6 +40,7 @@ KINDS: dict[str, type | tuple[type, ...]] = {
     "allow": list,
     "deny": list,
     "requirements": list,
+    "ignore-indexes": bool,
     "with-dependencies": bool,
     "versions": dict,
     "latest": int,

@@ -10,6 +10,7 @@ from dpip.features.prefetch.concerns import Concern, ConcernKind, missing
 from dpip.features.prefetch.planning.plan import Plan
 from dpip.features.prefetch.planning.planner import Planner
 from dpip.features.prefetch.planning.view import IndexView
+from dpip.features.prefetch.reading.connections import by_connection
 from dpip.features.prefetch.stored.packages import offline_packages
 from dpip.features.prefetch.stored.repositories import StoredRepositories
 from dpip.home import Home
@@ -32,12 +33,15 @@ def check(
     if not Home(settings.home).has_state():
         empty_home = missing("nothing is stored yet")
         return [Plan(concerns=(*task.needs.concerns, empty_home)) for task in tasks]
-    with (
-        offline_packages(tasks, settings, snapshots) as stored,
-        StoredRepositories(settings, snapshots=snapshots) as repositories,
-    ):
-        planner = Planner(IndexView(stored), repositories)
-        return [checked(planner.plan(task), stored) for task in tasks]
+    plans: dict[int, Plan] = {}
+    for connection, group in by_connection(tasks).items():
+        with (
+            offline_packages(tasks, settings, snapshots, connection) as stored,
+            StoredRepositories(settings, snapshots=snapshots) as repositories,
+        ):
+            planner = Planner(IndexView(stored), repositories)
+            plans |= {key: checked(planner.plan(task), stored) for key, task in group.items()}
+    return [plans[position] for position in sorted(plans)]
 
 
 def checked(plan: Plan, stored: StoredPackages, skipped: Collection[CandidateFile] = ()) -> Plan:

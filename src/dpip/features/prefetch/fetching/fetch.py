@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING
 from dpip.base import debug_log
 from dpip.base.errors import DpipError
 from dpip.base.http.urls import index_root, split_credentials
-from dpip.base.pip.config import connection_settings
 from dpip.cli.text import printable
 from dpip.client.node import queries
 from dpip.client.proxy.own_commands import HomeNode, OwnRelay
@@ -24,6 +23,7 @@ from dpip.features.prefetch.fetching.node_view import NodeView
 from dpip.features.prefetch.planning.locked import files_with_other_metadata, wheels_beside_sources
 from dpip.features.prefetch.planning.plan import Plan
 from dpip.features.prefetch.planning.planner import Planner
+from dpip.features.prefetch.reading.connections import by_connection
 from dpip.features.prefetch.stored.packages import relayed_indexes, stored_packages
 from dpip.features.prefetch.stored.repositories import StoredRepositories
 from dpip.features.team.status import ensure_current
@@ -33,6 +33,7 @@ from dpip.resolver.stored import static_metadata
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping, Sequence
 
+    from dpip.base.http.connection_settings import ConnectionSettings
     from dpip.features.prefetch.planning.plan import RecordedCommit
     from dpip.features.prefetch.reading.needs import InstallTask
     from dpip.resolver.search.facts import CandidateFile
@@ -88,8 +89,35 @@ def fetch(
     `for_this_home`: the projects are to work offline here, and not from a snapshot. The size limit
     then leaves their files alone, and what their tools need to lock again is stored too.
     """
+    plans: dict[int, Plan] = {}
+    parts = []
+    for connection, group in by_connection(tasks).items():
+        parts.append(
+            _fetch(
+                [*group.values()], settings, connection, quiet=quiet, for_this_home=for_this_home
+            )
+        )
+        plans.update(zip(group, parts[-1].plans, strict=True))
+    return FetchedPlans(
+        tuple(plans[position] for position in sorted(plans)),
+        {file: record for part in parts for file, record in part.catalog_entries.items()},
+        tuple(file for part in parts for file in part.downloaded),
+        tuple(line for part in parts for line in part.not_stored),
+        tuple(line for part in parts for line in part.limits_of_locking),
+        max(part.mirror_hint for part in parts),
+    )
+
+
+def _fetch(
+    tasks: Sequence[InstallTask],
+    settings: Settings,
+    connection: ConnectionSettings,
+    *,
+    quiet: bool,
+    for_this_home: bool,
+) -> FetchedPlans:
     began = time.time()
-    with _connected(tasks, settings, quiet=quiet) as downloads:
+    with _connected(tasks, settings, connection, quiet=quiet) as downloads:
         while True:
             plans = downloads.plan(tasks)
             if for_this_home:
@@ -116,18 +144,16 @@ def fetch(
     return FetchedPlans(tuple(plans), records, downloaded, not_stored, notes, hint)
 
 
-def plan_without_wheels(
-    tasks: Sequence[InstallTask], settings: Settings, *, quiet: bool
-) -> list[Plan]:
-    """Plan tasks through the node, but leave the wheels of indexes where they are."""
-    with _connected(tasks, settings, quiet=quiet) as downloads:
+def plan_without_wheels(task: InstallTask, settings: Settings, *, quiet: bool) -> Plan:
+    """Plan a task through the node, but leave the wheels of indexes where they are."""
+    [connection] = by_connection([task])
+    with _connected([task], settings, connection, quiet=quiet) as downloads:
         # No page says whether an archive at a URL can be had.
         is_at_url = downloads.stored.urls.is_place_of
         while True:
-            plans = downloads.plan(tasks)
-            files = Plan.sum(plans).files
-            if not downloads.get(x for x in files if x.kind != "wheel" or is_at_url(x)):
-                return plans
+            [plan] = downloads.plan([task])
+            if not downloads.get(x for x in plan.files if x.kind != "wheel" or is_at_url(x)):
+                return plan
 
 
 class _Downloads:
@@ -228,7 +254,7 @@ class _Downloads:
 
 @contextmanager
 def _connected(
-    tasks: Sequence[InstallTask], settings: Settings, *, quiet: bool
+    tasks: Sequence[InstallTask], settings: Settings, connection: ConnectionSettings, *, quiet: bool
 ) -> Iterator[_Downloads]:
     """Connect to the node. Raises UsageError if it would not keep one of the indexes."""
     node = HomeNode(settings, ensure_current(settings))
@@ -243,11 +269,9 @@ def _connected(
     with (
         node.link.announcing_waits(),
         closing(
-            PrefetchClient(
-                node, OwnRelay(node, connection_settings(), relayed), credentials, quiet=quiet
-            )
+            PrefetchClient(node, OwnRelay(node, connection, relayed), credentials, quiet=quiet)
         ) as client,
-        stored_packages(settings, relayed, upstream) as stored,
+        stored_packages(settings, relayed, upstream, connection) as stored,
         StoredRepositories(settings, node.link) as repositories,
     ):
         view = NodeView(stored, client)

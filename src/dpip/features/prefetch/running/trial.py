@@ -23,6 +23,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from msgspec.structs import replace
 
 from dpip.base.errors import DpipError, NotRunning, UsageError
+from dpip.base.files.upwards import is_foreign
 from dpip.base.git.sources import repository_name
 from dpip.base.http.urls import path_of
 from dpip.base.pip.program import environment_python
@@ -122,7 +123,7 @@ class TrialInstall:
         """
         while (trial := recording.trial) and not trial.failure:
             task = dataclasses.replace(self.task, recordings=(recording,))
-            [plan] = plan_without_wheels([task], self.node.settings, quiet=quiet)
+            plan = plan_without_wheels(task, self.node.settings, quiet=quiet)
             sources = set(plan.unbuilt_sources).difference(trial.sources)
             if not (sources and trial.has_everything):
                 newer = [each.newer_release for each in plan.concerns if each.newer_release]
@@ -359,6 +360,7 @@ def _copy(task: InstallTask, target: Path) -> Path:
             for path in paths
             if path.name in _NOT_COPIED
             or path == target.parent
+            or is_foreign(path, folder)
             or os.path.isfile(path / ENVIRONMENT)  # noqa: PTH113 - this raises nothing
             or not (path.is_symlink() or _can_be_copied(path))
         }

@@ -7,7 +7,7 @@ An index is named by its URL, and the node's own index by `OWN`. Archives by URL
 from __future__ import annotations
 
 from contextlib import contextmanager
-from functools import cache, cached_property, lru_cache
+from functools import cache, lru_cache
 from typing import TYPE_CHECKING, Protocol
 from urllib.parse import urlsplit
 
@@ -93,7 +93,7 @@ class StoredIndex:
 
     `routes` are those of the node's own index. Given the names of the `prefetched` files, these and
     the pinned ones count even if the index has deleted them. An offline node answers with the files
-    of `snapshots` in the place of any index.
+    of `snapshots` in the place of any index. `connection` is that of the tool, by default pip's.
     """
 
     def __init__(
@@ -106,7 +106,9 @@ class StoredIndex:
         *,
         prefetched: Collection[str] | None = None,
         snapshots: SnapshotFiles | None = None,
+        connection: ConnectionSettings | None = None,
     ) -> None:
+        self.connection = connection or connection_settings()
         self._snapshots = snapshots
         self._prefetched = prefetched
         self._index = index
@@ -167,8 +169,15 @@ class StoredIndex:
         return ""
 
     def page_record(self, name: str) -> PageRecord | None:
-        """Return the last answer of this index about a project."""
-        return self._catalog.page_record(name)
+        """Return the last answer of this index about a project, if the tool would get it."""
+        record = self._catalog.page_record(name)
+        if record is None or not record.came_unverified:
+            return record
+        return None if self.needs_certificate(record.origin or self._index) else record
+
+    def needs_certificate(self, url: str) -> bool:
+        """Return False for HTTPS on a trusted host, whose answers the node keeps apart."""
+        return not (url.startswith("https:") and self.connection.is_trusted(url))
 
     def has_page(self, name: str) -> bool:
         """Return whether the page of a project is stored."""
@@ -206,7 +215,8 @@ class StoredIndex:
 
     def _read_page(self, name: str) -> StoredProjectPage | None:
         """Return a page after the node's steps that add files, or None if there is no page."""
-        catalog, stored = self._catalog, self._catalog.project(name)
+        catalog = self._catalog
+        stored = catalog.project(name) if self.page_record(name) else None
         page = stored or Project(name)
         if self._snapshots:
             page = self._snapshots.offline_page(page, catalog)
@@ -267,9 +277,15 @@ class StoredUrls(StoredIndex):
         archives: Archives,
         guard: Guard | None,
         snapshots: SnapshotFiles | None,
+        connection: ConnectionSettings | None = None,
     ) -> None:
         super().__init__(
-            OWNER_URLS, catalog.for_index(OWNER_URLS), archives, guard, snapshots=snapshots
+            OWNER_URLS,
+            catalog.for_index(OWNER_URLS),
+            archives,
+            guard,
+            snapshots=snapshots,
+            connection=connection,
         )
         self._links: dict[str, tuple[File, ...]] = {}
         self._linked_urls: set[str] = set()
@@ -354,14 +370,6 @@ class StoredUrls(StoredIndex):
             if file.url == url and urlsplit(url).netloc == public_index().files:
                 return file.sha256 or ""
         return ""
-
-    def needs_certificate(self, url: str) -> bool:
-        """Return False for HTTPS on a trusted host, whose answers the node keeps apart."""
-        return not (url.startswith("https:") and self._connection.is_trusted(url))
-
-    @cached_property
-    def _connection(self) -> ConnectionSettings:
-        return connection_settings()
 
 
 def project_for_hash(sha256: str) -> str:

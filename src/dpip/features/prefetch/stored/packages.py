@@ -31,6 +31,7 @@ from dpip.store.state.routing_table import routes_at
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 
+    from dpip.base.http.connection_settings import ConnectionSettings
     from dpip.features.prefetch.reading.needs import InstallTask
     from dpip.features.prefetch.stored.index import SnapshotFiles
     from dpip.ipfs.disk import Archives
@@ -62,6 +63,7 @@ class StoredPackages:
         guards: GuardsByIndex,
         prefetched: Collection[str] | None = None,
         snapshots: SnapshotFiles | None = None,
+        connection: ConnectionSettings | None = None,
     ) -> None:
         self._snapshots = snapshots.for_other_hosts if snapshots else None
         self._prefetched = prefetched
@@ -72,9 +74,18 @@ class StoredPackages:
         self.relayed = relayed
         self.upstream = upstream
         self.own = StoredIndex(
-            OWN, catalog, archives, guards.main, routes, prefetched=prefetched, snapshots=snapshots
+            OWN,
+            catalog,
+            archives,
+            guards.main,
+            routes,
+            prefetched=prefetched,
+            snapshots=snapshots,
+            connection=connection,
         )
-        self.urls = StoredUrls(catalog, archives, guards.of(OWNER_URLS), self._snapshots)
+        self.urls = StoredUrls(
+            catalog, archives, guards.of(OWNER_URLS), self._snapshots, connection
+        )
         self._open = {OWN: self.own}
 
     def _get(self, key: str) -> StoredIndex:
@@ -87,6 +98,7 @@ class StoredPackages:
                 self.guards.of(key),
                 prefetched=self._prefetched,
                 snapshots=self._snapshots,
+                connection=self.own.connection,
             )
         return self._open[key]
 
@@ -156,14 +168,23 @@ class StoredPackages:
 
 @contextmanager
 def stored_packages(
-    settings: Settings, relayed: Collection[str], upstream: str | None
+    settings: Settings,
+    relayed: Collection[str],
+    upstream: str | None,
+    connection: ConnectionSettings | None = None,
 ) -> Iterator[StoredPackages]:
     """Open what a running node stores. Raises HomeNotWritable and StoreDamaged."""
     with opened(settings.home) as archives, Databases(settings.home) as databases:
         routes = databases.routes()
         guards = _guards(settings, databases, routes)
         yield StoredPackages(
-            databases.catalog, archives, routes, relayed, {upstream}, guards=guards
+            databases.catalog,
+            archives,
+            routes,
+            relayed,
+            {upstream},
+            guards=guards,
+            connection=connection,
         )
 
 
@@ -176,7 +197,10 @@ def _guards(settings: Settings, databases: Databases, routes: Routes) -> GuardsB
 
 @contextmanager
 def offline_packages(
-    tasks: Sequence[InstallTask], settings: Settings, snapshots: SnapshotFiles | None
+    tasks: Sequence[InstallTask],
+    settings: Settings,
+    snapshots: SnapshotFiles | None,
+    connection: ConnectionSettings | None = None,
 ) -> Iterator[StoredPackages]:
     """Open what an offline node would offer to projects: all its indexes, under its rules."""
     home, routes = settings.home, routes_at(settings.home)
@@ -203,6 +227,7 @@ def offline_packages(
             guards=_guards(settings, databases, routes),
             prefetched=prefetched_names(databases.state),
             snapshots=snapshots,
+            connection=connection,
         )
 
 

@@ -1,0 +1,31 @@
+"""How the tools of projects connect. A host that only pip trusts is checked for all the others."""
+
+from __future__ import annotations
+
+import os
+from typing import TYPE_CHECKING
+
+from dpip.base.pip.config import connection_settings
+from dpip.features.prefetch.reading.tools import tool_of
+from dpip.tools import command_line
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from dpip.base.http.connection_settings import ConnectionSettings
+    from dpip.features.prefetch.reading.needs import InstallTask
+
+
+def by_connection(tasks: Sequence[InstallTask]) -> dict[ConnectionSettings, dict[int, InstallTask]]:
+    """Return the tasks that connect alike, each under its position."""
+    of_pip = connection_settings()
+    groups: dict[ConnectionSettings, dict[int, InstallTask]] = {}
+    for position, task in enumerate(tasks):
+        connection = of_pip
+        if of_pip.trusted_hosts and not (tool := tool_of(task.project.path)).reads_pip_settings:
+            # The tool's own settings may be a clone's, so they add no host.
+            command = command_line([tool.name], task.project.folder.absolute(), os.environ)
+            both = set(tool.trusted_hosts(command)).intersection(of_pip.trusted_hosts)
+            connection = of_pip._replace(trusted_hosts=tuple(sorted(both)))
+        groups.setdefault(connection, {})[position] = task
+    return groups or {of_pip: {}}
