@@ -13,7 +13,7 @@ from tests.lib.wheels import wheel
 
 from dpip.base.errors import UsageError
 from dpip.base.http.credentials import basic
-from dpip.resolver.project.files import ProjectFiles
+from dpip.projects.files import ProjectFiles
 
 pytestmark = pytest.mark.process
 APP = "[project]\nname = 'app'\nversion = '1'\ndependencies = ['lamp']\n"

@@ -32,8 +32,8 @@ from dpip.features.guard.copies.copies import Copy, Fault, Judgement
 from dpip.features.guard.copies.uv_cache import UvCache, UvCacheNotCleaned
 from dpip.features.resolve import command_cache
 from dpip.home import Home
+from dpip.projects.indexes import credentials_of
 from dpip.resolver.metadata.direct_url import check_out
-from dpip.resolver.project_files import credentials_of
 from dpip.tools.poetry import POETRY
 
 pytestmark = pytest.mark.process

@@ -29,9 +29,9 @@ OTHER_MEANINGS = {
     # The project on the index, for which pip looks to update itself.
     "node/monitoring/refusals.py": {"pip"},
     # Build backends.
-    "features/prefetch/reading/build_needs.py": {"pdm", "poetry"},
+    "projects/build_needs.py": {"pdm", "poetry"},
     # Formats of files.
-    "features/prefetch/reading/lock_hashes.py": {"poetry", "pdm", "pipenv"},
+    "projects/lock_hashes.py": {"poetry", "pdm", "pipenv"},
     "resolver/formats/lock_parser.py": {"uv", "poetry", "pdm", "pipenv"},
 }
 NAMES = {

@@ -16,6 +16,9 @@ from packaging.utils import canonicalize_name
 from tests.lib.wheels import wheel
 from tests.resolver.markers.sample_environment import ENVIRONMENT
 
+from dpip.projects.files import ProjectFiles
+from dpip.projects.setuptools_files import read_setuptools
+from dpip.projects.workspace import ProjectFolder
 from dpip.resolver.errors import BadMetadata
 from dpip.resolver.formats import read_locks, requirement
 from dpip.resolver.formats.earlier_lock import read as read_earlier_lock
@@ -23,9 +26,6 @@ from dpip.resolver.formats.lock_parser import BadLockFile
 from dpip.resolver.markers import algebra, parser
 from dpip.resolver.markers.environment import target
 from dpip.resolver.metadata import core_metadata, records, sdist
-from dpip.resolver.project.files import ProjectFiles
-from dpip.resolver.project.setuptools_files import read_setuptools
-from dpip.resolver.project.workspace import ProjectFolder
 from dpip.resolver.search.pip_candidates import PipMayDiffer, applies
 from dpip.simple.archive_metadata import DistributionInvalid, parse_metadata, read_distribution
 

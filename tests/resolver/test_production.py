@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from dpip.projects.without_builds import read_lock
 from dpip.resolver.markers.environment import target
-from dpip.resolver.without_builds import read_lock
 
 UV = """version = 1
 [[package]]

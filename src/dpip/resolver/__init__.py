@@ -29,12 +29,12 @@ If there is no solution, the result is `Impossible`, and says why:
     >>> resolver.close()
 
 The rest of dpip uses the names in `__all__`, and these modules. An import contract in
-import-contracts.toml keeps all others private.
+import-contracts.toml keeps all others private. Only `projects/`, which turns
+files into requests, may use more.
 
-    inputs                      from requirements, projects and scripts to a request
-    formats.requirements_txt    pip's requirements files alone
-    project_files               a quick look at the files of a project, before a tool starts
-    without_builds              what projects and lock files need, without running their code
+    inputs                      the parts of a request, and the parsers of options
+    formats.requirements_txt    pip's requirements files
+    formats.toml_document       TOML with line numbers, and the metadata of scripts
     markers.environment         the Python and the platform to resolve for
     search.facts                pages, files and dependencies, as the solver reads them
     stored                      resolving from pages and archives that the caller has stored
@@ -44,7 +44,7 @@ import-contracts.toml keeps all others private.
     errors                      what can go wrong
 
 Each name in `__all__` is imported when it is first used, because `dpip install` imports this module
-on its way to `project_files`, and must not wait for the solver. Type checkers read `__init__.pyi`.
+on its way to `formats`, and must not wait for the solver. Type checkers read `__init__.pyi`.
 """
 
 __all__ = [

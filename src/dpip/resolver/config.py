@@ -10,11 +10,12 @@ import msgspec
 from dpip.resolver.search.index_rule import IndexRule
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Sequence
+    from collections.abc import Callable, Collection, Mapping, Sequence
     from pathlib import Path
 
     from dpip.base.http.connection_settings import ConnectionSettings
     from dpip.base.http.transport import HttpRelay
+    from dpip.resolver.search.facts import PackageSource
     from dpip.resolver.search.request import UserRequirement
     from dpip.simple.routing import Routes
 
@@ -36,6 +37,20 @@ class BuildOptions(msgspec.Struct, frozen=True):
     """For build backends (PEP 517)."""
     python: str = ""
     """The Python whose installed packages builds use; empty: builds are isolated."""
+
+
+class SourceTree(msgspec.Struct, frozen=True):
+    """A local project, or one in a repository that is checked out at `top`."""
+
+    folder: Path
+    """Where its pyproject.toml or setup.py is."""
+    top: Path | None = None
+    name: str = ""
+    """Normalized; empty if only a build can tell it."""
+    version: str = ""
+    """Empty if only a build can tell it."""
+    sources: Callable[[Mapping[str, str]], list[PackageSource]] = lambda _: []
+    """Given the variables for their URLs, returns where it says that its packages come from."""
 
 
 class IndexConfig(msgspec.Struct, frozen=True):
@@ -73,6 +88,10 @@ class IndexConfig(msgspec.Struct, frozen=True):
     it goes on to another version."""
     project_folders: tuple[Path, ...] | None = None
     """Only the local projects below these real paths are read; None stands for all."""
+    read_tree: Callable[[SourceTree, Path | None], SourceTree] = lambda tree, _inside: tree
+    """Adds to a tree what its files say, reading only inside the folder that it gets, if any.
+
+    By default, projects have no sources, as for pip."""
     uses_listed_dependencies: bool = False
     """Whether a source archive that would need a build gets the dependencies that it lists."""
     builds: BuildOptions | None = None

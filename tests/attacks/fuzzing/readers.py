@@ -48,13 +48,13 @@ from dpip.features.install.pip_command.options import FallbackToPip
 from dpip.features.mirror.rules.config import parse_config
 from dpip.features.prefetch.reading.tasks import PrefetchRequest, read_projects
 from dpip.installer import hostile_wheels, wheel_install
+from dpip.projects.files import ProjectFiles
+from dpip.projects.reader import ProjectReader, to_request
 from dpip.resolver.fetch import page_parser
 from dpip.resolver.markers.environment import current_target
 from dpip.resolver.metadata import local_archives, records
 from dpip.resolver.metadata import sdist as sdists
 from dpip.resolver.metadata.isolated_build import BuildSystem
-from dpip.resolver.project.reader import ProjectReader, to_request
-from dpip.resolver.project_files import ProjectFiles
 from dpip.simple import archive_metadata
 from dpip.simple.codecs import (
     decode_html_page,

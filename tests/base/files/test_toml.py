@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from dpip.base.files import toml
-from dpip.resolver.project_files import TomlDocument
+from dpip.resolver.formats.toml_document import TomlDocument
 
 NEWER = """\
 lamp = {

@@ -10,8 +10,8 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from dpip.base.packages.requirement_lines import UnsafeLine, format_line
+from dpip.projects.files import decode
 from dpip.resolver.formats.requirements_txt import logical_lines
-from dpip.resolver.project_files import decode
 
 PIECES = [*"a \t\n\r\f\x1c\x85\u2028\0#;\\'\"-=", " -i", "${A}", "://", "coding:utf-7", "+AAo-"]
 VALUES = st.lists(st.sampled_from(PIECES), max_size=4).map("".join)

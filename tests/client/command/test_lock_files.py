@@ -14,7 +14,7 @@ from dpip.client.command.lock_files import MAX_CACHED_LOCKS, LockText, summary_o
 from dpip.client.command.locked_hashes import allowed_hashes, hashes_in_files
 from dpip.client.command.named_files import NamedFile, named_files
 from dpip.client.command.project_indexes import extra_indexes
-from dpip.resolver.project.files import MAX_SIZE
+from dpip.projects.files import MAX_SIZE
 from dpip.tools import NamedIndex
 
 INDEX = "https://index.example/simple/"

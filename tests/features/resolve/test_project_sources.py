@@ -18,7 +18,7 @@ from tests.lib.systems import needs_symlinks
 from tests.lib.wheels import wheel
 
 from dpip.base.pip.option_table import options_of_files
-from dpip.resolver.project import settings, sources
+from dpip.projects import settings, sources
 
 WORKSPACE = '[tool.uv.workspace]\nmembers = ["packages/*"]\n'
 OWN = '[[tool.uv.index]]\nname = "own"\nurl = "OWN_INDEX"\nexplicit = true\n'
@@ -343,7 +343,7 @@ def test_a_member_may_be_in_a_hidden_folder(checkout: Checkout) -> None:
 def test_too_many_folders_are_an_error_and_lose_no_member(
     checkout: Checkout, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("dpip.resolver.project.workspace.MAX_MATCHES", 4)
+    monkeypatch.setattr("dpip.projects.workspace.MAX_MATCHES", 4)
     root = project("app", "inhouse", more=WORKSPACE.replace("*", "**"))
     checkout.write({"pyproject.toml": root, **MEMBER})
     checkout.write({f"packages/{name}.txt": "" for name in "abcd"})
@@ -355,7 +355,7 @@ def test_too_many_folders_are_an_error_and_lose_no_member(
 def test_patterns_that_search_the_same_tree_count_it_once(
     checkout: Checkout, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("dpip.resolver.project.workspace.MAX_MATCHES", 50)
+    monkeypatch.setattr("dpip.projects.workspace.MAX_MATCHES", 50)
     checkout.write({**MEMBER, **{f"node_modules/m{n}/index.js": "" for n in range(30)}})
 
     def write_root(others: int) -> None:
@@ -383,7 +383,7 @@ def test_a_pattern_matches_what_it_does_for_uv(checkout: Checkout, pattern: str)
 def test_a_search_through_links_ends_even_if_nothing_matches(
     checkout: Checkout, monkeypatch: pytest.MonkeyPatch, pattern: str
 ) -> None:
-    monkeypatch.setattr("dpip.resolver.project.workspace.MAX_MATCHES", 100)
+    monkeypatch.setattr("dpip.projects.workspace.MAX_MATCHES", 100)
     root = project("app", more=WORKSPACE.replace("packages/*", pattern))
     checkout.write({"pyproject.toml": root})
     for name in "ab":

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from dpip.projects.files import locked_packages
 from dpip.resolver.formats import read_locks
 from dpip.resolver.formats.lock_parser import (
     BadLockFile,
@@ -17,7 +18,6 @@ from dpip.resolver.formats.lock_parser import (
 from dpip.resolver.formats.read_locks import Lock
 from dpip.resolver.locking import read_earlier_lock
 from dpip.resolver.markers.environment import target
-from dpip.resolver.project_files import locked_packages
 from dpip.tools import is_lock
 
 LINUX, WINDOWS = target("3.12.4", "linux"), target("3.12.4", "windows")

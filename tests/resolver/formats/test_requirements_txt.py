@@ -4,6 +4,7 @@ from pathlib import Path
 
 import pytest
 
+from dpip.projects.files import decode
 from dpip.resolver.formats.requirement import InvalidRequirement
 from dpip.resolver.formats.requirements_txt import (
     BadLine,
@@ -11,7 +12,6 @@ from dpip.resolver.formats.requirements_txt import (
     RequirementsReader,
     parse_requirement,
 )
-from dpip.resolver.project.files import decode
 
 TOP = Path("/").absolute().as_uri()
 """The URL of the root directory, which on Windows has a drive."""

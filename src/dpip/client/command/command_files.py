@@ -16,11 +16,8 @@ from typing import TYPE_CHECKING
 from dpip.base.errors import UsageError
 from dpip.base.files.output import is_stream
 from dpip.client.command.lock_files import LockSummary, LockText, summary_of
-from dpip.resolver.project_files import (
-    ProjectFiles,
-    TomlDocument,
-    script_metadata,
-)
+from dpip.projects.files import ProjectFiles
+from dpip.resolver.formats.toml_document import TomlDocument, script_metadata
 from dpip.tools import TOOLS, CommandLine, command_line, format_of, package_tool
 from dpip.tools.calls import possible_words
 from dpip.tools.files import nearest

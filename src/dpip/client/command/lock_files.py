@@ -18,13 +18,13 @@ from dpip.base.errors import UsageError
 from dpip.base.files.cache_directory import RecordCache
 from dpip.base.git.sources import GitSource
 from dpip.base.secrets.url_secrets import bare_url
-from dpip.resolver.project_files import locked_packages
+from dpip.projects.files import locked_packages
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
     from pathlib import Path
 
-    from dpip.resolver.without_builds import LockedPackage
+    from dpip.projects.without_builds import LockedPackage
 
 MAX_CACHED_LOCKS = 64
 _CACHE_FORMAT = 3

@@ -18,12 +18,8 @@ from dpip.base.errors import UsageError
 from dpip.base.files.upwards import upwards
 from dpip.base.http.urls import index_root
 from dpip.base.pip.config import settings_on
-from dpip.resolver.project_files import (
-    TomlDocument,
-    credentials_of,
-    declared_indexes,
-    name_in_variables,
-)
+from dpip.projects.indexes import credentials_of, declared_indexes, name_in_variables
+from dpip.resolver.formats.toml_document import TomlDocument
 from dpip.tools import TOOLS, NamedIndex
 from dpip.tools.calls import possible_installer_options
 from dpip.tools.files import PROJECT_FILE, read_toml, table

@@ -14,7 +14,7 @@ from dpip.base.errors import UsageError
 from dpip.base.pip.config import connection_settings, settings_on
 from dpip.base.system.places import expand_home
 from dpip.client.command.command_files import read_text
-from dpip.resolver.project_files import BadProject, script_metadata
+from dpip.resolver.formats.toml_document import BadProject, script_metadata
 from dpip.tools import TOOLS, user_agent
 from dpip.tools.calls import granted_by_all
 from dpip.tools.files import why_not_understood

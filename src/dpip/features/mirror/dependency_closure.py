@@ -24,6 +24,9 @@ from dpip.base.http.pauses import Patience
 from dpip.cache.upstream_index import upstream_of
 from dpip.features.mirror.rules.filters import PLATFORM_FAMILIES
 from dpip.home import Home
+from dpip.projects.reader import to_request
+from dpip.projects.sources import TreeReader
+from dpip.projects.without_builds import archive_build_requires
 from dpip.resolver import (
     Impossible,
     IndexConfig,
@@ -33,9 +36,7 @@ from dpip.resolver import (
 )
 from dpip.resolver.formats import requirements_txt
 from dpip.resolver.formats.requirements_txt import Inputs
-from dpip.resolver.inputs import to_request
 from dpip.resolver.markers.environment import target
-from dpip.resolver.without_builds import archive_build_requires
 from dpip.simple.routing import DEFAULT_SOURCE, Routes
 from dpip.store.state.routing_table import routes_at
 
@@ -76,7 +77,11 @@ def find_closure(
     directory.mkdir(parents=True, exist_ok=True)
     routes = routes_at(settings.home)
     places = IndexConfig(
-        (upstream.index_url,), connection=upstream.connection, routes=routes, withheld=left_out
+        (upstream.index_url,),
+        connection=upstream.connection,
+        routes=routes,
+        withheld=left_out,
+        read_tree=TreeReader(),
     )
     engine = Resolver(places, ResolveCache(directory / FILE_NAME), directory, time.time())
     engine.transport.patience = Patience()

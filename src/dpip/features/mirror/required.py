@@ -10,9 +10,9 @@ from packaging.specifiers import InvalidSpecifier, SpecifierSet
 from dpip.base.errors import UsageError
 from dpip.base.http.urls import without_credentials
 from dpip.features.mirror.rules.filters import Required
+from dpip.projects.files import ProjectFiles
+from dpip.projects.without_builds import read_everything, read_lock
 from dpip.resolver.inputs import sources_of
-from dpip.resolver.project_files import ProjectFiles
-from dpip.resolver.without_builds import read_everything, read_lock
 from dpip.tools import is_lock
 
 if TYPE_CHECKING:

@@ -16,11 +16,13 @@ from msgspec.structs import replace
 from dpip.base.git.sources import LOCKED_COMMIT, GitSource, requirement_url
 from dpip.base.http.urls import index_root, local_path
 from dpip.features.pack.errors import CannotPack
+from dpip.projects.files import locked_packages
+from dpip.projects.reader import is_project, is_script
+from dpip.projects.without_builds import read_lock
+from dpip.projects.workspace import ProjectFolder
 from dpip.resolver import UserRequirement
-from dpip.resolver.inputs import PROJECT_FILE, ProjectFolder, is_project, is_script, sources_of
-from dpip.resolver.project_files import locked_packages
+from dpip.resolver.inputs import PROJECT_FILE, sources_of
 from dpip.resolver.search.facts import PackageSource, Requirement
-from dpip.resolver.without_builds import read_lock
 from dpip.tools import TOOLS
 from dpip.tools.files import read_toml
 
@@ -28,9 +30,9 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
     from dpip.features.resolve.inputs import CommandInputs
+    from dpip.projects.without_builds import LockedPackage
     from dpip.resolver import IndexConfig, Pin, ResolveRequest
     from dpip.resolver.markers.environment import Target
-    from dpip.resolver.without_builds import LockedPackage
 
 
 class _Entry(NamedTuple):

@@ -50,7 +50,7 @@ from dpip.features.prefetch.stored.packages import offline_packages, team_snapsh
 from dpip.features.prefetch.verdict import InstallFrom, Status, Verdict, verdict_on
 from dpip.features.team.status import TEAM_STATUS, ensure_current
 from dpip.home import Home
-from dpip.resolver.without_builds import working_directory
+from dpip.projects.without_builds import working_directory
 
 if TYPE_CHECKING:
     import argparse

@@ -52,12 +52,11 @@ from dpip.features.resolve.run_resolver import (
     with_default_python,
 )
 from dpip.features.resolve.shared_urls import with_shared_urls, with_true_indexes
+from dpip.projects.reader import is_project, is_script
 from dpip.resolver import Impossible, UserRequirement
 from dpip.resolver.inputs import (
     ALL,
     INDEX_STRATEGIES,
-    is_project,
-    is_script,
     parse_date,
     parse_dependency,
     parse_package_date,

@@ -34,6 +34,7 @@ from dpip.features.guard.policy.in_force import rules_in_force
 from dpip.features.resolve.options import IndexOfUv
 from dpip.home import Home
 from dpip.ipc.process import read_record
+from dpip.projects.sources import TreeReader
 from dpip.resolver import BuildOptions, IndexConfig, RelayKind
 from dpip.resolver.inputs import IndexRule
 
@@ -231,6 +232,7 @@ def index_config(
         offline=options.offline,
         refresh=options.refresh,
         connection=default.connection.trusting((*options.trusted_host, *inputs.trusted_hosts)),
+        read_tree=TreeReader(),
         may_build=not why_no_builds,
         why_no_builds=why_no_builds,
         builds=_builds(options, inputs),

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.base.packages.file_arguments import names_file
-from dpip.resolver.inputs import is_project
+from dpip.projects.reader import is_project
 from dpip.tools.files import read_toml, table
 from dpip.tools.pip_tools import usual_settings_files
 

@@ -34,22 +34,11 @@ from dpip.features.resolve.indexes import (
     replacement_for_public_index,
     way_to_indexes,
 )
-from dpip.resolver.inputs import (
-    ALL,
-    PROJECT_FILE,
-    ProjectReader,
-    folder_of,
-    is_project,
-    is_script,
-    parse_dependency,
-    read_pip_settings,
-    sources_of,
-    split_group,
-    to_request,
-    with_pip_settings,
-)
+from dpip.projects.files import ProjectFiles, folder_for_includes, with_workspace
+from dpip.projects.pip_settings import read_pip_settings, with_pip_settings
+from dpip.projects.reader import ProjectReader, folder_of, is_project, is_script, to_request
+from dpip.resolver.inputs import ALL, PROJECT_FILE, parse_dependency, sources_of, split_group
 from dpip.resolver.markers.environment import target
-from dpip.resolver.project_files import ProjectFiles, folder_for_includes, with_workspace
 from dpip.resolver.search.facts import Requirement
 from dpip.simple.names import normalize
 

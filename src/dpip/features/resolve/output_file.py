@@ -16,9 +16,10 @@ from dpip.base.files.output import is_stream
 from dpip.base.http.urls import without_credentials
 from dpip.base.secrets.url_secrets import bare_url
 from dpip.features.resolve.option_lines import how_to_keep, is_turned_off
-from dpip.resolver.inputs import PROJECT_FILE, is_project, is_script
+from dpip.projects.files import ProjectFiles, decode
+from dpip.projects.reader import is_project, is_script
+from dpip.resolver.inputs import PROJECT_FILE
 from dpip.resolver.locking import EarlierLock, moved_pins, read_earlier_lock
-from dpip.resolver.project_files import ProjectFiles, decode
 from dpip.tools import TOOLS
 
 if TYPE_CHECKING:

@@ -29,7 +29,6 @@ from dpip.features.prefetch.fetching.seeds import SEEDS, fetch_seeds
 from dpip.features.prefetch.planning.plan import Plan, by_filename
 from dpip.features.prefetch.platforms import platform_of
 from dpip.features.prefetch.reading import unread
-from dpip.features.prefetch.reading.conda import is_environment_file
 from dpip.features.prefetch.reading.pythons import in_version_file, shown_path
 from dpip.features.prefetch.reading.search import projects_among
 from dpip.features.prefetch.reading.tasks import PrefetchRequest, read_projects
@@ -65,8 +64,9 @@ from dpip.features.snapshots.wheelhouse_folder import check_folder, write_wheelh
 from dpip.home import prepare
 from dpip.ipfs import CID
 from dpip.ipfs.disk import ArchiveBlockstore, ContentPin
-from dpip.resolver.project_files import repository_of
-from dpip.resolver.without_builds import working_directory
+from dpip.projects.conda import is_environment_file
+from dpip.projects.files import repository_of
+from dpip.projects.without_builds import working_directory
 from dpip.simple.filenames import release_key
 from dpip.simple.routing import project_of
 from dpip.store.archives.content_store import opened, with_file_errors

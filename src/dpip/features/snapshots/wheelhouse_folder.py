@@ -19,7 +19,7 @@ from dpip.base.system import files
 from dpip.base.system.names import inside
 from dpip.cli.text import printable
 from dpip.features.prefetch.reading.search import WHEELHOUSE_LIST
-from dpip.resolver.project_files import ProjectFiles
+from dpip.projects.files import ProjectFiles
 from dpip.store.archives.content_store import StoreDamaged, ipfs_errors
 
 if TYPE_CHECKING:

@@ -6,14 +6,18 @@ Each requirement has its file and line as its origin.
 from __future__ import annotations
 
 import re
+from pathlib import Path
 from typing import TYPE_CHECKING
+from urllib.parse import quote, unquote
 
 from msgspec.structs import replace
 
 from dpip.base.errors import UsageError
 from dpip.base.packages.requires_python import RequiresPython
+from dpip.base.secrets.url_secrets import expand_variables
 from dpip.resolver.formats import requirement as requirement_line
 from dpip.resolver.formats.toml_document import BadProject
+from dpip.resolver.locations import file_url, relative_path
 from dpip.resolver.names import normalize
 from dpip.resolver.search.request import UserRequirement
 
@@ -21,6 +25,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping, Sequence
 
     from dpip.resolver.formats.toml_document import Keys, TomlDocument
+    from dpip.resolver.search.facts import PackageSource
 
 PROJECT_FILE = "pyproject.toml"
 MAX_VARIANTS = 1000
@@ -28,6 +33,8 @@ MAX_VARIANTS = 1000
 _GROUPS = "dependency-groups"
 _OLD_GROUP = ("tool", "uv", "dev-dependencies")
 """uv's older way to write the group `dev`."""
+_PROJECT_ROOT = re.compile(r"(?:\{root:uri\}|(?:file:/*)?\$\{PROJECT_ROOT\})/*(.*)")
+"""How hatch, and pdm and uv, write a path in the project as a URL."""
 
 
 class BadGroup(UsageError):
@@ -180,3 +187,27 @@ def _group(
     keys = [(*limits, each) for each in document.get(dict, *limits) if normalize(each) == name]
     markers = [python_marker(document.get(str, *each, "requires-python")) for each in keys]
     return (under_markers(each, markers) for each in requirements)
+
+
+def local_source(source: PackageSource, folder: Path, path: str) -> PackageSource:
+    """Return a source with the URL of a path, which is relative to a folder."""
+    if path.startswith("file:"):
+        return replace(source, url=path, written=path)
+    absolute = folder / path
+    written = path if Path(path).is_absolute() else relative_path(absolute, Path.cwd())
+    return replace(source, url=file_url(absolute), written=written)
+
+
+def located(source: PackageSource, folder: Path, environ: Mapping[str, str]) -> PackageSource:
+    """Return a source with its real URL: one of a project may be relative, or have variables."""
+    location, mark, fragment = source.url.partition("#")
+    if match := _PROJECT_ROOT.fullmatch(location):
+        location = match[1]
+    elif re.match(r"[\w+.-]+:/|\$", location):
+        return replace(source, url=expand_variables(source.url, environ), written=source.url)
+    local = local_source(source, folder, unquote(location.removeprefix("file:")))
+    if not fragment:
+        return local
+    # Only a URL can have a fragment.
+    written = local.url if Path(local.written).is_absolute() else f"file:{quote(local.written)}"
+    return replace(local, url=local.url + mark + fragment, written=written + mark + fragment)

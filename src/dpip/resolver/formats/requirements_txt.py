@@ -116,7 +116,7 @@ class Inputs(msgspec.Struct):
     local_wheels: list[str] = []
     """The paths of all wheels on this machine that it has replaced by their dependencies."""
 
-    # Only projects, scripts and pip's settings have the rest; see `resolver/project/`.
+    # Only projects, scripts and pip's settings have the rest; see `projects/`.
     sources: list[PackageSource] = []
     """Where single packages come from, as in `[tool.uv.sources]`."""
     no_sources: list[str] = []

@@ -19,8 +19,10 @@ from dpip.base.http.errors import BadAnswer, HttpFailure, NotOffline
 from dpip.base.http.urls import local_path, path_of, without_credentials
 from dpip.base.secrets.token_shapes import VARIABLE
 from dpip.base.secrets.url_secrets import without_password
+from dpip.resolver.config import SourceTree
 from dpip.resolver.errors import BadMetadata, BuildFailed, BuildsTurnedOff, HashMismatch
 from dpip.resolver.fetch.downloads import archive_at
+from dpip.resolver.formats.pyproject import located
 from dpip.resolver.locations import (
     check_fragment,
     fragment,
@@ -30,9 +32,6 @@ from dpip.resolver.locations import (
 )
 from dpip.resolver.metadata import records
 from dpip.resolver.metadata.sdist import unpack
-from dpip.resolver.project.files import ProjectFiles
-from dpip.resolver.project.sources import located, sources_of_project
-from dpip.resolver.project.workspace import ProjectFolder
 from dpip.resolver.search.facts import (
     CandidateFile,
     DirectReference,
@@ -138,7 +137,7 @@ class DirectUrlReader:
             raise UsageError(
                 f"{folder} is not read: it is outside of the projects on the command line"
             )
-        project = ProjectFolder(folder, ProjectFiles(inside=inside))
+        project = self._config.read_tree(SourceTree(folder), inside)
         bare = url if url.startswith("file:") else path.as_uri()
         return self._of_project(url, CandidateFile(path.name, bare, "sdist"), project, str(path))
 
@@ -154,7 +153,7 @@ class DirectUrlReader:
         return replace(reference, sources=tuple(sources))
 
     def _of_project(
-        self, url: str, file: CandidateFile, project: ProjectFolder, where: str
+        self, url: str, file: CandidateFile, project: SourceTree, where: str
     ) -> DirectReference:
         """Read a source tree, with the sources that it names for its own requirements."""
         named = self._named_sources(project)
@@ -175,14 +174,14 @@ class DirectUrlReader:
             url, file, replace(dependencies, requires=tuple(requires)), tuple(sources)
         )
 
-    def _named_sources(self, project: ProjectFolder) -> list[PackageSource]:
+    def _named_sources(self, project: SourceTree) -> list[PackageSource]:
         ignored = self._config.no_sources
         if ALL in ignored:
             return []
-        sources = sources_of_project(project, _variables(project))
-        return [each for each in sources if each.name not in {project.name, *ignored}]
+        sources = project.sources(_variables(project))
+        return [each for each in sources if each.name != project.name and each.name not in ignored]
 
-    def _checked_out(self, url: str, directory: Path) -> tuple[ProjectFolder, str]:
+    def _checked_out(self, url: str, directory: Path) -> tuple[SourceTree, str]:
         origin, revision = split_revision(url)
         repository, locked = origin, self._locked_commit(url)
         revision = locked or unquote(revision) or "HEAD"
@@ -200,7 +199,7 @@ class DirectUrlReader:
         try:
             commit = check_out(repository, revision, directory, origin)
             folder = project_folder(directory, url)
-            project = ProjectFolder(folder, ProjectFiles(inside=directory), top=directory)
+            project = self._config.read_tree(SourceTree(folder, directory), directory)
             if not project.version:
                 _fetch_history(repository, commit, directory)
         except RepositoryUnusable as error:
@@ -227,17 +226,17 @@ class DirectUrlReader:
                 project, _ = self._checked_out(url, directory / "tree")
             else:
                 path = project_folder(local_path(url.partition("#")[0]), url)
-                project = ProjectFolder(path, ProjectFiles())
+                project = self._config.read_tree(SourceTree(path), None)
             sources, where = self._named_sources(project), without_credentials(url)
             return self._sources.build(project.folder, where, sources).wheel(target)
 
 
-def _variables(project: ProjectFolder) -> Mapping[str, str]:
+def _variables(project: SourceTree) -> Mapping[str, str]:
     """Return the variables for URLs in a project. A repository is somebody else's: it gets none."""
     return {} if project.top else os.environ
 
 
-def _in_repository(source: PackageSource, project: ProjectFolder, url: str) -> PackageSource:
+def _in_repository(source: PackageSource, project: SourceTree, url: str) -> PackageSource:
     """Return a source of the repository at `url`. A path becomes a folder of the same revision."""
     assert project.top is not None
     source = replace(source, origin=f"the repository of {project.name}", is_from_repository=True)

@@ -15,7 +15,6 @@ from dpip.base.errors import UsageError
 from dpip.base.http.urls import index_root
 from dpip.base.pip.indexes import public_index
 from dpip.features.prefetch.reading import search
-from dpip.features.prefetch.reading.build_needs import build_needs
 from dpip.features.prefetch.reading.files import RemoteIncludes
 from dpip.features.prefetch.reading.index_rules import of_poetry
 from dpip.features.prefetch.reading.needs import LocalProject, Needs
@@ -23,6 +22,7 @@ from dpip.features.prefetch.reading.project import needs_of
 from dpip.features.prefetch.reading.pythons import Pythons
 from dpip.features.prefetch.reading.tools import install_commands
 from dpip.features.prefetch.running.trial_settings import needs_uv_pip
+from dpip.projects.build_needs import build_needs
 from dpip.resolver.markers.environment import target
 from dpip.tools import package_tool
 

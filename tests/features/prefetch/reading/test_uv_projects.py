@@ -17,9 +17,9 @@ from dpip.client.command.project_indexes import credentials_in_variables
 from dpip.features.prefetch.reading.files import RemoteIncludes
 from dpip.features.prefetch.reading.needs import LocalProject, Needs
 from dpip.features.prefetch.reading.project import needs_of
-from dpip.resolver.inputs import ProjectReader
+from dpip.projects.files import ProjectFiles
+from dpip.projects.reader import ProjectReader
 from dpip.resolver.markers.environment import target
-from dpip.resolver.project_files import ProjectFiles
 
 PROJECT = '[project]\nname = "app"\nversion = "1"\ndependencies = ["lamp"]\n'
 HOST = "https://index.example"

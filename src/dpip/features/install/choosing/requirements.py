@@ -22,6 +22,7 @@ from dpip.base.secrets.url_secrets import expand_variables
 from dpip.base.system.names import UnsafePath
 from dpip.features.install.pip_command.option_names import Option
 from dpip.features.install.pip_command.options import FallbackToPip, GivenOption, options_in_line
+from dpip.projects.files import ProjectFiles
 from dpip.resolver.formats.requirements_txt import (
     logical_lines,
     parse_hash,
@@ -29,7 +30,6 @@ from dpip.resolver.formats.requirements_txt import (
     split_argv,
 )
 from dpip.resolver.installing import applies
-from dpip.resolver.project_files import ProjectFiles
 from dpip.resolver.search.facts import CandidateFile
 from dpip.tools import pip_versions
 

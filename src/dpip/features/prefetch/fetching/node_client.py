@@ -26,6 +26,7 @@ from dpip.cli.output import Progress
 from dpip.client.run.failure import withheld_reason
 from dpip.features.prefetch.concerns import in_one_line
 from dpip.features.prefetch.stored.index import OWN
+from dpip.projects.sources import TreeReader
 from dpip.resolver import IndexConfig, ResolveCache, Resolver
 from dpip.resolver.inputs import IndexRule
 from dpip.resolver.search.facts import (
@@ -119,6 +120,7 @@ class PrefetchClient:
                 may_build=False,
                 # Any wheel can require a folder. The project's own are read before it resolves.
                 project_folders=(),
+                read_tree=TreeReader(),
                 uses_listed_dependencies=True,
                 rule=rule.with_urls({index: self.url_of(index) for index in indexes}),
                 # This command has no such option, but obeys uv's settings.

@@ -29,10 +29,11 @@ from dpip.features.prefetch.reading.needs import Installer
 from dpip.features.prefetch.reading.tools import advice_to_lock
 from dpip.features.prefetch.stored.index import OWN
 from dpip.features.prefetch.stored.offered import IndexOrder
-from dpip.resolver.inputs import is_project, parse_dependency
+from dpip.projects.reader import is_project
+from dpip.projects.without_builds import LockedPackage
+from dpip.resolver.inputs import parse_dependency
 from dpip.resolver.search.facts import ProjectPage, Requirement, UnavailableFact
 from dpip.resolver.stored import NEWEST_PIP, matching_versions
-from dpip.resolver.without_builds import LockedPackage
 from dpip.simple.filenames import parse_version
 from dpip.simple.names import normalize
 from dpip.simple.routing import DEFAULT_SOURCE

@@ -21,10 +21,10 @@ from dpip.features.prefetch.reading.pythons import without_stand_ins
 from dpip.features.prefetch.reading.tools import tool_of
 from dpip.features.prefetch.stored.index import project_for_hash
 from dpip.features.prefetch.stored.offered import IndexOrder
+from dpip.projects.without_builds import not_fetched
 from dpip.resolver.inputs import PROJECT_FILE, fragment
 from dpip.resolver.search.facts import ProjectPage, UnavailableFact
 from dpip.resolver.stored import linked_project, locked_files, locked_request
-from dpip.resolver.without_builds import not_fetched
 from dpip.simple.model import File
 from dpip.tools import IndexChoice
 
@@ -34,8 +34,8 @@ if TYPE_CHECKING:
     from dpip.features.prefetch.planning.repositories import GitDependencies
     from dpip.features.prefetch.planning.view import IndexView
     from dpip.features.prefetch.reading.needs import InstallTask
+    from dpip.projects.without_builds import LockedPackage
     from dpip.resolver.search.facts import CandidateFile
-    from dpip.resolver.without_builds import LockedPackage
 
 _WITH_CREDENTIALS = r"""https?://[^\s"'/@]{1,2000}@[\w.:-]+/[^\s"'#]+"""
 

@@ -11,7 +11,7 @@ if TYPE_CHECKING:
 
     from dpip.base.git.sources import GitSource
     from dpip.features.prefetch.concerns import Concern
-    from dpip.features.prefetch.reading.build_needs import BuildNeeds
+    from dpip.projects.build_needs import BuildNeeds
     from dpip.resolver.search.facts import CandidateFile
 
 _Item = TypeVar("_Item")

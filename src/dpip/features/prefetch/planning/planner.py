@@ -22,11 +22,11 @@ from dpip.features.prefetch.planning.repositories import GitDependencies
 from dpip.features.prefetch.planning.solver import ToolSolver
 from dpip.features.prefetch.planning.solving import RequirementsPlanner
 from dpip.features.prefetch.planning.view import order_for_solving
-from dpip.features.prefetch.reading.build_needs import build_files_in_archive, build_needs
 from dpip.features.prefetch.reading.pythons import shown_path
 from dpip.features.prefetch.reading.tools import tool_of
 from dpip.features.prefetch.stored.index import OWN
 from dpip.features.prefetch.stored.offered import OfferedPackages
+from dpip.projects.build_needs import build_files_in_archive, build_needs
 from dpip.resolver.stored import static_metadata
 from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.tools import IndexChoice
@@ -37,10 +37,10 @@ if TYPE_CHECKING:
     from dpip.features.prefetch.concerns import Concern
     from dpip.features.prefetch.planning.plan import PlannedPackage
     from dpip.features.prefetch.planning.view import IndexView
-    from dpip.features.prefetch.reading.build_needs import BuildNeeds
     from dpip.features.prefetch.reading.needs import InstallTask
     from dpip.features.prefetch.stored.offered import IndexOrder
     from dpip.features.prefetch.stored.repositories import StoredRepositories
+    from dpip.projects.build_needs import BuildNeeds
     from dpip.resolver.search.facts import CandidateFile
 
 

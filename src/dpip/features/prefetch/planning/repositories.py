@@ -23,25 +23,19 @@ from dpip.features.prefetch.concerns import missing, unbuilt, unsolved
 from dpip.features.prefetch.planning.plan import Plan, PlannedPackage, RecordedCommit
 from dpip.features.prefetch.planning.required import all_requirements, git_requirements
 from dpip.features.prefetch.planning.solver import lists_everything
-from dpip.features.prefetch.reading.build_needs import build_files, build_needs
 from dpip.features.prefetch.reading.index_rules import index_roots
 from dpip.features.prefetch.reading.needs import Installer
 from dpip.features.prefetch.reading.tools import tool_of
+from dpip.projects.build_needs import build_files, build_needs
+from dpip.projects.files import ProjectFiles
+from dpip.projects.reader import dependencies_of, request_without
+from dpip.projects.setuptools_files import DynamicProject
+from dpip.projects.sources import sources_of_project
+from dpip.projects.without_builds import not_fetched
+from dpip.projects.workspace import ProjectFolder
 from dpip.resolver import UserRequirement
-from dpip.resolver.inputs import (
-    PROJECT_FILE,
-    DynamicProject,
-    ProjectFolder,
-    dependencies_of,
-    for_extras,
-    fragment,
-    request_without,
-    sources_of,
-    sources_of_project,
-)
-from dpip.resolver.project_files import ProjectFiles
+from dpip.resolver.inputs import PROJECT_FILE, for_extras, fragment, sources_of
 from dpip.resolver.search.facts import Requirement
-from dpip.resolver.without_builds import not_fetched
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -49,9 +43,9 @@ if TYPE_CHECKING:
 
     from dpip.features.prefetch.reading.needs import InstallRequest, InstallTask
     from dpip.features.prefetch.stored.repositories import StoredRepositories
+    from dpip.projects.without_builds import LockedPackage, LockedRepository
     from dpip.resolver import Pin, ResolveRequest
     from dpip.resolver.search.facts import PackageSource
-    from dpip.resolver.without_builds import LockedPackage, LockedRepository
 
 MAX_REQUIRED = 200
 """Git requirements of one project, with those that its repositories have in turn."""

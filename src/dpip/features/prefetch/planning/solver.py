@@ -28,9 +28,10 @@ from dpip.features.prefetch.planning.required import (
 )
 from dpip.features.prefetch.reading.index_rules import PIP_RULE
 from dpip.features.prefetch.reading.pythons import without_stand_ins
+from dpip.projects.reader import request_without
 from dpip.resolver import Solution, UserRequirement
 from dpip.resolver.errors import DirectNeedsBuild
-from dpip.resolver.inputs import parse_dependency, request_without
+from dpip.resolver.inputs import parse_dependency
 from dpip.resolver.markers.environment import Target
 
 if TYPE_CHECKING:

@@ -22,21 +22,21 @@ from dpip.features.prefetch.planning.solver import MAX_AMENDMENTS, lists_everyth
 from dpip.features.prefetch.reading.index_rules import PIP_RULE
 from dpip.features.prefetch.reading.needs import Installer, InstallRequest
 from dpip.features.prefetch.reading.tools import advice_to_lock
+from dpip.projects.without_builds import not_fetched
 from dpip.resolver import Solution, UserRequirement
 from dpip.resolver.inputs import fragment
 from dpip.resolver.markers.environment import matches_anywhere
 from dpip.resolver.search.facts import Requirement, is_pin
 from dpip.resolver.stored import NEWEST_PIP, OLDEST_PIP, PipRules
-from dpip.resolver.without_builds import not_fetched
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
     from dpip.features.prefetch.planning.repositories import GitDependencies
     from dpip.features.prefetch.planning.solver import ToolSolver
-    from dpip.features.prefetch.reading.build_needs import BuildNeeds
     from dpip.features.prefetch.reading.needs import InstallTask, Requirements
     from dpip.features.prefetch.stored.offered import IndexOrder
+    from dpip.projects.build_needs import BuildNeeds
     from dpip.resolver import Pin, ResolveRequest
     from dpip.resolver.markers.environment import Target
 

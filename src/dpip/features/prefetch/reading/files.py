@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING
 from dpip.base.errors import DpipError, UsageError
 from dpip.base.http.transport import Transport, get
 from dpip.base.pip.config import connection_settings
-from dpip.features.prefetch.reading import conda
-from dpip.resolver.project_files import MAX_SIZE, ProjectFiles, repository_of, with_workspace
+from dpip.projects import conda
+from dpip.projects.files import MAX_SIZE, ProjectFiles, repository_of, with_workspace
 
 if TYPE_CHECKING:
     from dpip.features.prefetch.reading.needs import LocalProject

@@ -18,7 +18,6 @@ from dpip.base.packages.requires_python import RequiresPython
 from dpip.client.command.project_indexes import project_indexes
 from dpip.features.prefetch.concerns import Concern, ConcernKind, missing, unbuilt, uncertain
 from dpip.features.prefetch.reading.indexes import with_extra_indexes
-from dpip.features.prefetch.reading.lock_hashes import has_project_changed
 from dpip.features.prefetch.reading.needs import IndexSettings, Needs
 from dpip.features.prefetch.reading.pythons import (
     minor,
@@ -31,15 +30,12 @@ from dpip.features.prefetch.reading.settings import (
     with_settings,
 )
 from dpip.features.prefetch.reading.tools import advice_to_lock, metadata_of, script_of, tool_of
-from dpip.resolver.inputs import (
-    DynamicProject,
-    ProjectFolder,
-    dependencies_of,
-    dependency_group,
-    group_names,
-    parse_dependency,
-)
-from dpip.resolver.without_builds import Lock, read_lock
+from dpip.projects.lock_hashes import has_project_changed
+from dpip.projects.reader import dependencies_of
+from dpip.projects.setuptools_files import DynamicProject
+from dpip.projects.without_builds import Lock, read_lock
+from dpip.projects.workspace import ProjectFolder
+from dpip.resolver.inputs import dependency_group, group_names, parse_dependency
 from dpip.simple.names import normalize
 from dpip.tools.files import array, read_toml, rows, table
 from dpip.tools.uv import UV
@@ -49,9 +45,9 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from dpip.features.prefetch.reading.needs import LocalProject
+    from dpip.projects.files import ProjectFiles
     from dpip.resolver.formats.requirements_txt import Inputs
     from dpip.resolver.markers.environment import Target
-    from dpip.resolver.project_files import ProjectFiles
     from dpip.resolver.search.facts import Requirement
     from dpip.tools import Tool
 

@@ -14,17 +14,17 @@ from dpip.features.prefetch.reading.index_rules import ToolIndexes
 from dpip.features.prefetch.reading.pythons import minor
 from dpip.features.prefetch.reading.tools import build_command
 from dpip.features.prefetch.recordings import digest_of
+from dpip.projects.without_builds import Lock
 from dpip.resolver import ResolveRequest
 from dpip.resolver.inputs import FormatControl, ReleaseControl
-from dpip.resolver.without_builds import Lock
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
 
     from dpip.base.git.sources import GitSource
     from dpip.features.prefetch.concerns import Concern, ConcernKind
-    from dpip.features.prefetch.reading.build_needs import BuildNeeds
     from dpip.features.prefetch.recordings import RecordedFile, Recording
+    from dpip.projects.build_needs import BuildNeeds
     from dpip.resolver import UserRequirement
     from dpip.resolver.markers.environment import Target
     from dpip.resolver.search.facts import Requirement

@@ -24,8 +24,8 @@ from dpip.features.prefetch.reading.needs import Installer, Needs
 from dpip.features.prefetch.reading.requirements import needs_of_requirements
 from dpip.features.prefetch.reading.tools import ignored_settings, tool_of
 from dpip.features.prefetch.recordings import digest_of
-from dpip.resolver.inputs import read_pip_settings
-from dpip.resolver.project_files import ProjectFiles
+from dpip.projects.files import ProjectFiles
+from dpip.projects.pip_settings import read_pip_settings
 from dpip.tools import is_lock
 from dpip.tools.pipenv import PIPENV
 from dpip.tools.uv_settings import settings_of_uv

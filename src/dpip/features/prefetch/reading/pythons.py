@@ -29,10 +29,10 @@ from dpip.client.environments.target_environment import (
     users_path,
 )
 from dpip.features.prefetch.reading.tools import metadata_of, script_of
+from dpip.projects.files import ProjectFiles, repository_of
+from dpip.projects.without_builds import working_directory
 from dpip.resolver.inputs import PROJECT_FILE
 from dpip.resolver.markers.environment import current_target
-from dpip.resolver.project_files import ProjectFiles, repository_of
-from dpip.resolver.without_builds import working_directory
 from dpip.tools.files import table
 from dpip.tools.uv_workspace import workspace_root
 

@@ -29,24 +29,19 @@ from dpip.features.prefetch.reading.settings import (
     with_settings,
 )
 from dpip.features.prefetch.reading.tools import advice_to_lock, tool_of
-from dpip.resolver.inputs import (
-    PROJECT_FILE,
-    DynamicProject,
-    ProjectFolder,
-    dependencies_of,
-    group_names,
-    is_project,
-    to_request,
-)
-from dpip.resolver.without_builds import read_everything
+from dpip.projects.reader import dependencies_of, is_project, to_request
+from dpip.projects.setuptools_files import DynamicProject
+from dpip.projects.without_builds import read_everything
+from dpip.projects.workspace import ProjectFolder
+from dpip.resolver.inputs import PROJECT_FILE, group_names
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
     from dpip.features.prefetch.reading.needs import LocalProject
+    from dpip.projects.files import ProjectFiles
     from dpip.resolver.formats.requirements_txt import Inputs
     from dpip.resolver.markers.environment import Target
-    from dpip.resolver.project_files import ProjectFiles
 
 
 def needs_of_requirements(

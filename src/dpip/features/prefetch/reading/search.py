@@ -13,17 +13,14 @@ from typing import TYPE_CHECKING, NamedTuple
 from dpip.base.errors import UsageError
 from dpip.base.units import short_list
 from dpip.cli.text import printable
-from dpip.features.prefetch.reading import conda
 from dpip.features.prefetch.reading.needs import LocalProject
 from dpip.features.prefetch.reading.pythons import ENVIRONMENT
 from dpip.features.prefetch.reading.unread import is_never_read
-from dpip.resolver.inputs import (
-    PROJECT_FILE,
-    PROJECT_FILES,
-    ProjectFolder,
-    is_script,
-)
-from dpip.resolver.project_files import ProjectFiles
+from dpip.projects import conda
+from dpip.projects.files import ProjectFiles
+from dpip.projects.reader import PROJECT_FILES, is_script
+from dpip.projects.workspace import ProjectFolder
+from dpip.resolver.inputs import PROJECT_FILE
 from dpip.simple.model import is_valid_name
 from dpip.tools import TOOLS, is_lock
 from dpip.tools.files import text_of

@@ -10,19 +10,15 @@ from dpip.base.errors import DpipError, UsageError
 from dpip.base.http.urls import index_root
 from dpip.base.secrets.url_secrets import bare_url
 from dpip.features.prefetch.concerns import unbuilt, uncertain, unsolved
-from dpip.features.prefetch.reading.build_needs import BuildNeeds, build_files, build_needs
 from dpip.features.prefetch.reading.needs import LocalBuild, ToolLimits
 from dpip.features.prefetch.reading.pdm_cutoff import apply_pdm_cutoff
 from dpip.features.prefetch.reading.tools import tool_of
+from dpip.projects.build_needs import BuildNeeds, build_files, build_needs
+from dpip.projects.pip_settings import with_pip_settings
+from dpip.projects.settings import apply_settings
+from dpip.projects.workspace import ProjectFolder
 from dpip.resolver.formats.requirements_txt import Inputs
-from dpip.resolver.inputs import (
-    PROJECT_FILE,
-    FormatControl,
-    ProjectFolder,
-    ReleaseControl,
-    apply_settings,
-    with_pip_settings,
-)
+from dpip.resolver.inputs import PROJECT_FILE, FormatControl, ReleaseControl
 from dpip.tools.files import table
 
 if TYPE_CHECKING:
@@ -30,7 +26,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from dpip.features.prefetch.reading.needs import Needs
-    from dpip.resolver.project_files import ProjectFiles
+    from dpip.projects.files import ProjectFiles
     from dpip.tools import Tool
 
 

@@ -19,7 +19,6 @@ from dpip.cli.text import printable
 from dpip.client.command.project_indexes import credentials_in_variables, user_indexes
 from dpip.features.prefetch import platforms
 from dpip.features.prefetch.concerns import Concern, ConcernKind, uncertain
-from dpip.features.prefetch.reading import conda
 from dpip.features.prefetch.reading.files import RemoteIncludes
 from dpip.features.prefetch.reading.indexes import credentials_in, indexes_of_uv_pip
 from dpip.features.prefetch.reading.needs import (
@@ -41,9 +40,11 @@ from dpip.features.prefetch.reading.pythons import (
 from dpip.features.prefetch.reading.search import find
 from dpip.features.prefetch.reading.tools import tool_of
 from dpip.features.prefetch.reading.unread import unread_files, unread_script
-from dpip.resolver.inputs import PROJECT_FILE, is_project
+from dpip.projects import conda
+from dpip.projects.reader import is_project
+from dpip.projects.without_builds import working_directory
+from dpip.resolver.inputs import PROJECT_FILE
 from dpip.resolver.markers import environment
-from dpip.resolver.without_builds import working_directory
 from dpip.tools import is_lock
 from dpip.tools.pip import PIP
 from dpip.tools.uv import UV

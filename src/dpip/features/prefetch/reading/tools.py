@@ -16,9 +16,11 @@ from dpip.base.pip.program import PipMissing
 from dpip.base.secrets.url_secrets import hide_secrets
 from dpip.client.command.project_indexes import project_indexes
 from dpip.client.node.own_urls import index_behind_pip
-from dpip.resolver.inputs import PROJECT_FILE, is_project, is_script
-from dpip.resolver.project_files import ProjectFiles, script_metadata
-from dpip.resolver.without_builds import working_directory
+from dpip.projects.files import ProjectFiles
+from dpip.projects.reader import is_project, is_script
+from dpip.projects.without_builds import working_directory
+from dpip.resolver.formats.toml_document import script_metadata
+from dpip.resolver.inputs import PROJECT_FILE
 from dpip.settings import load as load_settings
 from dpip.tools import Tool, is_lock, tool_of_file
 from dpip.tools.files import read_toml, table

@@ -22,7 +22,7 @@ from dpip.features.prefetch.recordings import RecordedFile, TriedPackage
 from dpip.features.prefetch.stored.index import OWN, StoredUrls
 from dpip.features.prefetch.stored.repositories import StoredRepositories
 from dpip.ipc.relay_protocol import plan_headers
-from dpip.resolver.inputs import dependencies_of
+from dpip.projects.reader import dependencies_of
 from dpip.resolver.search.facts import DirectReference
 from dpip.resolver.stored import archive_at, dependencies_in
 from dpip.simple.archive_metadata import read_metadata

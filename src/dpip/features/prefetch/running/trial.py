@@ -35,7 +35,6 @@ from dpip.client.proxy.report import ProxyReport
 from dpip.client.run.tool_environment import open_node_session
 from dpip.features.prefetch.fetching.fetch import plan_without_wheels
 from dpip.features.prefetch.platforms import platform_of
-from dpip.features.prefetch.reading.conda import is_environment_file
 from dpip.features.prefetch.reading.files import RemoteIncludes, files_of
 from dpip.features.prefetch.reading.needs import Installer
 from dpip.features.prefetch.reading.pythons import ENVIRONMENT
@@ -45,9 +44,10 @@ from dpip.features.prefetch.recordings import RecordedFile, Recording, Trial, di
 from dpip.features.prefetch.running import trial_settings
 from dpip.features.prefetch.running.observed import installed_in, observed_files, wheels_in
 from dpip.features.prefetch.running.scratch import scratch_folder
-from dpip.resolver.inputs import ProjectFolder
-from dpip.resolver.project_files import ProjectFiles, repository_of
-from dpip.resolver.without_builds import working_directory
+from dpip.projects.conda import is_environment_file
+from dpip.projects.files import ProjectFiles, repository_of
+from dpip.projects.without_builds import working_directory
+from dpip.projects.workspace import ProjectFolder
 from dpip.tools import package_tool
 
 if TYPE_CHECKING:

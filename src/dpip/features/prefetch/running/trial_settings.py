@@ -21,8 +21,8 @@ from dpip.client.command.project_indexes import SETUP_INDEX_PREFIX
 from dpip.features.prefetch.reading.index_rules import index_roots
 from dpip.features.prefetch.reading.needs import Installer
 from dpip.features.prefetch.reading.tools import is_deciding
+from dpip.projects.without_builds import working_directory
 from dpip.resolver.inputs import PROJECT_FILE
-from dpip.resolver.without_builds import working_directory
 from dpip.tools.files import read_toml, table
 from dpip.tools.pip import PIP_FILE_VARIABLES
 from dpip.tools.uv_settings import settings_of_uv

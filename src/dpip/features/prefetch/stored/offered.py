@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from dpip.base.http.urls import index_root
 from dpip.features.prefetch.stored.index import OWN, not_stored
+from dpip.projects.without_builds import not_fetched
 from dpip.resolver.inputs import IndexRule
 from dpip.resolver.search.facts import (
     CandidateFile,
@@ -21,7 +22,6 @@ from dpip.resolver.stored import (
     is_file_of,
     linked_project,
 )
-from dpip.resolver.without_builds import not_fetched
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable

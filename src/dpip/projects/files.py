@@ -18,6 +18,8 @@ from dpip.tools.uv_workspace import workspace_root
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from dpip.resolver.formats.lock_parser import LockedPackage
+
 MAX_SIZE = 16 * 2**20
 """Maximum size of a file with those that it includes. Real ones have at most a few megabytes."""
 INCLUDE_COST = 2**14
@@ -239,3 +241,11 @@ def repository_of(folder: Path, default: Path) -> Path:
     if marker is None or Path.home().resolve().is_relative_to(marker.parent):
         return default
     return marker.parent
+
+
+def locked_packages(filename: str, text: str) -> list[LockedPackage]:
+    """Return every package of a lock file, for all environments. Raises BadLockFile."""
+    # A command that has cached the result does not wait for this import.
+    from dpip.resolver.formats.lock_parser import parse  # noqa: PLC0415
+
+    return [package.locked() for package in parse(filename, text).packages]

@@ -7,10 +7,8 @@ The default index may have a stranger's package of the same name. So every entry
 from __future__ import annotations
 
 import os
-import re
-from pathlib import Path
+import threading
 from typing import TYPE_CHECKING, Any
-from urllib.parse import quote, unquote
 
 from msgspec.structs import replace
 
@@ -19,12 +17,14 @@ from dpip.base.git.sources import requirement_url
 from dpip.base.packages.requires_python import RequiresPython
 from dpip.base.secrets.url_secrets import expand_variables
 from dpip.base.system.names import subdirectory_parts
+from dpip.projects.files import ProjectFiles
+from dpip.projects.indexes import declared_indexes
+from dpip.projects.workspace import UV, ProjectFolder
+from dpip.resolver.config import SourceTree
 from dpip.resolver.formats import requirement
-from dpip.resolver.formats.pyproject import all_of
-from dpip.resolver.locations import check_fragment, file_url, relative_path
+from dpip.resolver.formats.pyproject import all_of, local_source
+from dpip.resolver.locations import check_fragment
 from dpip.resolver.names import normalize
-from dpip.resolver.project.indexes import declared_indexes
-from dpip.resolver.project.workspace import UV, ProjectFolder
 from dpip.resolver.search.facts import PackageSource
 from dpip.tools import uv
 from dpip.tools.pdm import PDM
@@ -32,9 +32,10 @@ from dpip.tools.poetry import POETRY
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+    from pathlib import Path
 
+    from dpip.projects.indexes import DeclaredIndex
     from dpip.resolver.formats.toml_document import Keys, TomlDocument
-    from dpip.resolver.project.indexes import DeclaredIndex
 
 _SOURCES = (*UV, "sources")
 _POETRY = ("tool", "poetry")
@@ -46,8 +47,6 @@ UV_SOURCE_KEYS = {
     "workspace": {"editable"},
 }
 """The kinds of uv's sources, with the keys that they may have besides marker, extra and group."""
-_PROJECT_ROOT = re.compile(r"(?:\{root:uri\}|(?:file:/*)?\$\{PROJECT_ROOT\})/*(.*)")
-"""How hatch, and pdm and uv, write a path in the project as a URL."""
 
 
 def sources_of_project(
@@ -77,28 +76,25 @@ def sources_of_project(
     return [*sources, *members, *_poetry_sources(project), *_pdm_sources(project.document, environ)]
 
 
-def local_source(source: PackageSource, folder: Path, path: str) -> PackageSource:
-    """Return a source with the URL of a path, which is relative to a folder."""
-    if path.startswith("file:"):
-        return replace(source, url=path, written=path)
-    absolute = folder / path
-    written = path if Path(path).is_absolute() else relative_path(absolute, Path.cwd())
-    return replace(source, url=file_url(absolute), written=written)
+class TreeReader:
+    """`IndexConfig.read_tree` for one resolution, in which each workspace is read once."""
 
+    def __init__(self) -> None:
+        self._files: dict[Path | None, ProjectFiles] = {}
+        # Otherwise the threads of the members would all begin to read the workspace.
+        self._lock = threading.Lock()
 
-def located(source: PackageSource, folder: Path, environ: Mapping[str, str]) -> PackageSource:
-    """Return a source with its real URL: one of a project may be relative, or have variables."""
-    location, mark, fragment = source.url.partition("#")
-    if match := _PROJECT_ROOT.fullmatch(location):
-        location = match[1]
-    elif re.match(r"[\w+.-]+:/|\$", location):
-        return replace(source, url=expand_variables(source.url, environ), written=source.url)
-    local = local_source(source, folder, unquote(location.removeprefix("file:")))
-    if not fragment:
-        return local
-    # Only a URL can have a fragment.
-    written = local.url if Path(local.written).is_absolute() else f"file:{quote(local.written)}"
-    return replace(local, url=local.url + mark + fragment, written=written + mark + fragment)
+    def __call__(self, tree: SourceTree, inside: Path | None) -> SourceTree:
+        """Return a tree with its name, version and sources. Raises UsageError."""
+
+        def sources(environ: Mapping[str, str]) -> list[PackageSource]:
+            with self._lock:
+                return sources_of_project(project, environ)
+
+        with self._lock:
+            files = self._files.setdefault(inside, ProjectFiles(inside=inside))
+            project = ProjectFolder(tree.folder, files, top=tree.top)
+        return SourceTree(project.folder, tree.top, project.name, project.version, sources)
 
 
 def _member(project: ProjectFolder, origin: str) -> PackageSource:

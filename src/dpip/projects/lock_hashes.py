@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING
 
 from dpip.base.pip.indexes import public_index_url
 from dpip.base.pip.program import PipMissing
-from dpip.features.prefetch.reading.tools import tool_of
 from dpip.simple.names import normalize
+from dpip.tools import tool_of_lock
 from dpip.tools.files import array, read_toml, rows, table, text_of
 
 if TYPE_CHECKING:
@@ -33,7 +33,7 @@ _CATEGORIES_IN_LOCK = {"packages": "default", "dev-packages": "develop"}
 
 def has_project_changed(lock: Path) -> bool:
     """Return whether a valid lock file has a hash of its project that no longer matches."""
-    tool = tool_of(lock)
+    tool = tool_of_lock(lock.name)
     compare = {
         "poetry": _has_pyproject_changed,
         "pdm": _has_project_of_pdm_changed,

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from dpip.base.errors import UsageError
-from dpip.resolver.project_files import ProjectFiles
+from dpip.projects.files import ProjectFiles
 from dpip.tools.files import text_of
 
 if TYPE_CHECKING:

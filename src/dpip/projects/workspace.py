@@ -16,8 +16,8 @@ from dpip.tools.uv_workspace import is_excluded, workspace_root
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
+    from dpip.projects.files import ProjectFiles
     from dpip.resolver.formats.toml_document import TomlDocument
-    from dpip.resolver.project.files import ProjectFiles
 
 UV = ("tool", "uv")
 _WORKSPACE = (*UV, "workspace")

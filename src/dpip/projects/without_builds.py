@@ -24,6 +24,18 @@ from dpip.base.errors import DpipError, UsageError
 from dpip.base.files import toml
 from dpip.base.http.urls import path_of
 from dpip.base.secrets.url_secrets import without_password
+from dpip.projects.files import ProjectFiles, repository_of
+from dpip.projects.pip_settings import with_pip_settings
+from dpip.projects.reader import (
+    PROJECT_FILES,
+    ProjectReader,
+    dependencies_of,
+    folder_of,
+    is_project,
+    is_script,
+)
+from dpip.projects.setuptools_files import DynamicProject
+from dpip.projects.workspace import ProjectFolder
 from dpip.resolver.formats import pyproject, requirements_txt
 from dpip.resolver.formats.lock_parser import LockedPackage, LockedRepository
 from dpip.resolver.formats.read_locks import Lock
@@ -33,18 +45,6 @@ from dpip.resolver.markers import algebra, wheel_tags
 from dpip.resolver.metadata import records
 from dpip.resolver.metadata.isolated_build import BuildSystem
 from dpip.resolver.metadata.local_archives import wheel_metadata
-from dpip.resolver.project.files import ProjectFiles, repository_of
-from dpip.resolver.project.pip_settings import with_pip_settings
-from dpip.resolver.project.reader import (
-    PROJECT_FILES,
-    ProjectReader,
-    dependencies_of,
-    folder_of,
-    is_project,
-    is_script,
-)
-from dpip.resolver.project.setuptools_files import DynamicProject
-from dpip.resolver.project.workspace import ProjectFolder
 from dpip.resolver.search.facts import PackageSource
 from dpip.resolver.search.request import UserRequirement
 from dpip.resolver.search.sources import sources_of

@@ -14,10 +14,11 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.base.files import toml
 from dpip.ipfs.errors import InvalidArchive
+from dpip.projects.setuptools_files import setup_calls
+from dpip.projects.without_builds import BuildSystem, build_requires
 from dpip.resolver.errors import BadMetadata
 from dpip.resolver.formats import requirements_txt
-from dpip.resolver.inputs import PROJECT_FILE, setup_calls
-from dpip.resolver.without_builds import BuildSystem, build_requires
+from dpip.resolver.inputs import PROJECT_FILE
 from dpip.simple.archive_metadata import read_source
 from dpip.simple.names import normalize
 from dpip.tools.files import table
@@ -26,8 +27,8 @@ if TYPE_CHECKING:
     from collections.abc import Collection, Iterator, Mapping
     from pathlib import Path
 
+    from dpip.projects.files import ProjectFiles
     from dpip.resolver import UserRequirement
-    from dpip.resolver.project_files import ProjectFiles
     from dpip.resolver.search.facts import Requirement
 
 BUILD_FILES = (

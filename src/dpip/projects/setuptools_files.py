@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
-    from dpip.resolver.project.workspace import ProjectFolder
+    from dpip.projects.workspace import ProjectFolder
 
     Lines = dict[str, list[str]]
     """Requirements as text: under "" the dependencies, then each extra."""

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
 
     from dpip.base.pip.options import PipSetting
-    from dpip.resolver.project.files import ProjectFiles
+    from dpip.projects.files import ProjectFiles
 
 _Choice = tuple[str, str]
 

@@ -17,14 +17,14 @@ import msgspec
 
 from dpip.base.errors import UsageError
 from dpip.base.secrets.url_secrets import expand_variables
+from dpip.projects.indexes import credentials_of, declared_indexes, with_credentials
+from dpip.projects.workspace import UV
 from dpip.resolver import dates
 from dpip.resolver.formats import pyproject, requirement
 from dpip.resolver.formats.requirements_txt import Inputs, apply_names
 from dpip.resolver.formats.toml_document import dotted
 from dpip.resolver.locations import relative_path
 from dpip.resolver.names import normalize
-from dpip.resolver.project.indexes import credentials_of, declared_indexes, with_credentials
-from dpip.resolver.project.workspace import UV
 from dpip.resolver.search.index_rule import INDEX_STRATEGIES
 from dpip.resolver.search.request import ALL, NEVER, RESOLUTIONS
 from dpip.tools import IndexChoice, tool_of_project
@@ -36,9 +36,9 @@ from dpip.tools.uv_settings import settings_file_in
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
+    from dpip.projects.indexes import DeclaredIndex
+    from dpip.projects.workspace import ProjectFolder
     from dpip.resolver.formats.toml_document import Keys, TomlDocument
-    from dpip.resolver.project.indexes import DeclaredIndex
-    from dpip.resolver.project.workspace import ProjectFolder
     from dpip.resolver.search.request import UserRequirement
 
 READ_ELSEWHERE = frozenset(

@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 from tests.lib.wheels import wheel
 
+from dpip.projects.files import ProjectFiles
+from dpip.projects.without_builds import read_everything
 from dpip.resolver.markers.environment import target
-from dpip.resolver.project.files import ProjectFiles
-from dpip.resolver.without_builds import read_everything
 
 
 @pytest.mark.parametrize(("platform", "names"), [("linux", ["lamp"]), ("windows", [])])

@@ -2,7 +2,7 @@
 
 Whatever is read is added to one `Inputs`. `dpip resolve` and `dpip pack` leave local folders to the
 resolver, which may build them. Commands that never run a project's code (`dpip prefetch`, mirrors)
-use `resolver/without_builds.py`, which puts the dependencies of such folders in their place.
+use `projects/without_builds.py`, which puts the dependencies of such folders in their place.
 
 A project contributes three things, at different times:
 
@@ -26,16 +26,16 @@ from msgspec.structs import replace
 from dpip.base.errors import UsageError
 from dpip.base.http.urls import is_on_web, path_of
 from dpip.base.secrets.url_secrets import bare_url
+from dpip.projects.settings import apply_settings
+from dpip.projects.setuptools_files import read_setuptools
+from dpip.projects.sources import sources_of_project
+from dpip.projects.workspace import ProjectFolder
 from dpip.resolver.formats import pyproject, requirements_txt
-from dpip.resolver.formats.pyproject import PROJECT_FILE
+from dpip.resolver.formats.pyproject import PROJECT_FILE, local_source, located
 from dpip.resolver.formats.requirements_txt import Inputs, RequirementsReader
 from dpip.resolver.formats.toml_document import BadProject, script_metadata
 from dpip.resolver.locations import file_url, project_folder
 from dpip.resolver.names import normalize
-from dpip.resolver.project.settings import apply_settings
-from dpip.resolver.project.setuptools_files import read_setuptools
-from dpip.resolver.project.sources import local_source, located, sources_of_project
-from dpip.resolver.project.workspace import ProjectFolder
 from dpip.resolver.search.facts import PackageSource, Requirement
 from dpip.resolver.search.request import (
     ALL,
@@ -51,8 +51,8 @@ from dpip.tools.pipenv import PIPENV
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Mapping
 
+    from dpip.projects.files import ProjectFiles
     from dpip.resolver.markers.environment import Target
-    from dpip.resolver.project.files import ProjectFiles
 
 SETUPTOOLS_FILES = ("setup.py", "setup.cfg")
 PROJECT_FILES = (PROJECT_FILE, *SETUPTOOLS_FILES)
