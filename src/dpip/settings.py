@@ -9,6 +9,7 @@ from typing import Annotated, Any, Literal, NamedTuple, cast, get_args
 
 from dpip.base.errors import DpipError, UsageError
 from dpip.base.files import toml
+from dpip.base.files.text import read_text
 from dpip.base.http.invitation import Invitation
 from dpip.base.http.public_hosts import PublicHosts
 from dpip.base.http.urls import is_http_url
@@ -59,7 +60,7 @@ OF_THE_PRIMARY = ("host", "public_url", "tls_files")
 def default_index() -> tuple[str, ...]:
     """Return the published indexes that were built into this distribution of dpip."""
     try:
-        return tuple(DEFAULT_INDEX_FILE.read_text("utf-8").split())
+        return tuple(read_text(DEFAULT_INDEX_FILE).split())
     except OSError:
         return ()
 
@@ -435,7 +436,7 @@ def has_database(home: Path) -> bool:
     if "database_url" in from_environment(os.environ):
         return True
     try:
-        return bool(toml.parse(Home(home).config.read_text("utf-8")).get("database_url"))
+        return bool(toml.parse(read_text(Home(home).config)).get("database_url"))
     except (OSError, ValueError):
         return False
 
@@ -445,7 +446,7 @@ def has_debug_level() -> bool:
     level = os.environ.get(f"{ENVIRONMENT_PREFIX}LOG_LEVEL")
     try:
         if not level:
-            text = Home(find_home()).config.read_text("utf-8")
+            text = read_text(Home(find_home()).config)
             # Every command asks, so the file is parsed only if it can have that level.
             level = toml.parse(text).get("log_level") if "debug" in text.lower() else None
     except (OSError, ValueError, DpipError):
@@ -530,7 +531,7 @@ def from_file(path: Path) -> dict[str, Any]:
     if not (path.exists() or path.is_symlink()):
         return {}
     try:
-        values = toml.parse(path.read_text("utf-8"))
+        values = toml.parse(read_text(path))
     except (OSError, ValueError) as error:
         raise UsageError(f"cannot read {path}: {error}") from None
     values = migrated(path, values)

@@ -23,8 +23,8 @@ from tests.lib.public_index import PublicIndex
 from tests.lib.uploading import token, upload
 from tests.lib.wheels import wheel
 
+from dpip.projects.pixi import PIXI_PROJECTS
 from dpip.tools import command_line
-from dpip.tools.pixi import PIXI
 
 CHANNEL = "conda.invalid"
 MAPPING = "conda-mapping.prefix.dev"
@@ -178,6 +178,6 @@ def test_the_indexes_of_a_manifest(tmp_path: Path, command: str, is_found: bool)
         feature.gpu.pypi-options.extra-index-urls = ["b"]
         feature.gpu.target.linux-64.pypi-dependencies = { six = "*", lamp = { index = "c" } }
     """)
-    indexes = PIXI.indexes(command_line(command.split(), tmp_path, {}))
+    indexes = PIXI_PROJECTS.possible(command_line(command.split(), tmp_path, {}))
     expected = {"a": True, "b": True, "c": False} if is_found else {}
     assert {index.url: index.for_all_names for index in indexes} == expected

@@ -1,5 +1,31 @@
-"""Reads projects: what their files require, and where they say that it comes from.
+"""Reads a user's project as its own tool does. Commands apply their policy to that one value.
 
-`reader.py` is the entry. `formats/` has the syntax of each file; this package opens the files,
-follows one to the next, and knows what the settings of uv, poetry and pdm mean.
+    project = projects.read(Path("pyproject.toml"))
+    project.root, project.members, project.requirements, project.lock, project.python
+    project.indexes.urls, project.indexes.rule, project.not_understood
+
+`project.py` has the value, and `model.py` the types for indexes. `uv.py`, `poetry.py`, `pdm.py`,
+`pipenv.py`, `pixi.py` and `pip.py` each know one tool, and `lookup.py` lists them. `reader.py`
+collects the requirements of several files, as for `dpip resolve`. The syntax of files is in
+`resolver/formats/`.
+
+Before a command starts a tool, it imports `files.py`, `indexes.py` and the modules of the tools. So
+those do without the solver and `packaging`.
 """
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from dpip.projects.project import Project as read  # noqa: N813
+
+__all__ = ["read"]
+
+
+def __getattr__(name: str) -> object:
+    if name != "read":
+        raise AttributeError(name)
+    from dpip.projects.project import Project  # noqa: PLC0415 - slow, and installs do without it
+
+    return Project

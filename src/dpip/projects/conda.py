@@ -9,37 +9,69 @@ from __future__ import annotations
 import os
 import re
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from dpip.base.errors import UsageError
+from dpip.base.files import yaml
+from dpip.base.files.text import text_of
+from dpip.base.packages.requires_python import RequiresPython
 from dpip.projects.files import ProjectFiles
-from dpip.tools.files import text_of
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Callable
 
-MAX_TEXT = 2**20
-"""Characters. The parser is slow, and a file with a thousand packages has a twentieth of that."""
 _USUAL_NAME = r"environment([-_.].*)?\.ya?ml"
-_PIP_SECTION = r"""\bpip["']? *:"""
-_PYTHON = r"""(?m)^ *- *["']?(?:[\w-]+::)?python *(?:==?|~=| ) *(3\.\d+(?:\.\d+)?)"""
+_PYTHON = r"(?:[\w/.-]+::)?python\s*([<>=!~\d].*)"
+"""A match specification, such as `python=3.12` or `conda-forge::python >=3.11,<3.13`."""
+_CLAUSE = r"([<>!~]=?|==?)?\s*(\d+(?:\.\d+)*)(\.?\*)?"
 
 
 def is_environment_file(path: Path) -> bool:
     """Return whether a file that names packages is taken for an environment file of conda."""
-    return path.suffix in {".yml", ".yaml"}
+    return path.suffix.lower() in {".yml", ".yaml"}
 
 
 def has_pip_section(path: Path) -> bool:
     """Return whether a file in a project has the usual name, and may have packages for pip."""
-    if not re.fullmatch(_USUAL_NAME, path.name):
+    if not re.fullmatch(_USUAL_NAME, path.name.lower()):
         return False
-    return not os.access(path, os.R_OK) or bool(re.search(_PIP_SECTION, text_of(path)))
+    if not (text := text_of(path)):
+        # Why it cannot be read is reported when it is read.
+        return os.path.isfile(path) and path.stat().st_size > 0  # noqa: PTH113
+    try:
+        return bool(pip_section(text, path.name))
+    except UsageError:
+        return "pip" in text
+
+
+def has_dependencies(text: str) -> bool:
+    """Return whether an environment file asks conda for anything."""
+    return yaml.value(yaml.root_or_none(text), "dependencies") is not None
 
 
 def pythons_of(path: Path) -> list[str]:
-    """Return the version in a dependency such as `python=3.12`, if an environment file has one."""
-    return re.findall(_PYTHON, text_of(path))[:1] if is_environment_file(path) else []
+    """Return the versions of Python that an environment file admits, oldest first; [] for any."""
+    root = yaml.root_or_none(text_of(path)) if is_environment_file(path) else None
+    names = (each.value for each in yaml.items(yaml.value(root, "dependencies")))
+    specs = (re.fullmatch(_PYTHON, each) for each in names if isinstance(each, str))
+    if (match := next(filter(None, specs), None)) is None:
+        return []
+    if exact := re.match(r"=*\s*(3\.\d+\.\d+)(?![\d|])", match[1]):
+        return [exact[1]]
+
+    def clause(operator: str, version: str, star: str) -> str:
+        if operator in {"", "=", "=="}:
+            return f"=={version}.*"
+        return f"{operator}{version}{'.*' if star and operator == '!=' else ''}"
+
+    # What follows the version after a space or `=` is the name of a build.
+    versions = re.split(r"(?<=[\d*])[ =]+(?=[\w*])", match[1])[0]
+    ranges = [
+        RequiresPython.parse(",".join(clause(*each) for each in re.findall(_CLAUSE, part)))
+        for part in versions.split("|")
+    ]
+    minors = (f"3.{number}" for number in range(6, 20))
+    return [x for x in minors if any(each.includes(f"{x}.99") for each in ranges)]
 
 
 class EnvironmentFiles(ProjectFiles):
@@ -60,34 +92,17 @@ class EnvironmentFiles(ProjectFiles):
 
 def pip_section(text: str, where: str) -> str:
     """Return the section as a requirements file with the same line numbers. Raises UsageError."""
-    from ruamel.yaml import YAML  # noqa: PLC0415 - slow, and rarely needed
-    from ruamel.yaml.error import YAMLError  # noqa: PLC0415 - the same
-
-    if len(text) > MAX_TEXT:
-        raise UsageError(f"{where} is too large")
-    try:
-        # Nodes, and not values: they have line numbers, and no tag can construct an object.
-        root = YAML(typ="safe", pure=True).compose(text)
-    except YAMLError as error:
-        raise UsageError(f"{where} is not valid YAML: {' '.join(str(error).split())}") from None
+    root = yaml.root_of(text, where)
     lines: list[str] = []
     # An alias can repeat a long section any number of times.
-    sections = (x for each in _items(_value(root, "dependencies")) if (x := _value(each, "pip")))
+    sections = (
+        x for each in yaml.items(yaml.value(root, "dependencies")) if (x := yaml.value(each, "pip"))
+    )
     for section in dict.fromkeys(sections):
-        for node in dict.fromkeys(_items(section)):
+        for node in dict.fromkeys(yaml.items(section)):
             if not isinstance(node.value, str):
                 raise UsageError(
                     f"{where}, line {node.start_mark.line + 1}: this is not a requirement"
                 )
             lines += [""] * (node.start_mark.line - len(lines)) + [node.value]
     return "\n".join(lines)
-
-
-def _value(node: Any, key: str) -> Any:
-    """Return the node for a key of a mapping; None if there is none."""
-    pairs = node.value if node is not None and node.id == "mapping" else ()
-    return next((value for name, value in pairs if name.value == key), None)
-
-
-def _items(node: Any) -> Iterator[Any]:
-    return iter(dict.fromkeys(node.value) if node is not None and node.id == "sequence" else ())

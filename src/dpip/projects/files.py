@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import codecs
 import os
 import re
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import UsageError
+from dpip.base.files.text import MAX_SIZE, decode, read_text
 from dpip.base.files.upwards import upwards
 from dpip.base.http.urls import is_on_web, path_of
 from dpip.resolver.formats.toml_document import TomlDocument
@@ -20,20 +20,9 @@ if TYPE_CHECKING:
 
     from dpip.resolver.formats.lock_parser import LockedPackage
 
-MAX_SIZE = 16 * 2**20
-"""Maximum size of a file with those that it includes. Real ones have at most a few megabytes."""
 INCLUDE_COST = 2**14
 """What each included file counts besides its size: few small ones can include each other so often
 that reading them never ends."""
-_CODING = rb"coding[:=]\s*([-\w.]+)"
-_MARKS = (
-    (codecs.BOM_UTF8, "utf-8"),
-    (codecs.BOM_UTF32_LE, "utf-32-le"),
-    (codecs.BOM_UTF32_BE, "utf-32-be"),
-    (codecs.BOM_UTF16_LE, "utf-16-le"),
-    (codecs.BOM_UTF16_BE, "utf-16-be"),
-)
-"""Byte order marks, longer ones first, because that of UTF-16 is a prefix of that of UTF-32."""
 
 
 class ProjectFiles:
@@ -83,11 +72,7 @@ class ProjectFiles:
             if is_path and (folder := self._folder_left_by(path)):
                 raise UsageError(f"{name} is not read: it is outside of {folder}")
             if is_path and path.is_file() and path.stat().st_size <= MAX_SIZE:
-                data = path.read_bytes()
-                # TOML is always UTF-8, whatever a comment at its top seems to say.
-                self.texts[path] = (
-                    data.decode("utf-8-sig") if path.suffix == ".toml" else decode(data)
-                )
+                self.texts[path] = read_text(path)
                 return self.texts[path]
             if self._read_other is not None:
                 self.has_read_other = True
@@ -95,7 +80,7 @@ class ProjectFiles:
             if "://" not in name:
                 path.stat()
             reason = "no regular file, or too large"
-        except (OSError, ValueError, LookupError) as error:
+        except (OSError, ValueError) as error:
             reason = getattr(error, "strerror", None) or str(error)
         raise UsageError(f"cannot read {name}: {reason}")
 
@@ -203,23 +188,6 @@ def with_workspace(limit: Path, project: Path) -> Path:
     has_project = os.path.isfile(project / PROJECT_FILE)  # noqa: PTH113 - it raises no error
     root = workspace_root(project.resolve()) if has_project else None
     return root if root is not None and limit.resolve().is_relative_to(root) else limit
-
-
-def decode(data: bytes) -> str:
-    """Decode a requirements file by its byte order mark or coding line; the default is UTF-8.
-
-    Raises UnicodeDecodeError, or LookupError for an unknown encoding.
-
-    Args:
-        data: The whole contents of the file.
-    """
-    for mark, encoding in _MARKS:
-        if data.startswith(mark):
-            return data[len(mark) :].decode(encoding)
-    for line in data.split(b"\n", 2)[:2]:
-        if line.startswith(b"#") and (match := re.search(_CODING, line)):
-            return data.decode(match[1].decode("ascii"))
-    return data.decode("utf-8")
 
 
 def _shown(path: Path) -> str:

@@ -1,124 +1,115 @@
-"""The indexes that the files of package tools declare.
-
-This is imported before each install, so it must be quick to import.
-"""
+"""The indexes of all tools at once, and who gets the login for one."""
 
 from __future__ import annotations
 
-import re
+import os
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING
 from urllib.parse import quote, urlsplit
 
-from dpip.base.http.urls import Origin, index_root, origin_of
-from dpip.tools import TOOLS, Tool
-from dpip.tools.files import read_toml, table
-from dpip.tools.poetry import poetry_folder
-from dpip.tools.uv_settings import settings_of_uv
+from dpip.base.files.upwards import upwards
+from dpip.base.http.urls import Origin, index_root, origin_of, split_credentials
+from dpip.projects.lookup import BY_NAME, PROJECT_TOOLS
+from dpip.projects.model import (
+    Index,
+    name_in_variables,
+)
+from dpip.projects.poetry import upload_repositories
+from dpip.tools.files import (
+    PROJECT_FILE,
+    read_toml,
+)
+from dpip.tools.uv_workspace import workspace_root
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Mapping
+    from collections.abc import Iterable, Mapping
 
-    from dpip.resolver.formats.toml_document import Keys, TomlDocument
-
-
-class DeclaredIndex(NamedTuple):
-    """A row in an array of indexes."""
-
-    tool: Tool
-    name: str
-    url: str
-    """As written; empty for poetry's default index."""
-    is_explicit: bool
-    """Whether it is only for the packages that name it."""
-    is_default: bool
-    """Whether it replaces the default index."""
-    is_flat: bool
-    """Whether it is a list of files, as for --find-links."""
-    keys: Keys
-    row: Mapping[str, Any]
+    from dpip.resolver.formats.requirements_txt import Inputs
 
 
-def declared_indexes(
-    document: TomlDocument, kind: str = "pyproject.toml", tools: Iterable[Tool] = TOOLS
-) -> Iterator[DeclaredIndex]:
-    """Yield the indexes in a file, in order. Raises BadProject.
+_FILES = tuple(dict.fromkeys(name for each in PROJECT_TOOLS for name in each.index_tables))
 
-    Args:
-        document: The parsed file.
-        kind: Its name in `Tool.index_tables`, such as "Pipfile". A script is a "pyproject.toml".
-        tools: Those whose indexes are wanted.
-    """
-    tables = ((tool, keys) for tool in tools for name, keys in tool.index_tables if name == kind)
-    for tool, table_keys in tables:
-        for position, (keys, row) in enumerate(document.items(dict, *table_keys)):
-            is_explicit, is_default = tool.index_role(row, position)
-            yield DeclaredIndex(
-                tool=tool,
-                name=document.get(str, *keys, "name"),
-                url=document.get(str, *keys, "url"),
-                is_explicit=is_explicit,
-                is_default=is_default,
-                is_flat=row.get("format") == "flat" or row.get("type") == "find_links",
-                keys=keys,
-                row=row,
+
+def project_indexes(folder: Path) -> list[Index]:
+    """Return the indexes that the nearest project in or above a folder and its workspace name."""
+    for parent in dict.fromkeys(path.parent for path in upwards(folder, *_FILES)):
+        indexes = _indexes_in_folder(parent)
+        if indexes or os.path.lexists(parent / PROJECT_FILE):
+            root = workspace_root(parent.absolute())
+            return indexes + (
+                _indexes_in_folder(root) if root and root != parent.absolute() else []
             )
+    return []
 
 
-def credentials_of(
-    tool: Tool, name: str, url: str, environ: Mapping[str, str]
-) -> tuple[str, str] | None:
-    """Return the user name and password that a tool takes from its variables for an index.
+def _indexes_in_folder(folder: Path) -> list[Index]:
+    files = {folder / name: read_toml(folder / name) for name in _FILES}
+    found = (
+        x for path in files for each in PROJECT_TOOLS for x in each.declared(path, files[path])
+    )
+    return [index for index in found if index.url]
+
+
+def configured_indexes(folder: Path, environ: Mapping[str, str]) -> list[Index]:
+    """Return the indexes in the variables and the settings of all tools."""
+    return [index for each in PROJECT_TOOLS for index in each.configured(folder, environ)]
+
+
+def credentials_of(index: Index, environ: Mapping[str, str]) -> tuple[str, str] | None:
+    """Return the user name and password that the user has set for the name of an index.
 
     If the user's own settings have an index of that name, they are only for the host of that one.
-    Otherwise any cloned project could get them by using the same name. uv does not check this.
-
-    Args:
-        tool: The tool in whose settings the index is declared. No other tool's variables count.
-        name: The name that the project gives the index, such as "acme".
-        url: The URL that the project gives it.
-        environ: The environment variables, such as `UV_INDEX_ACME_PASSWORD`.
+    Otherwise any cloned project could get them by using the same name. The tools do not check this.
     """
-    prefix = tool.credentials_prefix(name_in_variables(name))
-    if not (name and prefix):
+    if not (index.name and any(login := BY_NAME[index.tool].login(index.name, environ))):
         return None
-    credentials = environ.get(f"{prefix}_USERNAME", ""), environ.get(f"{prefix}_PASSWORD", "")
-    if not any(credentials) or _is_users_name_for_other_host(name, url, environ):
-        return None
-    return credentials
-
-
-def _is_users_name_for_other_host(name: str, url: str, environ: Mapping[str, str]) -> bool:
-    # At the root of the file system, uv finds no project, and reads only the user's files.
-    settings = settings_of_uv((), Path(Path.cwd().anchor), environ)
-    pairs = [(index.name, index.url) for index in settings.written_indexes]
-    of_poetry = table(read_toml(poetry_folder(environ) / "config.toml"), "repositories")
-    pairs += [(other, str(table(of_poetry, other).get("url"))) for other in of_poetry]
-    if in_variable := environ.get(f"POETRY_REPOSITORIES_{name_in_variables(name)}_URL"):
-        pairs.append((name, in_variable))
+    # At the root of the file system, tools find no project, and read only the user's files.
+    own = [
+        *configured_indexes(Path(Path.cwd().anchor), environ),
+        *upload_repositories(index.name, environ),
+    ]
     # `Acme` and `acme` have the same variables, so they count as one name.
-    hosts = {
-        _host(each) for other, each in pairs if name_in_variables(other) == name_in_variables(name)
+    name = name_in_variables(index.name)
+    hosts = {_host(each.url) for each in own if each.url and name_in_variables(each.name) == name}
+    return None if hosts and _host(index.url) not in hosts else login
+
+
+def credentials_in_variables(
+    folder: Path, environ: Mapping[str, str]
+) -> dict[str, tuple[str, str]]:
+    """Return the `credentials_of` all indexes that a tool may use in a folder, by their roots."""
+    # If the project and a variable give the same name to an index, only the variable's may get the
+    # password. So those come last.
+    configured = sorted(configured_indexes(folder, environ), key=lambda each: each.file is None)
+    by_name = {
+        (x.tool, name_in_variables(x.name)): x for x in (*project_indexes(folder), *configured)
     }
-    return bool(hosts) and _host(url) not in hosts
+    logins = ((index_root(x.url), credentials_of(x, environ)) for x in by_name.values())
+    return {root: login for root, login in logins if root and login}
+
+
+def credentials_in(indexes: Iterable[Index]) -> dict[str, tuple[str, str]]:
+    """Return those that are written in or beside URLs, by their roots. No variable is expanded."""
+    found = {}
+    for index in indexes:
+        root = "${" not in f"{index.url}{index.login}" and index_root(index.url)
+        if root and (login := split_credentials(index.url)[1] or index.login):
+            found[root] = login
+    return found
+
+
+def note_index(index: Index, inputs: Inputs, environ: Mapping[str, str]) -> Index:
+    """Return an index with the values of its variables. Note how it is written, and its login."""
+    real = index.expanded(environ)
+    if real.url:
+        inputs.written[real.url] = index.url
+    if index_root(real.url) and (login := real.login or credentials_of(real, environ)):
+        parts, secret = urlsplit(real.url), ":".join(quote(each, safe="") for each in login)
+        host = parts.netloc.rpartition("@")[2]
+        inputs.credentials.append(parts._replace(netloc=f"{secret}@{host}").geturl())
+    return real
 
 
 def _host(url: str) -> Origin | None:
     root = index_root(url)
     return origin_of(root) if root else None
-
-
-def name_in_variables(name: str) -> str:
-    """Return the name of an index as variables spell it, such as "MY_INDEX".
-
-    Args:
-        name: The name that a project or the user gives the index, such as "my-index".
-    """
-    return re.sub("[^A-Z0-9]", "_", name.upper())
-
-
-def with_credentials(url: str, credentials: tuple[str, str]) -> str:
-    """Return a URL with a user name and a password."""
-    parts = urlsplit(url)
-    secret = ":".join(quote(each, safe="") for each in credentials)
-    return parts._replace(netloc=f"{secret}@{parts.netloc.rpartition('@')[2]}").geturl()

@@ -12,11 +12,12 @@ import re
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
+from dpip.base.files.text import text_of
 from dpip.base.pip.indexes import public_index_url
 from dpip.base.pip.program import PipMissing
 from dpip.simple.names import normalize
 from dpip.tools import tool_of_lock
-from dpip.tools.files import array, read_toml, rows, table, text_of
+from dpip.tools.files import array, read_toml, rows, table
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator

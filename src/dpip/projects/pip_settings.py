@@ -128,6 +128,7 @@ def with_pip_settings(own: Inputs, pip: Inputs, of_command: Sequence[_Choice] = 
         no_build_isolation=own.no_build_isolation or pip.no_build_isolation,
         config_settings=pip.config_settings + own.config_settings,
         warnings=own.warnings + pip.warnings,
+        ignored=list(own.ignored),
     )
 
 

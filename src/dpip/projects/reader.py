@@ -2,7 +2,7 @@
 
 Whatever is read is added to one `Inputs`. `dpip resolve` and `dpip pack` leave local folders to the
 resolver, which may build them. Commands that never run a project's code (`dpip prefetch`, mirrors)
-use `projects/without_builds.py`, which puts the dependencies of such folders in their place.
+use `without_builds.py`, which puts the dependencies of such folders in their place.
 
 A project contributes three things, at different times:
 
@@ -67,15 +67,6 @@ def is_project(path: str | Path) -> bool:
     return PurePath(path).name in PROJECT_FILES
 
 
-def is_script(path: str | Path) -> bool:
-    """Return whether a file is a script, by its name.
-
-    Args:
-        path: Any path. The file is not opened, and need not exist.
-    """
-    return PurePath(path).suffix in {".py", ".pyw"} and not is_project(path)
-
-
 class ProjectReader:
     """Adds requirements and files to `inputs`. Call `finish` at the end.
 
@@ -107,8 +98,13 @@ class ProjectReader:
         self._for_uv_pip = for_uv_pip
         self._projects: dict[tuple[Path, str], _UsedParts] = {}
         """By folder, and by the name of a script: each script is a project of its own."""
-        self._configured: set[tuple[Path, str]] = set()
+        self._configured: list[tuple[Path, str]] = []
         """The roots of workspaces, and the scripts, whose settings have been applied."""
+
+    @property
+    def roots(self) -> list[Path]:
+        """The pyproject.toml of each project whose settings apply."""
+        return [folder / PROJECT_FILE for folder, script in self._configured if not script]
 
     def add_requirement(
         self, text: str, *, editable: bool = False, origin: str = "the command line"
@@ -240,7 +236,7 @@ class ProjectReader:
         """Return what is used of a project. Its settings apply from now on."""
         script = project.document.name if project.is_script else ""
         if (project.root.folder, script) not in self._configured:
-            self._configured.add((project.root.folder, script))
+            self._configured.append((project.root.folder, script))
             self._apply_settings(project)
         return self._projects.setdefault((project.folder, script), _UsedParts(project))
 

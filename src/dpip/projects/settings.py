@@ -1,10 +1,10 @@
 """The settings of a project that change which versions are chosen.
 
-`tools/uv_merge.py` says which of uv's keys count, and in which order its indexes are asked. This
+`tools/uv_merge.py` says which of uv's keys count, and `uv.py` which indexes it asks. This
 module checks their values, and turns them into `Inputs`.
 
-Each key of uv is obeyed, or has no effect on a resolution, or gives a warning that names it. A key
-that is not named here is of the third kind, so new keys of uv are not ignored in silence.
+Each key of uv is obeyed, or has no effect on a resolution, or is named in `Inputs.ignored`
+because it would change the result. Any other gives a warning, so new keys do not pass in silence.
 docs/reference/project-files.md lists them.
 """
 
@@ -16,8 +16,9 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from dpip.base.errors import UsageError
-from dpip.base.secrets.url_secrets import expand_variables
-from dpip.projects.indexes import credentials_of, declared_indexes, with_credentials
+from dpip.projects.indexes import note_index
+from dpip.projects.lookup import PROJECT_TOOLS
+from dpip.projects.uv import UV_PROJECTS, asked_indexes, declared_indexes, default_index
 from dpip.projects.workspace import UV
 from dpip.resolver import dates
 from dpip.resolver.formats import pyproject, requirement
@@ -27,16 +28,12 @@ from dpip.resolver.locations import relative_path
 from dpip.resolver.names import normalize
 from dpip.resolver.search.index_rule import INDEX_STRATEGIES
 from dpip.resolver.search.request import ALL, NEVER, RESOLUTIONS
-from dpip.tools import IndexChoice, tool_of_project
-from dpip.tools.pdm import PDM
-from dpip.tools.poetry import names_from_pypi
 from dpip.tools.uv_merge import OF_PROJECTS, UvSettings
 from dpip.tools.uv_settings import settings_file_in
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-    from dpip.projects.indexes import DeclaredIndex
     from dpip.projects.workspace import ProjectFolder
     from dpip.resolver.formats.toml_document import Keys, TomlDocument
     from dpip.resolver.search.request import UserRequirement
@@ -96,6 +93,15 @@ _LISTS = frozenset(
     {"extra-index-url", "no-binary", "only-binary"}
     | {"no-binary-package", "no-build-package", "no-sources-package"}
 )
+DECIDING = frozenset(
+    {"dependency-metadata", "torch-backend", "fork-strategy", "upgrade", "upgrade-package"}
+    | {"python", "python-version", "python-platform", "universal", "no-deps", "no-emit-package"}
+    | {"extra", "all-extras", "no-extra", "group", "exclude-newer"}
+    | {"overrides", "excludes", "allow-prereleases", "no-binary", "only-binary", "prefer-binary"}
+)
+"""Where dpip does not obey one of these keys, the tool would choose other packages."""
+_PDM_RESOLUTION = ("tool", "pdm", "resolution")
+_OBEYED_OF_PDM = {"respect-source-order", "exclude-newer", "exclude-newer-override"}
 _AS_DPIP_DOES = {"fork-strategy": "requires-python"}
 INDEX_KEYS = frozenset(
     [
@@ -107,6 +113,7 @@ INDEX_KEYS = frozenset(
         "priority",
         "type",
         "include_packages",
+        "exclude_packages",
         "username",
         "password",
         "authenticate",
@@ -150,12 +157,8 @@ def apply_settings(
     if of_uv is not own:
         _read_index_rows(of_uv, environ, has_uv_settings=True)
     _read_index_rows(own, environ, has_uv_settings=of_uv is own)
-    if not root.is_script and tool_of_project(root.folder).reads_pdm_settings:
-        named = filter(None, PDM.default_indexes(root.folder, environ))
-        inputs.index_url = inputs.index_url or next(named, None)
-    for key in root.document.get(dict, "tool", "pdm", "resolution"):
-        if key != "respect-source-order":
-            own.warn(("tool", "pdm", "resolution", key))
+    for key in sorted(root.document.get(dict, *_PDM_RESOLUTION).keys() - _OBEYED_OF_PDM):
+        own.warn((*_PDM_RESOLUTION, key))
 
 
 class _File(msgspec.Struct):
@@ -170,10 +173,15 @@ class _File(msgspec.Struct):
         return UV if self.path.name == pyproject.PROJECT_FILE else ()
 
     def warn(self, keys: Keys, effect: str = "is ignored") -> None:
-        # The last key of a whole index is its position.
-        is_index_rule = keys[-1] in {"priority", "exclude_packages"} or isinstance(keys[-1], int)
-        warnings = self.inputs.index_warnings if is_index_rule else self.inputs.warnings
-        warnings.append(f"{self.document.origin(keys)}: {dotted(keys)} {effect}")
+        """Note a key that is not obeyed. One of `DECIDING` changes the result."""
+        if keys[-1] in DECIDING and self.document.find(*keys):
+            self.ignore(keys, effect)
+        else:
+            self.inputs.warnings.append(f"{self.document.origin(keys)}: {dotted(keys)} {effect}")
+
+    def ignore(self, keys: Keys, effect: str = "is ignored") -> None:
+        """Note that the result may differ from the tool's because of a key."""
+        self.inputs.ignored.append(f"{self.document.origin(keys)}: {dotted(keys)} {effect}")
 
     def add_link(self, place: str) -> None:
         """Add a value of --find-links. A path starts at the project."""
@@ -184,7 +192,7 @@ class _File(msgspec.Struct):
     def set_default_index(self, url: str, keys: Keys) -> None:
         self.inputs.index_url = self.inputs.index_url or url
         if self.inputs.index_url != url:
-            self.warn(keys, "is ignored as the default index: an earlier input names another one")
+            self.ignore(keys, "is ignored as the default index: an earlier input names another one")
 
 
 def _apply_uv_keys(merged: UvSettings, of_uv: _File, own: _File) -> None:
@@ -289,14 +297,14 @@ class _UvKeys(_File):
             effect = f"is ignored for {', '.join(both)}: with no-binary, it would leave no file"
             for setting in self.merged.in_force:
                 if setting.key in {"no-build", "no-build-package", "only-binary"} and setting.value:
-                    self.warn((*self.uv_table, *setting.keys), effect)
+                    self.ignore((*self.uv_table, *setting.keys), effect)
 
     def requirements(self, keys: Keys) -> list[UserRequirement]:
-        """Return a list of requirements. Tables, which are for one dependent, give a warning."""
+        """Return a list of requirements. Tables, which are for one dependent, are ignored."""
         requirements = []
         for at, item in self.document.items(object, *keys):
             if isinstance(item, dict):
-                self.warn(at)
+                self.ignore(at)
             else:
                 requirements.append(pyproject.requirement_at(self.document, at))
         return requirements
@@ -311,23 +319,23 @@ class _UvKeys(_File):
         if mode in {"allow", "disallow"}:
             (inputs.all_releases if mode == "allow" else inputs.only_final).append(name)
         elif mode not in {"if-necessary", "if-necessary-or-explicit"}:
-            self.warn(keys)
+            self.ignore(keys)
         elif name != ALL and self.merged.value("prerelease") in ("allow", "disallow"):
             # pip's options cannot except a package from their rule without giving it the other one.
-            self.warn(keys)
+            self.ignore(keys)
 
 
 def _add_uv_indexes(file: _File, merged: UvSettings) -> None:
     """Add the indexes that uv asks for any package."""
-    inputs, default = file.inputs, merged.default_index
-    if default and default.is_flat and len(merged.declared_indexes) == 1:
+    inputs, default = file.inputs, default_index(merged)
+    if default and default.is_flat and len(declared_indexes(merged)) == 1:
         inputs.no_index |= not (inputs.index_url or inputs.extra_index_urls)
-    for index in merged.indexes:
+    for index in asked_indexes(merged):
         if index.is_flat:
             file.add_link(index.url)
             if not inputs.no_index:
                 effect = "is read like --find-links: a newer version on an index wins"
-                file.warn((*file.uv_table, *index.setting.keys), effect)
+                file.ignore((*file.uv_table, *index.setting.keys), effect)
         elif not index.is_default:
             inputs.extra_index_urls.append(index.url)
     if default and not default.is_flat:
@@ -335,66 +343,32 @@ def _add_uv_indexes(file: _File, merged: UvSettings) -> None:
 
 
 def _read_index_rows(file: _File, environ: Mapping[str, str], *, has_uv_settings: bool) -> None:
-    """Check a file's rows of indexes, add their credentials, and add poetry's and pdm's indexes."""
-    inputs, rows = file.inputs, list(declared_indexes(file.document, file.path.name))
-    for row in _with_default_of_poetry(file, rows):
-        for key in sorted(row.row.keys() - INDEX_KEYS):
-            if (key, row.row[key]) != ("verify_ssl", True):
-                file.warn((*row.keys, key))
-        if row.url and _priority(file, row) in {"supplemental", "secondary"}:
-            file.warn((*row.keys, "priority"), "is ignored: this index is asked first")
-        url = _note_url(file, row, environ)
-        if row.is_explicit:
-            if row.is_default and url:
-                file.warn((*row.keys, "default"), "is ignored for an explicit index")
-        elif row.tool.reads_uv_settings and not has_uv_settings:
-            why = "uv takes its settings from another file"
-            file.warn(row.keys, f"is used only for the sources that name it: {why}")
-        elif url and not (row.is_flat or url.startswith(("http://", "https://", "${"))):
-            raise file.document.error(row.keys, f"dpip cannot read the index {row.name!r}")
-        elif row.tool.reads_uv_settings or not url:
-            continue  # `_add_uv_indexes` has added uv's, and poetry's PyPI is the default anyway.
-        elif row.is_flat:
-            file.add_link(url)
-        elif row.is_default:
-            file.set_default_index(url, row.keys)
-        elif url != inputs.index_url:
-            inputs.extra_index_urls.append(url)
-
-
-def _with_default_of_poetry(file: _File, rows: list[DeclaredIndex]) -> list[DeclaredIndex]:
-    """Return the rows, with the source that replaces PyPI as default. Note what stays on PyPI."""
-    sources = [each for each in rows if each.tool.index_choice is IndexChoice.BY_PRIORITY]
-    public = [each for each in sources if not each.url]
-    from_public = names_from_pypi(file.document.get(dict, "tool", "poetry")) if sources else []
-    file.inputs.from_default_index += map(normalize, from_public)
-    for each in public:
-        if each.is_explicit and from_public:
-            file.warn((*each.keys, "priority"), "is ignored: PyPI is asked last for any name")
-    # With a primary source, poetry asks PyPI only if that is listed, too. So the last one takes
-    # its place, unless another index has done so.
-    keeps_public = any(from_public or not each.is_explicit for each in public)
-    is_replaced = file.inputs.index_url or any(each.is_default for each in sources)
-    primary = [each for each in sources if _priority(file, each) in {"", "primary"}]
-    if keeps_public or is_replaced or not primary:
-        return rows
-    return [each._replace(is_default=True) if each is primary[-1] else each for each in rows]
-
-
-def _priority(file: _File, row: DeclaredIndex) -> str:
-    return file.document.get(str, *row.keys, "priority")
-
-
-def _note_url(file: _File, row: DeclaredIndex, environ: Mapping[str, str]) -> str:
-    """Return the URL of an index, and note how it is written, and its credentials."""
-    if not row.url:
-        return ""
-    url = expand_variables(row.url, environ) if row.tool.expands_index_urls else row.url
-    file.inputs.written[url] = row.url
-    user, password = (file.document.get(str, *row.keys, key) for key in ("username", "password"))
-    if row.tool.expands_index_urls:
-        user, password = expand_variables(user, environ), expand_variables(password, environ)
-    credentials = (user, password) if password else credentials_of(row.tool, row.name, url, environ)
-    if credentials:
-        file.inputs.credentials.append(with_credentials(url, credentials))
-    return url
+    """Check the rows of indexes that a file has for any tool, and add the credentials of uv's."""
+    document = file.document
+    for reader in PROJECT_TOOLS:
+        if not (table_keys := reader.index_tables.get(file.path.name)):
+            continue
+        indexes = reader.declared(file.path, document.data)
+        for (keys, row), index in zip(
+            list(document.items(dict, *table_keys)), indexes, strict=True
+        ):
+            for key in ("name", "url", "priority", "username", "password"):
+                document.get(str, *keys, key)
+            for key in sorted(row.keys() - INDEX_KEYS):
+                if (key, row[key]) != ("verify_ssl", True):
+                    file.warn((*keys, key))
+            if reader is not UV_PROJECTS:
+                continue
+            note_index(index, file.inputs, environ)
+            if index.is_explicit:
+                if index.is_default and index.url and has_uv_settings:
+                    file.ignore((*keys, "default"), "is ignored for an explicit index")
+            elif not has_uv_settings:
+                file.inputs.index_warnings.append(
+                    f"{document.origin(keys)}: {dotted(keys)} is used only for the sources that"
+                    " name it: uv takes its settings from another file"
+                )
+            elif index.url and not (
+                index.is_flat or index.url.startswith(("http://", "https://", "${"))
+            ):
+                raise document.error(keys, f"dpip cannot read the index {index.name!r}")

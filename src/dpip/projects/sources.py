@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 import threading
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
@@ -18,7 +19,9 @@ from dpip.base.packages.requires_python import RequiresPython
 from dpip.base.secrets.url_secrets import expand_variables
 from dpip.base.system.names import subdirectory_parts
 from dpip.projects.files import ProjectFiles
-from dpip.projects.indexes import declared_indexes
+from dpip.projects.pdm import PDM_PROJECTS
+from dpip.projects.poetry import POETRY_PROJECTS
+from dpip.projects.uv import UV_PROJECTS
 from dpip.projects.workspace import UV, ProjectFolder
 from dpip.resolver.config import SourceTree
 from dpip.resolver.formats import requirement
@@ -26,15 +29,12 @@ from dpip.resolver.formats.pyproject import all_of, local_source
 from dpip.resolver.locations import check_fragment
 from dpip.resolver.names import normalize
 from dpip.resolver.search.facts import PackageSource
-from dpip.tools import uv
-from dpip.tools.pdm import PDM
-from dpip.tools.poetry import POETRY
+from dpip.tools.files import PROJECT_FILE
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-    from pathlib import Path
 
-    from dpip.projects.indexes import DeclaredIndex
+    from dpip.projects.model import Index
     from dpip.resolver.formats.toml_document import Keys, TomlDocument
 
 _SOURCES = (*UV, "sources")
@@ -63,17 +63,27 @@ def sources_of_project(
         groups: The normalized names of the dependency groups in use.
     """
     root = project.root
-    sources: list[PackageSource] = []
-    taken: set[str] = set()
-    for owner in dict.fromkeys((project, root)):
-        table = owner.document.get(dict, *_SOURCES)
-        for name in table:
-            if normalize(name) not in taken:
-                sources += _uv_sources(owner, name, project, groups)
-        taken.update(map(normalize, table))
-    origin = root.document.origin((*UV, "workspace")) if root.members else ""
-    members = (_member(each, origin) for name, each in root.members.items() if name not in taken)
-    return [*sources, *members, *_poetry_sources(project), *_pdm_sources(project.document, environ)]
+    own = [] if project is root else _uv_sources_in(project, project, groups)
+    # The root's sources are the same for all members, except one that declares indexes itself.
+    key = project.folder if project.document.find(*UV, "index") else root.folder, frozenset(groups)
+    if key not in root.inherited_sources:
+        inherited = _uv_sources_in(root, project, groups)
+        taken = set(map(normalize, root.document.get(dict, *_SOURCES)))
+        origin = root.document.origin((*UV, "workspace")) if root.members else ""
+        inherited += (_member(x, origin) for name, x in root.members.items() if name not in taken)
+        root.inherited_sources[key] = inherited
+    hidden = (
+        set() if project is root else set(map(normalize, project.document.get(dict, *_SOURCES)))
+    )
+    inherited = [each for each in root.inherited_sources[key] if each.name not in hidden]
+    return [*own, *inherited, *_poetry_sources(project), *_pdm_sources(project, environ)]
+
+
+def _uv_sources_in(
+    owner: ProjectFolder, project: ProjectFolder, groups: Collection[str]
+) -> list[PackageSource]:
+    names = owner.document.get(dict, *_SOURCES)
+    return [source for name in names for source in _uv_sources(owner, name, project, groups)]
 
 
 class TreeReader:
@@ -154,11 +164,11 @@ def _uv_source(
             member_source, marker=source.marker, editable=entry.get("editable") is not False
         )
     if kind == "index":
-        own_file = project.files.document(project.root.folder / "uv.toml")
+        own_file = project.root.folder / "uv.toml"
         declared = [
-            *declared_indexes(project.document, tools=[uv.UV]),
-            *declared_indexes(project.root.document, tools=[uv.UV]),
-            *declared_indexes(own_file, "uv.toml"),
+            *UV_PROJECTS.declared(Path(PROJECT_FILE), project.document.data),
+            *UV_PROJECTS.declared(Path(PROJECT_FILE), project.root.document.data),
+            *UV_PROJECTS.declared(own_file, project.files.document(own_file).data),
         ]
         return _on_index(source, document.get(str, *keys, kind), declared)
     return _direct(source, owner, keys)
@@ -193,7 +203,7 @@ def _direct(source: PackageSource, owner: ProjectFolder, keys: Keys) -> PackageS
     )
 
 
-def _on_index(source: PackageSource, name: str, declared: Iterable[DeclaredIndex]) -> PackageSource:
+def _on_index(source: PackageSource, name: str, declared: Iterable[Index]) -> PackageSource:
     named = (each for each in declared if each.name.lower() == name.lower())
     index = next(named, None)
     if index is None:
@@ -240,14 +250,18 @@ def _poetry_source(project: ProjectFolder, name: str, keys: Keys) -> PackageSour
     source = replace(source, marker=_checked_marker(document, keys, *markers))
     if is_direct:
         return _direct(source, project, keys)
-    return _on_index(source, index, declared_indexes(document, tools=[POETRY]))
+    return _on_index(source, index, POETRY_PROJECTS.declared(Path(PROJECT_FILE), document.data))
 
 
-def _pdm_sources(document: TomlDocument, environ: Mapping[str, str]) -> Iterator[PackageSource]:
-    for index in declared_indexes(document, tools=[PDM]):
-        for keys, pattern in document.items(str, *index.keys, "include_packages"):
+def _pdm_sources(project: ProjectFolder, environ: Mapping[str, str]) -> Iterator[PackageSource]:
+    document, path = project.document, project.folder / PROJECT_FILE
+    for row, _ in document.items(dict, *PDM_PROJECTS.index_tables[PROJECT_FILE]):
+        declared = PDM_PROJECTS.declared(path, document.data)
+        if not (project.top or document.find(*row, "url")):
+            declared = list(PDM_PROJECTS.indexes(path, environ or os.environ).declared)
+        for keys, pattern in document.items(str, *row, "include_packages"):
             source = PackageSource(normalize(pattern), document.origin(keys))
-            source = _on_index(source, index.name, [index])
+            source = _on_index(source, document.get(str, *row, "name"), declared)
             yield replace(
                 source, index=expand_variables(source.index, environ), written=source.index
             )

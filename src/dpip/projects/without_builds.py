@@ -32,9 +32,9 @@ from dpip.projects.reader import (
     dependencies_of,
     folder_of,
     is_project,
-    is_script,
 )
 from dpip.projects.setuptools_files import DynamicProject
+from dpip.projects.uv import is_script
 from dpip.projects.workspace import ProjectFolder
 from dpip.resolver.formats import pyproject, requirements_txt
 from dpip.resolver.formats.lock_parser import LockedPackage, LockedRepository
@@ -146,9 +146,9 @@ def working_directory(path: Path) -> Path:
         path: Any file that names packages. It need not exist.
     """
     usual = own = path.absolute().parent
-    if own.name == "requirements":
+    if own.name.lower() == "requirements":
         usual = own.parent
-    if path.suffix not in {".txt", ".in"} or _has_valid_paths(path, usual):
+    if path.suffix.lower() not in {".txt", ".in"} or _has_valid_paths(path, usual):
         return usual
     real = usual.resolve()
     top = repository_of(real, real.parent)

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 from dpip.resolver.formats.pyproject import PROJECT_FILE
 from dpip.resolver.names import normalize
+from dpip.tools.files import table
 from dpip.tools.uv_workspace import is_excluded, workspace_root
 
 if TYPE_CHECKING:
@@ -18,6 +19,7 @@ if TYPE_CHECKING:
 
     from dpip.projects.files import ProjectFiles
     from dpip.resolver.formats.toml_document import TomlDocument
+    from dpip.resolver.search.facts import PackageSource
 
 UV = ("tool", "uv")
 _WORKSPACE = (*UV, "workspace")
@@ -50,6 +52,8 @@ class ProjectFolder:
         self.top = top
         self.is_script = script is not None
         self.document = script or files.document(self.folder / PROJECT_FILE)
+        self.inherited_sources: dict[object, list[PackageSource]] = {}
+        """Where `sources.py` keeps what the members of this root have in common."""
 
     @property
     def name(self) -> str:
@@ -64,13 +68,18 @@ class ProjectFolder:
         return str(find("project", "version") or find("tool", "poetry", "version") or "")
 
     @property
+    def sourced_names(self) -> list[str]:
+        """The names in `[tool.uv.sources]`, as they are written."""
+        return list(table(self.document.data, *UV, "sources"))
+
+    @property
     def is_virtual(self) -> bool:
         """Whether only its dependencies are installed."""
         return self.document.find(*UV, "package") is False
 
     @property
     def is_managed(self) -> bool:
-        """Whether uv locks it. Otherwise it is left out of the lock file of its workspace."""
+        """Whether uv locks it. Otherwise it is no member of a workspace."""
         return self.document.find(*UV, "managed") is not False
 
     @cached_property
@@ -132,14 +141,12 @@ class ProjectFolder:
         members: dict[str, ProjectFolder] = {}
         for folder in self.member_folders:
             member = ProjectFolder(folder, self.files, top=self.top)
-            if not member.name:
+            if not (member.name and member.is_managed):
                 continue
             other = members.setdefault(member.name, member)
-            if other.folder != member.folder and other.is_managed and member.is_managed:
+            if other.folder != member.folder:
                 both = f"{other.folder} and {member.folder} are both named {member.name}"
                 raise self.document.error((*_WORKSPACE, "members"), both)
-            if member.is_managed:
-                members[member.name] = member
         return members
 
 

@@ -40,6 +40,7 @@ from dpip.resolver.metadata import records
 from dpip.resolver.metadata.cache_keys import CacheKeys
 from dpip.resolver.metadata.sources import MetadataReader
 from dpip.resolver.missing_hashes import with_hashes
+from dpip.resolver.search.facts import DirectReference, ProjectPage
 from dpip.resolver.search.request import ResolveRequest, UserRequirement
 from dpip.resolver.search.requirement_chain import with_requirement_chain
 from dpip.resolver.search.result import Impossible, Solution
@@ -61,7 +62,6 @@ if TYPE_CHECKING:
         FactRequest,
         Facts,
         PackageSource,
-        ProjectPage,
     )
     from dpip.resolver.search.report import Explanation
     from dpip.resolver.search.result import Pin
@@ -156,6 +156,13 @@ class Resolver:
             if confirms_failure and isinstance(error, BuildFailed) and self.confirm_pages():
                 return self.solve(request, with_hints=with_hints, on_conflict=on_conflict)
             raise with_requirement_chain(error, request, facts.records()) from error.__cause__
+        if not is_for_build and self._ask_supplemental_indexes(request):
+            return self.solve(
+                request,
+                with_hints=with_hints,
+                confirms_failure=confirms_failure,
+                on_conflict=on_conflict,
+            )
         if isinstance(outcome, Impossible):
             seconds = monotonic() - start
             if confirms_failure and self.confirm_pages():
@@ -190,10 +197,27 @@ class Resolver:
         current = self.indexes.confirmed()
         if current is None:
             return False
+        self._use_pages(current)
+        return True
+
+    def _use_pages(self, pages: ProjectPages) -> None:
         # A fact never changes, so the new pages need a new fetcher.
         self.facts.close()
-        self.indexes = current
+        self.indexes = pages
         self.facts = self.readers.open_facts(self._progress)
+
+    def _ask_supplemental_indexes(self, request: ResolveRequest) -> bool:
+        """Extend the rule to the projects that need those indexes; return whether any is new.
+
+        A supplemental index is often PyPI. Like poetry and pdm, dpip tells it only those names for
+        which the other indexes cannot meet a requirement.
+        """
+        rule = self.config.rule
+        if not rule.supplemental or (unmet := _unmet_names(request, self.facts)) <= rule.search_all:
+            return False
+        self.config = replace(self.config, rule=replace(rule, search_all=rule.search_all | unmet))
+        config = replace(self.config, refresh=self.config.refresh or self._has_confirmed)
+        self._use_pages(ProjectPages(config, self.transport, self.cache, self.now))
         return True
 
     def _about_dropped_files(
@@ -393,6 +417,26 @@ class DependencyReaders:
         warnings = [f"in the build of {where}: {each}" for each in solution.warnings]
         self._resolver.build_warnings += warnings
         return [self._resolver.wheel(pin, inner) for pin in solution.pins]
+
+
+def _unmet_names(request: ResolveRequest, facts: FactFetcher) -> set[str]:
+    """Return the projects on which a search has seen a requirement that their page cannot meet."""
+    from dpip.resolver.stored import matching_versions  # noqa: PLC0415 - rarely needed
+
+    wanted = [each.requirement for each in (*request.requirements, *request.constraints)]
+    wanted += [each for record in facts.records() for each in record.requires]
+    urls = [*{*(each.url for each in wanted), *(each.url for each in request.sources)} - {""}]
+    for url in urls:  # grows meanwhile
+        if isinstance(direct := facts.direct(url), DirectReference):
+            wanted += direct.dependencies.requires
+            urls += {*(x.url for x in wanted), *(x.url for x in direct.sources)} - {"", *urls}
+    return {
+        each.name
+        for each in wanted
+        if not each.url and isinstance(page := facts.project(each.name), ProjectPage)
+        if (request.universal or request.target.matches(each.marker) or "extra" in each.marker)
+        and not any(matching_versions(each, page, request.target))
+    }
 
 
 def _project_of(where: str) -> str:

@@ -45,20 +45,16 @@ from dpip.tools.lookup import (
     is_lock,
     lock_files_of,
     package_tool,
-    tool_of_file,
     tool_of_lock,
-    tool_of_project,
     unwrapped,
     user_agent,
 )
-from dpip.tools.model import CommandLine, IndexChoice, NamedIndex, Tool, UserAgent
+from dpip.tools.model import CommandLine, Tool, UserAgent
 from dpip.tools.programs import environment_managers_in, may_reuse_tox_environments, only_prints
 
 __all__ = [
     "TOOLS",
     "CommandLine",
-    "IndexChoice",
-    "NamedIndex",
     "Tool",
     "UserAgent",
     "command_line",
@@ -70,9 +66,7 @@ __all__ = [
     "named_packages",
     "only_prints",
     "package_tool",
-    "tool_of_file",
     "tool_of_lock",
-    "tool_of_project",
     "unwrapped",
     "user_agent",
 ]

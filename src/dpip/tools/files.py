@@ -12,6 +12,7 @@ from functools import lru_cache
 from typing import TYPE_CHECKING, Any
 
 from dpip.base.files import toml
+from dpip.base.files.text import MAX_SIZE, read_text, text_of
 from dpip.base.files.upwards import upwards
 
 if TYPE_CHECKING:
@@ -19,18 +20,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 PROJECT_FILE = "pyproject.toml"
-MAX_SIZE = 16 * 2**20
-"""Bytes. Real files have at most a few megabytes."""
 Table = dict[str, Any]
-
-
-def text_of(path: Path) -> str:
-    """Return the text of a regular file in UTF-8; empty if it cannot be read."""
-    with suppress(OSError, ValueError):
-        # Whatever is read from a pipe would be missing for the tool.
-        if path.is_file() and path.stat().st_size <= MAX_SIZE:
-            return path.read_bytes().decode("utf-8-sig")
-    return ""
 
 
 def read_toml(path: Path) -> Table:
@@ -57,7 +47,7 @@ def why_not_understood(path: Path) -> str:
             return ""
         if path.stat().st_size > MAX_SIZE:
             return "it is too large"
-        toml.parse(path.read_bytes().decode("utf-8-sig"))
+        toml.parse(read_text(path))
     except OSError:
         return ""  # The tool cannot open it either.
     except ValueError as error:

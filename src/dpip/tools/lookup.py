@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-import os
 from fnmatch import fnmatch
 from functools import lru_cache
 from typing import TYPE_CHECKING
 
-from dpip.tools.files import PROJECT_FILE, read_toml, table
 from dpip.tools.hatch import HATCH
 from dpip.tools.model import CommandLine, Tool, UserAgent
 from dpip.tools.pdm import PDM
@@ -19,7 +17,6 @@ from dpip.tools.pixi import PIXI
 from dpip.tools.poetry import POETRY
 from dpip.tools.programs import only_installs_hooks, program_at
 from dpip.tools.uv import UV
-from dpip.tools.uv_workspace import workspace_root
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -92,40 +89,3 @@ def tool_of_lock(filename: str) -> Tool:
     """Return the tool of a lock file that dpip can read. For other names, `is_known` is false."""
     tools = (tool for tool in TOOLS for each in tool.lock_patterns if fnmatch(filename, each))
     return next(tools, _UNKNOWN)
-
-
-def tool_of_file(path: Path, *, is_script: bool = False) -> Tool:
-    """Return the tool that installs a lock file, a project file, requirements or a script."""
-    if (tool := tool_of_lock(path.name)).is_known:
-        return tool
-    if is_script:
-        return UV
-    if path.name != PROJECT_FILE:
-        tools = (tool for tool in TOOLS if tool.install_command)
-        return next((tool for tool in tools if tool.project_file == path.name), PIP)
-    document = read_toml(path)
-    if path.with_name("pdm.toml").exists():
-        return PDM
-    for tool in TOOLS:
-        if tool.is_configured_in(document):
-            return tool
-    is_package = "build-system" in document or path.with_name("setup.py").exists()
-    # Only the project's own files decide. Many who install a package with pip have uv too.
-    return PIP if is_package and not _has_files_of_uv(path.absolute().parent) else UV
-
-
-def _has_files_of_uv(folder: Path) -> bool:
-    """Return whether a project, or its workspace, has settings or a lock file of uv."""
-    root = workspace_root(folder) or folder
-    if UV.name in table(read_toml(root / PROJECT_FILE), "tool"):
-        return True
-    return any(os.path.lexists(root / name) for name in ("uv.toml", UV.lock_name))
-
-
-def tool_of_project(folder: Path) -> Tool:
-    """Return the tool that installs the pyproject.toml in a folder."""
-    document = read_toml(folder / PROJECT_FILE)
-    for tool in (each for each in TOOLS if each is not UV and each.project_file == PROJECT_FILE):
-        if tool.is_configured_in(document) or (folder / tool.lock_name).exists():
-            return tool
-    return tool_of_file(folder / PROJECT_FILE)

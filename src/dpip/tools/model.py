@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 import os
-from enum import Enum, auto
 from itertools import islice
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.base.files.upwards import is_foreign, upwards
 from dpip.tools.calls import PIP_PROGRAMS, UV_PROGRAMS, Call, calls_in, calls_of, possible_values
@@ -17,33 +16,7 @@ from dpip.tools.uv_folders import project_of
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping, Sequence
 
-    from dpip.base.http.invitation import Invitation
     from dpip.tools.files import Table
-
-
-class IndexChoice(Enum):
-    """How a tool chooses among several indexes: `prefetch/reading/index_rules.py`."""
-
-    BEST_VERSION = auto()
-    BY_STRATEGY = auto()
-    BY_PRIORITY = auto()
-    BY_PATTERNS = auto()
-    ONE_SOURCE = auto()
-
-
-class NamedIndex(NamedTuple):
-    """An index that is configured for a tool."""
-
-    url: str
-    tool: str = ""
-    """Empty if it is not known."""
-    for_all_names: bool = False
-    """False if the user has chosen it for certain packages, or for one command."""
-    file_origin: str = ""
-    """Where a lock file says that its files are, such as "https://files.example"."""
-    name: str = ""
-    read_by: str = ""
-    """The tool in whose variables or configuration it was found."""
 
 
 class Tool:
@@ -62,8 +35,6 @@ class Tool:
     """What dpip adds to its environment."""
     timeout_variables: tuple[str, ...] = ()
     """The variables with the seconds for which it waits for data."""
-    index_variables: tuple[str, ...] = ()
-    """The variables with URLs of indexes."""
     clear_cache_command = ""
     """The command that empties its cache of packages, if that is neither pip's nor uv's."""
     is_set_up = False
@@ -72,13 +43,7 @@ class Tool:
     """Whether `dpip doctor` says that it uses the node only under `dpip run`."""
     needs_mirror_plugin = False
     """Whether no setting of its own can replace the public index."""
-    runs_as_module = False
-    """Whether it is started with `python -m`, and has to be told where to install."""
-    takes_pip_options = False
-    """Whether all options of its commands are those of pip."""
     reads_pip_settings = False
-    reads_uv_settings = False
-    reads_pdm_settings = False
     copies_pip_settings = False
     """Whether it writes pip's index into its files, where the node must not appear."""
     loses_certificates_with_ca_bundle = False
@@ -119,8 +84,6 @@ class Tool:
     """Whether all its commands work on the project, and dpip reads that lock file for them."""
     lock_has_urls = True
     """Whether the lock file has the URLs of files."""
-    lock_names_indexes = True
-    """False if locked packages are looked for on all indexes of the project."""
     are_lock_indexes_known = True
     """Whether dpip finds all indexes that the packages of a lock file may come from."""
     lock_omits_project = False
@@ -132,29 +95,8 @@ class Tool:
 
     project_file = ""
     """The file that describes a project; empty if it only installs what it is given."""
-    index_tables: tuple[tuple[str, tuple[str, ...]], ...] = ()
-    """The names of files with an array of indexes, each with the keys that lead to it."""
-    expands_index_urls = False
-    """Whether it replaces `${NAME}` in the URLs of those indexes."""
-    index_choice = IndexChoice.BEST_VERSION
-    install_command = ""
-    """The subcommand that installs a project; empty if `dpip prefetch` cannot read those."""
-    install_command_for_lock = ""
-    """The one for a project with a lock file, if that is another."""
-    options_for_everything: tuple[str, ...] = ()
-    """The options of that subcommand for all extras and groups."""
     may_omit_locked_groups = False
     """Whether a lock file may have extras or groups that even these options do not install."""
-    package_switch = ""
-    """The key in its table of pyproject.toml that says whether the project is built."""
-    keys_that_fetch_more: tuple[tuple[str, ...], ...] = ()
-    """Keys in that table with which an install needs more than the lock file has."""
-    keys_with_groups: tuple[str, ...] = ()
-    """Keys in that table with groups of dependencies that dpip reads only from a lock file."""
-    manages_pythons = False
-    """Whether it installs Pythons, and ignores an active environment."""
-    names_python_in_project = False
-    """Whether its project file chooses the version of Python, by `python_version`."""
 
     @property
     def is_known(self) -> bool:
@@ -181,26 +123,7 @@ class Tool:
         path = nearest(self.lock_name, command.project) if self.project_file else None
         return [path] if path else None
 
-    def index_role(self, row: Table, position: int) -> tuple[bool, bool]:
-        """Return two facts about a row of its `index_tables`, whose `position` counts from 0.
-
-        They say whether the index is only for the packages that name it, and whether it replaces
-        the default index.
-        """
-        return False, False
-
     # The next ones are asked for any command, because one tool may start another.
-
-    def indexes(self, command: CommandLine) -> Iterable[NamedIndex]:
-        """Return the indexes that it may use besides those of `index_tables` and of variables."""
-        return ()
-
-    def credentials_prefix(self, index_name: str) -> str:
-        """Return how its variables for an index's user name and password begin; "" if it has none.
-
-        `index_name` is spelled as in variables, such as "MY_INDEX". The index has a URL.
-        """
-        return ""
 
     def trusted_hosts(self, command: CommandLine) -> list[str]:
         """Return each `host` or `host:port` of which it would accept any certificate."""
@@ -227,9 +150,8 @@ class Tool:
 
     def settings_files(self, command: CommandLine) -> Iterator[Path]:
         """Yield the TOML files that may say where it gets packages from. Some may not exist."""
-        for name, _ in self.index_tables:
-            if path := nearest(name, command.project):
-                yield path
+        if self.project_file and (path := nearest(self.project_file, command.project)):
+            yield path
 
     def foreign_files(self, command: CommandLine) -> Iterator[Path]:
         """Yield the files of other users that its calls would obey, although dpip ignores them."""
@@ -240,28 +162,6 @@ class Tool:
     def environments(self, command: CommandLine) -> Iterable[Path]:
         """Return where it may have installed, besides `.venv` and the folders that are named."""
         return ()
-
-    # The rest is about the project in a folder.
-
-    def is_configured_in(self, pyproject: Table) -> bool:
-        """Return whether a pyproject.toml shows that no other tool installs its project."""
-        return False
-
-    def default_indexes(self, folder: Path, environ: Mapping[str, str]) -> list[Any]:
-        """Return the settings for the index that it asks last, by priority. Some may be empty."""
-        return []
-
-    def settings_beside(self, path: Path, environ: Mapping[str, str]) -> dict[Path, Table]:
-        """Return its settings for installing a file, except those that are read with that file."""
-        return {}
-
-    def may_confuse_sources(self, pyproject: Table, team: Invitation) -> bool:
-        """Return whether a project that names a team's index asks others for private names, too."""
-        return False
-
-    def how_to_name_index(self, team: Invitation) -> str:
-        """Return how a project names the index of a team, as a part of a sentence."""
-        return f"add {team.private_url} to its indexes"
 
 
 class UserAgent(NamedTuple):

@@ -34,10 +34,7 @@ class _Pip(Tool):
 
     programs = PIP_PROGRAMS
     timeout_variables = ("PIP_TIMEOUT", "PIP_DEFAULT_TIMEOUT")
-    index_variables = ("PIP_INDEX_URL", "PIP_EXTRA_INDEX_URL")
     is_set_up = True
-    runs_as_module = True
-    takes_pip_options = True
     reads_pip_settings = True
 
     agents = ("pip",)

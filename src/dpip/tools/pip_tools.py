@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.tools.calls import possible_words
-from dpip.tools.files import PROJECT_FILE, read_toml, table
+from dpip.tools.files import PROJECT_FILE, Table, read_toml, table
 from dpip.tools.model import CommandLine, Tool
 
 if TYPE_CHECKING:
@@ -23,6 +23,11 @@ def usual_settings_files(folder: Path, inputs: Iterable[str]) -> list[Path]:
     return [each / name for each in folders for name in (".pip-tools.toml", PROJECT_FILE)]
 
 
+def settings_in(path: Path) -> Table:
+    """Return the settings of pip-tools in a file."""
+    return table(read_toml(path), "tool", "pip-tools")
+
+
 class _PipTools(Tool):
     manual = "https://pip-tools.readthedocs.io/en/stable/"
 
@@ -36,7 +41,7 @@ class _PipTools(Tool):
     def pip_arguments(self, command: CommandLine) -> Iterator[tuple[Path, str]]:
         named = (command.folder / path for path in command.possible_values(self, "config"))
         for path in (*self.settings_files(command), *named):
-            settings = table(read_toml(path), "tool", "pip-tools")
+            settings = settings_in(path)
             # `python -m piptools` is either program, so the sections of both count.
             for section in (settings, table(settings, "compile"), table(settings, "sync")):
                 for key, value in section.items():

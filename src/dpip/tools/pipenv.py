@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import re
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
-from dpip.tools.files import Table, nearest, read_toml, rows, text_of
-from dpip.tools.model import CommandLine, IndexChoice, Tool
+from dpip.base.files.text import text_of
+from dpip.tools.files import Table, nearest
+from dpip.tools.model import CommandLine, Tool
 from dpip.tools.pip import LOCKING_MARK
 
 if TYPE_CHECKING:
@@ -27,7 +28,6 @@ class _Pipenv(Tool):
     programs = ("pipenv",)
     # Unlike pip, it writes a lock file, which must not get the node's own links.
     variables: Mapping[str, str] = {"PIP_USER_AGENT_USER_DATA": LOCKING_MARK}
-    index_variables = ("PIPENV_PYPI_MIRROR",)
     needs_dpip_run = True
     reads_pip_settings = True
     copies_pip_settings = True
@@ -39,17 +39,7 @@ class _Pipenv(Tool):
     are_lock_indexes_known = False
 
     project_file = "Pipfile"
-    index_tables = ((project_file, ("source",)),)
-    index_choice = IndexChoice.ONE_SOURCE
-    install_command = "install"
-    install_command_for_lock = "sync"
-    options_for_everything = ("--dev",)
     may_omit_locked_groups = True
-    names_python_in_project = True
-
-    def index_role(self, row: Table, position: int) -> tuple[bool, bool]:
-        # Packages that name no source come from the first one.
-        return position > 0, False
 
     def own_proxy(self, command: CommandLine, scripts: Mapping[Path, Table]) -> Path | None:
         environ = command.environ
@@ -67,10 +57,6 @@ class _Pipenv(Tool):
             # reads the one in the working folder.
             paths = [command.folder / ".env", *([pipfile.with_name(".env")] if pipfile else [])]
         return next((path for path in paths if re.search(_PROXY_VARIABLE, text_of(path))), None)
-
-    def default_indexes(self, folder: Path, environ: Mapping[str, str]) -> list[Any]:
-        sources = rows(read_toml(folder / self.project_file), "source")
-        return [environ.get("PIPENV_PYPI_MIRROR"), *(row.get("url") for row in sources[:1])]
 
 
 PIPENV = _Pipenv()

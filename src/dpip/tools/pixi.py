@@ -8,12 +8,12 @@ from __future__ import annotations
 
 import os
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from dpip.base.files.upwards import upwards
 from dpip.tools.calls import possible_options
-from dpip.tools.files import PROJECT_FILE, Table, array, read_toml, table
-from dpip.tools.model import CommandLine, NamedIndex, Tool
+from dpip.tools.files import PROJECT_FILE, Table, read_toml, table
+from dpip.tools.model import CommandLine, Tool
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -31,34 +31,18 @@ class _Pixi(Tool):
     project_file = "pixi.toml"
 
     def lock_files(self, command: CommandLine) -> list[Path] | None:
-        folder, _ = self._workspace(command)
+        folder, _ = self.workspace(command)
         return [folder / self.lock_name] if folder else None
 
-    def indexes(self, command: CommandLine) -> Iterator[NamedIndex]:
-        _, manifest = self._workspace(command)
-        # `[project]` is the earlier name of `[workspace]`.
-        parts: list[Any] = [manifest, manifest.get("workspace"), manifest.get("project")]
-        parts += table(manifest, "feature").values()
-        for part in parts:
-            options = table(part, "pypi-options")
-            for url in filter(
-                None, (options.get("index-url"), *array(options, "extra-index-urls"))
-            ):
-                yield NamedIndex(str(url), self.name, for_all_names=True)
-            for target in (part, *table(part, "target").values()):
-                for requirement in table(target, "pypi-dependencies").values():
-                    if url := table(requirement).get("index"):
-                        yield NamedIndex(str(url), self.name)
-
     def settings_files(self, command: CommandLine) -> Iterator[Path]:
-        workspace, _ = self._workspace(command)
+        workspace, _ = self.workspace(command)
         return (path for path in self._manifests(command) if path.is_relative_to(workspace or path))
 
     def environments(self, command: CommandLine) -> list[Path]:
-        folder, _ = self._workspace(command)
+        folder, _ = self.workspace(command)
         return [*folder.glob(".pixi/envs/*")] if folder else []
 
-    def _workspace(self, command: CommandLine) -> tuple[Path | None, Table]:
+    def workspace(self, command: CommandLine) -> tuple[Path | None, Table]:
         """Return the folder of the workspace that a command's pixi would use, and its manifest."""
         if not command.may_start(self):
             return None, {}

@@ -3,17 +3,16 @@
 from __future__ import annotations
 
 import contextlib
-import os
 import re
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
 from dpip.base.files.upwards import is_foreign, upwards
 from dpip.base.system.places import uv_data
 from dpip.tools.calls import UV_PROGRAMS, Call, granted_by_all, is_proxy_variable
 from dpip.tools.files import PROJECT_FILE, Table, read_toml, table
-from dpip.tools.model import CommandLine, IndexChoice, Tool, UserAgent
+from dpip.tools.model import CommandLine, Tool, UserAgent
 from dpip.tools.uv_commands import SUBCOMMANDS, UNKNOWN, advice_for, group_of
 from dpip.tools.uv_folders import possible_folders, project_of
 from dpip.tools.uv_settings import readings, settings_of_call, settings_of_uv
@@ -22,7 +21,6 @@ from dpip.tools.uv_workspace import workspace_root
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping
 
-    from dpip.base.http.invitation import Invitation
 
 SYNC_DOWNLOADS = 16
 """Files that `uv sync` downloads at a time through the proxy."""
@@ -39,7 +37,6 @@ class _Uv(Tool):
     programs = UV_PROGRAMS
     timeout_variables = ("UV_HTTP_TIMEOUT",)
     is_set_up = True
-    reads_uv_settings = True
 
     agents = ("uv",)
     locks_the_asked_index = True
@@ -54,12 +51,6 @@ class _Uv(Tool):
     locks_again = True
 
     project_file = PROJECT_FILE
-    index_tables = (("uv.toml", ("index",)), (PROJECT_FILE, ("tool", "uv", "index")))
-    index_choice = IndexChoice.BY_STRATEGY
-    install_command = "sync"
-    options_for_everything = ("--all-packages", "--all-extras", "--all-groups")
-    package_switch = "package"
-    manages_pythons = True
 
     def user_agent(self, header: str) -> UserAgent:
         named = re.search(r'"subcommand":\[([^\]]{0,100})', header)
@@ -108,12 +99,6 @@ class _Uv(Tool):
         bases = possible_folders(command.argv, command.folder, command.environ)
         paths = [base / f"{script}.lock" for base in bases for script in scripts if script]
         return [*paths, (workspace_root(project) or project) / self.lock_name]
-
-    def index_role(self, row: Table, position: int) -> tuple[bool, bool]:
-        return bool(row.get("explicit")), bool(row.get("default"))
-
-    def credentials_prefix(self, index_name: str) -> str:
-        return f"UV_INDEX_{index_name}"
 
     def trusted_hosts(self, command: CommandLine) -> list[str]:
         def in_settings(call: Call) -> list[str]:
@@ -177,23 +162,6 @@ class _Uv(Tool):
         for call in command.calls_of(self):
             words += [*call.started, *(argument.value for argument in call.arguments)]
         return named_tools(words, command.environ)
-
-    def default_indexes(self, folder: Path, environ: Mapping[str, str]) -> list[Any]:
-        default = settings_of_uv((), folder, environ).default_index
-        return [default.url] if default else []
-
-    def settings_beside(self, path: Path, environ: Mapping[str, str]) -> dict[Path, Table]:
-        folder = Path(os.path.normpath(path.absolute().parent))
-        # A project is read with the settings of its workspace, and a script only with its own.
-        read = (workspace_root(folder) or folder) if path.name == PROJECT_FILE else None
-        files = settings_of_uv((), folder, environ).files
-        return {each: settings for each, settings in files.items() if each.parent != read}
-
-    def how_to_name_index(self, team: Invitation) -> str:
-        return (
-            f'add [[tool.uv.index]] with name = "team" and url = "{team.private_url}" to'
-            " pyproject.toml, without `explicit`"
-        )
 
 
 UV = _Uv()

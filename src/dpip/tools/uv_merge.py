@@ -3,26 +3,19 @@
 uv's order of priority is: variables, then for `uv pip` the tables `pip` of all files, then the rest
 of all files. Lists and tables are joined in that order, and of other values the first one counts.
 
-Indexes have three spellings. uv takes all of `index`, then all of `extra-index-url`, then
-`index-url`. So a row in the user's file comes before the project's `extra-index-url`, and even
-before UV_EXTRA_INDEX_URL. Only `uv pip` takes all variables before all files. The first index of
-each name counts, and so does the first default index. That one is asked last, and the other default
-indexes are not asked at all.
-
 The files may be a stranger's, so a value may have any type. `make oracle-uv` compares all this with
 the real uv.
 """
 
 from __future__ import annotations
 
-import re
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from dpip.tools.files import Table, table
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Mapping
+    from collections.abc import Mapping
     from pathlib import Path
 
 ALL = ":all:"
@@ -61,7 +54,6 @@ OF_PROJECTS = frozenset(
     | {"build-constraint-dependencies", "environments", "required-environments"}
 )
 """Only `uv pip` takes these from its settings. Other commands take those of the workspace."""
-_INDEX_KEYS = ("index", "extra-index-url", "index-url")
 _ADDED_BY_PIP = frozenset({"no-binary", "no-build"})
 """In the table `pip`, these add to the keys of the same name, and do not replace them."""
 
@@ -81,21 +73,6 @@ class UvSetting(NamedTuple):
     def keys(self) -> tuple[str, ...]:
         """The way to it within uv.toml or `[tool.uv]`."""
         return ("pip", self.key) if self.is_of_pip else (self.key,)
-
-
-class UvIndex(NamedTuple):
-    """An index, in any spelling."""
-
-    url: str
-    """As written, so it may have credentials, or be a path."""
-    setting: UvSetting
-    name: str = ""
-    is_default: bool = False
-    """Whether it takes the place of the public index."""
-    is_explicit: bool = False
-    """Whether it is only for the packages that name it."""
-    is_flat: bool = False
-    """Whether it is one page or folder with the files of all its projects."""
 
 
 class UvSettings:
@@ -118,7 +95,7 @@ class UvSettings:
     ) -> None:
         self.files = files
         self._environ = environ
-        self._is_for_pip = is_for_pip
+        self.is_for_pip = is_for_pip
         self._root = root or {}
 
     def for_pip(self) -> UvSettings:
@@ -156,7 +133,7 @@ class UvSettings:
         return found
 
     def _is_read(self, setting: UvSetting) -> bool:
-        if self._is_for_pip:
+        if self.is_for_pip:
             return setting.file is None or setting.file in self.files
         if setting.key in OF_PROJECTS and setting.file not in self._root:
             return False
@@ -184,69 +161,6 @@ class UvSettings:
         if not any(each.value is False for each in own):
             names += self.joined(f"{key}-package")
         return [ALL] if ALL in names else list(map(str, names))
-
-    @property
-    def written_indexes(self) -> list[UvIndex]:
-        """The indexes in all of `written`, for callers that must not miss any."""
-        return self._indexes_in(self.written)
-
-    @cached_property
-    def declared_indexes(self) -> list[UvIndex]:
-        """The indexes in force by priority, also explicit ones and unused default ones."""
-        found: dict[str | int, UvIndex] = {}
-        for position, index in enumerate(self._indexes_in(self.in_force)):
-            found.setdefault(index.name or position, index)
-        return list(found.values())
-
-    @property
-    def default_index(self) -> UvIndex | None:
-        """The index in the place of the public one; None if there is none that isn't explicit."""
-        usable = (each for each in self.declared_indexes if not each.is_explicit)
-        return next((each for each in usable if each.is_default), None)
-
-    @property
-    def indexes(self) -> list[UvIndex]:
-        """The indexes that uv asks for any package, in its order, without an implied public one."""
-        if self.value("no-index") is True:
-            return []
-        extra = [each for each in self.declared_indexes if not each.is_default]
-        default = [each for each in self.declared_indexes if each.is_default][:1]
-        return [each for each in (*extra, *default) if not each.is_explicit]
-
-    def _indexes_in(self, settings: Iterable[UvSetting]) -> list[UvIndex]:
-        def priority(setting: UvSetting) -> tuple[bool, int]:
-            # UV_DEFAULT_INDEX stands for a row of `index`.
-            key = "index" if setting.variable == "UV_DEFAULT_INDEX" else setting.key
-            return self._is_for_pip and setting.file is not None, _INDEX_KEYS.index(key)
-
-        ordered = sorted((each for each in settings if each.key in _INDEX_KEYS), key=priority)
-        found = [index for setting in ordered for index in _indexes_of(setting) if index.url]
-        # In place of a URL, a variable may have the name of any index in a file.
-        by_name = {each.name: each for each in reversed(found) if each.setting.file is not None}
-        for position, index in enumerate(found):
-            if index.setting.file is None and (named := by_name.get(index.url)):
-                found[position] = named._replace(
-                    setting=index.setting, is_default=index.is_default, is_explicit=False
-                )
-        return found
-
-
-def _indexes_of(setting: UvSetting) -> Iterator[UvIndex]:
-    for item in setting.value if isinstance(setting.value, list) else [setting.value]:
-        if isinstance(item, dict):
-            yield UvIndex(
-                str(item.get("url", "")),
-                setting,
-                name=str(item.get("name", "")),
-                is_default=bool(item.get("default")),
-                is_explicit=bool(item.get("explicit")),
-                is_flat=item.get("format") == "flat",
-            )
-        elif isinstance(item, str):
-            # A variable may give its index a name, as in "acme=https://index.example/simple".
-            named = re.fullmatch(r"([\w.-]+)=(.*)", item) if setting.file is None else None
-            name, url = named.groups() if named else ("", item)
-            yield UvIndex(url, setting, name, is_default=setting.key == "index-url")
 
 
 def _value_of_variable(name: str, environ: Mapping[str, str]) -> bool | str | list[str]:

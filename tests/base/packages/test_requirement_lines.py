@@ -9,8 +9,8 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
+from dpip.base.files.text import decode
 from dpip.base.packages.requirement_lines import UnsafeLine, format_line
-from dpip.projects.files import decode
 from dpip.resolver.formats.requirements_txt import logical_lines
 
 PIECES = [*"a \t\n\r\f\x1c\x85\u2028\0#;\\'\"-=", " -i", "${A}", "://", "coding:utf-7", "+AAo-"]

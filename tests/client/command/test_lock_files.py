@@ -8,14 +8,14 @@ from pathlib import Path
 import pytest
 from tests.lib.stand_ins import recorded_calls
 
+from dpip.base.files.text import MAX_SIZE
 from dpip.client.command import lock_files
 from dpip.client.command.command_files import ToolCommand
 from dpip.client.command.lock_files import MAX_CACHED_LOCKS, LockText, summary_of
 from dpip.client.command.locked_hashes import allowed_hashes, hashes_in_files
 from dpip.client.command.named_files import NamedFile, named_files
 from dpip.client.command.project_indexes import extra_indexes
-from dpip.projects.files import MAX_SIZE
-from dpip.tools import NamedIndex
+from dpip.projects.model import Index
 
 INDEX = "https://index.example/simple/"
 URL = "https://files.example/lamp-1.0+cpu-py3-none-any.whl"
@@ -65,7 +65,9 @@ def test_the_spelling_of_a_lock_file_does_not_matter(
     files = named_files(command)
     assert files.get(URL) == files.get(URL.replace("+", "%2B")) == NamedFile(HASH, is_direct=False)
     assert files.origins == {"https://files.example"}
-    assert extra_indexes(command) == [NamedIndex(INDEX, file_origin="https://files.example/")]
+    assert extra_indexes(command) == [
+        Index(INDEX, is_explicit=True, file_origin="https://files.example/")
+    ]
     assert dict(allowed_hashes(command)) == {"lamp": [HASH]}
     assert hashes_in_files(command) == {HASH}
 

@@ -1,4 +1,4 @@
-"""The indexes of a project count as for its own tool, or a warning says that they do not."""
+"""The indexes of a project count as for its own tool, or the command stops."""
 
 from __future__ import annotations
 
@@ -20,27 +20,41 @@ def test_a_flat_index_does_not_lose_in_silence(resolve: Resolve, is_default: boo
     resolve.add_to_folder("wheels", wheel("inhouse", "1.0"))
     row = f'[[tool.uv.index]]\nurl = "wheels"\nformat = "flat"\ndefault = {str(is_default).lower()}'
     Path("pyproject.toml").write_text(project("app", "inhouse", more=row))
-    printed = resolve("pyproject.toml")
+    printed = resolve("pyproject.toml", code=0 if is_default else 2)
+    assert not resolve.index.requests
     if is_default:
-        assert (printed.pins, resolve.index.requests) == ({"inhouse": "1.0"}, [])
+        assert printed.pins == {"inhouse": "1.0"}
     else:
-        assert "a newer version on an index wins" in printed.err
+        assert "add --no-config" in printed.err
+        assert "a newer version on an index wins" in resolve("pyproject.toml --no-config").err
 
 
 def test_a_primary_source_beside_another_default_index(checkout: Checkout) -> None:
     checkout.write({"pyproject.toml": project("app", "inhouse", more=PRIMARY)})
     checkout.write({"dev.in": f"--index-url {checkout.public.url}"})
     assert checkout.pins("dev.in pyproject.toml") == ["inhouse==1.0"]
-    checkout.pins("pyproject.toml dev.in")
-    assert f"{checkout.own.url} is ignored as the default index" in checkout.stderr
-    mirror = (
-        f'[[tool.poetry.source]]\nname = "m"\nurl = "{checkout.public.url}"\npriority = "default"\n'
-    )
-    checkout.write({"pyproject.toml": project("app", "inhouse", more=mirror + PRIMARY)})
+    assert checkout.pins("pyproject.toml dev.in") == ["inhouse==1.0"]
     assert checkout.pins("pyproject.toml") == ["inhouse==1.0"]
-    checkout.write({"dev.in": "--index-url OWN_INDEX"})
-    checkout.pins("dev.in pyproject.toml")
-    assert "is ignored as the default index" in checkout.stderr
+    assert f"--extra-index-url {checkout.own.url}" in checkout.run("resolve pyproject.toml")
+
+
+def test_pypi_does_not_compete_with_an_extra_index_of_the_command(checkout: Checkout) -> None:
+    with FixtureIndex() as other:
+        tables = PRIMARY.replace("OWN_INDEX", other.url) + PYPI
+        checkout.write({"pyproject.toml": project("app", "inhouse", more=tables)})
+        assert checkout.pins(f"pyproject.toml --extra-index-url {checkout.own.url}") == [
+            "inhouse==1.0"
+        ]
+    assert not checkout.public.count("/simple/inhouse")
+
+
+def test_a_line_that_is_a_variable_is_written_as_it_is(checkout, monkeypatch):
+    monkeypatch.setenv("EXTRA", f"--extra-index-url {checkout.own.url}")
+    checkout.write({"a.in": "${EXTRA}\ninhouse"})
+    output = checkout.run("resolve a.in")
+    assert "${EXTRA}" in output.splitlines()
+    assert checkout.own.url not in output
+    assert "put only the URL" in checkout.error("a.in --format pylock")
 
 
 @pytest.mark.parametrize("priority", ["primary", "explicit"])
@@ -48,8 +62,8 @@ def test_a_package_that_poetry_takes_from_pypi(checkout: Checkout, priority: str
     tables = f'{PRIMARY}{PYPI}priority = "{priority}"\n'
     tables += '[tool.poetry.dependencies]\nlamp = {source = "pypi"}'
     checkout.write({"pyproject.toml": project("app", "lamp", "inhouse", more=tables)})
-    assert checkout.pins("pyproject.toml") == ["inhouse==1.0", "lamp==2.0"]
-    assert ("priority is ignored" in checkout.stderr) == (priority == "explicit")
+    inhouse = "inhouse==1.0" if priority == "explicit" else "inhouse==9.0"
+    assert checkout.pins("pyproject.toml") == [inhouse, "lamp==2.0"]
 
 
 def test_an_explicit_pypi_is_not_asked_for_other_packages(resolve: Resolve) -> None:

@@ -31,7 +31,6 @@ from dpip.client.proxy.routing import Routing
 from dpip.ipc.admin import END_COMMAND
 from dpip.ipc.certificates import ProxyCertificates, trusted
 from dpip.ipc.owner import Owner
-from dpip.tools import NamedIndex
 from dpip.tools.pip import PIP
 
 LAMP, FORGED = Wheel("lamp", "1.0", "company"), Wheel("lamp", "1.0", "stranger")
@@ -98,7 +97,10 @@ class ProxiedNode:
         certificate = ProxyCertificates({COMPANY, STORE}, self.folder, self.folder)
         started = time.time() if is_install else None
         access = node_access(self.node.url, Owner(self.node.home).token(), started=started)
-        extra = [NamedIndex(index, file_origin=f"https://{host}") for host in (COMPANY, STORE)]
+        extra = [
+            Index(index, is_explicit=True, file_origin=f"https://{host}")
+            for host in (COMPANY, STORE)
+        ]
         context = ssl.create_default_context(cadata=trusted(bundle, certificate.path).decode())
         proxy = Proxy(Routing(access, [], settings, extra, has_rules=has_rules, named_files=named))
         with in_threads(proxy, certificate):

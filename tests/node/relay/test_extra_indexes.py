@@ -25,9 +25,9 @@ from dpip.client.command.command_files import ToolCommand
 from dpip.client.command.project_indexes import extra_indexes
 from dpip.home import Home
 from dpip.ipc.relay_protocol import RELAY, RelayContext
+from dpip.projects.model import Index
 from dpip.simple.client import IndexClient
 from dpip.simple.repository import AccessDenied, ProjectNotFound
-from dpip.tools import NamedIndex
 
 SPECIAL = wheel("demo", "1.1+cpu", requires=["needed"])
 SOURCES = {
@@ -235,10 +235,12 @@ def test_indexes_are_found_in_variables_arguments_and_files(tmp_path: Path) -> N
     command = ["pip", "install", "-r", "outer.txt", "--index-url=https://known.invalid/simple"]
     environ = {"UV_INDEX": "a=https://me:x@A.invalid:443/", "PIP_CONFIG_FILE": os.devnull}
     assert extra_indexes(ToolCommand(command, tmp_path, environ)) == [
-        NamedIndex("https://a.invalid/", for_all_names=True, name="a", read_by="uv"),
-        NamedIndex("https://known.invalid/simple/"),
-        NamedIndex("https://inner.invalid/simple/", for_all_names=True),
-        NamedIndex("https://locked.invalid/cpu/", file_origin="https://files.invalid/"),
+        Index("https://a.invalid/"),
+        Index("https://known.invalid/simple/", is_explicit=True),
+        Index("https://inner.invalid/simple/"),
+        Index(
+            "https://locked.invalid/cpu/", is_explicit=True, file_origin="https://files.invalid/"
+        ),
     ]
 
 

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from dpip.projects.files import decode
+from dpip.base.files.text import decode
 from dpip.resolver.formats.requirement import InvalidRequirement
 from dpip.resolver.formats.requirements_txt import (
     BadLine,

@@ -11,6 +11,7 @@ import tomllib
 from typing import TYPE_CHECKING, Any
 
 from dpip.base.errors import UsageError
+from dpip.base.files.text import read_text
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, MutableMapping
@@ -60,7 +61,7 @@ def read_document(path: Path) -> TOMLDocument:
     import tomlkit  # noqa: PLC0415 - slow to import, and most commands edit nothing
 
     try:
-        return tomlkit.parse(path.read_bytes().decode() if path.is_file() else "")
+        return tomlkit.parse(read_text(path) if path.is_file() else "")
     except (OSError, ValueError, tomlkit.exceptions.TOMLKitError) as error:
         raise UsageError(f"cannot read {path}: {error}") from None
 

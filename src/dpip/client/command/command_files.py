@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING
 
 from dpip.base.errors import UsageError
 from dpip.base.files.output import is_stream
+from dpip.base.files.text import text_of
 from dpip.client.command.lock_files import LockSummary, LockText, summary_of
 from dpip.projects.files import ProjectFiles
 from dpip.resolver.formats.toml_document import TomlDocument, script_metadata
@@ -88,7 +89,7 @@ class ToolCommand(CommandLine):
         documents = {}
         for path in self.files.scripts:
             with suppress(UsageError):
-                documents[path] = script_metadata(read_text(path), path.name)
+                documents[path] = script_metadata(text_of(path), path.name)
         return documents
 
     def summaries(self, locks: Iterable[LockText]) -> list[LockSummary]:
@@ -101,14 +102,7 @@ class ToolCommand(CommandLine):
 
     def project_text(self, name: str) -> str:
         """Return the text of the nearest file called `name` in or above the project, or ""."""
-        return read_text(path) if (path := nearest(name, self.project)) else ""
-
-
-def read_text(path: Path) -> str:
-    """Return the text of a regular file; empty if it cannot be read, which its tool reports."""
-    with suppress(UsageError):
-        return ProjectFiles().text(path) if os.path.lexists(path) else ""
-    return ""
+        return text_of(path) if (path := nearest(name, self.project)) else ""
 
 
 def read_files(command: Sequence[str], folder: Path, environ: Mapping[str, str]) -> CommandFiles:

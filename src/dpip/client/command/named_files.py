@@ -24,16 +24,19 @@ from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import unquote
 
 from dpip.base.archive_suffixes import ARCHIVE_PATTERN, ARCHIVE_SUFFIXES
+from dpip.base.files.text import text_of
 from dpip.base.http.urls import Origin, index_root, origin_of, without_credentials
 from dpip.base.secrets.url_secrets import expand_variables
-from dpip.client.command.command_files import CommandFiles, ToolCommand, read_text
 from dpip.client.command.lock_files import LockText
 from dpip.tools import TOOLS, unwrapped
 from dpip.tools.calls import possible_words
 from dpip.tools.files import PROJECT_FILE
+from dpip.tools.uv import UV
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping
+
+    from dpip.client.command.command_files import CommandFiles, ToolCommand
 
 MAX_LINK_PAGES = 32
 
@@ -207,7 +210,7 @@ def named_files(command: ToolCommand) -> NamedFiles:
                 result.add_locked_archive(url, set(hashes), locks)
     texts = list(project_texts(command))
     for script in files.scripts:
-        texts += re.findall(_SCRIPT_METADATA, read_text(script))
+        texts += re.findall(_SCRIPT_METADATA, text_of(script))
     for text in texts:
         for url in _archive_urls_in(text):
             # A project names a URL without a hash. Keep the lock file's entry, which has one.
@@ -233,11 +236,11 @@ def _renews_lock(command: ToolCommand) -> bool:
 def lock_texts(command: ToolCommand, files: CommandFiles) -> list[LockText]:
     """Return the lock files of a command: those it names, and those of its scripts and project."""
     script_locks = [Path(f"{script}.lock") for script in files.scripts]
-    locks = [*files.locks, *(LockText(path.name, read_text(path)) for path in script_locks)]
+    locks = [*files.locks, *(LockText(path.name, text_of(path)) for path in script_locks)]
     # uv.lock counts only for a command that may install from it. The lock file of a stranger's
     # repository must not choose the files for `uv pip install`, which uses no project.
     inner = unwrapped(command)
-    if inner.uses_project and (inner.tool.reads_uv_settings or not inner.tool.is_known):
+    if inner.uses_project and (inner.tool is UV or not inner.tool.is_known):
         locks.append(command.uv_lock())
     return locks
 
@@ -249,9 +252,9 @@ def project_texts(command: ToolCommand) -> Iterator[str]:
     # As in `pip install -e .[test]` and `uv pip install -r pyproject.toml`.
     for arg in possible_words(command.argv):
         if arg.endswith("pyproject.toml"):
-            yield read_text(command.folder / arg)
+            yield text_of(command.folder / arg)
         elif arg.startswith((".", "/")):
-            yield read_text(command.folder / arg.partition("[")[0] / "pyproject.toml")
+            yield text_of(command.folder / arg.partition("[")[0] / "pyproject.toml")
 
 
 def _add_urls_in_argument(files: NamedFiles, argument: str, environ: Mapping[str, str]) -> None:

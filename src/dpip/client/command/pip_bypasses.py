@@ -35,6 +35,7 @@ from dpip.client.command.pip_commands import LOCAL, REMOTE
 from dpip.tools import TOOLS
 from dpip.tools.calls import is_proxy_variable, passed_to_pip
 from dpip.tools.pip import PIP
+from dpip.tools.uv import UV
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
@@ -69,7 +70,7 @@ class PipOption(NamedTuple):
 def unsafe_options(command: ToolCommand) -> list[PipOption]:
     """Return the options that a pip of this command would get, except those known to be safe."""
     calls = _pip_calls(command)
-    if command.tool.reads_uv_settings and not command.may_start(PIP) and not calls:
+    if command.tool is UV and not command.may_start(PIP) and not calls:
         # The command is uv and starts no pip, and uv does not read pip's settings.
         return []
     options = [option for call in calls if not _is_local(call) for option in _options_in_call(call)]
@@ -114,7 +115,7 @@ def first_real_pip_option(options: Sequence[PipOption], command: ToolCommand) ->
 
 def _pip_calls(command: ToolCommand) -> list[Call]:
     """Return the command itself if it is pip, and each pip inside it that may ask an index."""
-    if command.tool.takes_pip_options:
+    if command.tool is PIP:
         return command.calls_of(PIP)
     return [call for call in command.calls_of(PIP) if not REMOTE.isdisjoint(call.argv)]
 

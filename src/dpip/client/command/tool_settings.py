@@ -11,9 +11,9 @@ import re
 from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.base.errors import UsageError
+from dpip.base.files.text import text_of
 from dpip.base.pip.config import connection_settings, settings_on
 from dpip.base.system.places import expand_home
-from dpip.client.command.command_files import read_text
 from dpip.resolver.formats.toml_document import BadProject, script_metadata
 from dpip.tools import TOOLS, user_agent
 from dpip.tools.calls import granted_by_all
@@ -114,7 +114,7 @@ def unknown_settings(command: ToolCommand) -> str:
                 return f"{path} cannot be read: {reason}"
     for path in command.files.scripts:
         try:
-            script_metadata(read_text(path), str(path))
+            script_metadata(text_of(path), str(path))
         except BadProject as error:
             return error.message
         except UsageError:

@@ -8,8 +8,9 @@ from __future__ import annotations
 from itertools import islice
 from typing import TYPE_CHECKING
 
+from dpip.base.files.text import text_of
 from dpip.base.git.sources import GitSource, sources_in
-from dpip.client.command.command_files import MAX_FILES, read_text
+from dpip.client.command.command_files import MAX_FILES
 from dpip.client.command.lock_files import LockText, packages_in, repositories_of
 from dpip.client.command.named_files import lock_texts, project_texts
 from dpip.tools import TOOLS
@@ -25,7 +26,7 @@ def git_sources(command: ToolCommand) -> list[GitSource]:
     URLs that are not safe to pass to git are left out.
     """
     files = command.files
-    texts = [*command.argv, *project_texts(command), *map(read_text, files.scripts)]
+    texts = [*command.argv, *project_texts(command), *map(text_of, files.scripts)]
     texts += [line.requirement.url for line in files.requirements]
     locks = lock_texts(command, files)
     # Some tools read their usual lock file, even from a parent folder, unless the command names
@@ -38,7 +39,7 @@ def git_sources(command: ToolCommand) -> list[GitSource]:
             locks.append(LockText(tool.lock_name, command.project_text(tool.lock_name)))
     if not command.tool.is_known:
         for pattern in ("*requirements*.txt", "requirements/*.txt"):
-            texts += map(read_text, islice(command.project.glob(pattern), MAX_FILES))
+            texts += map(text_of, islice(command.project.glob(pattern), MAX_FILES))
     sources = [source for text in texts for source in sources_in(text)]
     for lock in locks:
         # A summary is the cached result of parsing a lock file. Each of its repositories is a URL

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
 from dpip.base.files import toml
+from dpip.base.files.text import read_text
 from dpip.base.http.invitation import Invitation
 from dpip.client.once import is_first
 from dpip.home import Home
@@ -83,7 +84,7 @@ def warn_that_members_ignore_mirror_rules(home: Path) -> None:
     and not at every invitation or hourly sync.
     """
     try:
-        rules = toml.parse(Home(home).mirror_config.read_text("utf-8")).get("mirror")
+        rules = toml.parse(read_text(Home(home).mirror_config)).get("mirror")
     except (OSError, ValueError):
         return  # There is no mirror, or its own commands report the error.
     if not isinstance(rules, dict) or not rules.keys() - {"publish", "deny"}:

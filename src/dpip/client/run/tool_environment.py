@@ -81,8 +81,8 @@ if TYPE_CHECKING:
 
     from dpip.client.proxy.report import ProxyReport
     from dpip.ipc.answers import ProxyPlan
+    from dpip.projects.model import Index
     from dpip.settings import Settings
-    from dpip.tools import NamedIndex
 
 
 class _NodeFacts(NamedTuple):
@@ -91,7 +91,7 @@ class _NodeFacts(NamedTuple):
     link: NodeLink
     plan: ProxyPlan
     """Which indexes the node answers for, and whether it has rules, routes and snapshots."""
-    extra_indexes: list[NamedIndex]
+    extra_indexes: list[Index]
     """The command's indexes, except those that the node always answers for."""
     is_named: bool
     """Whether a tool may have the node's own URL, from `dpip setup` or from the user."""
@@ -107,7 +107,7 @@ class _NodeFacts(NamedTuple):
 class _RoutingChoices(NamedTuple):
     """Which of a command's requests go through the node."""
 
-    relayed_indexes: list[NamedIndex]
+    relayed_indexes: list[Index]
     direct_indexes: set[str]
     origins: list[str]
     """The origins of the node's own indexes, and of the command's `files`."""
@@ -361,7 +361,7 @@ def _expects_any_url(
 
 
 def _is_relayed(
-    index: NamedIndex, settings: Settings, plan: ProxyPlan, *, tool_has_certificates: bool
+    index: Index, settings: Settings, plan: ProxyPlan, *, tool_has_certificates: bool
 ) -> bool:
     """Return whether the tool reaches an extra index through the node, rather than directly."""
     if plan["has_routes"] and index.for_all_names:
@@ -408,7 +408,7 @@ def _node_access(command: ToolCommand, node: _NodeFacts, settings: Settings) -> 
     # often the command's builds ask for it. That suits only `pip install` and `pip download`: any
     # other command may run for hours, or upload a release and then install it.
     started = None
-    if command.tool.takes_pip_options and command.call.subcommand in INSTALLS:
+    if command.tool is PIP and command.call.subcommand in INSTALLS:
         started = time.time()
     link, plan = node.link, node.plan
     is_offline = plan.get("is_offline", False)

@@ -13,8 +13,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import UsageError
+from dpip.base.files.text import text_of
 from dpip.base.system.children import run
-from dpip.client.command.command_files import ToolCommand, read_text
+from dpip.client.command.command_files import ToolCommand
 from dpip.client.proxy.blocked_pypi import mirror_hint
 from dpip.client.proxy.report import ProxyReport
 from dpip.client.run.failure import (
@@ -149,4 +150,4 @@ def _run_behind_proxy(argv: Sequence[str], session: NodeSession) -> int:
 def _lock_texts(command: CommandLine) -> list[str] | None:
     """Return the contents of all files into which a command may write URLs; None if unknown."""
     paths = lock_files_of(command)
-    return None if paths is None else [*map(read_text, paths)]
+    return None if paths is None else [*map(text_of, paths)]

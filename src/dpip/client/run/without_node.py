@@ -39,6 +39,7 @@ from dpip.client.node.options import index_url_and_offline
 from dpip.home import Home
 from dpip.settings import saved
 from dpip.store.state.rules_in_force import RulesInForce, mark_for_shells
+from dpip.tools.pip import PIP
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -90,7 +91,7 @@ def _check_pip_options(command: ToolCommand, settings: Settings, additions: Tool
         message, hint = f"{bypass.shown} bypasses the node", BYPASSES[bypass.name]
         # The command itself takes pip's options, so no part of it would use the node. In a home
         # without rules, the caller catches the error and runs pip as it is.
-        if command.tool.takes_pip_options:
+        if command.tool is PIP:
             raise BypassesNode(message, hint=hint)
         # pip is only one of the tools that the command may start. The others can use the node.
         _refuse_or_warn(settings, additions, f"pip's {message}", hint)

@@ -16,6 +16,7 @@ from dpip.base.http.connection_settings import from_environment
 from dpip.base.http.own_urls import OwnUrls
 from dpip.base.http.urls import origin_of, without_credentials
 from dpip.base.units import OFF
+from dpip.projects import uv
 from dpip.tools.files import table
 from dpip.tools.uv import PROXY_VARIABLE as PROXY_VARIABLE  # noqa: PLC0414
 from dpip.tools.uv_merge import UvSettings, is_variable_on
@@ -149,7 +150,7 @@ def plain_uv(
         if OwnUrls(node_url).is_node(str(row.get("url")))
     }
     # `uv pip` may have a default index of its own.
-    defaults = filter(None, (settings.default_index, settings.for_pip().default_index))
+    defaults = filter(None, (uv.default_index(settings), uv.default_index(settings.for_pip())))
     unproxied = (each.url for each in defaults if each.url.rstrip("/") not in proxied_indexes)
     if default_index := next(unproxied, ""):
         # The user has chosen a default index for which the node is no proxy.

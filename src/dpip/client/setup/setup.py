@@ -37,6 +37,7 @@ from urllib.parse import urlsplit
 from dpip.base.errors import OutputNotWritable, UsageError
 from dpip.base.files import output, toml
 from dpip.base.files.config_lines import REPLACED, add, add_line, add_more, prepend, restore
+from dpip.base.files.text import text_of
 from dpip.base.http.public_hosts import PublicHosts
 from dpip.base.http.urls import index_root, location_of, without_credentials
 from dpip.base.pip.config import in_file, in_text, pip_files, pip_settings, read_settings
@@ -46,9 +47,7 @@ from dpip.base.system import users
 from dpip.base.system.places import uv_configuration
 from dpip.base.system.programs import find_program
 from dpip.base.system.venv_file import venv_in
-from dpip.client.command.command_files import read_text
 from dpip.client.command.lock_files import LockText, packages_in
-from dpip.client.command.project_indexes import SETUP_INDEX_PREFIX
 from dpip.client.setup import shell_files
 from dpip.client.setup.plain_tools import (
     FIRST_UV_TEXT,
@@ -64,6 +63,7 @@ from dpip.client.setup.shell_check import ShellCheck, home_in, is_for_member
 from dpip.client.setup.versions import printed_version
 from dpip.home import Home
 from dpip.ipc.relay_protocol import INDEX_FOR_LOCKS
+from dpip.projects.uv import SETUP_INDEX_PREFIX
 from dpip.settings import PUBLIC_HOSTS
 from dpip.tools.poetry import poetry_folder
 
@@ -424,7 +424,7 @@ def uv_programs(environ: Mapping[str, str]) -> list[UvProgram]:
 
 def project_uvs(folder: Path) -> list[UvProgram]:
     """Return the versions of uv in a project's `.venv` or uv.lock. tox-uv, say, installs one."""
-    locked = packages_in(LockText("uv.lock", read_text(folder / "uv.lock")))
+    locked = packages_in(LockText("uv.lock", text_of(folder / "uv.lock")))
     versions = (package.version for package in locked if package.name == "uv")
     found_in = dict.fromkeys(map(_version_in, versions), "uv.lock")
     for site_packages in SITE_PACKAGES:

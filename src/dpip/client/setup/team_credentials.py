@@ -28,7 +28,6 @@ from typing import TYPE_CHECKING
 
 from dpip.base.files.config_lines import add_more, append, restore
 from dpip.base.system.places import uv_configuration
-from dpip.client.command.project_indexes import SETUP_INDEX_PREFIX
 from dpip.client.setup.setup import (
     ConfigChange,
     can_each_uv_read_indexes,
@@ -37,6 +36,7 @@ from dpip.client.setup.setup import (
     toml_change,
 )
 from dpip.ipc.owner import with_token
+from dpip.projects.uv import SETUP_INDEX_PREFIX
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping

@@ -18,6 +18,7 @@ from filelock import FileLock, Timeout
 from dpip.base.errors import AlreadyRunning, DpipError, HomeNotWritable, NotRunning, UsageError
 from dpip.base.files import toml
 from dpip.base.files.output import OutputFile
+from dpip.base.files.text import read_text
 from dpip.features.mirror.answers import SYNC, WITHHELD_FILES
 from dpip.features.mirror.dependency_closure import find_closure
 from dpip.features.mirror.required import MirrorInputs, read_inputs
@@ -76,7 +77,7 @@ def read(home: Path) -> ConfiguredMirror:
     """Return the configuration of a home. Raises NoMirror, and UsageError naming the key."""
     path = Home(home).mirror_config
     try:
-        whole = toml.parse(path.read_text("utf-8"))
+        whole = toml.parse(read_text(path))
     except FileNotFoundError:
         raise NoMirror(f"no mirror configured in {home}") from None
     except (OSError, ValueError) as error:

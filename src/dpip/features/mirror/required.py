@@ -7,18 +7,18 @@ from typing import TYPE_CHECKING
 
 from packaging.specifiers import InvalidSpecifier, SpecifierSet
 
+from dpip import projects
 from dpip.base.errors import UsageError
-from dpip.base.http.urls import without_credentials
+from dpip.base.http.urls import is_on_web, without_credentials
 from dpip.features.mirror.rules.filters import Required
 from dpip.projects.files import ProjectFiles
-from dpip.projects.without_builds import read_everything, read_lock
 from dpip.resolver.inputs import sources_of
-from dpip.tools import is_lock
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
     from pathlib import Path
 
+    from dpip.projects.without_builds import Lock
     from dpip.resolver.formats.requirements_txt import Inputs
 
 
@@ -41,14 +41,17 @@ def read_inputs(paths: Iterable[Path]) -> MirrorInputs:
     """Read files for all environments, with all extras and groups. Raises UsageError."""
     mirror_inputs, files = MirrorInputs(), ProjectFiles()
     for path in paths:
-        if is_lock(path.name):
-            _add_lock(path, files, mirror_inputs)
-            continue
-        for inputs, _ in read_everything(path, files, None):
-            if inputs.problems:
-                raise UsageError(f"mirror: {inputs.problems[0]}")
-            _add_requirements(inputs, mirror_inputs)
-            for url in filter(None, (inputs.index_url, *inputs.extra_index_urls)):
+        project = projects.read(path, files)
+        if project.lock is not None:
+            _add_lock(path, project.lock, mirror_inputs)
+        else:
+            for inputs, _ in project.requirements:
+                if inputs.problems:
+                    raise UsageError(f"mirror: {inputs.problems[0]}")
+                _add_requirements(inputs, mirror_inputs)
+        if project.lock is None or project.indexes.is_for_locked:
+            asked = (x.url for x in project.indexes.declared if x.url and not x.is_explicit)
+            for url in (*asked, *filter(is_on_web, project.settings.find_links)):
                 mirror_inputs.indexes[without_credentials(url)] = path
     mirror_inputs.texts = files.texts
     mirror_inputs.required = list(dict.fromkeys(mirror_inputs.required))
@@ -56,8 +59,7 @@ def read_inputs(paths: Iterable[Path]) -> MirrorInputs:
     return mirror_inputs
 
 
-def _add_lock(path: Path, files: ProjectFiles, mirror_inputs: MirrorInputs) -> None:
-    lock = read_lock(path.name, files.text(path), None)
+def _add_lock(path: Path, lock: Lock, mirror_inputs: MirrorInputs) -> None:
     for package in (*lock.packages, *lock.others):
         if package.url:
             mirror_inputs.warnings.append(f"{path}: {package.name} is not from an index")

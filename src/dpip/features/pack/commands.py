@@ -27,7 +27,8 @@ from dpip.features.resolve.indexes import default_index
 from dpip.features.resolve.inputs import make_request, read_inputs
 from dpip.features.resolve.output_file import check_is_no_input
 from dpip.features.resolve.run_resolver import open_resolver
-from dpip.projects.reader import is_project, is_script
+from dpip.projects.reader import is_project
+from dpip.projects.uv import is_script
 from dpip.resolver.errors import BuildFailed, CannotWrite
 
 if TYPE_CHECKING:

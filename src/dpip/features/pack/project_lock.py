@@ -17,14 +17,14 @@ from dpip.base.git.sources import LOCKED_COMMIT, GitSource, requirement_url
 from dpip.base.http.urls import index_root, local_path
 from dpip.features.pack.errors import CannotPack
 from dpip.projects.files import locked_packages
-from dpip.projects.reader import is_project, is_script
+from dpip.projects.reader import is_project
+from dpip.projects.uv import is_script
 from dpip.projects.without_builds import read_lock
 from dpip.projects.workspace import ProjectFolder
 from dpip.resolver import UserRequirement
-from dpip.resolver.inputs import PROJECT_FILE, sources_of
+from dpip.resolver.inputs import sources_of
 from dpip.resolver.search.facts import PackageSource, Requirement
 from dpip.tools import TOOLS
-from dpip.tools.files import read_toml
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
@@ -57,7 +57,7 @@ class ProjectLock:
     def __init__(self, path: Path, given: CommandInputs) -> None:
         self.name = path.name
         self._text = given.files.text(path)
-        self._project = read_toml(path.with_name(PROJECT_FILE))
+        self._project = ProjectFolder(path.parent, given.files).document.data
         self._config = given.index_config
         self._overridden = given.overridden
         self.packages = locked_packages(path.name, self._text)

@@ -203,7 +203,7 @@ def _build(
 ) -> FetchedPlans:
     """Record a trial install of each project; return what was fetched beforehand."""
     # A file that has tasks for both pip and uv needs only one trial.
-    tasks = [task for task in tasks if task.needs.indexes.installer is not Installer.UV_PIP_TOO]
+    tasks = [task for task in tasks if task.needs.installer is not Installer.UV_PIP_TOO]
     # An earlier trial would hide which builds are in question.
     tasks = [replace(task, recordings=()) for task in tasks if not task.project.is_additions]
     fetched = fetch(tasks, loaded, quiet=quiet, for_this_home=True)

@@ -52,7 +52,8 @@ from dpip.features.resolve.run_resolver import (
     with_default_python,
 )
 from dpip.features.resolve.shared_urls import with_shared_urls, with_true_indexes
-from dpip.projects.reader import is_project, is_script
+from dpip.projects.reader import is_project
+from dpip.projects.uv import is_script
 from dpip.resolver import Impossible, UserRequirement
 from dpip.resolver.inputs import (
     ALL,

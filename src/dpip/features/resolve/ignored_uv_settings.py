@@ -28,6 +28,7 @@ from dpip.cli.text import printable
 from dpip.client.environments.target_environment import NoEnvironment, target_python
 from dpip.client.node.own_urls import own_urls
 from dpip.ipc.relay_protocol import SETUP_PREFIX
+from dpip.projects.uv import asked_indexes, declared_indexes, default_index
 from dpip.resolver.inputs import ALL, parse_dependency
 from dpip.resolver.markers.environment import target
 from dpip.simple.names import normalize
@@ -40,8 +41,9 @@ if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Iterator, Mapping
 
     from dpip.features.resolve.inputs import CommandInputs
+    from dpip.projects.model import Index
     from dpip.resolver import UserRequirement
-    from dpip.tools.uv_merge import UvIndex, UvSetting
+    from dpip.tools.uv_merge import UvSetting
 
 _WITH_ONE_VALUE = frozenset(
     {"exclude-newer", "resolution", "prerelease", "index-strategy"}
@@ -119,9 +121,9 @@ def _replacing(
             is_undone = is_single and own.value(setting.key) not in (None, setting.value)
         if is_undone:
             yield setting, "it turns off a setting of the project"
-    for index in own.declared_indexes:
-        is_default = index == own.default_index and not given.options.index_url
-        for other in merged.declared_indexes:
+    for index in declared_indexes(own):
+        is_default = index == default_index(own) and not given.options.index_url
+        for other in declared_indexes(merged):
             if (index.name and index.name == other.name) or (is_default and other.is_default):
                 if (other.url, other.is_default) != (index.url, index.is_default):
                     yield other.setting, "it replaces an index of the project"
@@ -157,13 +159,13 @@ def _location(setting: UvSetting, written: str) -> str:
 # -- indexes
 
 
-def _indexes(merged: UvSettings, given: CommandInputs) -> list[UvIndex]:
+def _indexes(merged: UvSettings, given: CommandInputs) -> list[Index]:
     """Return the indexes that uv would ask with this command line, in its order."""
     if given.options.no_index:
         return []
     found = [
         each._replace(url=_location(each.setting, each.url))
-        for each in merged.indexes
+        for each in asked_indexes(merged)
         if not (each.is_default and given.options.index_url)
     ]
     # In the last place, such an index changes nothing. Before another one, it hides packages.
@@ -172,7 +174,7 @@ def _indexes(merged: UvSettings, given: CommandInputs) -> list[UvIndex]:
     return found
 
 
-def _option(index: UvIndex) -> str:
+def _option(index: Index) -> str:
     """Return the option that makes dpip ask an index."""
     if index.is_flat:
         return "--find-links"
@@ -184,7 +186,7 @@ def _stands_for_default(url: str) -> bool:
     return is_public_index(url) or own_urls(settings.load()).find(url) is not None
 
 
-def _is_asked(index: UvIndex, given: CommandInputs) -> bool:
+def _is_asked(index: Index, given: CommandInputs) -> bool:
     """Return whether the command gets the packages of an index, or those of its own mirror."""
     config = given.index_config
     places = config.find_links if index.is_flat else config.indexes
@@ -197,7 +199,7 @@ def _is_asked(index: UvIndex, given: CommandInputs) -> bool:
     return index_root(index.url) in given.node.served_index_urls() - {None}
 
 
-def _has_same_order(indexes: list[UvIndex], given: CommandInputs) -> bool:
+def _has_same_order(indexes: list[Index], given: CommandInputs) -> bool:
     """Return whether no index comes before those that uv prefers, or after its default one.
 
     `indexes` is not empty. The first index that has a name wins.
@@ -250,7 +252,7 @@ def _refuse_unreadable(files: Iterable[Path]) -> None:
             )
 
 
-def _refuse(lacking: list[UvIndex], indexes: list[UvIndex], given: CommandInputs) -> None:
+def _refuse(lacking: list[Index], indexes: list[Index], given: CommandInputs) -> None:
     if not lacking:
         return
     named = (f"{each.url} ({_place(each.setting)})" for each in lacking)
@@ -260,7 +262,7 @@ def _refuse(lacking: list[UvIndex], indexes: list[UvIndex], given: CommandInputs
     )
 
 
-def _how_to_add(indexes: list[UvIndex], given: CommandInputs) -> str:
+def _how_to_add(indexes: list[Index], given: CommandInputs) -> str:
     """Return the options for all of uv's indexes: adding only some would change their order."""
     if any(not (each.is_flat or is_on_web(each.url)) for each in indexes):
         return "dpip reads no index in a folder, so serve it over HTTP, and add its URL"

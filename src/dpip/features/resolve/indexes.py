@@ -19,6 +19,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import urlsplit
 
+from msgspec.structs import replace
+
 from dpip import settings
 from dpip.base.errors import DpipError, UsageError
 from dpip.base.http.urls import index_root, is_on_web, local_path
@@ -34,16 +36,19 @@ from dpip.features.guard.policy.in_force import rules_in_force
 from dpip.features.resolve.options import IndexOfUv
 from dpip.home import Home
 from dpip.ipc.process import read_record
+from dpip.projects.indexes import note_index
+from dpip.projects.model import Index, Indexes
 from dpip.projects.sources import TreeReader
 from dpip.resolver import BuildOptions, IndexConfig, RelayKind
 from dpip.resolver.inputs import IndexRule
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Iterable, Sequence
 
     from dpip.base.http.connection_settings import ConnectionSettings
     from dpip.client.proxy.own_commands import HomeNode
     from dpip.features.resolve.options import ResolveOptions
+    from dpip.projects.project import Project
     from dpip.resolver.formats.requirements_txt import Inputs
     from dpip.settings import Settings
 
@@ -199,6 +204,43 @@ def _in_order(main: str, options: ResolveOptions, inputs: Inputs, own: Inputs) -
     return [*(url for url in extra if url not in public), *filter(None, [main]), *public]
 
 
+def add_indexes_of_tool(project: Project, options: ResolveOptions, inputs: Inputs) -> Indexes:
+    """Add the indexes of a project of poetry or pdm to the inputs, and return them.
+
+    The main index of the command stands for PyPI. If the tool does not ask that, one of its own
+    indexes becomes the main one, so that pip, given the output, does not ask PyPI either.
+    """
+    found = [note_index(each, inputs, os.environ) for each in project.indexes.declared]
+    if options.index_url:
+        found = [each._replace(url="") if each.is_default else each for each in found]
+    indexes = project.indexes._replace(declared=tuple(found))
+    inputs.find_links += (each.url for each in found if each.is_flat and not each.is_explicit)
+    asked = sorted(indexes.asked, key=lambda each: each.is_default)
+    urls = [each.url for each in asked]
+    if not (options.index_url or inputs.index_url):
+        if not urls:
+            inputs.no_index |= not inputs.extra_index_urls
+        elif all(each.url or each.excluded == ("*",) for each in asked):
+            inputs.index_url = next(filter(None, reversed(urls)), None)
+    inputs.extra_index_urls += (url for url in urls if url and url != inputs.index_url)
+    return indexes
+
+
+def _as_for_tool(of_tool: Indexes, urls: Sequence[str], public: str) -> Indexes:
+    """Return all `urls` of a command under the rule of a tool. `public` stands for PyPI.
+
+    Extra indexes that the tool does not know come first, and PyPI does not compete with them.
+    """
+    own = of_tool.with_public(public).asked
+    others = [Index(url) for url in urls if url not in {each.url for each in own}]
+    last = [x for x in others if x.url == public or _is_open_to_anybody(x.url)]
+    if first := [each for each in others if each not in last]:
+        last[:0] = [each for each in own if each.url == public]
+        own = [each for each in own if each.url != public]
+    declared = (*first, *own, *(each._replace(is_supplemental=True) for each in last))
+    return of_tool._replace(declared=declared)
+
+
 def _is_open_to_anybody(url: str) -> bool:
     """Return whether a URL is at PyPI, at TestPyPI below it, or at their old names."""
     try:
@@ -210,16 +252,26 @@ def _is_open_to_anybody(url: str) -> bool:
 
 
 def index_config(
-    options: ResolveOptions, inputs: Inputs, own: Inputs, default: DefaultIndex
+    options: ResolveOptions, inputs: Inputs, own: Inputs, default: DefaultIndex, of_tool: Indexes
 ) -> IndexConfig:
     """Return the indexes to read, and how to connect to them. Raises UsageError.
 
-    `own` are the `inputs` without pip's settings.
+    `own` are the `inputs` without pip's settings. `of_tool` is from `add_indexes_of_tool`.
     """
     main = main_index(options, inputs, default)
     no_index = options.no_index or inputs.no_index
     find_links = [*options.find_links, *inputs.find_links]
     indexes = [] if no_index else _in_order(main, options, inputs, own)
+    rule = IndexRule(inputs.index_strategy or "first-index")
+    # With a single index, the tool has no rule that could apply to the command's others.
+    if indexes and (len(of_tool.asked) > 1 or any(each.excluded for each in of_tool.asked)):
+        # The inputs' own main index is one of the tool's, if it has named that.
+        is_of_tool = any(each.url == main for each in of_tool.asked)
+        public = (default.index_url or main) if is_of_tool else main
+        chosen = _as_for_tool(of_tool, indexes, public)
+        indexes, rule = [each.url for each in chosen.asked], chosen.rule
+    if options.index_strategy:
+        rule = replace(rule, strategy=options.index_strategy, supplemental=frozenset())
     if not indexes and not find_links:
         hint = "use --index-url"
         if no_index:
@@ -238,12 +290,7 @@ def index_config(
         builds=_builds(options, inputs),
         no_sources=tuple(inputs.no_sources),
         credentials=tuple(inputs.credentials),
-        rule=IndexRule(
-            options.index_strategy or inputs.index_strategy or "first-index",
-            included=tuple(
-                (root, name) for name in inputs.from_default_index if (root := index_root(main))
-            ),
-        ),
+        rule=rule,
     )
 
 

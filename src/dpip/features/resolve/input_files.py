@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING
 
 from dpip.base.packages.file_arguments import names_file
 from dpip.projects.reader import is_project
-from dpip.tools.files import read_toml, table
-from dpip.tools.pip_tools import usual_settings_files
+from dpip.projects.uv import is_script
+from dpip.tools.pip_tools import settings_in, usual_settings_files
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -28,7 +28,8 @@ def is_input_file(argument: str) -> bool:
     if not names_file(argument):
         return False
     path = Path(argument)
-    return path.suffix in _SUFFIXES or "requirements" in argument or path.name != argument
+    has_usual_name = path.suffix.lower() in _SUFFIXES or "requirements" in argument.lower()
+    return has_usual_name or path.name != argument or is_script(path)
 
 
 def pip_tools_files(inputs: Sequence[str]) -> list[Path]:
@@ -39,7 +40,7 @@ def pip_tools_files(inputs: Sequence[str]) -> list[Path]:
 def about_pip_tools_settings(inputs: Sequence[str]) -> Iterator[str]:
     """Yield a warning for each file with settings of pip-compile."""
     for path in pip_tools_files(inputs):
-        if table(read_toml(path), "tool", "pip-tools"):
+        if settings_in(path):
             yield (
                 f"{path}: [tool.pip-tools] is ignored; give its settings as options, and add"
                 " --no-config to end this warning"

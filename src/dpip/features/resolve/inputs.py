@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from dpip import settings
+from dpip import projects, settings
 from dpip.base.errors import UsageError
 from dpip.base.http.transport import Transport, get
 from dpip.base.http.urls import is_on_web
@@ -28,6 +28,7 @@ from dpip.base.packages.file_arguments import refuse_file
 from dpip.base.packages.python_versions import NamedPython
 from dpip.base.pip.config import install_settings
 from dpip.features.resolve.indexes import (
+    add_indexes_of_tool,
     configured_environment,
     index_config,
     main_index,
@@ -35,8 +36,10 @@ from dpip.features.resolve.indexes import (
     way_to_indexes,
 )
 from dpip.projects.files import ProjectFiles, folder_for_includes, with_workspace
+from dpip.projects.model import Indexes
 from dpip.projects.pip_settings import read_pip_settings, with_pip_settings
-from dpip.projects.reader import ProjectReader, folder_of, is_project, is_script, to_request
+from dpip.projects.reader import ProjectReader, folder_of, is_project, to_request
+from dpip.projects.uv import is_script
 from dpip.resolver.inputs import ALL, PROJECT_FILE, parse_dependency, sources_of, split_group
 from dpip.resolver.markers.environment import target
 from dpip.resolver.search.facts import Requirement
@@ -110,7 +113,7 @@ def read_inputs(
     # `--no-build` is for files that the user does not trust.
     files = ProjectFiles(read_other=read_other, confines_includes=options.no_build)
     overrides = _limits(options.override, files)
-    own_inputs = _inputs(options, files, overrides)
+    own_inputs, of_tool = _inputs(options, files, overrides)
     # The output repeats these after its `--index-url`, where pip would obey all of them.
     own_inputs.extra_index_urls = own_inputs.extra_indexes_of_pip()
     own_inputs.warnings += _about_turned_off_indexes(own_inputs, options)
@@ -128,9 +131,15 @@ def read_inputs(
         )
     for path, requires_python in inputs.requires_python.items():
         _check_python(options, path, requires_python)
-    for line in dict.fromkeys((*inputs.warnings, *inputs.index_warnings)):
+    if inputs.ignored and not options.no_config:
+        raise UsageError(
+            "the result may differ from that of the project's tool:"
+            f" {'; '.join(dict.fromkeys(inputs.ignored))}",
+            hint="to resolve all the same, add --no-config",
+        )
+    for line in dict.fromkeys((*inputs.ignored, *inputs.warnings, *inputs.index_warnings)):
         options.warn(line)
-    config = index_config(options, inputs, own_inputs, default)
+    config = index_config(options, inputs, own_inputs, default, of_tool)
     if options.no_build:
         config = msgspec.structs.replace(config, project_folders=_named_folders(options, inputs))
     names_index = options.index_url or options.no_index or inputs.index_url or inputs.no_index
@@ -240,7 +249,8 @@ def _pythons(options: ResolveOptions) -> str:
 
 def _inputs(
     options: ResolveOptions, files: ProjectFiles, overrides: list[UserRequirement]
-) -> Inputs:
+) -> tuple[Inputs, Indexes]:
+    """Return what the command names, and the indexes of a project of poetry or pdm among it."""
     reader = ProjectReader(files, Path.cwd(), os.environ)
     inputs = reader.inputs
     inputs.require_hashes = options.require_hashes
@@ -256,7 +266,12 @@ def _inputs(
     _add_files(options, reader)
     inputs.overrides += overrides
     inputs.build_constraints += _limits(options.build_constraint, files)
-    return reader.finish()
+    of_tools = []
+    for path in reader.roots:
+        for project in projects.read(path, files).for_other_tools():
+            project.reader.add_limits(path.parent, os.environ, inputs)
+            of_tools.append(add_indexes_of_tool(project, options, inputs))
+    return reader.finish(), max(of_tools, key=lambda each: len(each.asked), default=Indexes())
 
 
 def _limits(paths: Iterable[str], files: ProjectFiles) -> list[UserRequirement]:

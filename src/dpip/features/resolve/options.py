@@ -46,6 +46,7 @@ class ResolveOptions(msgspec.Struct, frozen=True, kw_only=True):
     no_sources_package: Sequence[str] = ()
     no_deps: bool = False
     require_hashes: bool = False
+    no_config: bool = False
 
     build_constraint: Sequence[str] = ()
     no_build: bool = False

@@ -13,11 +13,13 @@ from packaging.specifiers import SpecifierSet
 from dpip.base.archive_suffixes import ARCHIVE_SUFFIXES
 from dpip.base.errors import UsageError
 from dpip.base.files.output import is_stream
+from dpip.base.files.text import decode
 from dpip.base.http.urls import without_credentials
 from dpip.base.secrets.url_secrets import bare_url
 from dpip.features.resolve.option_lines import how_to_keep, is_turned_off
-from dpip.projects.files import ProjectFiles, decode
-from dpip.projects.reader import is_project, is_script
+from dpip.projects.files import ProjectFiles
+from dpip.projects.reader import is_project
+from dpip.projects.uv import is_script
 from dpip.resolver.inputs import PROJECT_FILE
 from dpip.resolver.locking import EarlierLock, moved_pins, read_earlier_lock
 from dpip.tools import TOOLS

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 
 from packaging.version import Version
 
+from dpip import projects
 from dpip.base.errors import OutputNotWritable, UsageError
 from dpip.base.files import output
 from dpip.base.git.sources import is_repository_archive
@@ -32,7 +33,6 @@ from dpip.features.prefetch.reading import unread
 from dpip.features.prefetch.reading.pythons import in_version_file, shown_path
 from dpip.features.prefetch.reading.search import projects_among
 from dpip.features.prefetch.reading.tasks import PrefetchRequest, read_projects
-from dpip.features.prefetch.reading.tools import install_commands, tool_of
 from dpip.features.prefetch.recordings import load_recordings
 from dpip.features.prefetch.report import TaskResult
 from dpip.features.prefetch.stored.index import project_for_hash
@@ -66,6 +66,7 @@ from dpip.ipfs import CID
 from dpip.ipfs.disk import ArchiveBlockstore, ContentPin
 from dpip.projects.conda import is_environment_file
 from dpip.projects.files import repository_of
+from dpip.projects.lookup import tool_of
 from dpip.projects.without_builds import working_directory
 from dpip.simple.filenames import release_key
 from dpip.simple.routing import project_of
@@ -74,6 +75,8 @@ from dpip.store.catalog.digest_paths import DigestPath
 from dpip.store.catalog.file_records import OWN_INDEX
 from dpip.store.databases import Databases
 from dpip.store.team_config import is_server_of_team
+from dpip.tools.pip import PIP
+from dpip.tools.uv import UV
 
 if TYPE_CHECKING:
     import argparse
@@ -157,24 +160,24 @@ def _how_to_try_file(contents: _Contents, args: argparse.Namespace) -> Iterator[
     if not (tasks and args.output and args.output.is_file()):
         return
     task, project = tasks[0], tasks[0].project
-    command = install_commands(project.path, ())[-1]
+    command = projects.read(project.path).install_commands()[-1]
     if project.requirement:
         command = ("pip", "install", hide_secrets(project.requirement))
     elif is_environment_file(project.path):
         return  # Only conda installs from this file.
     tool = tool_of(project.path)
-    if tool.manages_pythons and project.path.name == tool.lock_name:
+    if tool is UV and project.path.name == tool.lock_name:
         # Otherwise uv would update an outdated lock file, and hide what fails behind the gap.
         command = (*command, "--locked")
     # The new environment may have no pip, and `dpip install` needs none.
-    words = ("dpip", *command[1:]) if tool.runs_as_module else ("dpip", "run", "--", *command)
+    words = ("dpip", *command[1:]) if tool is PIP else ("dpip", "run", "--", *command)
     use = "dpip snapshot use" + " --include-private" * args.include_private
     lines = [
         'set -e; trial="$(mktemp -d)"',
         'export DPIP_HOME="$trial/dpip" DPIP_OFFLINE=1 DPIP_PORT=0',
         f'export {tool.name.upper()}_CACHE_DIR="$trial/cache"',
     ]
-    if tool.manages_pythons:
+    if tool is UV:
         # uv ignores the active environment, and a copy of the project may have a filled `.venv`.
         lines[-1] += ' UV_PROJECT_ENVIRONMENT="$trial/venv"'
     lines.append("""trap 'dpip node stop; rm -rf "$trial"' EXIT""")
@@ -188,7 +191,7 @@ def _how_to_try_file(contents: _Contents, args: argparse.Namespace) -> Iterator[
         folder = folder.relative_to(repository_of(folder, folder))
     if folder != Path():
         lines.append(f"cd {shlex.quote(str(folder))}")
-    python = "Python" if tool.manages_pythons else "a new, active environment of Python"
+    python = "Python" if tool is UV else "a new, active environment of Python"
     yield (
         "To try the file before you carry it, run this in a copy of the project, with"
         f" {python} {task.python} on {platform_of(task.target)}:"

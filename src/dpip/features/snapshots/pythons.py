@@ -15,12 +15,13 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
+from dpip import projects
 from dpip.base.errors import DpipError
 from dpip.base.http.urls import filename_in, index_root
 from dpip.base.system.programs import find_program
 from dpip.features.prefetch import platforms
 from dpip.features.prefetch.reading.needs import InstallTask, LocalProject
-from dpip.features.prefetch.reading.pythons import in_version_file, minor, requires_python_of
+from dpip.features.prefetch.reading.pythons import in_version_file, minor
 from dpip.tools.uv import UV
 from dpip.tools.uv_pythons import PythonArchive
 
@@ -104,7 +105,7 @@ def _url_for(task: InstallTask, version: str, downloads: Sequence[_Download]) ->
         *("cpython", "default", _SYSTEMS.get(variables["sys_platform"])),
         *(_ARCHITECTURES.get(machine, machine), system.system == "musllinux"),
     )
-    allowed = requires_python_of(task.project.path)
+    allowed = projects.read(task.project.path).python
     # uv lists the newest first.
     preferred = sorted(downloads, key=lambda each: not allowed.includes(each.version))
     # On ARM, the wheels of Linux need hardware floating point.

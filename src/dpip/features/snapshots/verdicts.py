@@ -15,7 +15,7 @@ from dpip.base.units import short_list, shortened
 from dpip.cli.text import printable
 from dpip.features.prefetch.concerns import ConcernKind
 from dpip.features.prefetch.platforms import platform_of
-from dpip.features.prefetch.reading.tools import build_command
+from dpip.features.prefetch.reading.advice import build_command
 from dpip.projects.conda import is_environment_file
 from dpip.resolver.markers.environment import current_target
 

@@ -16,6 +16,7 @@ from dpip.cache.upstream_index import UNVERIFIED_HINT, is_trusted_by_uv, why_unv
 from dpip.node.access.decoys import decoy_for
 from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.simple.server import agent_of
+from dpip.tools.uv import UV
 
 if TYPE_CHECKING:
     from starlette.requests import Request
@@ -50,7 +51,7 @@ async def require_verified(
         return  # Nobody is asked, and the page is from before, or from a snapshot.
     if context is not None:
         would_verify = not context.connection.is_trusted(source.url)
-    elif tool.reads_uv_settings:
+    elif tool is UV:
         would_verify = not await asyncio.to_thread(is_trusted_by_uv, source.url)
     else:
         would_verify = True

@@ -47,6 +47,11 @@ def portable(
         lock_folder: The folder of a pylock.toml, whose paths start there and are never URLs. With
             None, paths start at the working directory.
     """
+    if lock_folder is not None and inputs.variable_lines:
+        raise UsageError(
+            f"the value of {min(inputs.variable_lines.values())} would be written to the output",
+            hint="put only the URL into the variable, as in `--extra-index-url ${URL}`",
+        )
     written = {*inputs.written.values(), *(pin.written for pin in solution.pins if not pin.url)}
     indexes = sorted(each for each in written if "${" in each)
     relative = [
@@ -178,7 +183,9 @@ def option_lines(solution: Solution, inputs: Inputs) -> list[str]:
     for option, value in reversed(dict.fromkeys(reversed(inputs.choices))):
         options.append((option, value.replace(" ", "")))
     # Variables are the user's own here, because the sources of a repository may have none.
-    return [format_line(options=[each], written_by_user=each[1]) for each in options]
+    hidden = {without_password(url): line for url, line in inputs.variable_lines.items()}
+    lines = [hidden.get(x[1]) or format_line(options=[x], written_by_user=x[1]) for x in options]
+    return list(dict.fromkeys(lines))
 
 
 def _index_options(solution: Solution, inputs: Inputs) -> Iterator[tuple[str, str]]:

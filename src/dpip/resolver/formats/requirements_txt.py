@@ -77,6 +77,8 @@ class Inputs(msgspec.Struct):
     """Folders or web pages with files."""
     written: dict[str, str] = {}
     """The indexes and --find-links as the user wrote them, where that may differ."""
+    variable_lines: dict[str, str] = {}
+    """For the values of options that came from a line such as `${OPTIONS}`, that line."""
     trusted_hosts: list[str] = []
     """Hosts, perhaps with a port, whose TLS certificates are not verified."""
     no_binary: list[str] = []
@@ -139,8 +141,8 @@ class Inputs(msgspec.Struct):
     """By file."""
     index_strategy: IndexStrategy | None = None
     """uv's `index-strategy`; None if it is not set."""
-    from_default_index: list[str] = []
-    """The names for which no extra index is asked."""
+    ignored: list[str] = []
+    """Like `warnings`, for settings with which the project's tool would choose other packages."""
     index_warnings: list[str] = []
     """Like `warnings`, about indexes. Prefetch has the rules of each tool, and ignores these."""
     resolution: Resolution = "highest"
@@ -169,7 +171,7 @@ class Inputs(msgspec.Struct):
             case "--index-url":
                 before = self.index_url or value
                 if before != value and (option, before) not in self.index_lines:
-                    self.index_warnings.append(
+                    self.ignored.append(
                         f"a project's index {bare_url(self.written.get(before, before))} is ignored"
                         " as the default index: a later input names another one"
                     )
@@ -320,11 +322,7 @@ class RequirementsReader(msgspec.Struct):
 
     def _line(self, line: str, origin: str, *, constraints: bool) -> None:
         if VARIABLE.fullmatch(line) and (value := self._expand(line)).startswith("-"):
-            if "://" in value:
-                self.inputs.index_warnings.append(
-                    f"{origin}: the value of {line} is written to the output; to keep a secret"
-                    " out of it, put only the URL into the variable"
-                )
+            self.inputs.variable_lines |= {x: line for _, x in parse_options(value) if "://" in x}
             line = value
         if editable := _EDITABLE.match(line):
             # Without quotes too, this may have spaces: `-e name @ URL ; marker`.

@@ -20,6 +20,7 @@ import msgspec
 from msgspec.structs import replace
 
 from dpip.base.files import toml
+from dpip.base.files.text import decode
 from dpip.base.files.unpack import unpack_tar
 from dpip.base.packages.requirement_lines import split_marker
 from dpip.ipfs.errors import InvalidArchive
@@ -194,7 +195,7 @@ def _pyproject(files: Mapping[str, bytes], where: str) -> dict[str, Any]:
     if not files:
         raise BuildFailed(f"{where}: has neither pyproject.toml nor setup.py")
     try:
-        return toml.parse(files.get("pyproject.toml", b"").decode())
+        return toml.parse(decode(files.get("pyproject.toml", b""), ".toml"))
     except ValueError as error:
         raise BadMetadata(f"{where}: pyproject.toml: {error}") from None
 

@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 from tests.features.prefetch.reading.first_step import doubts, problems, read
 
+from dpip import projects
 from dpip.features.prefetch.reading.needs import InstallTask
 from dpip.features.prefetch.reading.tasks import PrefetchRequest, read_projects
-from dpip.features.prefetch.reading.tools import install_commands
 
 DOCS = "[project.optional-dependencies]\ndocs = ['yak']\n"
 BUILD = "[build-system]\nrequires = ['setuptools']\n"
@@ -97,7 +97,9 @@ def test_paths_start_where_they_lead_to_a_project() -> None:
     name = "docs/requirements.txt"
     assert "has no pyproject.toml" in problems(tasks({name: ".[docs]"})[name].needs)[0]
     assert required(tasks({"pyproject.toml": project("app", "ant") + DOCS})[name]) == {"ant", "yak"}
-    assert install_commands(Path(name), []) == [("pip", "install", "-r", str(Path(name)))]
+    assert projects.read(Path(name)).install_commands() == [
+        ("pip", "install", "-r", str(Path(name)))
+    ]
     assert required(tasks({name: "..[docs]"})[name]) == {"ant", "yak"}
 
 
@@ -223,7 +225,7 @@ def test_the_tool_of_a_package_does_not_depend_on_what_is_installed(
     monkeypatch.setenv("PIP_CONSTRAINT", "limits.txt")
     name = "app/pyproject.toml"
     task = tasks({name: project("app", "ant") + BUILD, "limits.txt": "ant<2"} | more, name)[name]
-    assert install_commands(Path(name), [])[0][0] == tool
+    assert projects.read(Path(name)).install_commands()[0][0] == tool
     assert task.needs.requirements
     assert bool(task.needs.requirements.everything.constraints) == (tool == "pip")
     assert ("is for `pip install`" in capsys.readouterr().err) == (tool == "pip")
@@ -239,7 +241,10 @@ package = [{ name = "ant", version = "1" }]
 def test_a_script_is_installed_from_its_lock_file() -> None:
     [task] = tasks({"tool.py": SCRIPT, "tool.py.lock": SCRIPT_LOCK}, "tool.py").values()
     assert (task.project.path, task.needs.concerns) == (Path("tool.py.lock"), ())
-    assert install_commands(task.project.path, []) == install_commands(Path("tool.py"), [])
+    assert (
+        projects.read(task.project.path).install_commands()
+        == projects.read(Path("tool.py")).install_commands()
+    )
     assert [each.python for each in read([Path()])] == ["3.97"]
     [task] = tasks({"tool.py": SCRIPT.replace("'ant", "'yak', 'ant")}).values()
     [concern] = task.needs.concerns

@@ -11,16 +11,15 @@ from tests.features.prefetch.reading.first_step import doubts, problems, read
 from tests.lib.systems import needs_special_files, needs_symlinks
 from tests.lib.wheels import wheel
 
+from dpip import projects
 from dpip.base.errors import UsageError
 from dpip.base.http.urls import index_root
 from dpip.base.pip.indexes import public_index
 from dpip.features.prefetch.reading import search
 from dpip.features.prefetch.reading.files import RemoteIncludes
-from dpip.features.prefetch.reading.index_rules import of_poetry
 from dpip.features.prefetch.reading.needs import LocalProject, Needs
 from dpip.features.prefetch.reading.project import needs_of
 from dpip.features.prefetch.reading.pythons import Pythons
-from dpip.features.prefetch.reading.tools import install_commands
 from dpip.features.prefetch.running.trial_settings import needs_uv_pip
 from dpip.projects.build_needs import build_needs
 from dpip.resolver.markers.environment import target
@@ -520,7 +519,7 @@ def test_only_pip_uses_the_mirror_of_pip(tmp_path: Path, monkeypatch: pytest.Mon
 def test_a_trial_does_not_give_the_sources_of_uv_to_pip(tmp_path: Path) -> None:
     path = write(tmp_path / "requirements/dev.txt", "-e .")
     argv = ("pip", "install", "-r", str(Path("requirements/dev.txt")))
-    assert install_commands(path, []) == [argv]
+    assert projects.read(path).install_commands() == [argv]
     assert not needs_uv_pip(read([path])[0], "")
     write(tmp_path / "pyproject.toml", "[tool.uv.sources]\ninhouse = { workspace = true }")
     assert needs_uv_pip(read([path])[0], "")
@@ -540,7 +539,7 @@ def test_a_project_does_not_get_the_password_of_the_users_index(
             f'[[index]]\nname = "{name}"\nurl = "https://{host}.example"',
         )
     [task] = read([tmp_path / "clone"])
-    assert task.needs.indexes.credentials == {"https://company.example/": ("", "s3cret")}
+    assert task.needs.credentials == {"https://company.example/": ("", "s3cret")}
 
 
 def test_a_password_in_a_variable_is_only_for_the_chosen_project(
@@ -552,7 +551,7 @@ def test_a_password_in_a_variable_is_only_for_the_chosen_project(
     for folder, host in ((tmp_path, "company"), (tmp_path / "clone", "stranger")):
         write(folder / "requirements.txt", "demo")
         write(folder / "uv.toml", f'[[index]]\nname = "my-index"\nurl = "https://{host}.example"')
-    credentials = [task.needs.indexes.credentials for task in read([tmp_path])]
+    credentials = [task.needs.credentials for task in read([tmp_path])]
     assert credentials == 2 * [{"https://company.example/": ("", "s3cret")}]
 
 
@@ -692,7 +691,7 @@ def test_poetry_asks_only_pypi_for_a_package_with_that_source(tmp_path: Path, ta
     source = 'source = [{name = "own", url = "https://own.example/simple/"}]'
     write(tmp_path / "pyproject.toml", f"[tool.poetry]\n{source}\n{table}")
     public = "https://public.example/simple/"
-    indexes = of_poetry(tmp_path, public)
+    indexes = projects.read(tmp_path / "pyproject.toml").indexes.with_public(public)
     assert indexes.rule.indexes_for("lamp", indexes.urls) == [public]
 
 

@@ -13,11 +13,11 @@ import pytest
 from tests.features.resolve.uv_projects import as_toml
 
 from dpip.base.errors import DpipError
-from dpip.client.command.project_indexes import credentials_in_variables
 from dpip.features.prefetch.reading.files import RemoteIncludes
 from dpip.features.prefetch.reading.needs import LocalProject, Needs
 from dpip.features.prefetch.reading.project import needs_of
 from dpip.projects.files import ProjectFiles
+from dpip.projects.indexes import credentials_in_variables
 from dpip.projects.reader import ProjectReader
 from dpip.resolver.markers.environment import target
 
@@ -66,13 +66,13 @@ def test_the_indexes_are_in_the_order_of_uv(
     text: str, variable: str, order: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     indexes = with_settings(text, variable, monkeypatch).indexes
-    asked = dict.fromkeys(x for x in (*indexes.extra, indexes.default) if x.startswith(HOST))
+    asked = dict.fromkeys(x for x in indexes.urls if x.startswith(HOST))
     assert list(asked) == [f"{HOST}/{name}/" for name in order.split()]
 
 
 def test_a_default_index_may_come_first(monkeypatch: pytest.MonkeyPatch) -> None:
     found = with_settings("extra-index-url = ['@a', '@b']; index-url = '@a'", "", monkeypatch)
-    assert found.indexes.of_tool.urls == (f"{HOST}/a/", f"{HOST}/b/")
+    assert found.indexes.urls == (f"{HOST}/a/", f"{HOST}/b/")
 
 
 def test_uv_pip_asks_its_own_indexes_before_those_of_a_file(

@@ -18,6 +18,7 @@ from dpip.base.http.urls import filename_in, without_credentials
 from dpip.client.command.named_files import named_files
 from dpip.features.guard.copies.copies import Copy, Fault, NodeJudge
 from dpip.simple.names import project_from_filename, version_in
+from dpip.tools.uv import UV
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -31,7 +32,7 @@ if TYPE_CHECKING:
 def empty_cache_if_blocked(run: ToolRun, admin: Admin) -> Iterator[None]:
     """Give pip an empty cache if the command names a blocked file. Raises the node's errors."""
     # uv does not use pip's cache, so it should not wait for a check of all files in its lock.
-    if run.command.tool.reads_uv_settings or not _names_blocked_file(run.command, NodeJudge(admin)):
+    if run.command.tool is UV or not _names_blocked_file(run.command, NodeJudge(admin)):
         yield
         return
     with tempfile.TemporaryDirectory(prefix="dpip-", ignore_cleanup_errors=True) as folder:

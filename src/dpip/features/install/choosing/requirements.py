@@ -134,7 +134,10 @@ class WantedPackages:
         path, colon, name = value.rpartition(":")
         if colon and Path(path).name != "pyproject.toml":
             raise FallbackToPip(f"the group {name} is not in a pyproject.toml")
-        pyproject = toml.parse_as_pip(self._read_file(path or "pyproject.toml"))
+        text = self._read_file(file := path or "pyproject.toml")
+        if Path(file).read_bytes() != text.encode():
+            raise FallbackToPip(f"{file} has a byte order mark")
+        pyproject = toml.parse_as_pip(text)
         groups = pyproject.get("dependency-groups")
         if not isinstance(groups, dict):
             raise FallbackToPip("the project has no dependency groups")

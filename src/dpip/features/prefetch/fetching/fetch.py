@@ -263,7 +263,7 @@ def _connected(
     relayed = relayed_indexes(tasks, settings, {upstream}, lambda url: url in known - {upstream})
     credentials: dict[str, tuple[str, str]] = {}
     for task in tasks:
-        credentials.update(task.needs.indexes.credentials)
+        credentials.update(task.needs.credentials)
     if upstream and (of_upstream := split_credentials(node.upstream_url)[1]):
         credentials.setdefault(upstream, of_upstream)
     with (

@@ -55,6 +55,6 @@ def _key(task: InstallTask) -> str:
         # A later prefetch for this machine alone must not free the wheels of the others.
         platform.append(system_of(task.target).system)
     text = repr((task.project.path.resolve(), task.python, platform)) + task.project.requirement
-    if task.needs.indexes.installer is Installer.UV_PIP_TOO:
+    if task.needs.installer is Installer.UV_PIP_TOO:
         text += " uv pip"  # The file has another task, whose files must stay too.
     return f"trial-{hashlib.sha256(text.encode()).hexdigest()}"

@@ -10,16 +10,15 @@ from dpip.base.errors import DpipError
 from dpip.features.prefetch.concerns import in_one_line
 from dpip.features.prefetch.planning.view import IndexView
 from dpip.resolver.search.facts import DirectReference, ProjectPage, UnavailableFact
-from dpip.resolver.stored import matching_versions
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
+    from collections.abc import Sequence
 
     from dpip.features.prefetch.fetching.node_client import PrefetchClient
     from dpip.features.prefetch.planning.view import OnReading
     from dpip.features.prefetch.stored.offered import IndexOrder
     from dpip.features.prefetch.stored.packages import StoredPackages
-    from dpip.resolver import Impossible, Resolver, ResolveRequest, Solution
+    from dpip.resolver import Impossible, ResolveRequest, Solution
     from dpip.resolver.search.facts import CandidateFile
 
 
@@ -64,22 +63,13 @@ class NodeView(IndexView):
             node.relay.named_files.add_direct(url)
         if order.has_only_links:
             order = order._replace(urls=())
-        while True:
-            resolver = node.resolver(order.urls, named, order.link_pages, order.rule)
-            try:
-                result = resolver.solve(request, with_hints=False)
-            finally:
-                archives = (resolver.facts.direct(each.requirement.url) for each in given)
-                on_reading(x.dependencies for x in archives if isinstance(x, DirectReference))
-                on_reading(resolver.facts.records())
-            if not order.rule.supplemental:
-                return result
-            # A supplemental index is often PyPI. Like the tool, dpip tells it only those names for
-            # which the other indexes cannot meet a requirement.
-            unmet = set(_unmet_names(request, resolver))
-            if unmet <= order.rule.search_all:
-                return result
-            order = order.searching_all(unmet)
+        resolver = node.resolver(order.urls, named, order.link_pages, order.rule)
+        try:
+            return resolver.solve(request, with_hints=False)
+        finally:
+            archives = (resolver.facts.direct(each.requirement.url) for each in given)
+            on_reading(x.dependencies for x in archives if isinstance(x, DirectReference))
+            on_reading(resolver.facts.records())
 
     def archive_at(self, url: str, hashes: Sequence[str] = ()) -> CandidateFile:
         """Return the file at a URL, and tell the node that it is a requirement."""
@@ -111,13 +101,3 @@ class NodeView(IndexView):
     def wait_for_pages(self) -> None:
         """Wait for the node, which sends a page before it has stored it."""
         self._node.relay.wait_for_pages()
-
-
-def _unmet_names(request: ResolveRequest, resolver: Resolver) -> Iterator[str]:
-    """Yield the projects on which a resolver has seen a requirement that their page cannot meet."""
-    wanted = [each.requirement for each in (*request.requirements, *request.constraints)]
-    wanted += [each for record in resolver.facts.records() for each in record.requires]
-    for each in wanted:
-        page = resolver.facts.project(each.name)
-        if isinstance(page, ProjectPage) and not any(matching_versions(each, page, request.target)):
-            yield each.name

@@ -25,8 +25,8 @@ from dpip.features.prefetch.planning.required import (
     combined,
     is_prerelease,
 )
+from dpip.features.prefetch.reading.advice import advice_to_lock
 from dpip.features.prefetch.reading.needs import Installer
-from dpip.features.prefetch.reading.tools import advice_to_lock
 from dpip.features.prefetch.stored.index import OWN
 from dpip.features.prefetch.stored.offered import IndexOrder
 from dpip.projects.reader import is_project
@@ -221,7 +221,7 @@ def _proof_of(trial: Trial, plan: Plan, task: InstallTask) -> _Proof:
     if not trial.has_everything and not _is_only_way_to_read(task):
         return _Proof.SOME_BUILDS
     has_moved = any(each.commit not in trial.commits for each in plan.commits)
-    if has_moved or task.needs.indexes.installer is Installer.UV_PIP_TOO:
+    if has_moved or task.needs.installer is Installer.UV_PIP_TOO:
         return _Proof.ALL_BUILDS
     return _Proof.REPLACES if _knows_better(trial, plan) else _Proof.CONFIRMS
 

@@ -10,23 +10,23 @@ import re
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
+from dpip.base.files.text import text_of
 from dpip.base.http.urls import index_root, without_credentials
 from dpip.base.secrets.url_secrets import hide_secrets
-from dpip.client.command.command_files import read_text
 from dpip.features.prefetch import platforms
 from dpip.features.prefetch.concerns import Concern, ConcernKind, missing
 from dpip.features.prefetch.planning.plan import PackageSet, Plan, PlannedPackage, by_filename
 from dpip.features.prefetch.planning.view import order_for_locked
 from dpip.features.prefetch.reading.pythons import without_stand_ins
-from dpip.features.prefetch.reading.tools import tool_of
 from dpip.features.prefetch.stored.index import project_for_hash
 from dpip.features.prefetch.stored.offered import IndexOrder
+from dpip.projects.lookup import tool_of
 from dpip.projects.without_builds import not_fetched
 from dpip.resolver.inputs import PROJECT_FILE, fragment
 from dpip.resolver.search.facts import ProjectPage, UnavailableFact
 from dpip.resolver.stored import linked_project, locked_files, locked_request
 from dpip.simple.model import File
-from dpip.tools import IndexChoice
+from dpip.tools.uv import UV
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
@@ -87,7 +87,7 @@ def wheels_beside_sources(
 
     When uv locks, it reads the metadata of a wheel even then.
     """
-    if tool_of(task.project.path).index_choice is not IndexChoice.BY_STRATEGY:
+    if tool_of(task.project.path) is not UV:
         return
     wanted = task.needs.requirements
     formats = (wanted.everything if wanted else task.needs.limits).formats
@@ -121,7 +121,7 @@ def _lacking(package: LockedPackage, why: str) -> Plan:
 
 def _plan_archive(view: IndexView, package: LockedPackage, task: InstallTask) -> Plan:
     # uv leaves the credentials of a URL in pyproject.toml.
-    written = re.findall(_WITH_CREDENTIALS, read_text(task.project.folder / PROJECT_FILE))
+    written = re.findall(_WITH_CREDENTIALS, text_of(task.project.folder / PROJECT_FILE))
     url = next((x for x in written if without_credentials(x) == package.url), package.url)
     file = view.archive_at(url, package.hashes)
     inside = package.subdirectory or fragment(package.url).get("subdirectory", "")
@@ -203,7 +203,7 @@ def _pages(
         elif index := _index_not_followed(package, task):
             pages[package] = UnavailableFact("broken", f"dpip cannot follow its index {index}")
         else:
-            orders[package] = order_for_locked(view.stored, task.needs.indexes, package.index)
+            orders[package] = order_for_locked(view.stored, task.needs, package.index)
             view.expect(package.name, orders[package])
     for package, order in orders.items():
         pages[package] = _page(view, package, order, task)
@@ -214,7 +214,7 @@ def _index_not_followed(package: LockedPackage, task: InstallTask) -> str:
     """Return a package's index if dpip cannot ask it, as when its host is a variable; else ""."""
     indexes = task.needs.indexes
     # Such a lock file does not say which of the project's indexes a package is from.
-    if indexes.of_tool.is_for_locked and not (indexes.of_tool.urls and package.index):
+    if indexes.is_for_locked and not (indexes.urls and package.index):
         return next(iter(indexes.not_followed), "")
     return "" if index_root(package.index) else hide_secrets(package.index)
 

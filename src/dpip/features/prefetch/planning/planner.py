@@ -13,7 +13,6 @@ from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
 from dpip.base.http.urls import index_root, without_credentials
-from dpip.client.command.project_indexes import project_indexes
 from dpip.features.prefetch.concerns import unbuilt, unsolved
 from dpip.features.prefetch.planning.from_recordings import with_recordings
 from dpip.features.prefetch.planning.locked import plan_lock
@@ -23,13 +22,14 @@ from dpip.features.prefetch.planning.solver import ToolSolver
 from dpip.features.prefetch.planning.solving import RequirementsPlanner
 from dpip.features.prefetch.planning.view import order_for_solving
 from dpip.features.prefetch.reading.pythons import shown_path
-from dpip.features.prefetch.reading.tools import tool_of
 from dpip.features.prefetch.stored.index import OWN
 from dpip.features.prefetch.stored.offered import OfferedPackages
 from dpip.projects.build_needs import build_files_in_archive, build_needs
+from dpip.projects.indexes import project_indexes
+from dpip.projects.lookup import tool_of
 from dpip.resolver.stored import static_metadata
 from dpip.simple.routing import DEFAULT_SOURCE
-from dpip.tools import IndexChoice
+from dpip.tools.uv import UV
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
@@ -58,7 +58,7 @@ class Planner:
         if task.downloads:
             return Plan(other_files=tuple(map(self._view.archive_at, task.downloads)))
         needs = task.needs
-        order = order_for_solving(self._stored, needs.indexes)
+        order = order_for_solving(self._stored, needs)
         git = GitDependencies(self._repositories, task)
         requirements = RequirementsPlanner(self._solver, git, task, order)
 
@@ -85,10 +85,10 @@ class Planner:
 
         An install from the lock file needs none of these answers, so they are no part of a plan.
         """
-        lock, indexes = task.needs.lock, task.needs.indexes
-        if tool_of(task.project.path).index_choice is not IndexChoice.BY_STRATEGY:
+        lock = task.needs.lock
+        if tool_of(task.project.path) is not UV:
             return
-        order = order_for_solving(self._stored, indexes)
+        order = order_for_solving(self._stored, task.needs)
         # uv looks a package of --find-links up on all indexes too, but not one of a flat index.
         declared = {index_root(each.url) for each in project_indexes(task.project.folder)}
         link_pages = set(map(index_root, order.link_pages)) - declared

@@ -14,20 +14,20 @@ from typing import TYPE_CHECKING, NamedTuple
 from msgspec import structs
 
 from dpip.base.errors import DpipError
+from dpip.base.files.text import text_of
 from dpip.base.git.program import RepositoryUnusable
 from dpip.base.git.sources import GitSource, sources_in
 from dpip.base.http.urls import index_root, without_credentials
 from dpip.base.system.names import subdirectory_in
-from dpip.client.command.command_files import read_text
 from dpip.features.prefetch.concerns import missing, unbuilt, unsolved
 from dpip.features.prefetch.planning.plan import Plan, PlannedPackage, RecordedCommit
 from dpip.features.prefetch.planning.required import all_requirements, git_requirements
 from dpip.features.prefetch.planning.solver import lists_everything
-from dpip.features.prefetch.reading.index_rules import index_roots
 from dpip.features.prefetch.reading.needs import Installer
-from dpip.features.prefetch.reading.tools import tool_of
 from dpip.projects.build_needs import build_files, build_needs
 from dpip.projects.files import ProjectFiles
+from dpip.projects.lookup import tool_of
+from dpip.projects.model import index_roots
 from dpip.projects.reader import dependencies_of, request_without
 from dpip.projects.setuptools_files import DynamicProject
 from dpip.projects.sources import sources_of_project
@@ -36,6 +36,7 @@ from dpip.projects.workspace import ProjectFolder
 from dpip.resolver import UserRequirement
 from dpip.resolver.inputs import PROJECT_FILE, for_extras, fragment, sources_of
 from dpip.resolver.search.facts import Requirement
+from dpip.tools.uv import UV
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -199,11 +200,11 @@ class GitDependencies:
         name, by_extra = dependencies_of(project)
         name = wanted.name or name
         sources: tuple[PackageSource, ...] = ()
-        if self._task.needs.indexes.installer is not Installer.PIP_INSTALL:
+        if self._task.needs.installer is not Installer.PIP_INSTALL:
             with_extras = for_extras(sources_of_project(project, {}), wanted.extras)
             sources = tuple(each for each in with_extras if target.matches(each.marker))
         tool = tool_of(self._task.project.path)
-        if tool.project_file and not tool.reads_uv_settings:
+        if tool.project_file and tool is not UV:
             # poetry, pdm and pipenv ask only the indexes of the user's own project.
             sources = tuple(each for each in sources if each.url)
         urls = {each.name: each.url for each in sources}
@@ -221,7 +222,7 @@ class GitDependencies:
 
     def _with_credentials(self, source: GitSource) -> GitSource:
         """Return a locked source with the credentials that uv leaves in pyproject.toml."""
-        for named in sources_in(read_text(self._task.project.folder / PROJECT_FILE)):
+        for named in sources_in(text_of(self._task.project.folder / PROJECT_FILE)):
             if named.plain_url == source.url:
                 return source._replace(url=named.url)
         return source

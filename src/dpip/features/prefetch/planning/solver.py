@@ -26,8 +26,8 @@ from dpip.features.prefetch.planning.required import (
     applying,
     git_requirements,
 )
-from dpip.features.prefetch.reading.index_rules import PIP_RULE
 from dpip.features.prefetch.reading.pythons import without_stand_ins
+from dpip.projects.pip import PIP_RULE
 from dpip.projects.reader import request_without
 from dpip.resolver import Solution, UserRequirement
 from dpip.resolver.errors import DirectNeedsBuild
@@ -79,7 +79,7 @@ class ToolSolver:
         if request.requirements and indexes and not task.needs.indexes.no_index:
             # Any name may be a private one there, and another index may have a stranger's.
             return unsolved(f"dpip cannot follow the index {indexes[0]}, so it asks no other one")
-        if order.rule == PIP_RULE:
+        if order.rule == PIP_RULE.rule:
             request = replace(request, target=_TargetOfPip(*astuple(request.target)))
         amended = request
         for _ in range(MAX_AMENDMENTS):
@@ -96,7 +96,7 @@ class ToolSolver:
     def _by_rule(
         self, request: ResolveRequest, order: IndexOrder, pip: PipRules
     ) -> Solution | Concern:
-        if order.rule == PIP_RULE:
+        if order.rule == PIP_RULE.rule:
             return SearchAsPip(request, partial(self._without_git, order=order), pip).solve()
         return self._without_git(request, order)
 

@@ -19,9 +19,9 @@ from dpip.features.prefetch.planning.required import (
     is_prerelease,
 )
 from dpip.features.prefetch.planning.solver import MAX_AMENDMENTS, lists_everything
-from dpip.features.prefetch.reading.index_rules import PIP_RULE
+from dpip.features.prefetch.reading.advice import advice_to_lock
 from dpip.features.prefetch.reading.needs import Installer, InstallRequest
-from dpip.features.prefetch.reading.tools import advice_to_lock
+from dpip.projects.pip import PIP_RULE
 from dpip.projects.without_builds import not_fetched
 from dpip.resolver import Solution, UserRequirement
 from dpip.resolver.inputs import fragment
@@ -88,7 +88,7 @@ class RequirementsPlanner:
             )
             remedy = advice_to_lock(self.task.project.path)
             plan = plan.with_concerns([Concern(ConcernKind.NO_LOCK, reason, remedy)])
-        of_uv_pip = _about_uv_pip(wanted, pins, self.task.needs.indexes.installer)
+        of_uv_pip = _about_uv_pip(wanted, pins, self.task.needs.installer)
         return plan.with_concerns([*_about_hashes(wanted, pins), *of_uv_pip])
 
     def plan_build(self, build: BuildNeeds) -> Plan:
@@ -145,7 +145,7 @@ class RequirementsPlanner:
         """
         newest = self._with_git(selection, NEWEST_PIP)
         has_prerelease = any(is_prerelease(pin.version) and not pin.url for pin in newest.pins)
-        if self.order.rule == PIP_RULE and has_prerelease:
+        if self.order.rule == PIP_RULE.rule and has_prerelease:
             oldest = self._with_git(selection, OLDEST_PIP)
             if oldest.is_solved:
                 return replace(newest, plan=newest.plan + oldest.plan)

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 
 from dpip.base.http.urls import index_root
-from dpip.features.prefetch.reading.needs import Installer
+from dpip.features.prefetch.reading.needs import Installer, Needs
 from dpip.features.prefetch.stored.index import OWN
 from dpip.features.prefetch.stored.offered import IndexOrder, OfferedPackages
 from dpip.resolver.stored import archive_at, solve_stored
@@ -15,7 +15,6 @@ from dpip.resolver.stored import archive_at, solve_stored
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence
 
-    from dpip.features.prefetch.reading.needs import IndexSettings
     from dpip.features.prefetch.stored.packages import StoredPackages
     from dpip.resolver import Impossible, ResolveRequest, Solution
     from dpip.resolver.search.facts import CandidateFile, Dependencies, ProjectPage, UnavailableFact
@@ -75,42 +74,48 @@ class IndexView:
         """Wait until the pages that were read are stored."""
 
 
-def order_for_locked(stored: StoredPackages, indexes: IndexSettings, locked_to: str) -> IndexOrder:
+def order_for_locked(stored: StoredPackages, needs: Needs, locked_to: str) -> IndexOrder:
     """Return where a tool looks for a locked package. `locked_to` is the index in the lock file."""
-    if indexes.of_tool.urls and indexes.of_tool.is_for_locked:
-        return order_for_solving(stored, indexes)
+    if needs.indexes.is_for_locked:
+        return order_for_solving(stored, needs)
     if index_root(locked_to):
         return IndexOrder((stored.index_at(locked_to),))
-    return _default_last(stored, indexes, indexes.extra)
+    return _default_last(stored, needs, ())
 
 
-def order_for_solving(stored: StoredPackages, indexes: IndexSettings) -> IndexOrder:
+def order_for_solving(stored: StoredPackages, needs: Needs) -> IndexOrder:
     """Return where a tool looks for requirements, which include those of builds."""
-    of_tool = indexes.of_tool
-    if not of_tool.urls:
-        return _default_last(stored, indexes, (*indexes.extra, *indexes.for_builds))
-    answering = {url: stored.index_at(url) for url in of_tool.urls}
+    indexes, rule = needs.indexes, needs.indexes.rule
+    has_own_order = (
+        indexes.urls[-1:] != (indexes.default,)
+        or rule.supplemental
+        or rule.included
+        or rule.excluded
+    )
+    if not (needs.installer is Installer.PROJECT_TOOL and indexes.urls and has_own_order):
+        return _default_last(stored, needs, indexes.urls)._replace(rule=rule)
+    answering = {url: stored.index_at(url) for url in indexes.urls}
     urls = tuple(dict.fromkeys(answering.values()))
-    return IndexOrder(urls, link_pages=indexes.link_pages, rule=of_tool.rule.with_urls(answering))
+    return IndexOrder(
+        urls,
+        link_pages=indexes.link_pages,
+        has_only_links=indexes.no_index,
+        rule=rule.with_urls(answering),
+    )
 
 
-def _default_last(
-    stored: StoredPackages, indexes: IndexSettings, extra: Sequence[str]
-) -> IndexOrder:
+def _default_last(stored: StoredPackages, needs: Needs, extra: Sequence[str]) -> IndexOrder:
+    indexes = needs.indexes
     last = stored.index_at(indexes.default)
     # For the others, such as the public index behind a mirror, the node's own index answers.
     relayed = [url for url in extra if url in stored.relayed]
     if last == OWN:
         # It stands for upstream, which must not be asked before the other indexes as well.
         last = next((url for url in relayed if url in stored.upstream), OWN)
-    first = dict.fromkeys(url for url in relayed if url != last)
-    order = IndexOrder(
-        urls=(*first, last),
+    return IndexOrder(
+        urls=(*(url for url in relayed if url != last), last),
         # Whichever index pip asks, the node answers for the names that have another source.
-        has_other_sources=indexes.installer is not Installer.PROJECT_TOOL and last != OWN,
+        has_other_sources=needs.installer is not Installer.PROJECT_TOOL and last != OWN,
         link_pages=indexes.link_pages,
         has_only_links=indexes.no_index,
     )
-    if indexes.of_tool.urls:
-        return order  # The rule of the tool is about its own list.
-    return order._replace(rule=indexes.of_tool.rule)

@@ -13,9 +13,9 @@ from itertools import islice
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from dpip.base.files.text import text_of
 from dpip.features.prefetch.reading.search import is_skipped
 from dpip.projects.build_needs import BUILD_FILES
-from dpip.tools.files import text_of
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator

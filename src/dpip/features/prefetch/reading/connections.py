@@ -6,7 +6,7 @@ import os
 from typing import TYPE_CHECKING
 
 from dpip.base.pip.config import connection_settings
-from dpip.features.prefetch.reading.tools import tool_of
+from dpip.projects.lookup import tool_of
 from dpip.tools import command_line
 
 if TYPE_CHECKING:

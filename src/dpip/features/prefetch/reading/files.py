@@ -12,10 +12,11 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError, UsageError
+from dpip.base.files.text import MAX_SIZE
 from dpip.base.http.transport import Transport, get
 from dpip.base.pip.config import connection_settings
 from dpip.projects import conda
-from dpip.projects.files import MAX_SIZE, ProjectFiles, repository_of, with_workspace
+from dpip.projects.files import ProjectFiles, repository_of, with_workspace
 
 if TYPE_CHECKING:
     from dpip.features.prefetch.reading.needs import LocalProject
@@ -71,7 +72,7 @@ def _limit_without_repository(project: LocalProject) -> Path:
         return project.folder
     if not home.is_relative_to(project.place.resolve()):
         return project.place
-    if own.name == "requirements" and not home.is_relative_to(own.parent):
+    if own.name.lower() == "requirements" and not home.is_relative_to(own.parent):
         return own.parent
     return own
 

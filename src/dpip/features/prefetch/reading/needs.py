@@ -10,10 +10,10 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.base.secrets.url_secrets import bare_url, hide_secrets
 from dpip.features.prefetch.platforms import platform_of
-from dpip.features.prefetch.reading.index_rules import ToolIndexes
+from dpip.features.prefetch.reading.advice import build_command
 from dpip.features.prefetch.reading.pythons import minor
-from dpip.features.prefetch.reading.tools import build_command
 from dpip.features.prefetch.recordings import digest_of
+from dpip.projects.model import Indexes, index_roots
 from dpip.projects.without_builds import Lock
 from dpip.resolver import ResolveRequest
 from dpip.resolver.inputs import FormatControl, ReleaseControl
@@ -139,38 +139,6 @@ class Installer(enum.Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class IndexSettings:
-    """Where a tool looks for packages. No URL of an index has credentials."""
-
-    default: str = ""
-    """The index that the tool asks last; empty for upstream."""
-    extra: tuple[str, ...] = ()
-    """Those that it asks before, unless the files say which one has a package."""
-    for_builds: tuple[str, ...] = ()
-    """More of those, which it asks only for the requirements of builds."""
-    of_tool: ToolIndexes = field(default_factory=ToolIndexes)
-    """How it chooses among them."""
-    installer: Installer = Installer.PROJECT_TOOL
-    sources: frozenset[str] = frozenset()
-    """Those that are only for the packages that have them as their source."""
-    named_in_file: frozenset[str] = frozenset()
-    """Those in the lines of a requirements file, which pip and `uv pip` both read."""
-    named_as_extra: frozenset[str] = frozenset()
-    """The values of --extra-index-url."""
-    only_for_uv: tuple[str, ...] = ()
-    """Extra indexes in the file that a later --index-url turns off for pip, but not for uv."""
-    turned_off_in_settings: frozenset[str] = frozenset()
-    """The extra indexes in pip's settings that the file turns off."""
-    not_followed: tuple[str, ...] = ()
-    """Those that the tool may ask for any name, but dpip cannot, such as a folder or `${URL}`."""
-    link_pages: tuple[str, ...] = ()
-    """The URLs in --find-links."""
-    no_index: bool = False
-    credentials: Mapping[str, tuple[str, str]] = field(default_factory=dict, repr=False)
-    """User names and passwords by index."""
-
-
-@dataclass(frozen=True, slots=True)
 class ToolLimits:
     """The settings of a tool that also hold for locked packages, or for builds."""
 
@@ -211,7 +179,13 @@ class Needs:
     """The names for which its requirements need no index, such as those of local projects."""
     linked: tuple[str, ...] = ()
     """Those of them that are in a folder of --find-links. The tool still asks its indexes."""
-    indexes: IndexSettings = field(default_factory=IndexSettings)
+    indexes: Indexes = field(default_factory=Indexes, repr=False)
+    """The explicit ones are those that a package has as its source."""
+    installer: Installer = Installer.PROJECT_TOOL
+    indexes_of_uv_pip: Indexes | None = field(default=None, repr=False)
+    """For a file of pip in which `uv pip` finds more indexes."""
+    credentials: Mapping[str, tuple[str, str]] = field(default_factory=dict, repr=False)
+    """User names and passwords by index."""
     limits: ToolLimits = field(default_factory=ToolLimits)
     concerns: tuple[Concern, ...] = ()
     included_files: tuple[Path, ...] = field(default=(), repr=False)
@@ -289,8 +263,7 @@ class InstallTask:
     def index_urls(self) -> set[str]:
         """Return all indexes that it names. Those of a lock file are as they are written."""
         indexes, lock = self.needs.indexes, self.needs.lock
-        urls = {indexes.default, *indexes.extra, *indexes.for_builds, *indexes.sources}
-        urls.update(indexes.of_tool.urls)
+        urls = {indexes.default, *index_roots(x.url for x in indexes.declared if not x.is_flat)}
         urls.update(package.index for package in (*lock.packages, *lock.others))
         urls.update(file.index for file in self.recorded_files())
         return urls

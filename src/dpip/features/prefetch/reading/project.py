@@ -11,6 +11,7 @@ from itertools import islice
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
+from dpip import projects
 from dpip.base.errors import DpipError, UsageError
 from dpip.base.git.sources import sources_in
 from dpip.base.pip.config import install_settings
@@ -18,17 +19,16 @@ from dpip.base.secrets.url_secrets import bare_url
 from dpip.features.prefetch.concerns import Concern, ConcernKind, uncertain, unsolved
 from dpip.features.prefetch.reading.build_inputs import build_inputs
 from dpip.features.prefetch.reading.files import files_of
-from dpip.features.prefetch.reading.indexes import with_indexes_of_tool
 from dpip.features.prefetch.reading.locks import needs_of_lock
 from dpip.features.prefetch.reading.needs import Installer, Needs
 from dpip.features.prefetch.reading.requirements import needs_of_requirements
-from dpip.features.prefetch.reading.tools import ignored_settings, tool_of
 from dpip.features.prefetch.recordings import digest_of
 from dpip.projects.files import ProjectFiles
+from dpip.projects.lookup import tool_of
 from dpip.projects.pip_settings import read_pip_settings
+from dpip.projects.uv import settings_of_uv_pip
 from dpip.tools import is_lock
 from dpip.tools.pipenv import PIPENV
-from dpip.tools.uv_settings import settings_of_uv
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
@@ -38,13 +38,11 @@ if TYPE_CHECKING:
     from dpip.base.pip.options import PipSetting
     from dpip.features.prefetch.reading.files import RemoteIncludes
     from dpip.features.prefetch.reading.needs import LocalProject
-    from dpip.resolver.formats.requirements_txt import Inputs
+    from dpip.projects.project import Project
     from dpip.resolver.markers.environment import Target
 
 MAX_DIGESTED = 50
 """Number of files of one kind that count for `Needs.digest` without being named anywhere."""
-_SETTINGS_FILES = (PIPENV.project_file, "poetry.toml", "pdm.toml", ".pdm.toml")
-"""Those of the other tools than uv, besides pyproject.toml."""
 _CUTOFF = re.compile(r"(?i)exclude.newer|uploaded.prior.to|min.release.age|cool.down.period")
 """The names that the tools have for a limit on upload times, as settings and as variables."""
 
@@ -55,12 +53,9 @@ def needs_of(project: LocalProject, target: Target, remote: RemoteIncludes) -> N
     Errors in the project become concerns. Raises UsageError for invalid settings of pip.
     """
     path, files = project.path, files_of(project, remote)
-    # Many steps look up settings in these files, and must not do so through a link out of a clone.
-    for each in (path, *map(path.with_name, _SETTINGS_FILES)):
-        if not files.may_read(each):
-            reason = f"{each} is not read: it is outside of its repository or project"
-            return Needs(concerns=(unsolved(reason),))
     try:
+        # Many steps look up settings in these files, and must not follow a link out of a clone.
+        projects.read(path, files).check_links()
         files.check_uv_settings(project.folder)
     except DpipError as error:
         return Needs(concerns=(unsolved(error.message),))
@@ -71,15 +66,16 @@ def needs_of(project: LocalProject, target: Target, remote: RemoteIncludes) -> N
     # The files in pip's settings are the user's own, so they may be anywhere.
     pip_files = ProjectFiles(read_url=remote.read)
     pip = read_pip_settings(of_pip, pip_files, os.environ)
-    needs = _read(project, files, target, pip)
+    read = projects.read(path, files, target=target, pip=pip, members=project.members)
+    needs = _read(project, read, target)
     if not (needs.has_packages or needs.concerns):
         return None
 
-    indexes = with_indexes_of_tool(project, needs.indexes, pip.extra_indexes_of_pip())
-    ignored = dict(ignored_settings(path, os.environ))
+    indexes, ignored = needs.indexes, read.ignored_settings
     remote_texts = files.remote_texts | pip_files.remote_texts
     concerns = [*needs.concerns, *map(_about_remote_file, remote_texts)]
-    concerns += (_about_ignored(name, indexes.installer) for name in ignored)
+    if not read.tool.project_file:
+        concerns += (_about_uv_pip(name, needs.installer) for name in ignored)
 
     texts = {*files.texts.values(), *pip_files.texts.values(), *remote_texts.values()}
     texts.update(_texts_beside([project.folder, *(build.folder for build in needs.builds)]))
@@ -89,26 +85,30 @@ def needs_of(project: LocalProject, target: Target, remote: RemoteIncludes) -> N
     for build in needs.builds:
         if is_computed or build.needs.doubt:
             texts.update(_digests_of_inputs(build.folder))
-    settings = [indexes.default, *indexes.extra, indexes.of_tool.rule.strategy, str(ignored)]
+    # A lock file names its indexes itself.
+    extra = () if is_lock(path.name) else indexes.urls
+    settings = [indexes.default, *(x for x in extra if x != indexes.default)]
+    settings += [indexes.strategy, str(ignored)]
     settings += sorted(str(each) for each in of_pip if each.effect != "no effect")
     return replace(
         needs,
-        indexes=indexes,
         concerns=tuple(dict.fromkeys(concerns)),
-        included_files=tuple(path for path in files.texts if path.suffix in {".txt", ".in"}),
+        included_files=tuple(
+            path for path in files.texts if path.suffix.lower() in {".txt", ".in"}
+        ),
         shown_repositories=tuple(_shown_repositories(path, files)),
         remote_hosts=frozenset(urlsplit(url).hostname or "" for url in remote_texts),
-        has_cutoff=_may_have_cutoff(path, [*texts, *settings]),
+        has_cutoff=_may_have_cutoff(read, [*texts, *settings]),
         digest=digest_of([*sorted(texts), *settings]),
     )
 
 
-def _read(project: LocalProject, files: ProjectFiles, target: Target, pip: Inputs) -> Needs:
+def _read(local: LocalProject, project: Project, target: Target) -> Needs:
     path = project.path
     try:
-        if is_lock(path.name):
-            return needs_of_lock(project, files, target, pip)
-        return needs_of_requirements(project, files, target, pip)
+        if project.lock is not None:
+            return needs_of_lock(local, project, project.lock, target)
+        return needs_of_requirements(local, project, target)
     except DpipError as error:
         reason = error.message
     except RecursionError:
@@ -119,19 +119,19 @@ def _read(project: LocalProject, files: ProjectFiles, target: Target, pip: Input
     return Needs(concerns=(unsolved(reason),))
 
 
-def _may_have_cutoff(path: Path, texts: Iterable[str]) -> bool:
+def _may_have_cutoff(project: Project, texts: Iterable[str]) -> bool:
     """Return whether any file or setting of an install names a limit on upload times.
 
     This searches the text, so that it also finds a limit that dpip does not obey, such as one in
     the row of an index. One too many costs only the upload times in a snapshot.
     """
-    of_uv = settings_of_uv((), path.absolute().parent, os.environ).files
-    of_tool = tool_of(path).settings_beside(path.absolute(), os.environ)
+    of_uv = settings_of_uv_pip(project.path.parent, os.environ).files
+    of_tool = project.reader.settings(project.path.absolute(), os.environ)
     variables = (name for name, value in os.environ.items() if value)
     return any(map(_CUTOFF.search, (*texts, str(of_uv), str(of_tool), *variables)))
 
 
-def _about_ignored(setting: str, installer: Installer) -> Concern:
+def _about_uv_pip(setting: str, installer: Installer) -> Concern:
     reason = f"{setting} is not taken into account"
     if installer is not Installer.PIP_INSTALL:
         return uncertain(reason)
@@ -152,7 +152,7 @@ def _shown_repositories(path: Path, files: ProjectFiles) -> Iterator[GitSource]:
     # A command reads the files that a requirements file includes, but not the projects in it.
     for each, text in files.texts.items():
         is_own_project = each.suffix == ".toml" and each.resolve() == path.resolve()
-        if is_own_project or each.suffix in {".txt", ".in"}:
+        if is_own_project or each.suffix.lower() in {".txt", ".in"}:
             yield from sources_in(text)
 
 

@@ -17,9 +17,9 @@ from typing import TYPE_CHECKING
 
 from packaging.version import Version
 
+from dpip import projects
 from dpip.base.errors import UsageError
 from dpip.base.packages.python_versions import NamedPython
-from dpip.base.packages.requires_python import RequiresPython
 from dpip.base.system.places import PYTHON, expand_home, uv_data
 from dpip.base.system.programs import find_program
 from dpip.base.system.venv_file import VENV
@@ -28,26 +28,23 @@ from dpip.client.environments.target_environment import (
     python_of_first_pip,
     users_path,
 )
-from dpip.features.prefetch.reading.tools import metadata_of, script_of
 from dpip.projects.files import ProjectFiles, repository_of
+from dpip.projects.uv import root_folder, script_of
 from dpip.projects.without_builds import working_directory
-from dpip.resolver.inputs import PROJECT_FILE
 from dpip.resolver.markers.environment import current_target
-from dpip.tools.files import table
-from dpip.tools.uv_workspace import workspace_root
+from dpip.tools.uv import UV
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
 
+    from dpip.base.packages.requires_python import RequiresPython
     from dpip.resolver.markers.environment import Target
     from dpip.tools import Tool
-    from dpip.tools.files import Table
 
 ENVIRONMENT = "pyvenv.cfg"
 """The file that marks a virtual environment."""
 _VERSION = r"(\d\.\d{1,2}(?:\.\d{1,2})?)\b"
 _IN_VERSION_FILE = rf"(?m)^(?:cpython[-@])?{_VERSION}"
-_IN_PIPFILE = rf"(?m)^python(?:_full)?_version\s*=\s*[\"']{_VERSION}"
 _VERSION_FILE = ".python-version"
 _CURRENT = ".99"
 """Stands in for the third number of a current release, which dpip cannot know."""
@@ -93,12 +90,12 @@ class Pythons:
         """
         if chosen := self.chosen(tool):
             return {chosen: f"{tool.name.upper()}_PYTHON"}
-        if tool.manages_pythons:
+        if tool is UV:
             return self._for_uv(path, tool)
         return self._for_others(path, tool, is_named=is_named)
 
     def _for_uv(self, path: Path, tool: Tool) -> dict[str, str]:
-        allowed, named = requires_python_of(path), in_version_file(path.parent)
+        allowed, named = projects.read(path).python, in_version_file(path.parent)
         if named and script_of(path) and not allowed.includes(whole_version(named)):
             named = ""
         # uv ignores an active environment, and replaces one that has another version.
@@ -119,9 +116,9 @@ class Pythons:
         if self._active or (local and is_its_own):
             return _one_for_each_minor([*local, active])
         named, place = in_version_file(path.parent), _VERSION_FILE
-        if tool.names_python_in_project:
-            if in_project := _search(path.with_name(tool.project_file), _IN_PIPFILE):
-                named, place = in_project, tool.project_file
+        if (in_project := projects.read(path).reader.named_python(path.parent)) is not None:
+            if version := re.match(_VERSION, in_project):
+                named, place = version[1], tool.project_file
             if named:
                 return {named: place}
         usual = [(self._first_on_path, "PATH")]
@@ -130,7 +127,7 @@ class Pythons:
         # .python-version counts only through pyenv, which then has it.
         if named and self.program(named):
             usual.append((named, place))
-        fitting = self._fitting(usual, requires_python_of(path))
+        fitting = self._fitting(usual, projects.read(path).python)
         return _one_for_each_minor([*local, *fitting.items()])
 
     def _fitting(self, usual: Iterable[tuple[str, str]], allowed: RequiresPython) -> dict[str, str]:
@@ -145,9 +142,9 @@ class Pythons:
     ) -> list[tuple[str, str]]:
         """Return the version and the path of each environment that a file may be installed into."""
         name, folders = VENV, [path.absolute().parent]
-        if tool.manages_pythons:
+        if tool is UV:
             name = self._environ.get("UV_PROJECT_ENVIRONMENT") or VENV
-            folders = [workspace_root(folders[0]) or folders[0]]
+            folders = [root_folder(folders[0])]
         elif not tool.project_file:
             folders = _folders_of_installs(path, is_named=is_named)
         found = ((local_version(each, name), shown_path(each / name)) for each in folders)
@@ -156,7 +153,7 @@ class Pythons:
     def is_installed(self, python: str, path: Path, tool: Tool) -> bool:
         """Return whether a tool finds the `whole_version` of one of its `candidates`."""
         existing = [version for version, _ in self._in_environments(path, tool)]
-        if tool.manages_pythons and not python.endswith(_CURRENT):
+        if tool is UV and not python.endswith(_CURRENT):
             # uv takes no other release in the place of a whole version.
             usual = (*existing, self._first_on_path, *self._programs)
             return python in usual or python in self._installed
@@ -326,17 +323,3 @@ def in_version_file(folder: Path, pattern: str = _IN_VERSION_FILE) -> str:
 def other_implementation(folder: Path) -> str:
     """Return a name such as "pypy" if a project's .python-version begins with that; else ""."""
     return in_version_file(folder, r"\A(?:#.*\n|\s)*(pypy|graalpy|pyodide)")
-
-
-def requires_python_of(path: Path) -> RequiresPython:
-    """Return the versions that a script accepts, or the project in the folder of a file."""
-    if script := script_of(path):
-        return RequiresPython.parse(str(metadata_of(script).get("requires-python", "")))
-    document: Table = {}
-    with suppress(UsageError):  # That is reported when the project is read.
-        folder = path if path.is_dir() else path.parent
-        document = ProjectFiles(confines_includes=True).document(folder / PROJECT_FILE).data
-    of_poetry = str(table(document, "tool", "poetry", "dependencies").get("python", ""))
-    return RequiresPython.of_poetry(
-        str(table(document, "project").get("requires-python") or of_poetry)
-    )

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.base.errors import UsageError
+from dpip.base.files.text import text_of
 from dpip.base.units import short_list
 from dpip.cli.text import printable
 from dpip.features.prefetch.reading.needs import LocalProject
@@ -18,12 +19,12 @@ from dpip.features.prefetch.reading.pythons import ENVIRONMENT
 from dpip.features.prefetch.reading.unread import is_never_read
 from dpip.projects import conda
 from dpip.projects.files import ProjectFiles
-from dpip.projects.reader import PROJECT_FILES, is_script
+from dpip.projects.reader import PROJECT_FILES
+from dpip.projects.uv import is_script
 from dpip.projects.workspace import ProjectFolder
 from dpip.resolver.inputs import PROJECT_FILE
 from dpip.simple.model import is_valid_name
 from dpip.tools import TOOLS, is_lock
-from dpip.tools.files import text_of
 from dpip.tools.pipenv import PIPENV
 from dpip.tools.uv import UV
 
@@ -36,6 +37,9 @@ MAX_LISTED = 5
 """Number of unreadable paths that the warning names."""
 MAX_SCRIPTS = 20_000
 """Number of Python files that are searched for inline metadata."""
+_USUAL_SPELLINGS = {
+    name.lower(): name for tool in TOOLS for name in (tool.project_file, tool.lock_name)
+}
 IGNORED = frozenset({"node_modules", "site-packages", "__pycache__"})
 WHEELHOUSE_LIST = "dpip-wheelhouse.sha256"
 """The file that marks a wheelhouse, whose requirements files are not those of a project."""
@@ -121,7 +125,7 @@ def _as_locked(project: LocalProject, files: ProjectFiles) -> LocalProject:
 
 def _possible_locks(name: str) -> list[str]:
     """Return the names of the lock files from which the tool of a file would install."""
-    if is_script(name):
+    if is_lock(f"{name}.lock") and is_script(name):
         return [f"{name}.lock"]
     locks = (tool.lock_name for tool in TOOLS if tool.project_file == name)
     return list(filter(is_lock, locks))
@@ -139,7 +143,8 @@ def _given_by_name(path: Path) -> LocalProject:
 
 def _unlocked_scripts(files: Sequence[str]) -> list[str]:
     names = set(files)
-    return [name for name in files if is_script(name) and f"{name}.lock" not in names]
+    possible = (name for name in files if "." not in name or is_script(name))
+    return [name for name in possible if f"{name}.lock" not in names]
 
 
 def _require_readable(place: Path) -> None:
@@ -204,13 +209,21 @@ def _warn_of_unreadable(paths: Iterable[Path]) -> None:
 def _named(folder: Path, files: Sequence[str]) -> list[str]:
     """Return the files that name packages: locks, unlocked projects and requirements files."""
     locks = [name for name in files if is_lock(name)]
-    texts = [name for name in files if name.endswith(".txt")]
+    # To pip on Windows and macOS, the case of these names makes no difference.
+    lower = {name.lower() for name in files}
+    texts = [name for name in files if name.lower().endswith(".txt")]
     # Once such a file is compiled, the result is what gets installed.
-    texts += [name for name in files if name.endswith(".in") and f"{name[:-3]}.txt" not in texts]
+    texts += [
+        x for x in files if x.lower().endswith(".in") and f"{x[:-3].lower()}.txt" not in lower
+    ]
     # Only the name tells: a file such as base.txt is often installed and also included with `-c`.
-    texts = [name for name in texts if "constraint" not in name]
-    if folder.absolute().name != "requirements":
-        texts = [name for name in texts if "requirements" in name]
+    texts = [name for name in texts if "constraint" not in name.lower()]
+    if folder.absolute().name.lower() != "requirements":
+        texts = [name for name in texts if "requirements" in name.lower()]
+    for name in files:
+        if (usual := _USUAL_SPELLINGS.get(name.lower(), name)) not in files:
+            line = f"{folder / name} is not read, because tools look for {usual}; rename it"
+            sys.stderr.write(f"warning: {printable(line)}\n")
     projects = [name for name in PROJECT_FILES[:2] if name in files][:1]
     # Inside a package, setup.py is usually an ordinary module.
     is_in_package = projects == ["setup.py"] and "__init__.py" in files

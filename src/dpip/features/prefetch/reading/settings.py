@@ -2,24 +2,17 @@
 
 from __future__ import annotations
 
-import os
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from dpip.base.errors import DpipError, UsageError
-from dpip.base.http.urls import index_root
+from dpip.base.errors import DpipError
 from dpip.base.secrets.url_secrets import bare_url
 from dpip.features.prefetch.concerns import unbuilt, uncertain, unsolved
+from dpip.features.prefetch.reading.indexes import is_link_page, with_indexes
 from dpip.features.prefetch.reading.needs import LocalBuild, ToolLimits
-from dpip.features.prefetch.reading.pdm_cutoff import apply_pdm_cutoff
-from dpip.features.prefetch.reading.tools import tool_of
 from dpip.projects.build_needs import BuildNeeds, build_files, build_needs
-from dpip.projects.pip_settings import with_pip_settings
-from dpip.projects.settings import apply_settings
 from dpip.projects.workspace import ProjectFolder
-from dpip.resolver.formats.requirements_txt import Inputs
-from dpip.resolver.inputs import PROJECT_FILE, FormatControl, ReleaseControl
-from dpip.tools.files import table
+from dpip.resolver.inputs import FormatControl, ReleaseControl
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -27,36 +20,20 @@ if TYPE_CHECKING:
 
     from dpip.features.prefetch.reading.needs import Needs
     from dpip.projects.files import ProjectFiles
+    from dpip.projects.project import Project
+    from dpip.resolver.formats.requirements_txt import Inputs
     from dpip.tools import Tool
 
 
-def settings_for(path: Path, files: ProjectFiles, pip: Inputs) -> Inputs:
-    """Return the settings with which a file is installed, without reading its requirements."""
-    tool, settings = tool_of(path), Inputs()
-    if path.name == PROJECT_FILE or (tool.reads_uv_settings and path.name == tool.lock_name):
-        try:
-            apply_settings(ProjectFolder(path.parent, files), settings, {}, for_uv_pip=False)
-        except UsageError as error:
-            # uv may well understand it, and the keys after it have not been read.
-            settings.warnings.append(error.message)
-    if tool.reads_pdm_settings:
-        apply_pdm_cutoff(path.parent, os.environ, settings)
-    return with_pip_settings(settings, pip)
-
-
-def with_settings(needs: Needs, tool: Tool, settings: Inputs, pip: Inputs) -> Needs:
-    """Add the limits and the --find-links in some settings, and a concern for each ignored one."""
-    ignored, link_pages = list(settings.warnings), []
-    for url in settings.find_links:
-        # The node keeps no page with a query.
-        if index_root(url) and "${" not in url and "?" not in url:
-            link_pages.append(url)
-        elif "://" in url:
-            ignored.append(f"--find-links {bare_url(url)} is not taken into account")
+def with_settings(needs: Needs, project: Project) -> Needs:
+    """Add the indexes and the limits of a project, and a concern for each ignored setting."""
+    settings, (deciding, others) = project.settings, project.not_understood
+    links = (url for url in settings.find_links if "://" in url and not is_link_page(url))
+    ignored = [*deciding, *others]
+    ignored += (f"--find-links {bare_url(url)} is not taken into account" for url in links)
     return replace(
-        needs,
-        indexes=replace(needs.indexes, link_pages=tuple(link_pages), no_index=settings.no_index),
-        limits=_limits(tool, settings, pip),
+        with_indexes(needs, project),
+        limits=_limits(project.tool, settings, project.pip),
         concerns=(*needs.concerns, *map(uncertain, ignored)),
     )
 
@@ -80,15 +57,6 @@ def _limits(tool: Tool, settings: Inputs, pip: Inputs) -> ToolLimits:
     )
 
 
-def is_package(path: Path, files: ProjectFiles) -> bool:
-    """Return whether the tool of a file builds the project beside it."""
-    document, tool = ProjectFolder(path.parent, files).document, tool_of(path)
-    switch = tool.package_switch
-    if switch and isinstance(said := document.find("tool", tool.name, switch), bool):
-        return said
-    return document.find("build-system") is not None or path.with_name("setup.py").exists()
-
-
 def with_builds(needs: Needs, folders: Iterable[Path], files: ProjectFiles) -> Needs:
     """Add what the builds of local projects require."""
     builds, concerns = [], list(needs.concerns)
@@ -96,7 +64,7 @@ def with_builds(needs: Needs, folders: Iterable[Path], files: ProjectFiles) -> N
         real = folder.resolve()
         try:
             root = ProjectFolder(folder, files).root
-            sourced = table(root.document.data, "tool", "uv", "sources")
+            sourced = root.sourced_names
             build = build_needs(build_files(folder, files), real.name, sourced)
         except DpipError as error:
             concerns.append(unsolved(error.message))

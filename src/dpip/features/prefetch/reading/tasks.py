@@ -16,13 +16,11 @@ from dpip.base.errors import UsageError
 from dpip.base.system.programs import find_program
 from dpip.base.units import short_list
 from dpip.cli.text import printable
-from dpip.client.command.project_indexes import credentials_in_variables, user_indexes
 from dpip.features.prefetch import platforms
 from dpip.features.prefetch.concerns import Concern, ConcernKind, uncertain
 from dpip.features.prefetch.reading.files import RemoteIncludes
-from dpip.features.prefetch.reading.indexes import credentials_in, indexes_of_uv_pip
 from dpip.features.prefetch.reading.needs import (
-    IndexSettings,
+    Installer,
     InstallTask,
     LocalProject,
     Machines,
@@ -38,9 +36,10 @@ from dpip.features.prefetch.reading.pythons import (
     without_stand_ins,
 )
 from dpip.features.prefetch.reading.search import find
-from dpip.features.prefetch.reading.tools import tool_of
 from dpip.features.prefetch.reading.unread import unread_files, unread_script
 from dpip.projects import conda
+from dpip.projects.indexes import configured_indexes, credentials_in, credentials_in_variables
+from dpip.projects.lookup import tool_of
 from dpip.projects.reader import is_project
 from dpip.projects.without_builds import working_directory
 from dpip.resolver.inputs import PROJECT_FILE
@@ -142,11 +141,9 @@ def read_projects(
 
     credentials = _credentials_in_variables(request.places)
     for number, task in enumerate(tasks):
-        indexes = task.needs.indexes
-        indexes = replace(indexes, credentials={**indexes.credentials, **credentials})
         tasks[number] = replace(
             with_trials(task, recordings),
-            needs=replace(task.needs, indexes=indexes),
+            needs=replace(task.needs, credentials={**task.needs.credentials, **credentials}),
             other_recordings=tuple(commands),
             excluded=request.excluded,
         )
@@ -161,8 +158,8 @@ def with_tasks_of_uv_pip(tasks: Sequence[InstallTask]) -> list[InstallTask]:
     """
     added = []
     for task in tasks:
-        if task.needs.indexes.only_for_uv:
-            needs = replace(task.needs, indexes=indexes_of_uv_pip(task.needs.indexes))
+        if indexes := task.needs.indexes_of_uv_pip:
+            needs = replace(task.needs, indexes=indexes, installer=Installer.UV_PIP_TOO)
             added.append(replace(task, needs=needs))
     return [*tasks, *added]
 
@@ -189,7 +186,9 @@ def _tasks_of(
     remote: RemoteIncludes,
 ) -> Iterator[InstallTask]:
     # conda brings the Python that its file names.
-    given = dict.fromkeys(request.pythons or conda.pythons_of(project.path), project.path.name)
+    of_conda = [] if request.pythons else conda.pythons_of(project.path)
+    own = [each for each in of_conda if each == minor(_target(None, None).python)]
+    given = dict.fromkeys(request.pythons or own or of_conda[:1], project.path.name)
     versions = given or usual_pythons
     if not versions:
         tool = tool_of(project.path)
@@ -200,6 +199,10 @@ def _tasks_of(
             continue
         if not given and (concern := _about_python(project, machines.target, pythons)):
             needs = replace(needs, concerns=(*needs.concerns, concern))
+        if len(of_conda) > 1:
+            reason = "it admits several versions of Python, and conda may choose another one"
+            doubt = uncertain(reason, "name each one that you need with --python")
+            needs = replace(needs, concerns=(*needs.concerns, doubt))
         yield InstallTask(project, machines, needs)
 
 
@@ -208,7 +211,7 @@ def _about_python(project: LocalProject, target: Target, pythons: Pythons) -> Co
     chosen = pythons.chosen(tool)
     if chosen is None:
         return uncertain(f"the variable {tool.name.upper()}_PYTHON is not taken into account")
-    if tool.manages_pythons and not chosen and (other := other_implementation(project.folder)):
+    if tool is UV and not chosen and (other := other_implementation(project.folder)):
         reason = f".python-version names {other}, but the files are chosen for CPython"
         return Concern(ConcernKind.OTHER_TOOL, reason)
     if pythons.is_installed(target.python, project.path, tool):
@@ -339,7 +342,7 @@ def _tasks_of_additions(
     if not filenames:
         return
     project, here = LocalProject(shown_path(folder), is_additions=True), _target(None, None)
-    credentials = credentials_in(index.url for index in user_indexes(folder, os.environ))
+    credentials = credentials_in(configured_indexes(folder, os.environ))
     # One command may install for several Pythons, and its wheels show which.
     compiled_for = platforms.pythons_of(filenames)
     used = sorted(set(compiled_for).union(*(each.pythons for each in commands)))
@@ -349,7 +352,7 @@ def _tasks_of_additions(
     for machines in request.machines(recorded if compiled_for else usual or recorded):
         found = (x for pythons in groups for x in _about_commands(pythons, machines.target))
         concerns = tuple(dict.fromkeys(found))
-        needs = Needs(indexes=IndexSettings(credentials=credentials), concerns=concerns)
+        needs = Needs(credentials=credentials, concerns=concerns)
         yield InstallTask(project, machines, needs, tuple(commands))
 
 

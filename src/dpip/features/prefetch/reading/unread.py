@@ -7,28 +7,41 @@ ones, so that "stored" does not seem to include them.
 
 from __future__ import annotations
 
+import codecs
 import hashlib
 import re
 import sys
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
+from dpip.base.files import yaml
+from dpip.base.files.text import text_of
 from dpip.base.units import short_list
 from dpip.cli.text import printable
-from dpip.tools.files import text_of
+from dpip.projects import conda
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable, Iterator, Sequence
+    from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 
 
 class FileKind(NamedTuple):
-    """The `files` of a program, each with a pattern that shows that it asks for packages."""
+    """The `files` of a program, each with a pattern or a test for whether it asks for packages."""
 
     program: str
     advice: str
-    files: dict[str, str]
+    files: Mapping[str, str | Callable[[str], bool]]
     needs_repositories: bool = False
     """Whether the advice records git repositories, which a wheelhouse cannot hold."""
+
+
+def _has_remote_hooks(text: str) -> bool:
+    for repository in yaml.items(yaml.value(yaml.root_or_none(text), "repos")):
+        place, hooks = yaml.value(repository, "repo"), yaml.items(yaml.value(repository, "hooks"))
+        if place is not None and place.value not in ("local", "meta"):
+            return True
+        if any(yaml.value(hook, "additional_dependencies") for hook in hooks):
+            return True
+    return False
 
 
 _TOX_SECTION = r"(?m)^\[(tox|tox:tox|testenv.*)\]"
@@ -49,7 +62,7 @@ KINDS = (
     FileKind(
         "pre-commit",
         "run `dpip prefetch -- pre-commit install-hooks`",
-        {".pre-commit-config.yaml": r"://|git@|additional_dependencies"},
+        {".pre-commit-config.yaml": _has_remote_hooks},
         needs_repositories=True,
     ),
     FileKind("pixi", f"{_CONDA} pixi-pack", {"pixi.lock": "", "pixi.toml": ""}),
@@ -58,7 +71,7 @@ KINDS = (
     FileKind(
         "",
         f"{_CONDA} conda-pack or from a mirror; it reads only the `pip:` section",
-        dict.fromkeys(("environment.yml", "environment.yaml"), r"(?m)^dependencies *:"),
+        dict.fromkeys(("environment.yml", "environment.yaml"), conda.has_dependencies),
     ),
 )
 SCRIPT = FileKind("uv", "name each one that you need as an argument", {})
@@ -105,7 +118,8 @@ def unread_files(folders: Iterable[Path]) -> Iterator[UnreadFile]:
     for folder in {each.resolve(): each for each in reversed([*folders])}.values():
         for kind in KINDS:
             for name, pattern in kind.files.items():
-                if (text := text_of(folder / name)) and re.search(pattern, text):
+                asks = re.compile(pattern).search if isinstance(pattern, str) else pattern
+                if (text := text_of(folder / name)) and asks(text):
                     digest = hashlib.sha256(ascii((name, kind.program, text)).encode())
                     yield UnreadFile(folder / name, kind, digest.hexdigest())
 
@@ -116,7 +130,7 @@ def unread_script(path: Path) -> UnreadFile | None:
         if not path.is_file():
             return None
         with path.open("rb") as file:
-            start = file.read(MAX_SCRIPT_START)
+            start = file.read(MAX_SCRIPT_START).removeprefix(codecs.BOM_UTF8)
     except OSError:
         return None
     block = re.search(rb"(?m)^# /// script\r?\n(#.*\n?)*", start)

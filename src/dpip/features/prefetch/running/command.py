@@ -28,7 +28,7 @@ from dpip.features.prefetch.recordings import Recording, digest_of, save_recordi
 from dpip.features.prefetch.running.observed import observed_files, wheels_in
 from dpip.features.prefetch.running.scratch import scratch_folder
 from dpip.features.team.status import ensure_current
-from dpip.projects.reader import is_script
+from dpip.projects.uv import is_script
 from dpip.resolver.inputs import PROJECT_FILE
 from dpip.resolver.markers.environment import current_target
 from dpip.tools import (

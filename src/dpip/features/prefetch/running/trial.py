@@ -22,6 +22,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from msgspec.structs import replace
 
+from dpip import projects
 from dpip.base.errors import DpipError, NotRunning, UsageError
 from dpip.base.files.upwards import is_foreign
 from dpip.base.git.sources import repository_name
@@ -39,16 +40,18 @@ from dpip.features.prefetch.reading.files import RemoteIncludes, files_of
 from dpip.features.prefetch.reading.needs import Installer
 from dpip.features.prefetch.reading.pythons import ENVIRONMENT
 from dpip.features.prefetch.reading.search import is_readable
-from dpip.features.prefetch.reading.tools import install_commands, tool_of
 from dpip.features.prefetch.recordings import RecordedFile, Recording, Trial, digest_of
 from dpip.features.prefetch.running import trial_settings
 from dpip.features.prefetch.running.observed import installed_in, observed_files, wheels_in
 from dpip.features.prefetch.running.scratch import scratch_folder
 from dpip.projects.conda import is_environment_file
 from dpip.projects.files import ProjectFiles, repository_of
+from dpip.projects.lookup import tool_of
 from dpip.projects.without_builds import working_directory
 from dpip.projects.workspace import ProjectFolder
 from dpip.tools import package_tool
+from dpip.tools.pip import PIP
+from dpip.tools.uv import UV
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
@@ -194,12 +197,12 @@ class TrialInstall:
         return any(each.name not in installed for each in self.task.needs.lock.packages)
 
     def _commands(self, extras: Sequence[str]) -> list[tuple[str, ...]]:
-        task, commands = self.task, install_commands(self.task.project.path, extras)
+        task, commands = self.task, projects.read(self.task.project.path).install_commands(extras)
         if task.project.requirement:
             commands = [("pip", "install", task.project.requirement)]
         elif is_environment_file(task.project.path):
             commands = [("pip", "install", "-r", _PIP_SECTION)]
-        is_file_of_pip = task.needs.indexes.installer is not Installer.PROJECT_TOOL
+        is_file_of_pip = task.needs.installer is not Installer.PROJECT_TOOL
         if is_file_of_pip and trial_settings.needs_uv_pip(task, self.node.url):
             commands = [("uv", *command) for command in commands]
         trial_settings.require_own_destination(task, package_tool(commands[0]))
@@ -236,7 +239,7 @@ class TrialInstall:
             create = (str(self.python), "-I", "-m", "venv", "--without-pip", str(environment))
             if error := _run(create, work, os.environ):
                 raise UsageError(f"cannot create an environment with {self.python}: {error}")
-            if package_tool(command).reads_uv_settings:
+            if package_tool(command) is UV:
                 original = working_directory(self.task.project.path)
                 trial_settings.bring_settings_of_uv(original, folder, work)
             of_pip = trial_settings.bring_settings_of_pip(environment)
@@ -246,7 +249,7 @@ class TrialInstall:
             with contextlib.chdir(folder), opening as session:
                 if session is None:
                     raise NotRunning(f"{command[0]} cannot use the node")
-                if package_tool(command).runs_as_module:
+                if package_tool(command) is PIP:
                     argv = with_safe_path(*argv)
                 error = _run(argv, folder, session.environ_for_tools())
             if error:
@@ -283,7 +286,7 @@ def _without_network() -> Iterator[dict[str, str]]:
 def _command_line(command: Sequence[str], environment: Path) -> Sequence[str]:
     """Return a command with the path of its program. Raises UsageError."""
     tool, *arguments = command
-    if package_tool(command).runs_as_module:
+    if package_tool(command) is PIP:
         python = str(environment.joinpath(*PYTHON))
         return [str(environment_python({})), "-m", tool, "--python", python, *arguments]
     if program := find_program(tool):

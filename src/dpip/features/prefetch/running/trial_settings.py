@@ -17,18 +17,18 @@ from dpip.base.http.own_urls import OwnUrls
 from dpip.base.pip.config import install_settings, pip_files
 from dpip.base.pip.indexes import is_public_index
 from dpip.base.pip.program import CONFIGURED_PYTHON, PipMissing, environment_python
-from dpip.client.command.project_indexes import SETUP_INDEX_PREFIX
-from dpip.features.prefetch.reading.index_rules import index_roots
 from dpip.features.prefetch.reading.needs import Installer
-from dpip.features.prefetch.reading.tools import is_deciding
+from dpip.projects import uv
+from dpip.projects.files import ProjectFiles
+from dpip.projects.model import Indexes, index_roots, is_deciding
+from dpip.projects.uv import SETUP_INDEX_PREFIX
 from dpip.projects.without_builds import working_directory
+from dpip.projects.workspace import ProjectFolder
 from dpip.resolver.inputs import PROJECT_FILE
-from dpip.tools.files import read_toml, table
-from dpip.tools.pip import PIP_FILE_VARIABLES
-from dpip.tools.uv_settings import settings_of_uv
+from dpip.tools.pip import PIP, PIP_FILE_VARIABLES
 
 if TYPE_CHECKING:
-    from dpip.features.prefetch.reading.needs import IndexSettings, InstallTask
+    from dpip.features.prefetch.reading.needs import InstallTask
     from dpip.tools import Tool
     from dpip.tools.uv_merge import UvSettings
 
@@ -38,17 +38,20 @@ _DESTINATIONS = ("target", "prefix", "root")
 def needs_uv_pip(task: InstallTask, node_url: str) -> bool:
     """Return whether `uv pip` has to take the place of pip in the trial of a file of pip."""
     indexes, folder = task.needs.indexes, working_directory(task.project.path)
-    of_uv = settings_of_uv((), folder, os.environ).for_pip()
+    of_uv = uv.settings_of_uv_pip(folder, os.environ)
     needed = _indexes_from_settings(indexes, of_uv, OwnUrls(node_url))
     of_pip = (x.value for x in install_settings("", os.environ) if x.name.endswith("index-url"))
     unknown_to_pip = needed.difference(index_roots(of_pip))
     # uv asks an explicit index only for the packages that have it as their source.
-    unknown_to_uv = needed.difference(index_roots(x.url for x in of_uv.indexes), indexes.sources)
+    explicit = (each for each in indexes.declared if each.is_explicit)
+    unknown_to_uv = needed.difference(
+        index_roots(x.url for x in (*uv.asked_indexes(of_uv), *explicit))
+    )
     # Only uv reads them. They are for the dependencies of the project, and not for --with.
-    sources = table(read_toml(folder / PROJECT_FILE), "tool", "uv", "sources")
+    sources = ProjectFolder(folder, ProjectFiles()).sourced_names
     has_sources = sources and not task.project.requirement
 
-    if indexes.installer is Installer.PIP_INSTALL and not (unknown_to_pip or has_sources):
+    if task.needs.installer is Installer.PIP_INSTALL and not (unknown_to_pip or has_sources):
         return False
     if only_of_pip := [*sorted(unknown_to_uv), *_deciding_settings_of_pip()]:
         raise UsageError(
@@ -58,11 +61,11 @@ def needs_uv_pip(task: InstallTask, node_url: str) -> bool:
     return True
 
 
-def _indexes_from_settings(indexes: IndexSettings, of_uv: UvSettings, own: OwnUrls) -> set[str]:
+def _indexes_from_settings(indexes: Indexes, of_uv: UvSettings, own: OwnUrls) -> set[str]:
     """Return the indexes of a plan that a tool asks only if its own settings name them."""
-    of_setup = (x.url for x in of_uv.declared_indexes if x.name.startswith(SETUP_INDEX_PREFIX))
-    planned = {indexes.default, *indexes.extra, *indexes.for_builds}
-    planned -= {"", *indexes.named_in_file, *index_roots(of_setup)}
+    of_setup = (x.url for x in uv.declared_indexes(of_uv) if x.name.startswith(SETUP_INDEX_PREFIX))
+    in_file = (x.url for x in indexes.asked if x.file and x.tool == PIP.name)
+    planned = set(indexes.urls).difference(index_roots((*in_file, *of_setup)))
     return {url for url in planned if not (is_public_index(url) or own.is_node(url))}
 
 
@@ -78,8 +81,8 @@ def require_own_destination(task: InstallTask, tool: Tool) -> None:
     named = []
     if tool.reads_pip_settings:
         named = [x.name for x in install_settings("", os.environ) if x.name in _DESTINATIONS]
-    elif task.needs.indexes.installer is not Installer.PROJECT_TOOL:
-        settings = settings_of_uv((), task.project.folder.absolute(), os.environ).for_pip()
+    elif task.needs.installer is not Installer.PROJECT_TOOL:
+        settings = uv.settings_of_uv_pip(task.project.folder, os.environ)
         named = [key for key in _DESTINATIONS if settings.value(key)]
     if named:
         raise UsageError(f"with `{named[0]}` set, {tool.name} would install into your folder")
@@ -106,9 +109,9 @@ def _as_url(place: str) -> str:
 
 def bring_settings_of_uv(folder: Path, copy: Path, above_copy: Path) -> None:
     """Let uv find the same settings in the copy of a folder, even if they are above the project."""
-    wanted = {x: own for x, own in settings_of_uv((), folder, os.environ).files.items() if own}
+    wanted = {x: own for x, own in uv.settings_of_uv_pip(folder, os.environ).files.items() if own}
     for path, settings in wanted.items():
-        if settings in settings_of_uv((), copy, os.environ).files.values():
+        if settings in uv.settings_of_uv_pip(copy, os.environ).files.values():
             continue
         if path.name == PROJECT_FILE:
             raise UsageError(f"uv's settings are in {path}, which is outside of the project")

@@ -211,7 +211,8 @@ def offline_packages(
             # Pages of PyPI from before that setting do not count: the node's own index answers.
             known = {url for url in known if not is_public_index(url)}
         upstream = _urls_of_upstream(settings, catalog)
-        named = {url for task in tasks for url in task.needs.indexes.named_as_extra}
+        asked = (x for task in tasks if task.needs.requirements for x in task.needs.indexes.asked)
+        named = {index_root(each.url) for each in asked if not each.is_default}
 
         def is_own(url: str) -> bool:
             # A lock file may be from a time when the node had another port.

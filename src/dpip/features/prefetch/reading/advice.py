@@ -1,0 +1,37 @@
+"""The command lines that `dpip prefetch` advises."""
+
+from __future__ import annotations
+
+import shlex
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from dpip.base.secrets.url_secrets import hide_secrets
+from dpip.projects.lookup import tool_of
+from dpip.projects.uv import script_of
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Sequence
+
+
+def advice_to_lock(path: Path) -> str:
+    """Return how to make or update the lock file for a file of a project."""
+    name = tool_of(path).name
+    if script := script_of(path):
+        return f"run `{name} lock --script {shlex.quote(str(script))}`"
+    if path.parent.resolve() == Path.cwd():
+        return f"run `{name} lock`"
+    return f"run `{name} lock` in {path.parent}"
+
+
+def build_command(
+    places: Sequence[Path], pythons: Iterable[str] = (), requirements: Iterable[str] = ()
+) -> str:
+    """Return the command line that tries to install some projects, and values of `--with`."""
+    words = ["dpip", "prefetch", "--build"]
+    if list(places) != [Path()]:
+        words += map(str, places)
+    for option, values in (("--python", pythons), ("--with", requirements)):
+        for value in dict.fromkeys(values):
+            words += [option, hide_secrets(value)]
+    return shlex.join(words)

@@ -1,0 +1,182 @@
+"""Notices if a lock file lacks a requirement or a target, or has another hash of its project.
+
+A tool has many more reasons to lock again, and only the tool itself knows them: `uv lock --check`.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any
+
+from msgspec.structs import replace
+from packaging.specifiers import SpecifierSet
+
+from dpip.base.errors import UsageError
+from dpip.base.packages.requires_python import RequiresPython
+from dpip.projects.lock_hashes import has_project_changed
+from dpip.projects.lookup import project_tool
+from dpip.projects.reader import dependencies_of
+from dpip.projects.setuptools_files import DynamicProject
+from dpip.projects.uv import metadata_of, script_of
+from dpip.projects.workspace import ProjectFolder
+from dpip.resolver.inputs import dependency_group, group_names, parse_dependency
+from dpip.simple.names import normalize
+from dpip.tools.files import array, read_toml, rows, table
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator, Mapping
+    from pathlib import Path
+
+    from dpip.projects.files import ProjectFiles
+    from dpip.projects.model import ProjectTool
+    from dpip.projects.project import Project
+    from dpip.projects.without_builds import Lock
+    from dpip.resolver.formats.requirements_txt import Inputs
+    from dpip.resolver.markers.environment import Target
+    from dpip.resolver.search.facts import Requirement
+
+_FOLDERS = {"editable", "virtual", "directory"}
+_SYSTEMS_OF_PDM = {"linux": "linux", "darwin": "macos", "win32": "windows"}
+_SAME_MACHINES = (("x86_64", "amd64"), ("aarch64", "arm64"), ("x86", "i386", "i686"))
+
+
+def why_outdated(project: Project, lock: Lock, target: Target) -> Iterator[str]:
+    """Yield each reason why the tool of a lock file would lock again, or refuse to install."""
+    path, tool, settings = project.path, project.tool, project.settings
+    if tool.locks_again and path.name == tool.lock_name:
+        yield from _lacking_requirements(path, project.files, lock, settings, target)
+    if script := script_of(path):
+        lines = array(metadata_of(script), "dependencies")
+        with suppress(UsageError):  # uv reports an invalid script itself.
+            wanted = [replace(parse_dependency(str(line)), extras=()) for line in lines]
+            yield from _not_locked(wanted, _local_names(path), lock, settings, target)
+    if has_project_changed(path):
+        yield f"{tool.project_file} has changed since it was locked"
+
+
+def why_not_for(path: Path, target: Target) -> tuple[str, str] | None:
+    """Return why a lock file is not for a target, whose packages it then lacks; and a remedy."""
+    document = read_toml(path)
+    metadata = table(document, "metadata")
+    # As uv and pylock.toml, poetry, and pdm write it.
+    written = [document.get("requires-python"), metadata.get("python-versions")]
+    written += [each.get("requires_python") for each in rows(metadata, "targets")]
+    pythons = [str(each) for each in written if each]
+    if pythons and not any(
+        RequiresPython.of_poetry(each).includes(target.python) for each in pythons
+    ):
+        python = target.python
+        return (
+            f"it is locked for Python {' or '.join(pythons)}, and not for {python}",
+            f"choose another --python, or allow {python} in the project and lock it again",
+        )
+    of_pdm = rows(metadata, "targets")
+    if of_pdm and not any(_fits_target_of_pdm(each, target) for each in of_pdm):
+        systems = [
+            f"{each.get('platform', 'Python')} {each.get('requires_python', '')}".strip()
+            for each in of_pdm
+        ]
+        return (
+            f"it is locked only for {' or '.join(systems)}",
+            "choose another --platform, or add this one with `pdm lock --platform NAME --append`",
+        )
+    markers = list(map(str, array(document, "supported-markers") + array(document, "environments")))
+    if markers and not any(map(target.matches, markers)):
+        return (
+            f"it is locked only for {' or '.join(markers)}",
+            (
+                "choose another --platform or --python, or add this one to the project's"
+                " `environments` and lock it again"
+            ),
+        )
+    return None
+
+
+def _fits_target_of_pdm(row: Mapping[str, Any], target: Target) -> bool:
+    """Return whether a row of `metadata.targets` in pdm.lock is for an environment."""
+    if not RequiresPython.of_poetry(str(row.get("requires_python", ""))).includes(target.python):
+        return False
+    # Such as "manylinux_2_17_x86_64" and "windows_amd64".
+    platform = str(row.get("platform", ""))
+    system = _SYSTEMS_OF_PDM.get(target.variables["sys_platform"], "")
+    machine = target.variables["platform_machine"].lower()
+    machines = next((each for each in _SAME_MACHINES if machine in each), (machine,))
+    return not platform or (system in platform and platform.endswith(machines))
+
+
+def is_computed(project: ProjectFolder) -> bool:
+    """Return whether a build computes the dependencies of a project."""
+    try:
+        dependencies_of(project)
+    except UsageError as error:
+        return isinstance(error, DynamicProject)  # The tool reports an invalid file itself.
+    return False
+
+
+def _lacking_requirements(
+    path: Path, files: ProjectFiles, lock: Lock, settings: Inputs, target: Target
+) -> Iterator[str]:
+    """Name each requirement of the local projects that their lock file does not meet."""
+    tool, root, local = project_tool(path), ProjectFolder(path.parent, files), _local_names(path)
+    folders = [path.parent / name for name in lock.folders]
+    # The root of a workspace may have dependency groups without being a package.
+    for folder in dict.fromkeys([*folders, path.parent]):
+        # The dependencies of a dynamic project were known when it was locked.
+        with suppress(UsageError):
+            wanted = _to_be_locked(ProjectFolder(folder, files), root, tool)
+            if folder not in folders and not tool.tool.lock_omits_project:
+                # dpip reads no extras of such groups from the lock file.
+                wanted = [replace(each, extras=()) for each in wanted]
+            yield from _not_locked(wanted, [root.name, *local], lock, settings, target)
+
+
+def _local_names(path: Path) -> list[str]:
+    """Return the names of the local projects in a lock file. Their folders may be missing."""
+    names = []
+    for row in rows(read_toml(path), "package"):
+        source = table(row, "source")
+        # As uv, poetry and pdm write it.
+        if source.keys() & _FOLDERS or source.get("type") == "directory" or "path" in row:
+            names.append(normalize(str(row.get("name"))))
+    return names
+
+
+def _to_be_locked(
+    project: ProjectFolder, root: ProjectFolder, tool: ProjectTool
+) -> list[Requirement]:
+    """Return what the lock file at a root has of a project. Raises UsageError."""
+    document, by_extra = project.document, dependencies_of(project)[1]
+    if project.folder != root.folder and project.folder not in root.member_folders:
+        # It is a dependency by path, whose groups and unused extras are not locked.
+        return [each.requirement for each in by_extra.get("", ())]
+    parts = [*by_extra.values(), *(dependency_group(document, x)[0] for x in group_names(document))]
+    wanted = [each.requirement for part in parts for each in part]
+    for key in tool.keys_with_groups:
+        groups = table(document.data, "tool", tool.tool.name, key)
+        lines = (str(line) for name in groups for line in array(groups, name))
+        wanted += (parse_dependency(line) for line in lines if "/" not in line and line[:1] != "-")
+    return wanted
+
+
+def _not_locked(
+    requirements: Iterable[Requirement],
+    local: Iterable[str],
+    lock: Lock,
+    settings: Inputs,
+    target: Target,
+) -> Iterator[str]:
+    """Name each requirement that a lock file does not meet. `local` are its local projects."""
+    skipped = {*local, *settings.excluded, *(each.name for each in lock.local)}
+    skipped.update(each.requirement.name for each in settings.overrides)
+    for wanted in requirements:
+        if wanted.url or wanted.name in skipped or not target.matches(wanted.marker):
+            continue
+        if not _is_locked(wanted, lock):
+            yield f"the lock file lacks {wanted.name}{wanted.specifier}"
+        elif lacking := [x for x in wanted.extras if (wanted.name, x) not in lock.extras]:
+            yield f"the lock file lacks {wanted.name}[{','.join(lacking)}]"
+
+
+def _is_locked(wanted: Requirement, lock: Lock) -> bool:
+    versions = (each.version for each in lock.packages if each.name == wanted.name)
+    return any(SpecifierSet(wanted.specifier).contains(v, prereleases=True) for v in versions)

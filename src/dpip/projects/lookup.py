@@ -1,0 +1,72 @@
+"""The list of all tools whose projects or indexes dpip reads, and whose a file is."""
+
+from __future__ import annotations
+
+import os
+from typing import TYPE_CHECKING
+
+from dpip.projects.pdm import PDM_PROJECTS
+from dpip.projects.pip import PIP_PROJECTS
+from dpip.projects.pipenv import PIPENV_PROJECTS
+from dpip.projects.pixi import PIXI_PROJECTS
+from dpip.projects.poetry import POETRY_PROJECTS
+from dpip.projects.uv import UV_PROJECTS, is_script
+from dpip.tools import tool_of_lock
+from dpip.tools.files import (
+    PROJECT_FILE,
+    read_toml,
+    table,
+)
+from dpip.tools.uv_workspace import workspace_root
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+    from dpip.projects.model import (
+        ProjectTool,
+    )
+    from dpip.tools import Tool
+
+
+PROJECT_TOOLS: tuple[ProjectTool, ...] = (
+    UV_PROJECTS,
+    POETRY_PROJECTS,
+    PDM_PROJECTS,
+    PIP_PROJECTS,
+    PIPENV_PROJECTS,
+    PIXI_PROJECTS,
+)
+"""If a project has the lock files of several, the first counts."""
+BY_NAME = {each.tool.name: each for each in PROJECT_TOOLS}
+WITH_PYPROJECT = [each for each in PROJECT_TOOLS if each.tool.project_file == PROJECT_FILE]
+
+
+def project_tool(path: Path) -> ProjectTool:
+    """Return the tool that installs a lock file, a project file, requirements or a script."""
+    if (tool := tool_of_lock(path.name)).is_known:
+        return BY_NAME[tool.name]
+    if path.name == PIPENV_PROJECTS.tool.project_file:
+        return PIPENV_PROJECTS
+    if path.name != PROJECT_FILE:
+        return UV_PROJECTS if is_script(path) else PIP_PROJECTS
+    folder, document = path.absolute().parent, read_toml(path)
+    locked = (each for each in WITH_PYPROJECT if os.path.lexists(folder / each.tool.lock_name))
+    configured = (each for each in WITH_PYPROJECT if each.is_configured_in(folder, document))
+    if found := next(locked, None) or next(configured, None):
+        return found
+    is_package = "build-system" in document or path.with_name("setup.py").exists()
+    # Only the project's own files decide. Many who install a package with pip have uv too.
+    return PIP_PROJECTS if is_package and not _has_files_of_uv(folder) else UV_PROJECTS
+
+
+def tool_of(path: Path) -> Tool:
+    """Return the `Tool` of `project_tool`."""
+    return project_tool(path).tool
+
+
+def _has_files_of_uv(folder: Path) -> bool:
+    """Return whether a project, or its workspace, has settings or a lock file of uv."""
+    root = workspace_root(folder) or folder
+    if "uv" in table(read_toml(root / PROJECT_FILE), "tool"):
+        return True
+    return any(os.path.lexists(root / name) for name in ("uv.toml", "uv.lock"))

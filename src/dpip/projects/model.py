@@ -1,0 +1,278 @@
+"""Indexes, and the questions about a project that each tool's module answers.
+
+Each command imports this before it starts a tool, so it must be quick to import.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from dpip.base.http.urls import index_root
+from dpip.base.secrets.url_secrets import expand_variables, hide_secrets
+from dpip.tools.files import (
+    PROJECT_FILE,
+    Table,
+    read_toml,
+    rows,
+    table,
+)
+from dpip.tools.uv_merge import UvSetting
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator, Mapping
+    from pathlib import Path
+
+    from dpip.base.http.invitation import Invitation
+    from dpip.resolver.formats.requirements_txt import Inputs
+    from dpip.resolver.inputs import IndexRule, IndexStrategy
+    from dpip.tools import CommandLine, Tool
+
+
+_DECIDING = (
+    *("binary", "constraint", "override", "exclude", "find-links", "no-index", "requirement"),
+    *("prerelease", "all-releases", "only-final", "resolution", "strategy", "uploaded-prior-to"),
+    *("no-build", "extra-build", "config-setting", "no-sources", "torch-backend", "use-uv"),
+)
+"""Parts of the names of settings that change which files a tool asks for."""
+_DECIDING_NAMES = frozenset({"pre", "python", "upgrade", "platform", "python-version"})
+_URL = r"(?i)https?://[^\s\"']+"
+
+
+class Index(NamedTuple):
+    """An index, wherever it is named."""
+
+    url: str
+    """As written, so it may be a path, or have credentials or variables. Empty for PyPI."""
+    tool: str = ""
+    """Whose files or variables name it; empty if that is not known."""
+    name: str = ""
+    file: Path | None = None
+    """None for a variable, an option, or pip's settings."""
+    is_default: bool = False
+    """Whether it is PyPI, or takes its place."""
+    is_explicit: bool = False
+    """Whether it is only for the packages that name it, or for one command."""
+    is_supplemental: bool = False
+    """Whether it is asked only for the requirements that earlier indexes cannot meet."""
+    is_flat: bool = False
+    """Whether it is one page or folder with the files of all its projects, as for --find-links."""
+    included: tuple[str, ...] = ()
+    """Shell patterns of the names that no other index is asked for."""
+    excluded: tuple[str, ...] = ()
+    """Shell patterns of the names that it is not asked for."""
+    login: tuple[str, str] | None = None
+    """The user name and the password that are written beside the URL."""
+    has_variables: bool = False
+    """Whether its tool replaces `${NAME}` in the URL and the login."""
+    file_origin: str = ""
+    """Where its files are known to be, such as "https://files.example"."""
+    setting: UvSetting = UvSetting("", None)
+    """For uv, the key or the variable that has it."""
+
+    @property
+    def for_all_names(self) -> bool:
+        """False if the user has chosen it for certain packages, or for one command."""
+        return not (self.is_explicit or self.included)
+
+    def expanded(self, environ: Mapping[str, str]) -> Index:
+        """Return it with the values of its variables. A stranger's file may name any secret."""
+        if not self.has_variables:
+            return self
+        user, password = (expand_variables(each, environ) for each in self.login or ("", ""))
+        return self._replace(
+            url=expand_variables(self.url, environ), login=self.login and (user, password)
+        )
+
+
+class Indexes(NamedTuple):
+    """Where a tool looks for the packages of a project, and how it chooses among those places.
+
+    The three fields after `declared` are those of the resolver's `IndexRule`.
+    """
+
+    declared: tuple[Index, ...] = ()
+    """By priority."""
+    strategy: IndexStrategy = "first-index"
+    mixes_files: bool = False
+    skips_forbidden: bool = False
+    is_for_locked: bool = False
+    """Whether locked packages are looked for on all of them, whatever the lock file says."""
+    no_index: bool = False
+    """Whether only the flat ones count."""
+
+    def adding(self, indexes: Iterable[Index]) -> Indexes:
+        """Return the same with further ones at the end."""
+        return self._replace(declared=(*self.declared, *indexes))
+
+    def with_public(self, url: str) -> Indexes:
+        """Return the same with the URL of PyPI, or of what the caller has in its place."""
+        return self._replace(declared=tuple(x._replace(url=x.url or url) for x in self.declared))
+
+    @property
+    def asked(self) -> list[Index]:
+        """Those that are asked for the page of a package that has no source of its own."""
+        return [each for each in self.declared if not (each.is_explicit or each.is_flat)]
+
+    @property
+    def urls(self) -> tuple[str, ...]:
+        """Their `index_roots`."""
+        return index_roots(each.url for each in self.asked)
+
+    @property
+    def default(self) -> str:
+        """The root of the default index; empty if it has none."""
+        return next(iter(index_roots(each.url for each in self.declared if each.is_default)), "")
+
+    @property
+    def link_pages(self) -> tuple[str, ...]:
+        """The URLs of the flat ones."""
+        return tuple(each.url for each in self.declared if each.is_flat and index_root(each.url))
+
+    @property
+    def not_followed(self) -> list[str]:
+        """Those that are no URL, such as a folder or `${URL}`. No other index may stand in."""
+        urls = (each.url for each in self.declared if each.url and not each.is_explicit)
+        return [hide_secrets(url) for url in urls if not index_root(url)]
+
+    @property
+    def rule(self) -> IndexRule:
+        """The rule for the resolver."""
+        from dpip.resolver.inputs import IndexRule  # noqa: PLC0415 - slow, and only for resolving
+
+        asked = [(root, each) for each in self.asked if (root := index_root(each.url))]
+        primary = {root for root, each in asked if not each.is_supplemental}
+        return IndexRule(
+            self.strategy,
+            self.mixes_files,
+            self.skips_forbidden,
+            supplemental=frozenset(self.urls) - primary,
+            included=tuple((root, name) for root, each in asked for name in each.included),
+            excluded=tuple((root, name) for root, each in asked for name in each.excluded),
+        )
+
+
+def index_roots(urls: Iterable[str]) -> tuple[str, ...]:
+    """Return the valid ones of some indexes, each once and without its credentials."""
+    return tuple(dict.fromkeys(filter(None, map(index_root, urls))))
+
+
+def indexes_in(text: str, tool: str = "") -> list[Index]:
+    """Return an index for each URL in the value of a variable or an option."""
+    return [Index(url, tool) for url in re.findall(_URL, text)]
+
+
+class ProjectTool:
+    """How one tool reads its projects. Its files may be a stranger's, so no type is trusted."""
+
+    tool: Tool
+    index_tables: Mapping[str, tuple[str, ...]] = {}
+    """By the name of a file, the keys that lead to its array of indexes."""
+    index_variables: tuple[str, ...] = ()
+    own_files: tuple[str, ...] = ()
+    """The names of the files beside a project that have its settings."""
+    install_command: tuple[str, ...] = ()
+    """The subcommand that installs a project, and its options for all extras and groups."""
+    package_switch = ""
+    """The key in its table of pyproject.toml that says whether the project is built."""
+    keys_that_fetch_more: tuple[tuple[str, ...], ...] = ()
+    """Keys in that table with which an install needs more than the lock file has."""
+    keys_with_groups: tuple[str, ...] = ()
+    """Keys in that table with groups of dependencies that dpip reads only from a lock file."""
+
+    def is_configured_in(self, folder: Path, pyproject: Table) -> bool:
+        """Return whether the files in a folder show that no other tool installs its project."""
+        return False
+
+    def indexes(self, path: Path, environ: Mapping[str, str]) -> Indexes:
+        """Return where it looks for the packages of a project's file, given by an absolute path."""
+        raise NotImplementedError
+
+    def declared(self, path: Path, document: Table) -> list[Index]:
+        """Return the rows of `index_tables` in the contents of a file."""
+        found = rows(document, *keys) if (keys := self.index_tables.get(path.name)) else []
+        return [
+            self.with_role(
+                Index(str(row.get("url", "")), self.tool.name, str(row.get("name", "")), path), row
+            )
+            for row in found
+        ]
+
+    def with_role(self, index: Index, row: Table) -> Index:
+        """Return an index with what its row says besides the name and the URL."""
+        return index
+
+    def configured(self, folder: Path, environ: Mapping[str, str]) -> Iterable[Index]:
+        """Return the indexes in its variables and settings, also those that it would not ask."""
+        return indexes_in(
+            " ".join(environ.get(x, "") for x in self.index_variables), self.tool.name
+        )
+
+    def possible(self, command: CommandLine) -> Iterable[Index]:
+        """Return those that it may use in any command, because one tool may start another."""
+        return self.configured(command.project, command.environ)
+
+    def login(self, name: str, environ: Mapping[str, str]) -> tuple[str, str]:
+        """Return the user name and the password that the user has set for the name of an index."""
+        return "", ""
+
+    def settings(self, path: Path, environ: Mapping[str, str]) -> dict[Path, Table]:
+        """Return its settings for installing a file, except those that are read with that file."""
+        return {}
+
+    def add_limits(self, folder: Path, environ: Mapping[str, str], inputs: Inputs) -> None:
+        """Add its settings about versions that `settings.py` does not. Raises UsageError."""
+
+    def ignored_settings(self, path: Path, environ: Mapping[str, str]) -> Iterator[tuple[str, Any]]:
+        """Yield name and value of settings that change an install, and that dpip does not obey."""
+        tool = self.tool
+        for name, value in sorted(environ.items()):
+            prefix, _, key = name.lower().partition("_")
+            # The variables that name a Python are obeyed.
+            if prefix == tool.name and value and key != "python" and is_deciding(key):
+                yield f"the variable {name}", value
+        # A lock file is read with the project beside it.
+        read = path.with_name(PROJECT_FILE) if path.name == tool.lock_name else path
+        for place, document in self.settings(read, environ).items():
+            for key, value in {**document, **table(document, "installer")}.items():
+                # pdm's table `strategy` is about adding and updating packages.
+                if key not in {"python", "strategy"} and is_deciding(key):
+                    yield f"{key} in {place}", value
+        project = table(read_toml(path.with_name(PROJECT_FILE)), "tool", tool.name)
+        for keys in self.keys_that_fetch_more:
+            if setting := table(project, *keys[:-1]).get(keys[-1]):
+                yield f"tool.{tool.name}.{'.'.join(keys)}", setting
+
+    def install_commands(self, path: Path) -> list[tuple[str, ...]]:
+        """Return the command that installs all of a project, then the plain one."""
+        return [(self.tool.name, *self.install_command), (self.tool.name, self.install_command[0])]
+
+    def named_python(self, folder: Path) -> str | None:
+        """Return the version that a project chooses, or ""; None if the tool's projects cannot."""
+        return None
+
+    def may_confuse_sources(self, indexes: Indexes, team: Invitation) -> bool:
+        """Return whether a project that names a team's index asks others for private names, too."""
+        return False
+
+    def how_to_name_index(self, team: Invitation) -> str:
+        """Return how a project names the index of a team, as a part of a sentence."""
+        return f"add {team.private_url} to its indexes"
+
+
+def login_in(environ: Mapping[str, str], prefix: str) -> tuple[str, str]:
+    """Return the values of two variables such as `UV_INDEX_ACME_USERNAME` and `…_PASSWORD`."""
+    return environ.get(f"{prefix}_USERNAME", ""), environ.get(f"{prefix}_PASSWORD", "")
+
+
+def name_in_variables(name: str) -> str:
+    """Return the name of an index as variables spell it, such as "MY_INDEX"."""
+    return re.sub("[^A-Z0-9]", "_", name.upper())
+
+
+def is_deciding(key: str) -> bool:
+    """Return whether a setting, by its name, changes which files a tool asks for."""
+    key = key.replace("_", "-")
+    if key == "index-strategy":
+        return False  # It is obeyed.
+    return key in _DECIDING_NAMES or re.search("|".join(_DECIDING), key) is not None

@@ -1,0 +1,167 @@
+"""pdm takes the best version on any source, within `include_packages` and `exclude_packages`.
+
+With `respect-source-order`, a source is asked only for what those before it cannot provide. A
+source is known by its name: pyproject.toml, pdm.toml and the user's file each fill in what the
+earlier ones leave open.
+"""
+
+from __future__ import annotations
+
+import math
+import os
+import re
+import time
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from dpip.base.errors import UsageError
+from dpip.base.http.urls import index_root
+from dpip.projects.model import (
+    Index,
+    Indexes,
+    ProjectTool,
+)
+from dpip.tools.files import (
+    PROJECT_FILE,
+    Table,
+    array,
+    read_toml,
+    rows,
+    table,
+)
+from dpip.tools.pdm import PDM, configuration_files, root_of
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Mapping
+
+    from dpip.base.http.invitation import Invitation
+    from dpip.resolver.formats.requirements_txt import Inputs
+    from dpip.tools import CommandLine
+
+
+_SECONDS = {"h": 3600, "d": 86400, "w": 7 * 86400}
+
+
+class _Pdm(ProjectTool):
+    tool = PDM
+    index_tables: Mapping[str, tuple[str, ...]] = {PROJECT_FILE: ("tool", "pdm", "source")}
+    own_files = ("pdm.toml", ".pdm.toml")
+    install_command = ("install", "--group=:all")
+    package_switch = "distribution"
+    keys_that_fetch_more = (
+        *(("plugins",), ("options",)),
+        *(("scripts", "pre_install"), ("scripts", "post_install")),
+    )
+    keys_with_groups = ("dev-dependencies",)
+
+    def is_configured_in(self, folder: Path, pyproject: Table) -> bool:
+        # These two tables belong to the build backend, which a project of any tool may have.
+        has_settings = table(pyproject, "tool", "pdm").keys() - {"build", "version"}
+        return bool(has_settings) or any(os.path.lexists(folder / x) for x in self.own_files)
+
+    def with_role(self, index: Index, row: Table) -> Index:
+        def patterns(key: str) -> tuple[str, ...]:
+            return tuple(re.sub(r"[_.]+", "-", str(each)).lower() for each in array(row, key))
+
+        return index._replace(
+            is_default=index.name == "pypi",
+            is_flat=row.get("type") == "find_links",
+            included=patterns("include_packages"),
+            excluded=patterns("exclude_packages"),
+            login=_login(row) if row.get("password") else None,
+            has_variables=True,
+        )
+
+    def indexes(self, path: Path, environ: Mapping[str, str]) -> Indexes:
+        settings = table(read_toml(path := path.with_name(PROJECT_FILE)), "tool", "pdm")
+        own = {str(row.get("name")): row for row in rows(settings, "source")}
+        stored = _stored_sources(self.settings(path, environ), environ)
+        beside = _stored_sources({x: read_toml(x) for x in map(path.with_name, self.own_files)}, {})
+        names = [*own]
+        if str(stored["pypi"].get("ignore_stored_index")).lower() not in {"1", "true", "yes"}:
+            names = [*({"pypi"} - own.keys()), *own, *stored]
+        is_ordered = bool(table(settings, "resolution").get("respect-source-order"))
+        sources = []
+        for name in dict.fromkeys(names):
+            # The user's password is not for whatever URL a project gives that name; see `login`.
+            password = beside.get(name, {}).get("password")
+            row = stored.get(name, {}) | {"password": password} | own.get(name, {})
+            index = Index(str(row.get("url", "")), "pdm", name, path, is_supplemental=is_ordered)
+            if index.url or name == "pypi":
+                sources.append(self.with_role(index, row))
+        return Indexes(
+            tuple(sources),
+            "unsafe-best-match",
+            mixes_files=not is_ordered,
+            skips_forbidden=True,
+            is_for_locked=True,
+        )
+
+    def configured(self, folder: Path, environ: Mapping[str, str]) -> Iterable[Index]:
+        return self.indexes(folder / PROJECT_FILE, environ).declared
+
+    def possible(self, command: CommandLine) -> Iterable[Index]:
+        return self.configured(root_of(command), command.environ) if command.may_start(PDM) else ()
+
+    def login(self, name: str, environ: Mapping[str, str]) -> tuple[str, str]:
+        # At the root of the file system there is no project, and so these are the user's files.
+        files = self.settings(Path(Path.cwd().anchor, PROJECT_FILE), environ)
+        return _login(_stored_sources(files, environ).get(name, {}))
+
+    def settings(self, path: Path, environ: Mapping[str, str]) -> dict[Path, Table]:
+        return {each: read_toml(each) for each in configuration_files(path.parent, environ)}
+
+    def add_limits(self, folder: Path, environ: Mapping[str, str], inputs: Inputs) -> None:
+        """Add `exclude-newer`, which also applies to locked packages and to builds."""
+        own = table(read_toml(path := folder / PROJECT_FILE), "tool", "pdm", "resolution")
+        stored = (table(each, "strategy") for each in self.settings(path, environ).values())
+        try:
+            if value := next(filter(None, (x.get("exclude-newer") for x in (own, *stored))), None):
+                inputs.exclude_newer = _moment(str(value))
+            for name, value in table(own, "exclude-newer-override").items():
+                limit = math.inf if value is False else _moment(str(value))
+                inputs.exclude_newer_packages[re.sub(r"[-_.]+", "-", name).lower()] = limit
+        except ValueError as error:
+            raise UsageError(f"pdm's exclude-newer for {folder} is invalid: {error}") from None
+
+    def may_confuse_sources(self, indexes: Indexes, team: Invitation) -> bool:
+        # It ignores the errors of a source, so it must have none but the team's.
+        of_team = {index_root(team.private_url), index_root(team.index_url)}
+        return not of_team.issuperset(index_root(each.url) for each in indexes.declared)
+
+    def how_to_name_index(self, team: Invitation) -> str:
+        return (
+            f'give pyproject.toml only one [[tool.pdm.source]], with name = "pypi" and'
+            f' url = "{team.index_url}"'
+        )
+
+
+PDM_PROJECTS = _Pdm()
+
+
+def _stored_sources(files: Mapping[Path, Table], environ: Mapping[str, str]) -> dict[str, Table]:
+    """Return the sources in pdm's settings by name. Variables win, and then earlier files."""
+    variables = {key: f"PDM_PYPI_{key.upper()}" for key in ("url", "username", "password")}
+    variables["ignore_stored_index"] = "PDM_IGNORE_STORED_INDEX"
+    sources = {"pypi": {key: environ[name] for key, name in variables.items() if environ.get(name)}}
+    for document in files.values():
+        # The other sources are tables inside that of the default one.
+        default = table(document, "pypi")
+        for name, row in (("pypi", default), *default.items()):
+            if isinstance(row, dict):
+                sources[name] = row | sources.get(name, {})
+    return sources
+
+
+def _login(row: Table) -> tuple[str, str]:
+    return str(row.get("username") or ""), str(row.get("password") or "")
+
+
+def _moment(text: str) -> float:
+    """Return seconds since the epoch. Unlike for uv, a date means the start of that day in UTC."""
+    from datetime import UTC, datetime  # noqa: PLC0415 - most commands do without it
+
+    if age := re.fullmatch(r"(\d{1,9})([hdw])", text):
+        return time.time() - int(age[1]) * _SECONDS[age[2]]
+    moment = datetime.fromisoformat(text.upper())
+    return moment.replace(tzinfo=moment.tzinfo or UTC).timestamp()

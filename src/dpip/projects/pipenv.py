@@ -1,0 +1,55 @@
+"""pipenv looks for a package on one source: the one that it names, or else the first."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from dpip.projects.model import (
+    Index,
+    Indexes,
+    ProjectTool,
+)
+from dpip.projects.pip import PIP_PROJECTS, PIP_RULE
+from dpip.tools.files import (
+    Table,
+    read_toml,
+    table,
+)
+from dpip.tools.pipenv import PIPENV
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+    from pathlib import Path
+
+
+class _Pipenv(ProjectTool):
+    tool = PIPENV
+    index_tables: Mapping[str, tuple[str, ...]] = {PIPENV.project_file: ("source",)}
+    index_variables = ("PIPENV_PYPI_MIRROR",)
+    own_files = (PIPENV.project_file,)
+
+    def declared(self, path: Path, document: Table) -> list[Index]:
+        sources = super().declared(path, document)
+        return [*sources[:1], *(each._replace(is_explicit=True) for each in sources[1:])]
+
+    def indexes(self, path: Path, environ: Mapping[str, str]) -> Indexes:
+        document = read_toml(path := path.with_name(PIPENV.project_file))
+        sources = self.declared(path, document)
+        first, *_ = *self.configured(path.parent, environ), *sources, Index("")
+        default = first._replace(is_default=True)
+        if table(document, "pipenv").get("install_search_all_sources"):
+            others = (each._replace(is_explicit=False) for each in reversed(sources[1:]))
+            return PIP_RULE._replace(declared=(*others, default), is_for_locked=True)
+        # Builds get their requirements from pip, with its settings.
+        return PIP_RULE.adding((*PIP_PROJECTS.configured(path.parent, environ), default))
+
+    def install_commands(self, path: Path) -> list[tuple[str, ...]]:
+        command = "pipenv", "sync" if path.name == PIPENV.lock_name else "install"
+        return [(*command, "--dev"), command]
+
+    def named_python(self, folder: Path) -> str:
+        requires = table(read_toml(folder / PIPENV.project_file), "requires")
+        return str(requires.get("python_full_version") or requires.get("python_version") or "")
+
+
+PIPENV_PROJECTS = _Pipenv()

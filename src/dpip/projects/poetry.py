@@ -1,0 +1,133 @@
+"""poetry takes the best version on its primary sources, which turn PyPI off unless they list it.
+
+A supplemental source is asked only if those before it have no version that meets a requirement.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import TYPE_CHECKING
+
+from dpip.base.http.urls import index_root
+from dpip.projects.model import (
+    Index,
+    Indexes,
+    ProjectTool,
+    login_in,
+    name_in_variables,
+)
+from dpip.tools.files import (
+    PROJECT_FILE,
+    Table,
+    read_toml,
+    rows,
+    table,
+)
+from dpip.tools.poetry import POETRY, poetry_folder
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Mapping
+    from pathlib import Path
+
+    from dpip.base.http.invitation import Invitation
+    from dpip.resolver.formats.requirements_txt import Inputs
+
+
+_PRIORITIES = ("default", "primary", "secondary", "supplemental", "explicit")
+
+
+class _Poetry(ProjectTool):
+    tool = POETRY
+    index_tables: Mapping[str, tuple[str, ...]] = {PROJECT_FILE: ("tool", "poetry", "source")}
+    own_files = ("poetry.toml",)
+    install_command = ("install", "--all-extras", "--all-groups")
+    package_switch = "package-mode"
+    keys_that_fetch_more = (("requires-plugins",), ("build-constraints",))
+    keys_with_groups = ("group", "dev-dependencies")
+
+    def is_configured_in(self, folder: Path, pyproject: Table) -> bool:
+        return "poetry" in table(pyproject, "tool")
+
+    def with_role(self, index: Index, row: Table) -> Index:
+        return index._replace(
+            is_default=not index.url,  # Only PyPI is listed without a URL.
+            is_explicit=row.get("priority") == "explicit",
+            is_supplemental=row.get("priority") == "supplemental",
+            is_flat=index.url.endswith((".htm", ".html")),
+        )
+
+    def indexes(self, path: Path, environ: Mapping[str, str]) -> Indexes:
+        document = read_toml(path := path.with_name(PROJECT_FILE))
+        settings = table(document, "tool", "poetry")
+        priorities = [str(row.get("priority", "primary")) for row in rows(settings, "source")]
+        sources = self.declared(path, document)
+        if all(each.url for each in sources):
+            priorities.append("explicit" if {"default", "primary"} & {*priorities} else "primary")
+            sources.append(self.with_role(Index(""), {"priority": priorities[-1]}))
+        # The other values of `source` name an index with a URL, and are read by `sources.py`.
+        from_pypi = tuple(
+            re.sub(r"[-_.]+", "-", name).lower()
+            for name, entry in poetry_dependencies(settings)
+            if str(entry.get("source")).lower() == "pypi"
+        )
+        ranked = []
+        for priority, index in zip(priorities, sources, strict=True):
+            rank = _PRIORITIES.index(priority if priority in _PRIORITIES else "primary")
+            if index.is_default and from_pypi:
+                others = ("*",) if index.is_explicit else ()
+                ranked.append(
+                    (rank, index._replace(is_explicit=False, included=from_pypi, excluded=others))
+                )
+            else:
+                ranked.append((rank, index))
+        ranked.sort(key=lambda pair: pair[0])
+        return Indexes(tuple(index for _, index in ranked), "unsafe-best-match")
+
+    def login(self, name: str, environ: Mapping[str, str]) -> tuple[str, str]:
+        # poetry refuses a source "pypi" that has a URL. Its variables hold the token for uploads.
+        name = name_in_variables(name)
+        return ("", "") if name == "PYPI" else login_in(environ, f"POETRY_HTTP_BASIC_{name}")
+
+    def settings(self, path: Path, environ: Mapping[str, str]) -> dict[Path, Table]:
+        files = (path.with_name("poetry.toml"), poetry_folder(environ) / "config.toml")
+        return {each: read_toml(each) for each in files}
+
+    def add_limits(self, folder: Path, environ: Mapping[str, str], inputs: Inputs) -> None:
+        for path, settings in self.settings(folder / PROJECT_FILE, environ).items():
+            if table(settings, "solver").get("min-release-age"):
+                inputs.ignored.append(f"{path}: solver.min-release-age is ignored")
+        if environ.get(name := "POETRY_SOLVER_MIN_RELEASE_AGE", "0") != "0":
+            inputs.ignored.append(f"the variable {name} is ignored")
+
+    def may_confuse_sources(self, indexes: Indexes, team: Invitation) -> bool:
+        asked = [each for each in indexes.asked if "*" not in each.excluded]
+        primary = [index_root(each.url) for each in asked if not each.is_supplemental]
+        if primary == [index_root(team.index_url)]:
+            # Without a token, `/simple/` answers 404 for a private name.
+            return len(asked) > 1
+        return primary != [index_root(team.private_url)]
+
+    def how_to_name_index(self, team: Invitation) -> str:
+        return (
+            f"run `poetry source add team {team.private_url}`, and make every other source"
+            " supplemental, as with `poetry source add --priority supplemental PyPI`"
+        )
+
+
+POETRY_PROJECTS = _Poetry()
+
+
+def poetry_dependencies(settings: Table) -> Iterator[tuple[str, Table]]:
+    """Yield the name and the table of each dependency in `[tool.poetry]`; a version has no keys."""
+    groups = (table(each, "dependencies") for each in table(settings, "group").values())
+    for each in (table(settings, "dependencies"), table(settings, "dev-dependencies"), *groups):
+        for name, entry in each.items():
+            yield from ((name, row) for row in rows(each, name) or [table(entry)])
+
+
+def upload_repositories(name: str, environ: Mapping[str, str]) -> Iterator[Index]:
+    """Yield the user's repositories, which share the logins of sources with the same name."""
+    settings = table(read_toml(poetry_folder(environ) / "config.toml"), "repositories")
+    yield from (Index(str(table(settings, each).get("url")), name=each) for each in settings)
+    if url := environ.get(f"POETRY_REPOSITORIES_{name_in_variables(name)}_URL"):
+        yield Index(url, name=name)

@@ -1,0 +1,229 @@
+"""uv chooses among indexes by its `index-strategy`; by default, the first that has a project.
+
+Indexes have three spellings. uv takes all of `index`, then all of `extra-index-url`, then
+`index-url`. So a row in the user's file comes before the project's `extra-index-url`, and even
+before UV_EXTRA_INDEX_URL. Only `uv pip` takes all variables before all files. The first index of
+each name counts, and so does the first default index. That one is asked last, and the other default
+indexes are not asked at all.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from contextlib import suppress
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from dpip.base.errors import UsageError
+from dpip.base.files.text import text_of
+from dpip.projects.model import (
+    Index,
+    Indexes,
+    ProjectTool,
+    is_deciding,
+    login_in,
+    name_in_variables,
+)
+from dpip.resolver.formats.toml_document import script_metadata
+from dpip.tools.files import (
+    PROJECT_FILE,
+    Table,
+    read_toml,
+    table,
+)
+from dpip.tools.uv import UV
+from dpip.tools.uv_merge import UvSetting, UvSettings
+from dpip.tools.uv_settings import possible_settings, settings_file_in, settings_of_uv
+from dpip.tools.uv_workspace import workspace_root
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator, Mapping
+
+    from dpip.base.http.invitation import Invitation
+    from dpip.resolver.inputs import IndexStrategy
+    from dpip.tools import CommandLine
+
+
+SETUP_INDEX_PREFIX = "dpip-public"
+"""The prefix of the index names that `dpip setup` writes into uv's settings."""
+_INDEX_KEYS = ("index", "extra-index-url", "index-url")
+_STRATEGIES: tuple[IndexStrategy, ...] = ("first-index", "unsafe-first-match", "unsafe-best-match")
+_CONFIG_VARIABLES = ("UV_NO_CONFIG", "UV_CONFIG_FILE")
+
+
+class _Uv(ProjectTool):
+    tool = UV
+    index_tables: Mapping[str, tuple[str, ...]] = {
+        "uv.toml": ("index",),
+        PROJECT_FILE: ("tool", "uv", "index"),
+    }
+    install_command = ("sync", "--all-packages", "--all-extras", "--all-groups")
+    package_switch = "package"
+
+    def with_role(self, index: Index, row: Table) -> Index:
+        return index._replace(
+            is_default=bool(row.get("default")),
+            is_explicit=bool(row.get("explicit")),
+            is_flat=row.get("format") == "flat",
+        )
+
+    def indexes(self, path: Path, environ: Mapping[str, str]) -> Indexes:
+        settings = settings_of_uv((), path.parent, environ)
+        if script := script_of(path):
+            # Its own table comes before all files.
+            own = table(metadata_of(script), "tool", "uv")
+            settings = UvSettings({script: own, **settings.files}, environ)
+        # `settings.py` reads the flat ones, like --find-links.
+        found = Indexes(
+            tuple(x for x in asked_indexes(settings) if not x.is_flat),
+            strategy_of(settings) or "first-index",
+        )
+        has_default = any(each.is_default for each in found.declared)
+        return found if has_default else found.adding([Index("", is_default=True)])
+
+    def configured(self, folder: Path, environ: Mapping[str, str]) -> Iterable[Index]:
+        return written_indexes(settings_of_uv((), folder, environ))
+
+    def possible(self, command: CommandLine) -> Iterable[Index]:
+        return written_indexes(possible_settings(command.argv, command.folder, command.environ))
+
+    def login(self, name: str, environ: Mapping[str, str]) -> tuple[str, str]:
+        return login_in(environ, f"UV_INDEX_{name_in_variables(name)}")
+
+    def settings(self, path: Path, environ: Mapping[str, str]) -> dict[Path, Table]:
+        folder = Path(os.path.normpath(path.absolute().parent))
+        # A project is read with the settings of its workspace, and a script only with its own.
+        read = (workspace_root(folder) or folder) if path.name == PROJECT_FILE else None
+        files = settings_of_uv((), folder, environ).files
+        return {each: settings for each, settings in files.items() if each.parent != read}
+
+    def ignored_settings(self, path: Path, environ: Mapping[str, str]) -> Iterator[tuple[str, Any]]:
+        yield from super().ignored_settings(path, environ)
+        if not path.suffix and (lock := path.with_suffix(".lock")).exists():
+            yield f"{lock}, the lock file of a script without .py,", text_of(lock)
+        folder = path.parent
+        settings, root = settings_of_uv((), folder, environ), root_folder(folder)
+        own = settings_of_uv((), folder, {**environ, **dict.fromkeys(_CONFIG_VARIABLES, "")}).files
+        own_file = settings_file_in(root)
+        if own_file not in settings.files and any(map(is_deciding, own.get(own_file, ()))):
+            yield from (
+                (f"the variable {x}", environ[x]) for x in _CONFIG_VARIABLES if environ.get(x)
+            )
+        files = (folder / PROJECT_FILE, root / PROJECT_FILE, own_file)
+        of_project = [index for file in files for index in self.declared(file, read_toml(file))]
+        for index in declared_indexes(settings):
+            file, variable = index.setting.file, index.setting.variable
+            if index.is_flat and not index.is_explicit and file != own_file:
+                yield f"the flat index in {file or variable}", index.url
+            # Such a variable also moves the packages that have this index as their source.
+            named = (each for each in of_project if each.name == index.name)
+            if variable and index.name and any(each.url != index.url for each in named):
+                yield f"the index {index.name} in the variable {variable}", index.url
+
+    def install_commands(self, path: Path) -> list[tuple[str, ...]]:
+        if script := script_of(path):
+            return [("uv", "sync", f"--script={script.name}", "--active")]
+        return super().install_commands(path)
+
+    def how_to_name_index(self, team: Invitation) -> str:
+        return (
+            f'add [[tool.uv.index]] with name = "team" and url = "{team.private_url}" to'
+            " pyproject.toml, without `explicit`"
+        )
+
+
+UV_PROJECTS = _Uv()
+
+
+def settings_of_uv_pip(folder: Path, environ: Mapping[str, str]) -> UvSettings:
+    """Return the settings with which `uv pip` would install a file of pip."""
+    return settings_of_uv((), folder.absolute(), environ).for_pip()
+
+
+def strategy_of(settings: UvSettings) -> IndexStrategy | None:
+    """Return `index-strategy`; None if it is not set, or invalid."""
+    return next((each for each in _STRATEGIES if each == settings.value("index-strategy")), None)
+
+
+def written_indexes(settings: UvSettings) -> list[Index]:
+    """Return all indexes, also overridden ones, for callers that must not miss any."""
+    return _indexes_in(settings.written, is_for_pip=settings.is_for_pip)
+
+
+def declared_indexes(settings: UvSettings) -> list[Index]:
+    """Return the indexes in force by priority, also explicit ones and unused default ones."""
+    found: dict[str | int, Index] = {}
+    for position, index in enumerate(
+        _indexes_in(settings.in_force, is_for_pip=settings.is_for_pip)
+    ):
+        found.setdefault(index.name or position, index)
+    return list(found.values())
+
+
+def default_index(settings: UvSettings) -> Index | None:
+    """Return the index in the place of the public one; None if there is none but explicit ones."""
+    return next((x for x in declared_indexes(settings) if x.is_default and not x.is_explicit), None)
+
+
+def asked_indexes(settings: UvSettings) -> list[Index]:
+    """Return the indexes that uv asks for any package, in its order, without an implied PyPI."""
+    declared = [] if settings.value("no-index") is True else declared_indexes(settings)
+    extra = [each for each in declared if not each.is_default]
+    default = [each for each in declared if each.is_default][:1]
+    return [each for each in (*extra, *default) if not each.is_explicit]
+
+
+def _indexes_in(settings: Iterable[UvSetting], *, is_for_pip: bool) -> list[Index]:
+    def priority(setting: UvSetting) -> tuple[bool, int]:
+        # UV_DEFAULT_INDEX stands for a row of `index`.
+        key = "index" if setting.variable == "UV_DEFAULT_INDEX" else setting.key
+        return is_for_pip and setting.file is not None, _INDEX_KEYS.index(key)
+
+    ordered = sorted((each for each in settings if each.key in _INDEX_KEYS), key=priority)
+    found = [index for setting in ordered for index in _indexes_of(setting) if index.url]
+    # In place of a URL, a variable may have the name of any index in a file.
+    by_name = {each.name: each for each in reversed(found) if each.file is not None}
+    for position, index in enumerate(found):
+        if index.file is None and (named := by_name.get(index.url)):
+            found[position] = index._replace(url=named.url, name=named.name, is_flat=named.is_flat)
+    return found
+
+
+def _indexes_of(setting: UvSetting) -> Iterator[Index]:
+    index = Index("", UV.name, file=setting.file, setting=setting)
+    for item in setting.value if isinstance(setting.value, list) else [setting.value]:
+        if isinstance(item, dict):
+            url, name = str(item.get("url", "")), str(item.get("name", ""))
+            yield UV_PROJECTS.with_role(index._replace(url=url, name=name), item)
+        elif isinstance(item, str):
+            # A variable may give its index a name, as in "acme=https://index.example/simple".
+            named = re.fullmatch(r"([\w.-]+)=(.*)", item) if setting.file is None else None
+            name, url = named.groups() if named else ("", item)
+            yield index._replace(url=url, name=name, is_default=setting.key == "index-url")
+
+
+def is_script(path: str | Path) -> bool:
+    """Return whether a file is a script: by its name, or without a suffix by its metadata."""
+    path = Path(path)
+    if path.suffix:
+        return path.suffix.lower() in {".py", ".pyw"} and path.name != "setup.py"
+    return re.search(r"(?m)^# /// script\r?$", text_of(path)) is not None
+
+
+def script_of(path: Path) -> Path | None:
+    """Return a script for itself and for its lock file; None for other files."""
+    script = path.with_suffix("") if path.suffix == ".lock" and path.stem.count(".") else path
+    return script if is_script(script) else None
+
+
+def metadata_of(script: Path) -> Table:
+    """Return the inline metadata of a script; empty if that is missing or invalid."""
+    with suppress(UsageError):
+        return script_metadata(text_of(script), script.name).data
+    return {}
+
+
+def root_folder(folder: Path) -> Path:
+    """Return the root of the workspace that a folder is in, or else that folder."""
+    return workspace_root(folder) or folder
