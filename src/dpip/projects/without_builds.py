@@ -5,7 +5,7 @@ dependencies, and its name is excluded. No URL is opened: an archive on the web 
 requirements if the caller wants it, and git repositories are listed apart. Variables may be
 secrets, so they are not expanded.
 
-This is part of the resolver's interface. Such commands also find here `read_lock`, for the lock
+Such commands also find here `read_lock`, for the lock
 files of other tools, and `BuildSystem`, for what a pyproject.toml says about its build.
 """
 

@@ -16,7 +16,7 @@ defaults are those of a program of which nothing is known, so they are on the sa
 
 - A tool that asks indexes itself needs `name`, `manual`, `programs` and `agents`. If it has a lock
   file, it also needs `lock_name` and `project_file`. `pixi.py` is an example. The options that dpip
-  reads of it are a row in `calls.py`.
+  reads of it are a row in `calls.py`. Its indexes and its projects are read in `projects/`.
 - One that only starts pip or uv is treated like any script, and has no `programs` (`hatch.py`).
 
 The rest of dpip uses the names in `__all__`, and these modules. An import contract in
@@ -25,6 +25,7 @@ import-contracts.toml keeps all others private.
     calls                           the parsed command line: each program with its options
     files                           TOML files that may be missing or invalid
     pip, uv, poetry, pdm, pipenv    for code that exists for one tool, such as a reader of its files
+    pixi                            where pixi finds its manifest
     pip_tools                       where pip-tools looks for its settings
     pip_cache                       the downloads in pip's cache
     pip_versions                    the versions of pip whose behaviour differs

@@ -297,15 +297,18 @@ def test_an_index_that_is_no_setting_of_uv_is_only_for_sources(
     assert "is used only for the sources that name it" in checkout.stderr
 
 
-def test_other_settings_are_named_in_warnings(checkout: Checkout) -> None:
+def test_other_settings_stop_the_command_or_are_named_in_warnings(checkout: Checkout) -> None:
     tables = '[tool.uv]\nlink-mode = "copy"\nfork-strategy = "fewest"\nfuture = 1\n'
     tables += '[tool.pdm.resolution]\nexcludes = ["lamp"]'
     checkout.write({"pyproject.toml": project("app", "lamp", more=tables)})
-    checkout.pins("-r pyproject.toml")
+    error = checkout.error("-r pyproject.toml")
+    assert "excludes is ignored" in error
+    assert "future" not in error
+    checkout.pins("-r pyproject.toml --no-config")
     assert checkout.stderr.splitlines() == [
         "warning: pyproject.toml, line 7: tool.uv.fork-strategy is ignored",
-        "warning: pyproject.toml, line 8: tool.uv.future is ignored",
         "warning: pyproject.toml, line 10: tool.pdm.resolution.excludes is ignored",
+        "warning: pyproject.toml, line 8: tool.uv.future is ignored",
     ]
 
 
@@ -328,7 +331,7 @@ def test_the_reference_names_every_key_and_option() -> None:
     cases = ast.walk(ast.parse(inspect.getsource(settings)))
     obeyed = {ast.literal_eval(each.value) for each in cases if isinstance(each, ast.MatchValue)}
     assert "constraint-dependencies" in obeyed
-    known = {*obeyed, *settings.READ_ELSEWHERE, *settings.WITHOUT_EFFECT}
+    known = {*obeyed, *settings.READ_ELSEWHERE, *settings.WITHOUT_EFFECT, *settings.DECIDING}
     known |= settings.INDEX_KEYS.union(sources.UV_SOURCE_KEYS, *sources.UV_SOURCE_KEYS.values())
     known |= {f"--{name}" for name in options_of_files().names.values()}
     assert not known - set(re.findall(r"`([\w-]+)`", page))

@@ -31,6 +31,7 @@ from dpip.client.proxy.routing import Routing
 from dpip.ipc.admin import END_COMMAND
 from dpip.ipc.certificates import ProxyCertificates, trusted
 from dpip.ipc.owner import Owner
+from dpip.projects import model
 from dpip.tools.pip import PIP
 
 LAMP, FORGED = Wheel("lamp", "1.0", "company"), Wheel("lamp", "1.0", "stranger")
@@ -98,7 +99,7 @@ class ProxiedNode:
         started = time.time() if is_install else None
         access = node_access(self.node.url, Owner(self.node.home).token(), started=started)
         extra = [
-            Index(index, is_explicit=True, file_origin=f"https://{host}")
+            model.Index(index, is_explicit=True, file_origin=f"https://{host}")
             for host in (COMPANY, STORE)
         ]
         context = ssl.create_default_context(cadata=trusted(bundle, certificate.path).decode())

@@ -5,7 +5,7 @@ that its own tool accepts is not refused. `packaging.pylock` is too strict for t
 of PEP 751, and uv does not. It is asked only what pip would do with a lock (`select_as_pip`).
 
 Each schema turns its packages into `LockedPackage`, which is the same for all formats.
-`project_files.py` returns all of them, and `read_locks.py` those that one environment needs.
+`projects/files.py` returns all of them, and `read_locks.py` those that one environment needs.
 """
 
 from __future__ import annotations

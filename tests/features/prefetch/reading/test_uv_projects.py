@@ -80,7 +80,7 @@ def test_uv_pip_asks_its_own_indexes_before_those_of_a_file(
 ) -> None:
     monkeypatch.setenv("UV_INDEX", f"{HOST}/a")
     Path("requirements.txt").write_text(f"--extra-index-url {HOST}/b\nlamp")
-    assert read("requirements.txt").indexes.extra == (f"{HOST}/a/", f"{HOST}/b/")
+    assert read("requirements.txt").indexes.urls[:2] == (f"{HOST}/a/", f"{HOST}/b/")
 
 
 def test_uv_sync_ignores_the_table_pip_and_the_constraints_in_uv_toml() -> None:

@@ -1,8 +1,8 @@
 """Step 1: from folders and files to an `InstallTask` for each project, Python and platform.
 
 `tasks.py` is the way in, and `needs.py` has the result. `search.py` finds the files, and
-`project.py` reads one: with `locks.py` or `requirements.py`, and then with `indexes.py` for the
-settings of its tool. For the files of tox and the like, `unread.py` only warns.
+`project.py` gets one from `projects.read`. `locks.py` or `requirements.py` turn that into needs,
+and `indexes.py` adds its indexes. For the files of tox and the like, `unread.py` only warns.
 
 The files may be hostile. Their sizes and number are limited, and no code in them runs. Only a file
 that the user has named can make this step open a URL (`files.py`).

@@ -71,7 +71,7 @@ def _for_file_of_pip(needs: Needs, project: Project, of_pip: Indexes) -> Needs:
     last = (*(x._replace(is_default=False) for x in of_uv if x.is_default), default)
     turned_off = [x._replace(is_explicit=False) for x in of_pip.declared if x.is_explicit]
     # pip's are in reverse. uv asks those of its settings first, and then those of the file.
-    in_order = sorted(extra[::-1], key=lambda each: each.file is None)
+    in_order = [x for x in extra[::-1] if x.file] + [x for x in extra[::-1] if not x.file]
     strategy = uv.strategy_of(settings)
     as_uv = Indexes((*first, *turned_off, *in_order, *last), strategy or "first-index")
     if strategy or not all(is_public_index(each.url) for each in first):
