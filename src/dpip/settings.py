@@ -273,7 +273,9 @@ class Settings(NamedTuple):
     not answer for them."""
     share_upstream: OptionalFlag = None
     """Whether upstream's packages are public, so that peers get them, and clients without a token
-    if `public_services` allows that. Default: yes, unless upstream has ever needed credentials."""
+    if `public_services` allows that. Default: yes, unless upstream has ever needed credentials, or
+    a confidential snapshot was imported. Packages from outside `public_hosts` reach strangers
+    through a published index, or reach an IPFS daemon, only if this is on."""
     offline: Flag = False
     """Serve only what is stored; never contact upstream."""
     cache_extra_indexes: Flag = True

@@ -27,6 +27,9 @@ def test_a_member_names_the_teams_server(world):
         assert f"--index-url {team}/simple/\n" in user.run(f"dpip resolve {names} --emit-index-url")
     lock = user.run("dpip resolve -q acme --format pylock")
     assert set(re.findall(r"http://[^/]+", lock)) == {team}
+    for command in ("dpip run -- uv pip compile -o pylock.toml requirements.txt", "dpip lock acme"):
+        lock = user.run(f"{command} > /dev/null 2>&1; cat pylock.toml; rm pylock.toml")
+        assert set(re.findall(r"http://[^/]+", lock)) == {team}
     user.run("dpip mirror init -r requirements.txt")
     assert "complete: 2 projects" in user.run("dpip mirror sync")
 
@@ -82,6 +85,8 @@ def test_an_upload_has_no_url_unless_the_node_is_named(world, state):
     upload_acme(user, url)
     for options in ("-o pylock.toml", "--format json", "--emit-index-url -o requirements.txt"):
         assert NO_URL in user.run(f"dpip resolve acme lamp {options}", fails=True)
+    for command in ("run -- uv pip compile -o pylock.toml <(echo acme)", "lock acme"):
+        assert "must not name this index" in user.run(f"dpip {command}", fails=True)
     assert not user.files()
     assert "acme==1.0" in user.run("dpip resolve acme --format requirements")
     assert hosts(user, user.run("dpip resolve -q lamp --emit-index-url")) == {"pypi.org"}

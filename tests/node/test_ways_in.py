@@ -23,11 +23,11 @@ from tests.lib.nodes import LocalNode, dpip, node
 from tests.lib.wheels import wheel
 
 from dpip.base.http.credentials import basic
+from dpip.base.http.own_urls import INDEX_FOR_LOCKS
 from dpip.home import Home
 from dpip.ipc.owner import Owner
 from dpip.ipc.relay_protocol import (
     INDEX_AUTHORIZATION,
-    INDEX_FOR_LOCKS,
     OLDER_PAGE,
     PASS_THROUGH,
     RELAY,

@@ -45,10 +45,6 @@ PASS_THROUGH = 421
 """The status with which the node tells the proxy to ask the host itself."""
 PASSED_ON = "dpip-passed-on"
 """Header of a host's response that the node has only checked for blocks, and has not stored."""
-SETUP_PREFIX = "/dpip"
-"""What `dpip setup` puts before the node's paths, so that the errors of tools mention dpip."""
-INDEX_FOR_LOCKS = "/upstream/lock/simple/"
-"""Path of a node's index whose links are those of upstream, for plain `pip lock`."""
 
 
 class RelayContext(NamedTuple):
@@ -72,6 +68,8 @@ class RelayContext(NamedTuple):
     `client/command/locked_hashes.py`.
 
     `extra_indexes` are those on any host that the command asks for every project.
+
+    `writes_pylock`: the command writes the URLs of files down, though its User-Agent does not tell.
     """
 
     scheme: str
@@ -87,6 +85,7 @@ class RelayContext(NamedTuple):
     link_pages: tuple[str, ...] = ()
     are_hashes_public: bool = False
     extra_indexes: tuple[str, ...] = ()
+    writes_pylock: bool = False
 
 
 def plan_headers(indexes: Iterable[str]) -> dict[str, str]:
@@ -95,8 +94,3 @@ def plan_headers(indexes: Iterable[str]) -> dict[str, str]:
     That is `has_rules`, and `file_origins`: where each of the extra `indexes` has had its files.
     """
     return {RELAY: json.dumps(RelayContext("http", indexes=tuple(set(indexes))))}
-
-
-def own_index_urls(node_url: str) -> tuple[str, str]:
-    """Return both URLs of a node's own index: the usual one, and that of `dpip setup`."""
-    return f"{node_url}/simple/", f"{node_url}{SETUP_PREFIX}/simple/"

@@ -226,11 +226,13 @@ def test_older_page_does_not_replace_a_newer_one(mirror: Mirror) -> None:
 
     async def story() -> None:
         await pages.page("thing")
-        mirror.index.pages["thing"] = Project("thing", last_serial=8)
-        mirror.clock.time += 301
-        page = await pages.page("thing")
-        assert page.stale
-        assert b"thing-1.0.tar.gz" in page.json
+        newer = mirror.index.pages["thing"]
+        for files in ((), newer.files):
+            mirror.index.pages["thing"] = Project("thing", files, last_serial=8)
+            mirror.clock.time += 301
+            page = await pages.page("thing")
+            assert page.stale
+            assert (b"thing-1.0.tar.gz" in page.json) == bool(files), "it adds no file"
 
     asyncio.run(story())
 

@@ -98,6 +98,16 @@ def test_another_user_of_the_machine_cannot_use_the_owners_link(
     assert asyncio.run(sessions.open_page(owner, asked)).status_code == status
 
 
+@pytest.mark.parametrize("is_other_user", [False, True])
+def test_nor_the_owners_cookie(tmp_path, monkeypatch, is_other_user):
+    owner = Owner(tmp_path)
+    opened = asyncio.run(sessions.open_page(owner, request(query_string=owner.ticket().encode())))
+    asked = request({"cookie": opened.headers["set-cookie"].partition(";")[0]})
+    monkeypatch.setattr(sessions, "is_other_user", lambda *_: is_other_user)
+    asyncio.run(sessions.drop_session_of_other_user(owner, asked))
+    assert sessions.is_owner(owner, asked) != is_other_user
+
+
 def test_a_client_without_an_address_cannot_use_the_owners_link(tmp_path: Path) -> None:
     owner = Owner(tmp_path)
     asked = request(query_string=owner.ticket().encode(), client=None)

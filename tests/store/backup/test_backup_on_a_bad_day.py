@@ -93,8 +93,8 @@ def test_a_home_with_a_loss_is_backed_up_only_to_a_new_file(
 
     written = dpip("node", "backup", str(tmp_path / "new.tar"))
     restored = dpip("node", "restore", str(tmp_path / "new.tar"), "--home", str(tmp_path / "again"))
+    assert (written.returncode, restored.returncode) == (1, 0)
     for done in (written, restored):
-        assert done.returncode == 0
         assert f"warning: the backup lacks {ACME.filename}" in done.stderr
     with Databases(tmp_path / "again") as databases:
         assert databases.routes().source_of("acme") == "private"

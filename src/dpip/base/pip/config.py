@@ -205,11 +205,6 @@ def option_names(python: Path, environ: Mapping[str, str]) -> list[str]:
     return cached_output(python, ["option names"], environ, ask).split()
 
 
-def is_on_node(url: str, node_url: str) -> bool:
-    """Return whether a URL leads to a node of this machine, under any of its usual names."""
-    return OwnUrls(node_url).is_node(url)
-
-
 def pip_files(environ: Mapping[str, str]) -> dict[str, list[Path]]:
     """Return the configuration files that pip looks for, by kind; pip edits the last of each.
 

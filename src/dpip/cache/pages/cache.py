@@ -57,8 +57,8 @@ from dpip.cache.pages.quarantines import contradicts_quarantine, last_quarantine
 from dpip.cache.pages.storing import store_page
 from dpip.cache.protocols import ONLY_FILES_AT, is_filtering
 from dpip.simple.client import decoded
-from dpip.simple.model import ProjectEntry
-from dpip.simple.page import Page, PageRequest, PageResponse
+from dpip.simple.model import Project, ProjectEntry, with_files
+from dpip.simple.page import Page, PageRequest, PageResponse, StepReason
 from dpip.simple.repository import (
     AccessDenied,
     NodeRefused,
@@ -90,8 +90,30 @@ _STORABLE_REFUSALS = frozenset({*NOT_FOUND, 401, 403, *range(301, 400)})
 """The statuses other than 200 that are stored, and are repeated to a tool during an outage."""
 
 
+_NOT_LISTED = StepReason("older page", "the index has sent an older page, which lacks it")
+
+
 class OlderPage(UpstreamInvalid):
     """An index has sent a page with an older serial than that of the stored one."""
+
+    def __init__(self, name: str, listed: frozenset[str]) -> None:
+        super().__init__(
+            f"the index's page of {name!r} is older than the stored one", retry_after=0
+        )
+        self.listed = listed
+
+    def applied_to(self, stored: Page) -> Page:
+        """Return the stored page without the files that the index has not listed.
+
+        An old copy must not undo a yank. But the index may also have withdrawn a release, and have
+        begun its serials anew, so the stored page adds no file either.
+        """
+
+        def only_listed(project: Project) -> Project:
+            return with_files(project, (x for x in project.files if x.filename in self.listed))
+
+        page = replace(stored, is_stale=True, is_newer_than_index=True)
+        return page.filtered(only_listed, ("older page", self.listed), _NOT_LISTED)
 
 
 class StoredAnswer(NamedTuple):
@@ -403,15 +425,14 @@ class PageCache:
         if isinstance(error, UpstreamUnavailable):
             return self._during_outage(lookup, otherwise=otherwise)
         # The index has answered, but with an old or unreadable page. Its files can be downloaded.
-        is_older_page = isinstance(error, OlderPage)
         if lookup.stored is None or lookup.stored.content is None:
             raise otherwise
-        if lookup.client.is_tool and not is_older_page:
+        if isinstance(error, OlderPage):
+            return error.applied_to(self._stored_page(lookup.stored))
+        if lookup.client.is_tool:
             # The tool may understand what the node does not.
             raise otherwise
-        return replace(
-            self._stored_page(lookup.stored), is_stale=True, is_newer_than_index=is_older_page
-        )
+        return replace(self._stored_page(lookup.stored), is_stale=True)
 
     def _is_page_from_other_index(self, lookup: _Lookup, error: DpipError) -> bool:
         """Return whether `error` is from a followed index, and the stored page links elsewhere.
@@ -607,10 +628,8 @@ class PageCache:
         # stops forwarding a name to PyPI, and hosts a project of that name itself.
         listed = {file.filename for file in stored.content.project.files}
         if all(file.filename in listed for file in fetched.project.files):
-            name = stored.record.name
-            raise OlderPage(
-                f"the index's page of {name!r} is older than the stored one", retry_after=0
-            )
+            names = frozenset(file.filename for file in fetched.project.files)
+            raise OlderPage(stored.record.name, names)
 
     async def _store(self, name: str, fetched: Fetched, now: float, *, is_of_tool: bool) -> None:
         if is_of_tool and self.client.index is not None:

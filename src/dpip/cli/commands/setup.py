@@ -27,11 +27,12 @@ from dpip.client.node import control
 from dpip.client.setup import setup, shell_files
 from dpip.client.setup.applying import apply, with_marks_repaired
 from dpip.client.setup.inspection import plain_tools, unverified_upstream
-from dpip.client.setup.plain_tools import FIRST_UV_TEXT, PROXY_VARIABLE
+from dpip.client.setup.plain_tools import FIRST_UV_TEXT
 from dpip.client.setup.plan import SetupPlan, make_plan, own_settings, port_problem
 from dpip.client.setup.record import SetupRecord
 from dpip.client.setup.setup import UV_TOML_DRAWBACK, UvConfigMethod
 from dpip.client.setup.undo import add_unrecorded_files, refuse_other_home, undo
+from dpip.tools.uv import PROXY_VARIABLE
 
 if TYPE_CHECKING:
     import argparse

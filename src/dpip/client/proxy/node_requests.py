@@ -101,6 +101,7 @@ def request_for_node(
         are_hashes_public=routing.locked.are_public,
         # Unlike `indexes`, this includes the indexes on other hosts.
         extra_indexes=routing.indexes_for_all_names(),
+        writes_pylock=node.writes_pylock,
     )
     headers.append((RELAY, json.dumps(context)))
     if debug_log.is_on():

@@ -232,7 +232,7 @@ class ProxyReport:
     def _about_older_pages(self) -> str:
         return (
             f"the index has sent an older page of {_join(self.older_pages.copy())} than before,"
-            " so the stored one was used"
+            " so the yanks of the stored one were kept"
         )
 
     def _about_skipped_indexes(self) -> list[str]:

@@ -73,6 +73,7 @@ class NodeAccess(NamedTuple):
     """A hash of the sources that the node may use in place of an index, such as a team's server. It
     is part of the cache key for unverified metadata and for built wheels.
     """
+    writes_pylock: bool = False
     host_names: tuple[str, ...] = ()
     """Further names by which tools may know the node."""
     public_index: str = ""

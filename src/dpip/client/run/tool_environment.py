@@ -70,7 +70,7 @@ from dpip.ipc.admin import END_COMMAND, PREFETCHED, STORE_FROM_PIP_CACHE, Admin
 from dpip.ipc.relay_protocol import FOLLOWED_FILES, plan_headers
 from dpip.settings import load as load_settings
 from dpip.simple.names import project_from_filename
-from dpip.tools import package_tool
+from dpip.tools import lock_files_of, package_tool
 from dpip.tools.calls import possible_options
 from dpip.tools.pip import PIP, REFRESH_ALL
 from dpip.tools.pip_cache import cache_folders
@@ -217,7 +217,9 @@ def open_node_session(
             wait_notices.stop(wait=True)
             environ = stack.enter_context(proxy)
             wait_notices.start()
-            _add_tool_variables(environ, command, access.url, upstream_url=node.plan["urls"][0])
+            # The plan has no password, and `dpip setup` has taken it out of pip's settings.
+            upstream_url = settings.index_url or node.plan["urls"][0]
+            _add_tool_variables(environ, command, access.url, upstream_url)
             environ |= stack.enter_context(_git_variables(command, settings, node, report))
             return environ | run.variables
 
@@ -421,9 +423,17 @@ def _node_access(command: ToolCommand, node: _NodeFacts, settings: Settings) -> 
         is_offline=is_offline,
         replaced_origins=frozenset(map(origin_of, plan.get("replaced_origins", ()))),
         sources_digest=plan.get("sources_digest", ""),
+        writes_pylock=_writes_pylock(command),
         host_names=settings.allowed_hosts,
         public_index=_public_index_among(plan["urls"]) if node.is_named or is_offline else "",
     )
+
+
+def _writes_pylock(command: ToolCommand) -> bool:
+    """Return whether a command is `pip lock`, or `uv pip compile` with a format that has URLs."""
+    if command.call.subcommand == "pip compile":
+        return lock_files_of(command) is None
+    return any(call.subcommand == "lock" for call in command.calls_of(PIP))
 
 
 def _public_index_among(urls: Sequence[str]) -> str:

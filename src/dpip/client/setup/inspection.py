@@ -19,7 +19,6 @@ from dpip.client.environments.target_environment import is_ours
 from dpip.client.setup import shell_files
 from dpip.client.setup.plain_tools import (
     FIRST_UV_WITH_PROXIES,
-    PROXY_VARIABLE,
     ToolVerdict,
     broken_uv,
     bypassing_uv,
@@ -31,6 +30,7 @@ from dpip.client.setup.plain_tools import (
 from dpip.client.setup.setup import has_mirror_plugin, poetry_file, project_uvs, read, uv_programs
 from dpip.tools import TOOLS
 from dpip.tools.files import read_toml
+from dpip.tools.uv import PROXY_VARIABLE
 from dpip.tools.uv_settings import settings_of_uv
 
 if TYPE_CHECKING:

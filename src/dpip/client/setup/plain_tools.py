@@ -17,7 +17,7 @@ from dpip.base.http.own_urls import OwnUrls
 from dpip.base.http.urls import origin_of, without_credentials
 from dpip.base.units import OFF
 from dpip.tools.files import table
-from dpip.tools.uv import PROXY_VARIABLE as PROXY_VARIABLE  # noqa: PLC0414
+from dpip.tools.uv import PROXY_VARIABLE
 from dpip.tools.uv_merge import UvSettings, is_variable_on
 
 if TYPE_CHECKING:

@@ -16,18 +16,17 @@ from urllib.parse import urlsplit
 
 from dpip import settings
 from dpip.base.http.invitation import Invitation
+from dpip.base.http.own_urls import SETUP_PREFIX, OwnUrls
 from dpip.base.http.public_hosts import PublicHosts
-from dpip.base.pip.config import is_on_node
 from dpip.base.pip.indexes import pip_index, public_index_url
 from dpip.base.pip.variables import user_environment
 from dpip.client.node.on_demand import serves_others
 from dpip.client.setup import setup, shell_files, team_credentials
-from dpip.client.setup.plain_tools import PROXY_VARIABLE
 from dpip.client.setup.setup import ConfigChange, UvConfigMethod, read
 from dpip.home import Home, prepare
 from dpip.ipc.owner import Owner, with_token
 from dpip.ipc.process import read_record
-from dpip.ipc.relay_protocol import SETUP_PREFIX
+from dpip.tools.uv import PROXY_VARIABLE
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -148,7 +147,7 @@ def own_settings(config: Settings, port: int | None, record: SetupRecord) -> dic
     if index_url and index_url == record.settings.get("index_url", [None])[-1]:
         # An earlier setup took this from pip. The user may have given pip another index since.
         of_pip = pip_index("", user_environment(os.environ))
-        if of_pip and not is_on_node(of_pip, record.node):
+        if of_pip and not OwnUrls(record.node).is_node(of_pip):
             index_url = of_pip
     return {
         "port": port or configured.get("port") or _first_port(config),

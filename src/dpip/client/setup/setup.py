@@ -37,6 +37,7 @@ from urllib.parse import urlsplit
 from dpip.base.errors import OutputNotWritable, UsageError
 from dpip.base.files import output, toml
 from dpip.base.files.config_lines import REPLACED, add, add_line, add_more, prepend, restore
+from dpip.base.http.own_urls import INDEX_FOR_LOCKS
 from dpip.base.http.public_hosts import PublicHosts
 from dpip.base.http.urls import index_root, location_of, without_credentials
 from dpip.base.pip.config import in_file, in_text, pip_files, pip_settings, read_settings
@@ -54,7 +55,6 @@ from dpip.client.setup.plain_tools import (
     FIRST_UV_TEXT,
     FIRST_UV_WITH_INDEXES,
     FIRST_UV_WITH_PROXIES,
-    PROXY_VARIABLE,
     UvProgram,
     proxy_problem,
     proxy_variable,
@@ -63,9 +63,9 @@ from dpip.client.setup.service import node_variables
 from dpip.client.setup.shell_check import ShellCheck, home_in, is_for_member
 from dpip.client.setup.versions import printed_version
 from dpip.home import Home
-from dpip.ipc.relay_protocol import INDEX_FOR_LOCKS
 from dpip.settings import PUBLIC_HOSTS
 from dpip.tools.poetry import poetry_folder
+from dpip.tools.uv import PROXY_VARIABLE
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping, Sequence

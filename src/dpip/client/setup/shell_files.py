@@ -22,7 +22,7 @@ import shlex
 from typing import TYPE_CHECKING
 
 from dpip.base.system.places import shell_startup_files, uv_configuration
-from dpip.client.setup.plain_tools import PROXY_VARIABLE
+from dpip.tools.uv import PROXY_VARIABLE
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

@@ -15,6 +15,7 @@ from dpip.base.errors import (
     UsageError,
 )
 from dpip.base.files.config_lines import restore
+from dpip.base.http.own_urls import SETUP_PREFIX
 from dpip.client.command import uv_caches
 from dpip.client.node import control, on_demand
 from dpip.client.settings_file import change
@@ -23,7 +24,6 @@ from dpip.client.setup.record import SetupRecord
 from dpip.client.setup.setup import read, write
 from dpip.home import Home
 from dpip.ipc.admin import Admin
-from dpip.ipc.relay_protocol import SETUP_PREFIX
 
 
 class UndoIncomplete(DpipError):

@@ -111,8 +111,8 @@ class PublishedService(Service):
 
     def _content_for(self, request: Request, blocks: Blockstore) -> tuple[Blockstore, DiskRecords]:
         """Return the blocks and records, for a stranger without the withheld publications."""
-        stored, is_reader = self._core.stored, self._core.access.readers.is_allowed(request)
-        names = [] if is_reader else self._withheld_names()
+        stored, readers = self._core.stored, self._core.access.readers
+        names = self._withheld_names() if readers.is_stranger(request) else []
         pins = stored.contents.pins
         roots = [root for name in names for root in pins.named(PUBLISHED + name + UNLISTED)]
         records = DiskRecords(stored.home.ipns_records, hidden=[*map(parse_name, names)])

@@ -20,6 +20,7 @@ from urllib.parse import urlsplit
 
 from dpip import settings
 from dpip.base.errors import UsageError
+from dpip.base.http.own_urls import SETUP_PREFIX
 from dpip.base.http.urls import index_root, is_on_web, local_path
 from dpip.base.pip.indexes import is_public_index
 from dpip.base.secrets.url_secrets import HIDDEN, bare_url, hide_secrets
@@ -27,7 +28,6 @@ from dpip.base.system.places import environment_of
 from dpip.cli.text import printable
 from dpip.client.environments.target_environment import NoEnvironment, target_python
 from dpip.client.node.own_urls import own_urls
-from dpip.ipc.relay_protocol import SETUP_PREFIX
 from dpip.resolver.inputs import ALL, parse_dependency
 from dpip.resolver.markers.environment import target
 from dpip.simple.names import normalize

@@ -154,7 +154,7 @@ class Policy:
         self._has_remote_blocks = bool(blockstore_wrappers)
 
         self.readers = View(True, pages, rules.guard_blocks(reader_blocks))
-        public_pages = PublicPages(pages, access.index.is_private)
+        public_pages = PublicPages(pages, access.index)
         self.everybody = View(False, public_pages, rules.guard_blocks(access.public_blocks))
         self._local = View(False, LocalPages(pages, access.index), self.everybody.blocks)
 
@@ -228,7 +228,8 @@ class Policy:
         """Refuse a stranger on a closed node, before anything has looked at what it asks for."""
         if self._access.is_admitted(request):
             return
-        if self._access.index.is_restricted():
+        is_local = self._access.readers.is_local(request)
+        if is_local or self._access.index.is_restricted():
             # To open the service would not help, so this error does not suggest it.
             raise self._needs_credentials(request)
         self._require_open(PublicService.PUBLIC_PACKAGES)

@@ -12,12 +12,15 @@ import asyncio
 import contextlib
 import json
 from dataclasses import replace
+from functools import lru_cache
 from typing import TYPE_CHECKING
 
+from msgspec import structs
 from starlette.responses import Response
 
 from dpip.base.errors import DpipError
 from dpip.base.handlers.requests import CLIENT_LABEL, CROSS_SITE, client_address, header
+from dpip.base.secrets.url_secrets import hide_secrets
 from dpip.base.system.sockets import is_other_user
 from dpip.cache.exits import Recipient, may_leave
 from dpip.cache.files.restricted_files import PublicBlocks, PublicCopies, ReaderBlocks
@@ -27,8 +30,15 @@ from dpip.ipfs.errors import InvalidCid
 from dpip.node.access.access_control import OWNERS_ACCOUNT, Readers
 from dpip.node.access.decoys import decoy_for, renamed_page, renaming_errors
 from dpip.node.access.public_services import PublicService
-from dpip.node.access.sessions import has_owner_session, has_token, is_admin, member_of_session
+from dpip.node.access.sessions import (
+    drop_session_of_other_user,
+    has_owner_session,
+    has_token,
+    is_admin,
+    member_of_session,
+)
 from dpip.node.access.tokens import NodeTokens, TokenSource
+from dpip.simple.page import StepReason
 from dpip.simple.repository import CredentialsRequired, FileNotFound
 from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.simple.server import RequestedFile
@@ -36,7 +46,7 @@ from dpip.simple.upload import token_digest, token_from_header
 from dpip.store.state.postgres.model import DatabaseUnavailable
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Callable, Sequence
+    from collections.abc import AsyncIterator, Sequence
 
     from starlette.requests import Request
 
@@ -44,7 +54,7 @@ if TYPE_CHECKING:
     from dpip.ipc.owner import Owner
     from dpip.node.index.index import Index
     from dpip.settings import Settings
-    from dpip.simple.model import ProjectEntry
+    from dpip.simple.model import Project, ProjectEntry
     from dpip.simple.page import Page, PageRequest, PageSource
     from dpip.simple.server import FileHandler
     from dpip.store.stores import Stores
@@ -74,6 +84,7 @@ class PackageAccess:
         self.public_blocks = PublicBlocks(stored.contents, private_files)
         self.reader_blocks = ReaderBlocks(stored.contents, private_files)
         self._owner = owner
+        self._share_upstream = settings.share_upstream
         self._setup_record = stored.home.setup_record
         self._checking_blocks = asyncio.Lock()
         """Keeps all requests for blocks together to one thread of the pool that pages need."""
@@ -92,6 +103,7 @@ class PackageAccess:
 
         This comes before any other question about the request. Raises the errors of `State`.
         """
+        await drop_session_of_other_user(self._owner, request)
         secret = token_from_header(header(request, b"authorization") or "")
         if secret and self._owner.may_read(secret):
             return True
@@ -117,7 +129,7 @@ class PackageAccess:
         if not self.readers.is_local(request) or self.readers.is_allowed(request):
             return
         # To find the socket is slow, and would mostly change nothing.
-        if not self.index.is_restricted() and self.index.routes().sources == {DEFAULT_SOURCE}:
+        if not self.is_confidential_here and self.index.routes().sources == {DEFAULT_SOURCE}:
             return
 
         def is_owners_tool() -> bool:
@@ -155,7 +167,13 @@ class PackageAccess:
         """Return whether a request may have any package at all."""
         if self.serves_strangers or self.readers.is_allowed(request):
             return True
-        return self.readers.is_local(request) and not self.index.is_restricted()
+        return self.readers.is_local(request) and not self.is_confidential_here
+
+    @property
+    def is_confidential_here(self) -> bool:
+        """Whether other accounts of this machine get no package. A token in a URL counts too."""
+        has_token = self._share_upstream is None and _has_secret(self.index.upstream.url)
+        return has_token or self.index.is_restricted()
 
     async def file(self, serve: FileHandler, request: Request, key: str, filename: str) -> Response:
         """Have `serve` send a file. For everybody but readers, private files do not exist."""
@@ -244,21 +262,40 @@ class PackageAccess:
 # neither by the text of an error nor by the time that it takes: see `decoys.py`.
 
 
-class PublicPages:
-    """A PageSource without the projects for which `hidden` is true."""
+@lru_cache(8)
+def _has_secret(url: str) -> bool:
+    return hide_secrets(url) != url
 
-    def __init__(self, pages: PageSource, hidden: Callable[[str], bool]) -> None:
+
+def _without_provenance(project: Project) -> Project:
+    files = (structs.replace(file, provenance=None) for file in project.files)
+    return replace(project, files=tuple(files))
+
+
+class PublicPages:
+    """A PageSource without the private projects."""
+
+    def __init__(self, pages: PageSource, index: Index) -> None:
         self._pages = pages
-        self._hidden = hidden
+        self._index = index
+        self._hidden = index.is_private
 
     async def get(self, request: PageRequest) -> Page:
         """Return a page. A hidden project is answered like an unknown one."""
         name = request.name
         if not self._hidden(name):
-            return await self._pages.get(request)
+            return await self._without_token(request)
         decoy = decoy_for(name)
         with renaming_errors(decoy, name):
-            return renamed_page(await self._pages.get(replace(request, name=decoy)), name)
+            return renamed_page(await self._without_token(replace(request, name=decoy)), name)
+
+    async def _without_token(self, request: PageRequest) -> Page:
+        """Return a page without links to provenance, if these may repeat a token of upstream."""
+        page = await self._pages.get(request)
+        if not _has_secret(self._index.upstream.url):
+            return page
+        why = StepReason("token", "its link to provenance may have upstream's token")
+        return page.filtered(_without_provenance, "without provenance", why)
 
     async def projects(self) -> AsyncIterator[ProjectEntry]:
         """Stream the projects that are not hidden."""
@@ -272,10 +309,6 @@ class LocalPages(PublicPages):
 
     It may be the owner's own tool, which would take a 404 for a reason to go on to PyPI.
     """
-
-    def __init__(self, pages: PageSource, index: Index) -> None:
-        super().__init__(pages, index.is_private)
-        self._index = index
 
     async def get(self, request: PageRequest) -> Page:
         """Return a page. Raises CredentialsRequired if a reader would get other files."""

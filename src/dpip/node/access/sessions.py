@@ -74,6 +74,15 @@ def has_owner_session(owner: Owner, request: Request) -> bool:
     return "" in map(member_in, _sessions(owner, request))
 
 
+async def drop_session_of_other_user(owner: Owner, request: Request) -> None:
+    """Take the owner's cookie from another account. Browsers send it to all ports of a host."""
+    client, server = request.get("client"), request.get("server")
+    if not (client and server and has_owner_session(owner, request)):
+        return
+    if await asyncio.to_thread(is_other_user, client, server):
+        request.scope["headers"] = [each for each in request["headers"] if each[0] != b"cookie"]
+
+
 def member_of_session(owner: Owner, request: Request) -> str | None:
     """Return the hash of the token with which a member's session was started, if there is one."""
     return next(filter(None, map(member_in, _sessions(owner, request))), None)

@@ -29,7 +29,7 @@ from starlette.requests import Request
 from yarl import URL
 
 from dpip.base.handlers.requests import ON_READER, open_resources
-from dpip.ipc.relay_protocol import SETUP_PREFIX
+from dpip.base.http.own_urls import SETUP_PREFIX
 from dpip.node.http.stranger_budget import FREE_HEAD
 
 if TYPE_CHECKING:

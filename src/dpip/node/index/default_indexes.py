@@ -17,7 +17,7 @@ from dpip.simple.server import METADATA_SUFFIX
 from dpip.store.team_config import with_team_settings
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Collection, Iterable
 
     from dpip.base.pip.indexes import PublicIndex
     from dpip.cache.pages.cache import PageCache
@@ -133,9 +133,16 @@ class DefaultIndexes:
             return []
         return [_origin(self.public.url), f"https://{self.public.files}"]
 
-    def replaces_file(self, location: str) -> bool:
-        """Return whether the node's own index answers for the file at a location."""
-        return any(map(self.replaces, self.roots_with_files_at(location)))
+    def replaces_file(self, location: str, read_from: Collection[str] = ()) -> bool:
+        """Return whether the node's own index answers for the file at a location.
+
+        `read_from` are the indexes on which a tool has read its page. If upstream has answered in
+        the place of PyPI, the tool has upstream's links, but need not have its password.
+        """
+        roots = self.roots_with_files_at(location)
+        if roots and self.roots[-1] in read_from:
+            roots.append(self.roots[-1])
+        return any(map(self.replaces, roots))
 
     def roots_with_files_at(self, location: str) -> list[str]:
         """Return those of the `roots` whose files may be at a location."""

@@ -27,9 +27,10 @@ from urllib.parse import quote
 import msgspec
 
 from dpip.base.handlers.requests import base_path, header
-from dpip.base.http.urls import location_of, without_credentials
+from dpip.base.http.own_urls import INDEX_FOR_LOCKS
+from dpip.base.http.urls import is_on_web, location_of, without_credentials
 from dpip.base.secrets.url_secrets import may_hold_token
-from dpip.ipc.relay_protocol import FOLLOWED_FILES, INDEX_FOR_LOCKS, RELAY, RelayContext
+from dpip.ipc.relay_protocol import FOLLOWED_FILES, RELAY, RelayContext
 from dpip.node.relay.errors import NoPublicUrls, NotOnThisIndex, PrivateIndexNotNamed
 from dpip.simple.codecs import served_urls
 from dpip.simple.page import LOCKED_FILES, LockedFiles
@@ -137,15 +138,17 @@ class HostLinks:
 
     def of_private(self, request: HostRequest, project: Project) -> Links:
         """Return the links for a name with another source than upstream. Raises NotOnThisIndex."""
-        if request.is_own_command:
-            # Its lock files name the index of a route, or the team's. Uploads have no such URL.
-            urls = {file.filename: without_credentials(file.url) for file in project.files}
+        # Uploads to this node have no URL but its own, which works on no other machine.
+        urls = {file.filename: without_credentials(file.url) for file in project.files}
+        writes_pylock = request.context is not None and request.context.writes_pylock
+        if request.is_own_command or (writes_pylock and all(map(is_on_web, urls.values()))):
+            # The lock file gets the URLs of a route's index, or the team's.
             return Links(_links(request, project, urls))
         if request.is_plain_uv_install and (public := self._defaults.public):
             # uv accepts only links below the `artifact-base-url` that `dpip setup` has written.
             base = f"{_prefix(request)}{public.files}/packages"
             return Links([base + url.removeprefix("../..") for url in served_urls(project.files)])
-        if request.context is not None and request.agent.keeps_no_lock_file:
+        if request.context is not None and request.agent.keeps_no_lock_file and not writes_pylock:
             return Links(_links(request, project, {}))
         if request.context is not None and request.fallback is not None:
             # The project names this index, and a snapshot has brought the package from there.
@@ -223,7 +226,9 @@ class HostLinks:
             return base + quote(file.filename)
         # In a closed network, even `uv sync --locked` needs a snapshot's page for each build.
         may_build = is_outage and request.agent.builds
-        if _is_only_followed(file) and (request.is_plain_uv_install or may_build):
+        # `pip lock` would write a link to the node down. This URL at least works for all followers.
+        may_make_up = request.is_plain_uv_install or may_build or request.is_for_pip_lock
+        if _is_only_followed(file) and may_make_up:
             return _followed_url(base, file)
         return file.url
 

@@ -33,9 +33,10 @@ import msgspec
 from dpip.base.handlers.requests import header, resources
 from dpip.base.handlers.responses import uncached_json
 from dpip.base.http.async_transport import noting_asked_servers
+from dpip.base.http.own_urls import INDEX_FOR_LOCKS
 from dpip.base.http.urls import origin_of
 from dpip.base.secrets.url_secrets import hide_urls
-from dpip.ipc.relay_protocol import ASKED_SERVERS, INDEX_FOR_LOCKS, OWN_SOURCE, RELAY, RelayContext
+from dpip.ipc.relay_protocol import ASKED_SERVERS, OWN_SOURCE, RELAY, RelayContext
 from dpip.node.access.sessions import has_token
 from dpip.node.index.default_indexes import project_in_json_api
 from dpip.node.index.extended_pages import ExtendedPages

@@ -285,7 +285,7 @@ def _unpacked_state_and_keys(earlier: Path, home: Home) -> Iterator[Home]:
                 members = (each for name, each in files_in(tar) if _is_below(name, wanted))
                 unpack_tar(tar, Path(folder), members)
         except (tarfile.TarError, EOFError, OSError) as error:
-            # It may be any other file that the user wants to overwrite.
+            # It may be a damaged backup.
             output.raise_if_full(folder, error)
         unpacked = Home(Path(folder))
         if is_of_team and not unpacked.published_names():

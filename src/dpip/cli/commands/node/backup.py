@@ -41,7 +41,8 @@ def run_backup(home: Path, args: argparse.Namespace) -> int:
     _warn_of_losses(manifest)
     text = f"Wrote {args.file}: {_amount(manifest)}"
     output.report(args.file, json.dumps(_facts(manifest)) if args.json else text)
-    return 0
+    # A scheduler must notice this before it drops the last backup that has the upload.
+    return int(bool(manifest.lost_uploads))
 
 
 def run_restore(home: Path, args: argparse.Namespace) -> int:

@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+from fnmatch import fnmatchcase
 from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.base.packages.hashes import is_sha256
@@ -113,8 +114,14 @@ class _ArchiveFinder:
         """Return the search for the files below a root that may be blocked."""
         policy = self._guard.policy
         quarantined = (each.project for each in policy.quarantines.in_force)
-        projects = {*policy.by_name, *policy.with_malware(), *quarantined}
+        projects = {*policy.by_name, *self._denied(), *policy.with_malware(), *quarantined}
         return LinkedFiles(store, self._archives, projects, frozenset(policy.by_hash))
+
+    def _denied(self) -> list[str]:
+        """Return the stored projects that a block by a pattern covers."""
+        patterns = [entry.subject.name for entry in self._guard.policy.by_pattern]
+        pages = self._guard.catalog.page_names() if patterns else ()
+        return [name for name, *_ in pages if any(fnmatchcase(name, x) for x in patterns)]
 
     def _pinned_roots(self) -> dict[CID, object]:
         """Return the roots to search, each with a value that changes if its result may."""
@@ -141,7 +148,7 @@ class _ArchiveFinder:
         yield from ((sha256, "") for sha256 in policy.by_hash)
         yield from self._guard.young_deletions.withheld()
         quarantined = {each.project for each in policy.quarantines.in_force}
-        for name in {*policy.by_name, *self._with_malware.current(), *quarantined}:
+        for name in {*policy.by_name, *self._denied(), *self._with_malware.current(), *quarantined}:
             rules = self._guard.rules(name)
             # The store is shared, so files of this name from other indexes have chunks in it too.
             for file in catalog.files_of_all_indexes(name):

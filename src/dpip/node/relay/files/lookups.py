@@ -75,7 +75,7 @@ class FileLookups:
             is_public_url=defaults.is_public_url(request.url),
             is_at_pypi=defaults.is_at_public_index(request.location),
             is_at_default_host=bool(defaults.roots_with_files_at(request.location)),
-            is_replaced=defaults.replaces_file(request.location),
+            is_replaced=defaults.replaces_file(request.location, context.read_from),
             is_synthetic_url=FOLLOWED_FILES in request.location,
             digest_key=self._digest_key(request),
             is_private=is_private,
