@@ -34,6 +34,7 @@ from tests.lib.uploading import upload
 from tests.lib.wheels import Archive, wheel
 
 from dpip.cli.output import Progress
+from dpip.ipc.relay_protocol import HAS_TEAM_RULES
 
 PRIVATE_NAMES = ("anvil", "bolt", "crane", "drill")
 LAMPS = {version: wheel("lamp", version) for version in ("1.0", "2.0", "3.0")}
@@ -108,8 +109,10 @@ class TeamHome:
 
     def get(self, path: str) -> bytes | None:
         """Return the body of a response, or None for an error."""
+        # As a member's node asks: nobody else is served while a restored server waits.
+        url, headers = f"http://127.0.0.1:{self._port}{path}", {HAS_TEAM_RULES: "1"}
         try:
-            with urllib.request.urlopen(f"http://127.0.0.1:{self._port}{path}") as response:
+            with urllib.request.urlopen(urllib.request.Request(url, None, headers)) as response:
                 return bytes(response.read())
         except urllib.error.HTTPError as error:
             error.close()

@@ -17,6 +17,8 @@ from tests.lib.uploading import upload
 from tests.lib.wheels import Archive, wheel
 from tests.servers.postgres import Postgres
 
+from dpip.ipc.relay_protocol import HAS_TEAM_RULES
+
 ACME = wheel("acme", "1.0")
 LAMP, BAD_LAMP = wheel("lamp", "1.0"), wheel("lamp", "2.0")
 
@@ -57,8 +59,10 @@ ALONE: dict[str, Any] = {"DPIP_DATABASE_URL": "", "DPIP_ARCHIVE_URL": ""}
 
 
 def get(server: AnyNode, path: str, secret: str = "") -> tuple[int, bytes]:
+    """Ask as a member's node does, which is served even while the team waits after a restore."""
     credentials = base64.b64encode(f"__token__:{secret}".encode()).decode()
     headers = {"Authorization": f"Basic {credentials}"} if secret else {}
+    headers[HAS_TEAM_RULES] = "1"
     try:
         with urllib.request.urlopen(
             urllib.request.Request(server.url + path, None, headers)

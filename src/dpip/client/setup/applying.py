@@ -161,6 +161,10 @@ def _start(config: Settings, *, as_service: bool) -> str | None:
 
 def _start_automatic(config: Settings, record: SetupRecord) -> None:
     """Run a node that is a member only for as long as commands have the variable DPIP_TEAM."""
+    node = read_record(config.home)
+    is_same = node is not None and node.variables == node_environment.variable_digests(os.environ)
+    if is_same and runs_on_port(config) and not _is_outdated(config.home):
+        return  # Another job may be using it.
     with contextlib.suppress(NotRunning):
         control.stop(config.home)
     environ = node_environment.for_command(os.environ, record.variables)

@@ -16,7 +16,7 @@ import shlex
 import socket
 import sys
 import time
-from contextlib import ExitStack, aclosing, contextmanager, suppress
+from contextlib import ExitStack, aclosing, contextmanager, nullcontext, suppress
 from dataclasses import dataclass
 from enum import Enum, auto
 from pathlib import Path
@@ -201,12 +201,11 @@ def _join(args: argparse.Namespace) -> Result:
         is_new = plan.setup is _Setup.NEW
         record.is_for_team = record.is_for_team or is_new
         uv_method = _uv_method(args.uv, plan)
-        if plan.stores_token:
-            as_service = is_new and not args.no_service
+        as_service = is_new and plan.stores_token and not args.no_service
+        if loaded.team and not plan.stores_token:
+            _restore_user_files(record)
+        with nullcontext() if plan.stores_token else _team_variable(plan.invitation):
             done = setup.set_up(settings.load(), record, as_service=as_service, uv_method=uv_method)
-        else:
-            with _team_variable(plan.invitation):
-                done = _set_up_anew(settings.load(), record, uv_method)
     # With --no-setup, the settings of tools may still have the earlier token.
     is_earlier_token_in_use = plan.setup is _Setup.NONE and record.files
     if loaded.team not in {"", plan.invitation.text} and not is_earlier_token_in_use:
@@ -525,20 +524,19 @@ def _summary(rules: TeamRules) -> str:
     return ", ".join(parts) or "none yet"
 
 
-def _set_up_anew(
-    loaded: Settings, record: SetupRecord, uv_method: UvConfigMethod | None
-) -> dict[str, Any]:
-    """Set up the user's tools so that no credentials of an earlier setup stay."""
+def _restore_user_files(record: SetupRecord) -> None:
+    """Take an earlier setup out of the user's files, before they are set up without the token."""
     # A file that has nothing but the credentials would not be written again.
     for name, scope in record.files.items():
         if scope == "user" and Path(name).is_file():
             write(Path(name), record.original_text(Path(name)))
-    return setup.set_up(loaded, record, as_service=False, uv_method=uv_method)
 
 
 def _remove_credentials(record: SetupRecord) -> list[str]:
     """Set up the user's tools anew, without the team; returns what the user has to know."""
-    done = _set_up_anew(settings.load(), record, current_uv_method("user", os.environ))
+    method = current_uv_method("user", os.environ)
+    _restore_user_files(record)
+    done = setup.set_up(settings.load(), record, as_service=False, uv_method=method)
     lines = [
         "Your own `dpip setup` still applies, without the team's credentials",
         *done["warnings"],

@@ -217,7 +217,8 @@ class Policy:
             if access in _PACKAGES:
                 self._require_open_packages(request)
             if access in _CONTENT:
-                is_for_member = header(request, HAS_TEAM_RULES.encode()) is not None
+                has_rules = header(request, HAS_TEAM_RULES.encode()) is not None
+                is_for_member = has_rules and self._access.readers.is_allowed(request)
                 await self._require_rules(is_for_member=is_for_member)
             answer = partial(endpoint, request, *args, **parameters)
             return await (self._if_admitted(request, answer) if access in _CONTENT else answer())
