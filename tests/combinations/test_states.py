@@ -94,5 +94,7 @@ def test_a_command_has_the_result_of_a_fresh_machine(tmp_path, state, story):
                     wrong[name] = output
             elif (result := command.read(machine, output)) != expected:
                 wrong[name] = result
+        for request, _ in world.network.requests:
+            assert PUBLIC not in request.origin or "Authorization" not in request.headers
         report = (f"WRONG {state} / {story}: {name}: {wrong[name]}" for name in wrong)
         assert not wrong, "\n".join(report)

@@ -190,8 +190,7 @@ def _has_joined(home: Path, invitation: str) -> bool:
     from dpip.store.state.state import State  # noqa: PLC0415 - slow, rarely needed
 
     with contextlib.closing(State(home)) as state:
-        key = Invitation.parse(invitation).key
-        return bool(state.read("SELECT 1 FROM teams WHERE is_joined=1 AND key=?", key))
+        return state.team_key() == Invitation.parse(invitation).key
 
 
 def start_if_missing(settings: Settings) -> RunningNode:

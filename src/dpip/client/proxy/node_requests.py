@@ -68,7 +68,9 @@ def request_for_node(
     The headers replace Host and Authorization. `credentials` is the original Authorization, or "".
     """
     node = routing.node
-    origin, path = node.without_setup(origin, path)
+    asked, (origin, path) = origin, node.without_setup(origin, path)
+    if origin != asked:
+        credentials = ""  # That is the node's token, which `dpip setup` has given to the tool.
     # Address the node, and authenticate with its token. The index's credentials, if any, are
     # forwarded in the header INDEX_AUTHORIZATION.
     headers = [("host", urlsplit(node.url).netloc), ("authorization", f"Bearer {node.token}")]

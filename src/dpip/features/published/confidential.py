@@ -39,13 +39,15 @@ def accept(settings: Settings, store: Blockstore, root: CID) -> None:
     Raises NotPublic if the home would share them all the same, and IpfsError.
     """
     sharing = UpstreamSharing(settings)
-    if sharing.has_needed_credentials or not is_confidential(store, root):
+    if not is_confidential(store, root):
         return
     if settings.share_upstream:
         raise NotPublic(
             f"the packages of {root} are confidential, but share_upstream is on here",
             hint="run `dpip config unset share_upstream`",
         )
+    if sharing.has_needed_credentials:
+        return
     sharing.note_credentials()
     sys.stderr.write(
         "note: these packages are confidential, so this node serves packages only to readers\n"

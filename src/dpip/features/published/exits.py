@@ -96,8 +96,6 @@ class HomeExits:
             raise PackageBlocked(notice.message, hint=notice.hint)
 
     def _block_of(self, file: FileRecord) -> Notice | None:
-        if not self._guard.policy.has_blocks:
-            return None
         guard = GuardsByIndex(self._guard).of(file.index_url)
         notice = guard.about_file(file.key, file.filename)
         return notice if notice and notice.kind is NoticeKind.BLOCKED else None
@@ -135,9 +133,9 @@ class HomeExits:
         catalog = self._databases.catalog
         for file in files:
             yield file.url
-            if catalog.lists(file.project, file.key) and (
-                page := catalog.page_record(file.project)
-            ):
+            # A page keeps upstream's origin when a snapshot or a followed index adds a file.
+            is_upstreams = not file.is_from_ipfs and catalog.lists(file.project, file.key)
+            if is_upstreams and (page := catalog.page_record(file.project)):
                 yield page.origin
 
     @cached_property

@@ -185,6 +185,7 @@ class KuboConnection:
             self._databases.routes(),
             self._sharing.is_restricted(),
             self._guard.policy.version,
+            self._guard.young_deletions.withheld(),
             self._settings.followed_indexes,
         )
         return self._archives.store.version(), self._records(), rules

@@ -209,7 +209,8 @@ class RulesIssuer:
         try:
             self._denied = denied_projects(self._core.stored.home.mirror_config)
         except UsageError:
-            # A slip in that file must neither lift these blocks, nor hold back others.
+            # A slip in that file must not lift these blocks. If they are unknown, as after a
+            # restart, members keep their rules, and the status says why.
             if self._denied is None:
                 raise
         return [each for each in self._denied if not self._core.index.is_private(each.subject.name)]

@@ -20,7 +20,10 @@ if TYPE_CHECKING:
     from dpip.store.state.state import State
 
 SETTING_LOST = "this node has the rules of a team, but the setting team is missing"
-SETTING_LOST_HINT = "run `dpip join` with your invitation, or end the rules with `dpip leave`"
+SETTING_LOST_HINT = (
+    "run `dpip join` with your invitation, or in CI give this step the variable DPIP_TEAM;"
+    " `dpip leave` ends the rules, and makes the team's names public here"
+)
 REFUSED = -1.0
 """In place of the time at which rules were confirmed: they no longer count as the team's."""
 _KEEP_RULES = upsert_into("teams", "key", "is_joined", "serial", "confirmed_at", "routes", "rules")

@@ -214,7 +214,10 @@ class Policy:
         endpoint = self._under_rule(access, build)
 
         async def protected(request: Request, *args: Any, **parameters: str) -> Response:
-            if access in _PACKAGES:
+            # The gateway is open to this machine, but has the same files.
+            if access in _PACKAGES or (
+                access in _CONTENT and self._access.readers.is_local(request)
+            ):
                 self._require_open_packages(request)
             if access in _CONTENT:
                 has_rules = header(request, HAS_TEAM_RULES.encode()) is not None

@@ -85,7 +85,7 @@ def _on_page(catalog: Catalog, record: FileRecord) -> FileOrigin | None:
     """Return the origin of a file, unless it could not come back to its page on this server."""
     page, tombstone = catalog.page_record(record.project), catalog.tombstone(record)
     project = catalog.project(record.project)
-    if record.url.startswith("ipfs://"):
+    if record.is_from_ipfs:
         return None
     for entry in project.files if project else ():
         if page and (entry.sha256, entry.filename) == (record.key, record.filename):

@@ -437,7 +437,12 @@ class State:
 
     def has_team(self) -> bool:
         """Return whether the rules of a team hold in this home."""
-        return bool(self.read("SELECT 1 FROM teams WHERE is_joined=1"))
+        return self.team_key() is not None
+
+    def team_key(self) -> str | None:
+        """Return the key of the team whose rules hold in this home, if any."""
+        rows = self.read("SELECT key FROM teams WHERE is_joined=1")
+        return rows[0][0] if rows else None
 
     def team_routes(self) -> dict[str, str]:
         """Return the routes of the team that the home has joined, if any."""

@@ -10,11 +10,11 @@ from typing import TYPE_CHECKING, NamedTuple
 from dpip.base.http.invitation import Invitation
 from dpip.base.http.urls import index_root
 from dpip.base.secrets.url_secrets import bare_url
+from dpip.base.system.places import default_home
 from dpip.base.units import parse_duration
 from dpip.features.guard.policy.policy import GuardPolicy
 from dpip.features.guard.rules import TEAM_ISSUER
 from dpip.home import Home
-from dpip.settings import ONLY
 from dpip.simple.routing import DEFAULT_SOURCE, project_of
 from dpip.store.state.state import State
 
@@ -48,12 +48,14 @@ def choices_of(settings: Settings) -> Iterator[OwnerChoice]:
         command = _set("osv_feeds", ",".join(settings.osv_feeds))
         yield OwnerChoice("feed", feed, "a malware feed", command)
     for index in settings.followed_indexes:
-        if index.startswith(ONLY):
-            command = _set("followed_indexes", ",".join(settings.followed_indexes))
-            yield OwnerChoice("followed", index, "a followed index", command)
+        # Root would ask PyPI for the names that this index has.
+        command = _set("followed_indexes", ",".join(settings.followed_indexes))
+        yield OwnerChoice("followed", index, "a followed index or a snapshot", command)
     if home.mirror_config.is_file():
         digest = sha256(home.mirror_config.read_bytes()).hexdigest()
-        command = f"cp {shlex.quote(str(home.mirror_config))} DATA_DIRECTORY_OF_ROOT"
+        # It is read for root, by a process that still has root's HOME.
+        of_root = Home(default_home()).mirror_config
+        command = shlex.join(["install", "-D", str(home.mirror_config), str(of_root)])
         yield OwnerChoice("mirror", digest, "the rules of a mirror", command)
     if home.has_state():
         with closing(State(settings.home)) as state:
@@ -61,9 +63,9 @@ def choices_of(settings: Settings) -> Iterator[OwnerChoice]:
 
 
 def _stored_choices(settings: Settings, state: State) -> Iterator[OwnerChoice]:
-    if not settings.team:
+    if not settings.team and (key := state.team_key()):
         # It was joined with the variable DPIP_TEAM, which sudo drops.
-        yield from (_team(key) for (key,) in state.read("SELECT key FROM teams WHERE is_joined=1"))
+        yield _team(key)
     for page, url in state.own_routing_table().items():
         if url != DEFAULT_SOURCE:
             name, source = project_of(page), bare_url(url)

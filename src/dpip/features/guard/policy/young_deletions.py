@@ -9,6 +9,7 @@ here, because both date from before the index has acted.
 from __future__ import annotations
 
 import contextlib
+import threading
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
@@ -69,9 +70,17 @@ class YoungDeletions:
         self._home, self._catalog = home, catalog
         self._last_change: int | None = None
         self._by_project: dict[str, list[FileRecord]] = {}
+        self._lock = threading.Lock()
 
     def withheld(self) -> frozenset[tuple[str, str]]:
         """Return the SHA-256 and the name of each one that is stored and not pinned. Blocks."""
+        with self._lock:
+            self._catch_up()
+            candidates = [file for files in self._by_project.values() for file in files]
+        withheld = (x for x in candidates if young_deletion(self._home, self._catalog, x.key))
+        return frozenset((file.key, file.filename) for file in withheld)
+
+    def _catch_up(self) -> None:
         catalog = self._catalog
         if self._last_change is None:
             last_change = catalog.last_change()
@@ -80,12 +89,6 @@ class YoungDeletions:
         while changes := catalog.changed_since(self._last_change, 5000):
             self._search({name for _, name in changes})
             self._last_change, _ = changes[-1]
-        return frozenset(
-            (file.key, file.filename)
-            for files in self._by_project.values()
-            for file in files
-            if young_deletion(self._home, catalog, file.key)
-        )
 
     def _search(self, names: Iterable[str]) -> None:
         for name in names:
