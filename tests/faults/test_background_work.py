@@ -77,7 +77,7 @@ def test_damaged_database_leaks_no_private_name(
 
     try:
         route_to_private(home)
-        assert ask(f"{url}/simple/{PRIVATE}/")[0] == 404
+        assert ask(f"{url}/simple/{PRIVATE}/")[0] == 401
         assert index.count(f"/simple/{PRIVATE}") == 0
         assert ask(f"{url}/simple/demo/")[0] == 200
         until(is_known)

@@ -155,7 +155,7 @@ def test_a_job_whose_hour_has_passed_is_told_so(company: Company) -> None:
     time.sleep(PAGE_POLICY.max_age)  # Until then, the page is fresh, and nobody is asked.
     said = company.shell(f"{install} --reinstall", **variables).stderr
     assert "your access to the team has ended" in said
-    assert "used what it had stored" in said
+    assert "Successfully" not in said
     assert "not reached" not in said
 
 

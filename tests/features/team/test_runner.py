@@ -7,6 +7,7 @@ import sys
 import time
 import tomllib
 from pathlib import Path
+from typing import Any
 
 import pytest
 from tests.features.guard.records import command
@@ -76,7 +77,7 @@ def test_a_later_job_without_the_secret_gets_no_private_package(
     assert (
         upload(server, token(server, "--project", "acme-tool"), wheel("acme-tool", "1.0"))[0] == 200
     )
-    secret = {"DPIP_TEAM": team.run("server", "invite", "ci")}
+    secret: dict[str, Any] = {"DPIP_TEAM": team.run("server", "invite", "ci")}
     team_token = Invitation.parse(secret["DPIP_TEAM"]).token
     del machine.environ["PIP_INDEX_URL"]
     machine.environ.pop("PIP_CONFIG_FILE", None)
