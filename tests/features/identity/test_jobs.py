@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import re
 import shlex
-import time
 
 import pytest
 from tests.features.identity.company import HOST, LAMP, TOOL, Company, for_company, post
@@ -15,7 +14,6 @@ from tests.lib.uploading import upload
 from tests.lib.wheels import wheel
 from tests.servers.teams import download, get, versions
 
-from dpip.features.team.as_member import PAGE_POLICY
 from dpip.features.team.membership import MAX_AGE
 
 pytestmark = pytest.mark.process
@@ -152,11 +150,9 @@ def test_a_job_whose_hour_has_passed_is_told_so(company: Company) -> None:
     install = f"dpip run -- uv pip install -n --target site --index {company.url}/simple/ acme-tool"
     assert (done := company.shell(install, **variables)).returncode == 0, done.stderr
     company.let_tokens_expire()
-    time.sleep(PAGE_POLICY.max_age)  # Until then, the page is fresh, and nobody is asked.
-    said = company.shell(f"{install} --reinstall", **variables).stderr
-    assert "your access to the team has ended" in said
-    assert "Successfully" not in said
-    assert "not reached" not in said
+    done = company.shell(f"{install} --reinstall", **variables)
+    assert done.returncode == 6
+    assert "your access to the team has ended" in done.stderr
 
 
 @pytest.mark.full
