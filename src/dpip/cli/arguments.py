@@ -92,6 +92,9 @@ def _instead_of(word: str, choices: list[str], table: CommandTable) -> str:
     """Return a hint for a subcommand that is none of the choices; empty if there is none."""
     if _SYNONYMS.get(word) in choices:
         return f"did you mean `{_SYNONYMS[word]}`?"
+    if word.startswith("un") and word[2:] in choices:
+        # The most similar word would do the opposite.
+        return f"to take `{word[2:]}` back, see whether it has --undo"
     for name in table.COMMANDS:
         if name.rpartition(" ")[2] == word:
             return f"did you mean `dpip {name}`?"

@@ -272,7 +272,7 @@ class TeamClient:
         if not is_from_sign_in(self.invitation):
             return InvitationRefused(
                 f"the team server {url} refuses the invitation: it is wrong, has expired or"
-                " was revoked; run `dpip join` with a new one",
+                " was revoked, or a restore has lost it; run `dpip join` with a new one",
                 hint=f"{InvitationRefused.default_hint}; {_TO_LEAVE}",
             )
         # pip and uv show only the message, so it says what to do. Other users of the machine can
