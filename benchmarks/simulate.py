@@ -31,6 +31,7 @@ from typing import TYPE_CHECKING, Any
 from benchmarks.report import figure
 from benchmarks.simulated import MemoryUpstream, make, name_of, project_of
 
+from dpip.archives.store import LocalArchives
 from dpip.base.timeouts import Timeouts
 from dpip.cache.files.downloads import Downloader
 from dpip.cache.files.sources import OriginSource
@@ -41,7 +42,6 @@ from dpip.features.mirror.sync.queue import coverage
 from dpip.features.mirror.sync.sync import Sync
 from dpip.features.published.publish import ProjectChange, Publisher
 from dpip.features.published.tree import PublishedFile
-from dpip.ipfs.archive.store import LocalArchives
 from dpip.ipfs.cid import CID
 from dpip.ipfs.disk.store import DiskBlockstore
 from dpip.ipfs.ipns.keys import PrivateKey

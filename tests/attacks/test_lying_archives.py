@@ -12,8 +12,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from tests.archives.crafted import HONEST, LYING, Files
 from tests.attacks.uploading import upload
-from tests.ipfs.archive.crafted import HONEST, LYING, Files
 from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import AnyNode, dpip, node
 from tests.lib.wheels import Archive, noise

@@ -18,7 +18,7 @@ from tests.lib.uploading import token, upload
 from tests.lib.waiting import until
 from tests.lib.wheels import Archive, wheel
 
-from dpip.ipfs.archive import LocalArchives
+from dpip.archives import LocalArchives
 from dpip.ipfs.cid import CID, RAW
 from dpip.ipfs.disk import Archives
 from dpip.ipfs.unixfs.traverse import walk

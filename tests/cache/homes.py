@@ -7,6 +7,7 @@ import pytest
 from tests.cache.fakes import Clock, FakeIndex
 from tests.lib.timeouts import patient
 
+from dpip.archives.store import LocalArchives
 from dpip.cache.files.downloads import Downloader
 from dpip.cache.files.files import Files
 from dpip.cache.files.sources import OriginSource
@@ -16,7 +17,6 @@ from dpip.cache.pages.cache import PageCache
 from dpip.cache.pages.clients import NodeClient
 from dpip.cache.pages.freshness import FreshnessPolicy
 from dpip.cache.pages.writes import PageWrites
-from dpip.ipfs.archive.store import LocalArchives
 from dpip.ipfs.disk import Archives, DiskBlockstore
 from dpip.simple.codecs.rendering import render
 from dpip.simple.page import Freshness, PageRequest, Purpose

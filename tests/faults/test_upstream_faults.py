@@ -27,8 +27,8 @@ from tests.lib.waiting import until_async
 from tests.lib.wheels import wheel
 from tests.node.http.serving import running as serving
 
+from dpip.archives.store import LocalArchives
 from dpip.compose import build
-from dpip.ipfs.archive.store import LocalArchives
 from dpip.node.http.limits import Limits
 from dpip.settings import Settings
 

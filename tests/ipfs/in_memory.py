@@ -9,8 +9,8 @@ from collections.abc import Iterable, Iterator
 from functools import partial
 from pathlib import Path
 
+from dpip.archives.store import StoredArchive, _is_filename, check_names
 from dpip.ipfs import ipns
-from dpip.ipfs.archive.store import StoredArchive, _is_filename, check_names
 from dpip.ipfs.cid import CID
 from dpip.ipfs.errors import NotFound
 from dpip.ipfs.ipns.record_stores import DiskRecords

@@ -8,13 +8,13 @@ import io
 import lzma
 from functools import partial
 
-from tests.ipfs.archive import crafted, made
+from tests.archives import crafted, made
 from tests.ipfs.stores import multihashes
 from tests.lib.fuzzing import Reader
 
+from dpip.archives import gzips, tars, zips
+from dpip.archives.inflate import Budget, DecompressedStream
 from dpip.ipfs import car, ipns, multibase, varint
-from dpip.ipfs.archive import gzips, tars, zips
-from dpip.ipfs.archive.inflate import Budget, DecompressedStream
 from dpip.ipfs.blockstore import Block, MemoryBlockstore
 from dpip.ipfs.cid import CID, DAG_PB
 from dpip.ipfs.codecs import dagcbor, dagpb

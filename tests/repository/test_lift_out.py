@@ -1,4 +1,4 @@
-"""The ipfs package stands alone: renamed, with only a few small parts of `base`, its tests pass."""
+"""The ipfs package stands alone: renamed, with `archives` and a little of `base`, tests pass."""
 
 from __future__ import annotations
 
@@ -36,18 +36,21 @@ def lift(into: Path) -> None:
     # Other processes write bytecode meanwhile, through temporary files that vanish.
     copy = partial(shutil.copytree, ignore=shutil.ignore_patterns("__pycache__"))
     copy(ROOT / "src/dpip/ipfs", into / NAME)
+    copy(ROOT / "src/dpip/archives", into / f"{NAME}_archives")
     copy(ROOT / "src/dpip/base/system", into / f"{NAME}_base/system")
     for name in (module.replace(".", "/") for module in BASE_MODULES):
         target = into / f"{NAME}_base/{name}.py"
         target.parent.mkdir(exist_ok=True)
         shutil.copy(ROOT / f"src/dpip/base/{name}.py", target)
     copy(ROOT / "tests/ipfs", into / "tests/ipfs")
+    copy(ROOT / "tests/archives", into / "tests/archives")
     shutil.copy(ROOT / "tests/conftest.py", into / "tests")
     copy(ROOT / "tests/lib", into / "tests/lib")
     for name in ("loopback_only.py", "private_home.py"):
         shutil.copy(ROOT / "koinode/tests" / name, into)
     for path in into.rglob("*.py"):
         text = re.sub(BASE, rf"{NAME}_base.\1", path.read_text("utf-8"))
+        text = re.sub(r"\bdpip\.archives\b", f"{NAME}_archives", text)
         path.write_text(re.sub(r"\bdpip([./])ipfs\b", NAME, text), "utf-8")
     (into / "pytest.ini").write_text(
         "[pytest]\nmarkers =\n  full: \n  long: \n  outside: \n", "utf-8"

@@ -19,7 +19,7 @@ from tests.lib.wheels import wheel
 from tests.servers.postgres import PASSWORD, Postgres, sql
 from tests.servers.teams import ACME, ALONE, BAD_LAMP, LAMP, PostgresTeam, download, get, versions
 
-from dpip.ipfs.archive import RemoteStoreError
+from dpip.archives import RemoteStoreError
 from dpip.store.bucket import BucketArchives
 
 pytestmark = pytest.mark.process

@@ -35,7 +35,7 @@ from tests.servers.postgres import (
 )
 from tests.servers.teams import ACME, ALONE, BAD_LAMP, PostgresTeam, download, get, versions
 
-from dpip.ipfs.archive import RemoteStoreError
+from dpip.archives import RemoteStoreError
 from dpip.store.bucket import connect
 from dpip.store.state.postgres.markers import FOLDER, Markers
 from dpip.store.state.postgres.restore_detection import RestoreDetector

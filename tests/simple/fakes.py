@@ -15,8 +15,8 @@ from starlette.responses import Response
 from starlette.types import ASGIApp
 from tests.simple.asking import monitored
 
+from dpip.archives.store import local_archive
 from dpip.base.handlers.requests import GET
-from dpip.ipfs.archive.store import local_archive
 from dpip.node.access.policy import Access, Route
 from dpip.node.routing import router
 from dpip.simple.model import Project, ProjectEntry

@@ -55,7 +55,7 @@ def make_unreadable(monkeypatch: pytest.MonkeyPatch, sha256: str, error: OSError
             raise error
         return open_shared(path)
 
-    for module in ("dpip.ipfs.archive.store", "dpip.ipfs.disk.archives"):
+    for module in ("dpip.archives.store", "dpip.ipfs.disk.archives"):
         monkeypatch.setattr(f"{module}.open_shared", refusing)
 
 

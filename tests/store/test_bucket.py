@@ -8,13 +8,13 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
-from tests.ipfs.archive.made import wheel
+from tests.archives.made import wheel
 from tests.ipfs.conformance.archive_store import DATA, NAME, SHA256, ArchiveStoreConformance, put
 from tests.ipfs.s3 import S3Server, s3_server
 from tests.lib.stand_ins import recorded_calls
 
+from dpip.archives.store import ArchiveStore, RemoteStoreError
 from dpip.ipfs import unixfs
-from dpip.ipfs.archive.store import ArchiveStore, RemoteStoreError
 from dpip.ipfs.disk import leaves
 from dpip.ipfs.disk.archives import Archives
 from dpip.ipfs.disk.store import DiskBlockstore

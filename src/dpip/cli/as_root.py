@@ -64,8 +64,6 @@ def for_command(names: set[str], args: argparse.Namespace, table: CommandTable) 
     # Only root can install a unit of systemd, which then runs as the owner.
     needs_root = "node service" in names and sys.platform == "linux"
     if owner is not None and not needs_root and "completion" not in names:
-        if "node stop" in names and _stop_node_of_root(home):
-            raise SystemExit(0)
         if "setup" in names and args.scope == "global":
             # The owner cannot write the system's files, and must not serve packages to all users.
             raise HomeOfAnotherUser(
@@ -142,10 +140,9 @@ def _read_installation() -> str:
 
 
 def _stop_node_of_root(home: Path) -> bool:
-    """Stop a node that an earlier dpip has started as root; return whether root has its record.
+    """Stop root's node below another user's folder; return whether root has its record.
 
-    The owner of the data directory cannot do that. Only root can have written such a record, so
-    its process ID is safe to use.
+    Only root can have written such a record, so its process ID is safe to use.
     """
     from dpip.client.node import control  # noqa: PLC0415 - rarely needed
     from dpip.ipc.process import RunningNode  # noqa: PLC0415 - as above

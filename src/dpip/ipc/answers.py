@@ -1,10 +1,6 @@
 """What the core of a node tells commands, as it is in JSON. `admin.py` lists the operations.
 
 What an install loads must import this module under `TYPE_CHECKING` only, to start quickly.
-
-A key that a node of an earlier version does not send is `NotRequired`. mypy accepts `.get` with any
-key, and takes the result for an `object`. So use `[]` where possible, and else give the result a
-type before testing it.
 """
 
 from __future__ import annotations

@@ -4,9 +4,12 @@ After NotFound, Unavailable and ContentMismatch it is worth asking again, or ano
 missing block may exist elsewhere, but an invalid block is invalid everywhere.
 """
 
+from dpip.archives.errors import ContentError
+from dpip.archives.errors import InvalidArchive as InvalidArchive  # noqa: PLC0414
+from dpip.archives.errors import InvalidArgument as InvalidArgument  # noqa: PLC0414
 
-class IpfsError(Exception):
-    """Base class of all errors that this package raises."""
+IpfsError = ContentError
+"""The base class of all errors of this package, and of those of the archives that it reads."""
 
 
 class NotFound(IpfsError):
@@ -49,10 +52,6 @@ class InvalidCar(IpfsError):
     """A CAR file is malformed or truncated."""
 
 
-class InvalidArchive(IpfsError):
-    """An archive or its recipe is damaged, unsafe or cannot be stored as a recipe."""
-
-
 class InvalidPath(IpfsError):
     """A path is malformed, or continues below something without children."""
 
@@ -67,10 +66,6 @@ class InvalidRecord(IpfsError):
 
 class InvalidKey(IpfsError):
     """A key is not readable, or of an unsupported type."""
-
-
-class InvalidArgument(IpfsError):
-    """An argument is invalid, such as a chunker string, a range or a profile."""
 
 
 class LimitExceeded(IpfsError):

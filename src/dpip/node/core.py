@@ -10,7 +10,7 @@ from dpip.cache.files.downloads import Downloader
 from dpip.cache.files.files import Files
 from dpip.cache.files.provenance import ProvenanceStore
 from dpip.cache.files.sources import BucketSource, OriginSource
-from dpip.ipfs.archive import SharedArchiveStore
+from dpip.ipfs.disk import SharedArchiveStore
 from dpip.node.access.private_packages import PackageAccess
 from dpip.node.access.rule_checks import RuleChecks
 from dpip.node.access.team_sessions import owner_of

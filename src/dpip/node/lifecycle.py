@@ -12,9 +12,9 @@ from math import inf
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
+from dpip.archives import RemoteStoreError
 from dpip.base.errors import DpipError
 from dpip.home import renew_times
-from dpip.ipfs.archive import RemoteStoreError
 from dpip.node.admin.settings import Launch
 from dpip.node.application import NodeApplication
 from dpip.node.foundation import TRAFFIC_MARK

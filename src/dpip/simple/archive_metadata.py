@@ -1,7 +1,7 @@
 """Metadata of wheels and source distributions, read with limits and strict checks.
 
 Archives are rejected if two programs could find different files in them (see
-`ipfs/archive/zips.py`), if they are too large when decompressed, or if they have no metadata in the
+`archives/zips.py`), if they are too large when decompressed, or if they have no metadata in the
 right place. The functions raise InvalidArchive.
 """
 
@@ -24,11 +24,10 @@ from packaging.utils import (
 )
 from packaging.version import InvalidVersion, Version
 
+from dpip.archives import InvalidArchive, read_tar, zips
 from dpip.base.errors import DpipError
 from dpip.installer import wheel_install
 from dpip.installer.hostile_wheels import refuse_hostile
-from dpip.ipfs.archive import read_tar, zips
-from dpip.ipfs.errors import InvalidArchive
 from dpip.simple.filenames import is_safe_filename, parse_version, release_of
 from dpip.simple.names import normalize, version_in
 
@@ -37,7 +36,7 @@ if TYPE_CHECKING:
     from email.message import Message
     from pathlib import Path
 
-    from dpip.ipfs.archive.zips import Steps, T
+    from dpip.archives.zips import Steps, T
 
 
 MAX_METADATA = 16 * 2**20

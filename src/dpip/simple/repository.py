@@ -14,7 +14,7 @@ from dpip.base.http.errors import HostPaused
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable
 
-    from dpip.ipfs.archive import StoredArchive
+    from dpip.archives import StoredArchive
 
 
 class ProjectNotFound(DpipError):

@@ -47,10 +47,7 @@ from filelock import FileLock
 from obstore.exceptions import BaseError
 from obstore.store import from_url
 
-from dpip.base.http.urls import is_server_url
-from dpip.base.system.files import write_atomically
-from dpip.base.system.names import inside
-from dpip.ipfs.archive import (
+from dpip.archives import (
     MIN_READ,
     LocalArchives,
     RangeReader,
@@ -58,6 +55,9 @@ from dpip.ipfs.archive import (
     StoredArchive,
     check_names,
 )
+from dpip.base.http.urls import is_server_url
+from dpip.base.system.files import write_atomically
+from dpip.base.system.names import inside
 from dpip.ipfs.errors import InvalidArgument
 from dpip.ipfs.unixfs import FileHasher
 

@@ -15,11 +15,11 @@ from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Literal
 
+from dpip.archives import LocalArchives
 from dpip.base.errors import UsageError
 from dpip.base.files import output, toml
 from dpip.base.system.databases import columns
 from dpip.home import Home, disk_errors
-from dpip.ipfs.archive import LocalArchives
 from dpip.settings import OF_THE_TEAM, Settings, default_index, saved
 from dpip.store import team_config
 from dpip.store.archives.content_store import ipfs_errors, open_team_bucket, open_uploads_at

@@ -28,10 +28,11 @@ import msgspec
 from cachetools import LRUCache
 from obstore.exceptions import BaseError
 
+from dpip.archives import RemoteStoreError
 from dpip.base.secrets.url_secrets import bare_url
 from dpip.base.threads.workers import in_parallel
 from dpip.home import Home
-from dpip.ipfs.archive import RemoteStoreError, SharedArchiveStore
+from dpip.ipfs.disk import SharedArchiveStore
 from dpip.simple.model import File  # noqa: TC001 - msgspec reads the type
 from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store import team_config

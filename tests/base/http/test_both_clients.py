@@ -10,6 +10,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from urllib.parse import quote, unquote
 
 import pytest
 from tests.base.http.certificates import authority, over_tls
@@ -20,6 +21,7 @@ from dpip.base.errors import DpipError
 from dpip.base.http.connection_settings import ConnectionSettings
 from dpip.base.http.credentials import Credentials, basic
 from dpip.base.http.transport import Transport, get
+from dpip.base.http.urls import MAX_REDIRECTS
 from dpip.simple.client import IndexClient
 
 Ask = Callable[[str, str, ConnectionSettings], bytes]
@@ -99,6 +101,44 @@ def test_a_redirect_is_not_trusted_because_its_sender_is(ask: Ask, tmp_path: Pat
             ask(url, file, ConnectionSettings(trusted_hosts=("127.0.0.1",)))
         trusted = ConnectionSettings(trusted_hosts=("127.0.0.1", "localhost"))
         assert ask(url, file, trusted) == demo.content
+
+
+class Forwarding(FixtureIndex):
+    """Redirects `/hops/N/URL` N times, and at last to the URL."""
+
+    def handler(self) -> type[IndexHandler]:
+        class Handler(IndexHandler):
+            def answer(self) -> None:
+                if not self.path.startswith("/hops/"):
+                    return super().answer()
+                hops, url = self.path.removeprefix("/hops/").split("/", 1)
+                there = f"/hops/{int(hops) - 1}/{url}" if int(hops) > 1 else unquote(url)
+                return self.send(302, "text/plain", b"", {"Location": there})
+
+        return Handler
+
+
+@both
+def test_redirects_are_followed_up_to_the_limit(ask: Ask) -> None:
+    with Forwarding() as index:
+        index.add("demo", demo := wheel("demo", "1.0"))
+        file = quote(f"/packages/{demo.filename}", safe="")
+        simple, settings = f"{index.origin}/simple/", ConnectionSettings()
+        assert ask(simple, f"{index.origin}/hops/{MAX_REDIRECTS}/{file}", settings) == demo.content
+        with pytest.raises(DpipError, match="redirects"):
+            ask(simple, f"{index.origin}/hops/{MAX_REDIRECTS + 1}/{file}", settings)
+
+
+@pytest.mark.process
+@both
+def test_no_redirect_leads_from_https_to_plain_http(ask: Ask, tmp_path: Path) -> None:
+    certificate = authority(tmp_path).certify("server")
+    with FixtureIndex() as plain, over_tls(Forwarding(), certificate) as url:
+        plain.add("demo", demo := wheel("demo", "1.0"))
+        file = quote(f"{plain.origin}/packages/{demo.filename}", safe="")
+        trusted = ConnectionSettings(trusted_hosts=("127.0.0.1",))
+        with pytest.raises(DpipError, match="plain http"):
+            ask(url, url.replace("simple/", f"hops/1/{file}"), trusted)
 
 
 @both

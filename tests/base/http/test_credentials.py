@@ -67,7 +67,7 @@ class Answer(NamedTuple):
 def test_a_redirect_leads_to_no_plain_http_and_takes_no_body_along(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    answer = Answer(307, {"Location": "http://index.example/"})
+    answer = Answer(307, {"location": "http://index.example/"})
     monkeypatch.setattr(AsyncTransport, "_send", async_returning(answer))
     url = "https://index.example/"
     transport = AsyncTransport(url)

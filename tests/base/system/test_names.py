@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
+from dpip.archives.store import LocalArchives
 from dpip.base.files.unpack import unpack_tar
 from dpip.base.http.transport import Transport
 from dpip.base.system.names import UnsafePath, is_plain_name
-from dpip.ipfs.archive.store import LocalArchives
 from dpip.ipfs.errors import InvalidArgument
 from dpip.resolver.fetch.downloads import Downloads
 

@@ -12,9 +12,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 from tests.lib.systems import needs_limits
 
+from dpip.archives.store import local_archive
+from dpip.archives.zips import TAIL
 from dpip.cache.files.archive_metadata import NotAWheel, read_remote_metadata, read_wheel_metadata
-from dpip.ipfs.archive.store import local_archive
-from dpip.ipfs.archive.zips import TAIL
 from dpip.simple.repository import FileUnreadable
 
 if sys.platform != "win32":

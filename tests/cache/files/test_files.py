@@ -13,10 +13,10 @@ from tests.cache.homes import Mirror
 from tests.lib.stand_ins import raising, returning
 from tests.lib.wheels import wheel
 
+from dpip.archives import RemoteStoreError
 from dpip.base.errors import HomeNotWritable
 from dpip.cache.files.files import FileOptions
 from dpip.cache.files.provenance import ProvenanceStore
-from dpip.ipfs.archive import RemoteStoreError
 from dpip.simple.repository import UpstreamUnavailable
 
 READ_ONLY = HomeNotWritable("the home is read-only")

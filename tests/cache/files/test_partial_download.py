@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
+from dpip.archives.store import local_archive
 from dpip.cache.files.partial_download import PartialDownload
-from dpip.ipfs.archive.store import local_archive
 from dpip.simple.repository import FileUnreadable, status_of
 
 

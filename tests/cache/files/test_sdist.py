@@ -13,8 +13,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 from tests.lib.wheels import sdist
 
+from dpip.archives.store import local_archive
 from dpip.cache.files.archive_metadata import NotAnSdist, read_pkg_info
-from dpip.ipfs.archive.store import local_archive
 from dpip.simple import archive_metadata
 
 INFO = b"Metadata-Version: 2.1\nName: a\nLicense: MIT\n"

@@ -9,8 +9,8 @@ from tests.features.mirror.syncing import sync
 from tests.lib.fixture_index import FixtureIndex, Switches
 from tests.lib.wheels import sdist, wheel
 
+from dpip.archives.store import LocalArchives
 from dpip.features.mirror import mirror
-from dpip.ipfs.archive.store import LocalArchives
 from dpip.simple.codecs import decode_json_page
 from dpip.store.catalog.catalog import Catalog
 

@@ -14,6 +14,7 @@ from filelock import FileLock
 from tests.lib.timeouts import patient
 from tests.lib.wheels import Archive, wheel
 
+from dpip.archives.store import LocalArchives
 from dpip.base.errors import AlreadyRunning, UsageError
 from dpip.features.published import ipfs_content, own_index, publish
 from dpip.features.published.indexes import Subscription
@@ -21,7 +22,6 @@ from dpip.features.published.own_index import Publication
 from dpip.features.published.publish import ProjectChange, project_change
 from dpip.home import Home
 from dpip.ipfs import ipns
-from dpip.ipfs.archive.store import LocalArchives
 from dpip.ipfs.disk.garbage import collect
 from dpip.ipfs.disk.leaves import ArchiveBlockstore
 from dpip.ipfs.disk.pins import Pins

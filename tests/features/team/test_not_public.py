@@ -84,7 +84,7 @@ async def test_an_interrupted_import_leaves_nothing_public(office: Office) -> No
     with (
         patch.object(PrivatePackages, "add_project", raising(DiskFull("full"))),
         # A node that is killed cannot remove the files that it has stored.
-        patch("dpip.ipfs.archive.LocalArchives.delete", returning(None)),
+        patch("dpip.archives.LocalArchives.delete", returning(None)),
         pytest.raises(DiskFull),
     ):
         await run_import(office.server, old_index(office).url)

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from dpip.ipfs.archive.store import ArchiveStore, StoredArchive
+from dpip.archives.store import ArchiveStore, StoredArchive
 from dpip.ipfs.errors import InvalidArgument
 
 if TYPE_CHECKING:

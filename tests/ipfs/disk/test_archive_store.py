@@ -15,7 +15,7 @@ from tests.ipfs.conformance.archive_store import (
 )
 from tests.ipfs.in_memory import MemoryArchives
 
-from dpip.ipfs.archive.store import ArchiveStore, LocalArchives
+from dpip.archives.store import ArchiveStore, LocalArchives
 
 
 class TestMemoryArchives(ArchiveStoreConformance):

@@ -5,7 +5,7 @@ import random
 import threading
 
 import pytest
-from tests.ipfs.archive import made
+from tests.archives import made
 from tests.ipfs.disk.conftest import Adder, Clock, path_of
 from tests.lib.stand_ins import raising
 

@@ -3,7 +3,7 @@ from __future__ import annotations
 import random
 
 import pytest
-from tests.ipfs.archive import made
+from tests.archives import made
 from tests.ipfs.conformance.archive_store import put
 from tests.ipfs.conformance.blockstore import fill
 from tests.ipfs.disk.conftest import Adder, Clock

@@ -6,14 +6,14 @@ from concurrent.futures import ThreadPoolExecutor, wait
 from pathlib import Path
 
 import pytest
-from tests.ipfs.archive import made
+from tests.archives import made
 from tests.ipfs.conformance.blockstore import fill
 from tests.ipfs.disk.checks import check
 from tests.ipfs.disk.conftest import Adder, Clock, path_of
 from tests.ipfs.stores import delete, multihashes
 from tests.lib.stand_ins import recorded_calls
 
-from dpip.ipfs.archive import StoredArchive
+from dpip.archives import StoredArchive
 from dpip.ipfs.cid import CID
 from dpip.ipfs.disk import check_archive, frames, size_limit
 from dpip.ipfs.disk.archives import Archives

@@ -6,7 +6,7 @@ import io
 from typing import TYPE_CHECKING
 
 import pytest
-from tests.ipfs.archive import made
+from tests.archives import made
 
 from dpip.ipfs import CID, MemoryBlockstore, car
 from dpip.ipfs.disk import size_limit

@@ -8,7 +8,7 @@ from contextlib import closing
 from typing import TYPE_CHECKING
 
 import pytest
-from tests.ipfs.archive import made
+from tests.archives import made
 from tests.ipfs.conformance.archive_store import put
 from tests.ipfs.disk.checks import check
 from tests.ipfs.stores import delete

@@ -4,7 +4,7 @@ import hashlib
 import random
 
 import pytest
-from tests.ipfs.archive import made
+from tests.archives import made
 from tests.ipfs.conformance.blockstore import BlockstoreConformance
 from tests.ipfs.disk.conftest import Adder, Clock
 from tests.ipfs.stores import leaf_cids

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
-from tests.ipfs.archive import made
+from tests.archives import made
 from tests.ipfs.conformance.archive_store import put
 from tests.ipfs.disk.checks import check
 from tests.ipfs.disk.conftest import Clock

@@ -6,7 +6,7 @@ import random
 import sys
 from pathlib import Path
 
-from tests.ipfs.archive import made
+from tests.archives import made
 from tests.ipfs.conformance.archive_store import put
 
 from dpip.ipfs.disk import size_limit

@@ -7,7 +7,7 @@ import zlib
 from collections.abc import Iterator
 
 import pytest
-from tests.ipfs.archive import made
+from tests.archives import made
 from tests.lib import programs
 
 from dpip.ipfs.recipes import encoders

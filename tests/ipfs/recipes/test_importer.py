@@ -8,7 +8,7 @@ import zipfile
 import zlib
 
 import pytest
-from tests.ipfs.archive import made
+from tests.archives import made
 from tests.ipfs.stores import delete, multihashes
 from zlib_ng import zlib_ng
 
@@ -199,7 +199,7 @@ def _deflate_in_two_flushes(data: bytes) -> bytes:
 
 def _replace_stream(archive: bytes, stream: bytes) -> bytes:
     """Put another stream of the same content into a zip of one member."""
-    from dpip.ipfs.archive import zips
+    from dpip.archives import zips
 
     data = memoryview(archive)
     (member,) = zips.read(data).members

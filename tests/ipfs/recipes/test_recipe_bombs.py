@@ -7,10 +7,10 @@ import tracemalloc
 from collections.abc import Callable
 
 import pytest
-from tests.ipfs.archive.made import stop_tracing
+from tests.archives.made import stop_tracing
 from tests.ipfs.recipes.bombs import Bomb
 
-from dpip.ipfs.archive import spool
+from dpip.archives import spool
 from dpip.ipfs.cid import CID
 from dpip.ipfs.errors import IpfsError
 from dpip.ipfs.recipes import plan, recipe

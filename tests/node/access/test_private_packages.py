@@ -22,8 +22,8 @@ from tests.lib.nodes import AnyNode, dpip, node
 from tests.lib.wheels import Archive, wheel
 from tests.simple.asking import request_for
 
+from dpip.archives import LocalArchives
 from dpip.base.errors import UsageError
-from dpip.ipfs.archive import LocalArchives
 from dpip.ipfs.cid import CID, RAW
 from dpip.ipfs.disk import Archives
 from dpip.node.access.access_control import Readers

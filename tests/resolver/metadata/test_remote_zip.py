@@ -11,10 +11,10 @@ import pytest
 from tests.lib.wheels import noise
 from tests.resolver.range_server import MANNERS, serving
 
+from dpip.archives import zips
+from dpip.archives.zips import TAIL
 from dpip.base.http.errors import BadAnswer, HttpFailure
 from dpip.base.http.transport import Transport
-from dpip.ipfs.archive import zips
-from dpip.ipfs.archive.zips import TAIL
 from dpip.ipfs.errors import InvalidArchive
 from dpip.resolver.fetch.downloads import Downloads
 from dpip.resolver.metadata.remote_zip import RangeMode, RemoteFile

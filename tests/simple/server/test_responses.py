@@ -14,9 +14,9 @@ from starlette.responses import Response
 from tests.simple.asking import ask, monitored, request_for
 from tests.simple.fakes import FakeFiles
 
+from dpip.archives import StoredArchive
 from dpip.base.handlers.responses import checked_throughout
 from dpip.features.guard.rules import PackageBlocked
-from dpip.ipfs.archive import StoredArchive
 from dpip.simple.repository import ArrivingFile, FileNotFound, WholeFile
 from dpip.simple.server import LargeMetadata
 from dpip.simple.server.file_responses import READ_SIZE, RequestedFile, file_response

@@ -7,14 +7,14 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import pytest
-from tests.ipfs.archive import made
+from tests.archives import made
 from tests.ipfs.disk.checks import check
 from tests.ipfs.disk.conftest import path_of
 from tests.store.homes import make_unreadable
 
+from dpip.archives.store import LocalArchives as Whole
 from dpip.base.errors import DiskFull, HomeNotWritable
 from dpip.ipfs import errors
-from dpip.ipfs.archive.store import LocalArchives as Whole
 from dpip.ipfs.disk.index import store_errors
 from dpip.node.maintenance.schedule import arguments
 from dpip.settings import Settings

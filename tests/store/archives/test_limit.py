@@ -6,8 +6,8 @@ import asyncio
 from pathlib import Path
 
 import pytest
+from tests.archives import made
 from tests.cache.homes import Mirror
-from tests.ipfs.archive import made
 from tests.ipfs.conformance.archive_store import put
 
 from dpip.cache.files.files import Files

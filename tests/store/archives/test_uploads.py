@@ -19,8 +19,8 @@ from tests.lib.uploading import token, upload
 from tests.lib.wheels import wheel
 from tests.store.homes import ACME, add_to_cache, add_uploads, erase_page_with, file_of, flip_a_bit
 
+from dpip.archives import LocalArchives, StoredArchive
 from dpip.ipfs import disk
-from dpip.ipfs.archive import LocalArchives, StoredArchive
 from dpip.simple.upload import FileExists
 from dpip.store.archives.content_store import open_local_uploads, opened
 from dpip.store.bucket import connect

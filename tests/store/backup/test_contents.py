@@ -14,11 +14,11 @@ from tests.lib.systems import needs_symlinks, not_on_windows
 from tests.store.backup.packing import pack_with_manifest
 from tests.store.homes import ACME, LAMP, add_to_cache, add_uploads, file_of
 
+from dpip.archives import StoredArchive
 from dpip.base.errors import DpipError
 from dpip.base.system.locks import try_lock
 from dpip.home import Home
 from dpip.ipfs import CID
-from dpip.ipfs.archive import StoredArchive
 from dpip.store.archives.content_store import open_archives, opened
 from dpip.store.archives.team_pins import PinFailure, TeamPins
 from dpip.store.backup import (

@@ -15,9 +15,9 @@ from tests.store.homes import flip_a_bit, make_unreadable
 from tests.store.state.secondaries import secondary_of
 
 from dpip.__main__ import main
+from dpip.archives import RemoteStoreError
 from dpip.features.mirror.sync.queue import SyncQueue
 from dpip.home import Home as HomePaths
-from dpip.ipfs.archive import RemoteStoreError
 from dpip.ipfs.disk.archives import Archives as Contents
 from dpip.settings import load
 from dpip.simple.model import File, Project

@@ -13,9 +13,9 @@ from tests.lib.stand_ins import returning
 from tests.lib.wheels import wheel
 from tests.store.homes import ACME, add_uploads
 
+from dpip.archives import StoredArchive
 from dpip.features.private.recovery import recover, reserve_unlisted_names
 from dpip.home import Home
-from dpip.ipfs.archive import StoredArchive
 from dpip.node.health.forgotten_database import ForgottenDatabase
 from dpip.settings import Settings
 from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE

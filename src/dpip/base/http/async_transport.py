@@ -39,14 +39,13 @@ from dpip.base.http.connection_settings import ConnectionSettings, from_environm
 from dpip.base.http.credentials import Credentials
 from dpip.base.http.errors import BadAnswer, HostPaused, PrivateAddress, Unreachable
 from dpip.base.http.host_lookup import HostLookup
-from dpip.base.http.pauses import Pause, Pauses, requested_pause
+from dpip.base.http.pauses import Pause, Pauses
 from dpip.base.http.urls import (
     MAX_REDIRECTS,
-    REDIRECTS,
     USER_AGENT,
     Origin,
+    next_url,
     origin_of,
-    redirected,
     request_target,
     without_credentials,
 )
@@ -198,19 +197,15 @@ class AsyncTransport:
         PrivateAddress, BadAnswer for an invalid redirect, Unreachable for invalid settings,
         HostPaused, and the errors of aiohttp.
         """
-        is_secure = url.startswith("https:")
         for _ in range(MAX_REDIRECTS + 1):
             response = await self._send_authorized(url, headers, data, raw=raw)
-            target = response.headers.get("Location")
-            is_redirect = response.status in REDIRECTS
-            may_follow = follow and data is None
-            if not (is_redirect and may_follow and target):
-                return response
-            response.release()
-            url = redirected(url, target)
-            # Whoever has asked for https relies on it: anybody on the way could answer plain http.
-            if is_secure and not url.startswith("https:"):
-                raise BadAnswer(f"{url} is plain http, after a redirect")
+            with contextlib.ExitStack() as stack:
+                stack.callback(response.release)
+                may_follow = follow and data is None
+                if not (target := may_follow and next_url(url, response.status, response.headers)):
+                    stack.pop_all()
+                    return response
+            url = target
         raise BadAnswer(f"{url}: more than {MAX_REDIRECTS} redirects")
 
     async def prepare(self) -> None:
@@ -299,7 +294,9 @@ class AsyncTransport:
                         method, _as_written(url), headers=sent, **options
                     )
                     logged.status = response.status
-                    _note_response(pause, response)
+                    pause.note(
+                        response.status, response.headers, may_begin=not is_for_stranger.get()
+                    )
                     return response
             except aiohttp.ClientConnectorError:
                 # aiohttp reports our own refusal like any other failure to connect.
@@ -330,14 +327,6 @@ async def _wait_briefly(pause: Pause, host: str) -> None:
         await asyncio.sleep(seconds + 0.02)
     if seconds := pause.remaining():
         raise HostPaused(f"{host} has asked for a pause", retry_after=seconds)
-
-
-def _note_response(pause: Pause, response: aiohttp.ClientResponse) -> None:
-    seconds = requested_pause(response.status, response.headers)
-    if seconds is None:
-        pause.note_answer()
-    elif not is_for_stranger.get():
-        pause.begin(seconds)
 
 
 @contextlib.contextmanager

@@ -6,8 +6,7 @@ the refused one. Clients that go on asking get banned. So all requests to a host
     pause = pauses.of(host, credentials)
     time.sleep(pause.remaining())        # or fail, or ask another host
     response = send()
-    if (seconds := requested_pause(response.status, response.headers)) is not None:
-        pause.begin(seconds, response.status)
+    pause.note(response.status, response.headers)
 
 This module only keeps the times, and so serves threads as well as coroutines. Whether to wait, and
 for how long at most, is up to the caller: a mirror has more `Patience` than an installer.
@@ -114,6 +113,14 @@ class Pause:
                 self._pauses_in_a_row += 1
             guess = backoff(self._pauses_in_a_row, first=FIRST_GUESS, longest=LONGEST_GUESS)
             self._not_before = max(self._not_before, time.monotonic() + (seconds or guess))
+
+    def note(self, status: int, headers: Mapping[str, str], *, may_begin: bool = True) -> bool:
+        """Take note of a response; return whether it asks for a pause."""
+        if (seconds := requested_pause(status, headers)) is None:
+            self.note_answer()
+        elif may_begin:
+            self.begin(seconds, status)
+        return seconds is not None
 
     def note_answer(self) -> None:
         """Take note that a request was not refused. A running pause goes on."""

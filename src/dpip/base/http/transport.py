@@ -11,7 +11,7 @@ import io
 import threading
 import time
 import zlib
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from functools import partial
 from typing import TYPE_CHECKING, Protocol
 from urllib.parse import urlsplit
@@ -25,7 +25,7 @@ from dpip.base.http.credentials import Credentials
 from dpip.base.http.errors import BadAnswer, HostPaused, HttpFailure, NotOffline, Unreachable
 from dpip.base.http.host_lookup import HostLookup
 from dpip.base.http.node_proof import owner_token_in, require_proof
-from dpip.base.http.pauses import Patience, Pause, Pauses, requested_pause
+from dpip.base.http.pauses import Patience, Pause, Pauses
 from dpip.base.http.pool import (
     NETWORK_ERRORS,
     Endpoint,
@@ -38,11 +38,10 @@ from dpip.base.http.pool import (
 from dpip.base.http.urls import (
     MAX_REDIRECTS,
     ONLY_CACHED,
-    REDIRECTS,
     USER_AGENT,
     Origin,
+    next_url,
     origin_of,
-    redirected,
     request_target,
     without_credentials,
 )
@@ -158,7 +157,7 @@ class Transport:
         if self.only_cached:
             headers = {**request.headers, "Cache-Control": ONLY_CACHED}
             request = replace(request, headers=headers)
-        for _ in range(MAX_REDIRECTS):
+        for _ in range(MAX_REDIRECTS + 1):
             try:
                 response = self._send_authorized(request)
             except ValueError:
@@ -167,11 +166,9 @@ class Transport:
             if self.only_cached and response.status == 504:
                 response.close()
                 raise _not_offline(response.url)
-            target = response.headers.get("location")
-            if response.status not in REDIRECTS or not target:
+            if (target := _redirect_of(response)) is None:
                 return response
-            response.close()
-            request = replace(request, url=redirected(response.url, target))
+            request = replace(request, url=target)
             if request.check_redirect is not None:
                 request.check_redirect(request.url)
         raise BadAnswer(f"{request.url}: more than {MAX_REDIRECTS} redirects")
@@ -209,12 +206,10 @@ class Transport:
             if rest:
                 time.sleep(rest)
             response = self._send_now(request, url, authorization)
-            if (seconds := requested_pause(response.status, response.headers)) is None:
-                pause.note_answer()
+            if not pause.note(response.status, response.headers):
                 if self.patience is not None:
                     self.patience.note_answer()
                 return response
-            pause.begin(seconds)
             rest, waited, attempts = pause.remaining(), waited + rest, attempts + 1
             if not self._will_wait(parts.hostname, rest, waited, attempts):
                 return response
@@ -429,6 +424,15 @@ def get(transport: Transport, url: str, headers: Mapping[str, str], limit: int) 
 
 def _unreachable(url: str, error: Exception) -> Unreachable:
     return Unreachable(f"cannot reach {url}: {describe(error)}", permanent=is_permanent(error))
+
+
+def _redirect_of(response: Response) -> str | None:
+    """Return the `next_url`. The response stays open only if it is no redirect."""
+    with ExitStack() as stack:
+        stack.callback(response.close)
+        if (target := next_url(response.url, response.status, response.headers)) is None:
+            stack.pop_all()
+        return target
 
 
 def _not_offline(url: str) -> NotOffline:

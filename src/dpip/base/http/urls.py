@@ -6,13 +6,16 @@ import re
 from functools import lru_cache
 from ipaddress import ip_address
 from pathlib import Path
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import quote, unquote, urljoin, urlsplit
 
 from dpip import __version__
 from dpip.base.http.errors import BadAnswer
 from dpip.base.system.names import UnsafePath
 from dpip.base.system.places import expand_home
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
 
 REDIRECTS = frozenset({301, 302, 303, 307, 308})
 NOT_FOUND = frozenset({404, 410})
@@ -93,6 +96,20 @@ def redirected(url: str, location: str) -> str:
         raise BadAnswer(f"{url} redirects to {target!r}, no HTTP address")
     # Callers choose TLS settings and the proxy's headers by "https:".
     return scheme + target[target.index(":") :]
+
+
+def next_url(url: str, status: int, headers: Mapping[str, str]) -> str | None:
+    """Return where a response redirects dpip's clients; None if it does not. Raises BadAnswer.
+
+    pip also follows from https to http. Where that matters, `dpip install` leaves the job to pip.
+    """
+    if status not in REDIRECTS or not (location := headers.get("location")):
+        return None
+    target = redirected(url, location)
+    # Whoever has asked for https relies on it: anybody on the way could answer plain http.
+    if url.lower().startswith("https:") and not target.startswith("https:"):
+        raise BadAnswer(f"{target} is plain http, after a redirect")
+    return target
 
 
 @lru_cache(256)

@@ -18,8 +18,8 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from cachetools import LRUCache
 
+from dpip.archives import InvalidArchive
 from dpip.base.threads.storage import STORAGE_THREADS
-from dpip.ipfs.errors import InvalidArchive
 from dpip.simple.archive_metadata import read_source, read_wheel, wheel_metadata
 from dpip.simple.repository import FileNotFound, FileUnreadable, UpstreamInvalid
 
@@ -28,8 +28,8 @@ if TYPE_CHECKING:
     from concurrent.futures import Future
     from pathlib import Path
 
-    from dpip.ipfs.archive import StoredArchive
-    from dpip.ipfs.archive.zips import Steps
+    from dpip.archives import StoredArchive
+    from dpip.archives.zips import Steps
 
     Read = Callable[[int, int], Awaitable[bytes]]
     """Return at most so many bytes from an offset: `read(offset, count)`."""

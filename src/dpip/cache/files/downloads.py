@@ -43,7 +43,7 @@ from dpip.cache.files.traffic import MissReason, Traffic
 from dpip.cache.files.verification import verify
 from dpip.cache.postponement import Postponement
 from dpip.home import disk_errors
-from dpip.ipfs.archive import SharedArchiveStore
+from dpip.ipfs.disk import SharedArchiveStore
 from dpip.simple.client import is_retryable
 from dpip.simple.repository import UpstreamInvalid, UpstreamUnavailable
 from dpip.store.archives.partial_files import RENEWAL_INTERVAL
@@ -58,12 +58,12 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Coroutine, Sequence
     from pathlib import Path
 
+    from dpip.archives import ArchiveStore, StoredArchive
     from dpip.base.timeouts import Timeouts
     from dpip.cache.files.file_transfer import Transferred
     from dpip.cache.files.restricted_files import PrivateFiles
     from dpip.cache.files.sources import BlobSource
     from dpip.cache.protocols import FileFetcher
-    from dpip.ipfs.archive import ArchiveStore, StoredArchive
     from dpip.store.catalog.catalog import Catalog
     from dpip.store.catalog.file_records import FileRecord
 

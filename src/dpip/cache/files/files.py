@@ -25,6 +25,7 @@ from typing import TYPE_CHECKING
 
 from cachetools import FIFOCache, LRUCache
 
+from dpip.archives import RemoteStoreError
 from dpip.base.errors import DiskFull, DpipError, HomeNotWritable
 from dpip.base.threads.storage import to_storage_thread
 from dpip.cache.files.archive_metadata import (
@@ -33,7 +34,6 @@ from dpip.cache.files.archive_metadata import (
 from dpip.cache.files.downloads import Waiter
 from dpip.cache.files.fetchers import is_plain_http
 from dpip.cache.files.metadata_files import MetadataFiles, store_unavailable, wait_for_write
-from dpip.ipfs.archive import RemoteStoreError
 from dpip.simple.repository import (
     ArrivingFile,
     FileNotFound,
@@ -49,11 +49,11 @@ from dpip.store.catalog.digest_paths import DigestPath, blake2b_of
 if TYPE_CHECKING:
     from collections.abc import AsyncGenerator, Awaitable, Callable
 
+    from dpip.archives import StoredArchive
     from dpip.cache.files.downloads import Downloader
     from dpip.cache.files.metadata_files import MetadataPeers
     from dpip.cache.files.partial_download import PartialDownload
     from dpip.cache.protocols import FetcherOf, FileFetcher
-    from dpip.ipfs.archive import StoredArchive
     from dpip.ipfs.disk import Archives
     from dpip.simple.client import FileStream
     from dpip.simple.repository import WheelMetadata

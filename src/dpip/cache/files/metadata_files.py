@@ -21,11 +21,11 @@ import hashlib
 import logging
 from typing import TYPE_CHECKING, Protocol
 
+from dpip.archives.zips import TAIL
 from dpip.base.errors import DiskFull, DpipError, HomeNotWritable
 from dpip.base.threads.storage import to_storage_thread
 from dpip.cache.files.archive_metadata import NotAWheel, read_remote_metadata, read_stored_metadata
 from dpip.cache.files.fetchers import is_plain_http
-from dpip.ipfs.archive.zips import TAIL
 from dpip.simple.archive_metadata import MAX_METADATA
 from dpip.simple.client import metadata_url
 from dpip.simple.repository import (
@@ -44,8 +44,8 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
     from concurrent.futures import Future
 
+    from dpip.archives import StoredArchive
     from dpip.cache.protocols import FetcherOf
-    from dpip.ipfs.archive import StoredArchive
     from dpip.store.catalog.catalog import Catalog
     from dpip.store.catalog.file_records import FileRecord
 

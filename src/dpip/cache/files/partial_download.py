@@ -27,10 +27,10 @@ import zlib
 from math import inf
 from typing import TYPE_CHECKING
 
+from dpip.archives import StoredArchive
 from dpip.base.errors import DpipError
 from dpip.base.system.files import open_shared, read_at, remove
 from dpip.home import disk_errors
-from dpip.ipfs.archive import StoredArchive
 from dpip.ipfs.unixfs import FileHasher
 from dpip.simple.repository import FileUnreadable
 from dpip.store.catalog.digest_paths import new_blake2b

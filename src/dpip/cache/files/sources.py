@@ -22,10 +22,11 @@ if TYPE_CHECKING:
     from collections.abc import Callable
     from pathlib import Path
 
+    from dpip.archives import StoredArchive
     from dpip.base.errors import DpipError
     from dpip.cache.files.traffic import MissReason
     from dpip.cache.protocols import FetcherOf, FileFetcher
-    from dpip.ipfs.archive import SharedArchiveStore, StoredArchive
+    from dpip.ipfs.disk import SharedArchiveStore
     from dpip.simple.client import FileStream, Range
     from dpip.store.catalog.file_records import FileRecord
 

@@ -49,9 +49,9 @@ from dpip.tools.pip_cache import ORIGIN, all_bodies
 if TYPE_CHECKING:
     from collections.abc import Callable, Container, Iterable, Iterator
 
+    from dpip.archives import ArchiveStore
     from dpip.cache.protocols import PageFetcher
     from dpip.ipfs import CID
-    from dpip.ipfs.archive import ArchiveStore
     from dpip.ipfs.disk import Archives
     from dpip.settings import Settings
     from dpip.simple.filenames import Release

@@ -49,7 +49,7 @@ class WaitNotices:
             self._thread.join()
 
     def _run(self, stopping: threading.Event) -> None:
-        # After an error, the node has ended, or is of an older version.
+        # After an error, the node has ended.
         with contextlib.suppress(DpipError):
             while not stopping.wait(INTERVAL):
                 for key, notice in Admin(self._settings.home, self._node()).get(WAITS).items():

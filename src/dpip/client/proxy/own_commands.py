@@ -65,8 +65,7 @@ class HomeNode:
         self._upstream = Admin(settings.home, self.link.node).get(NODE_UPSTREAM)
         self.upstream_url = self._upstream["url"]
         """The node's upstream, with its credentials; empty if the node has found none."""
-        # A node of an older version does not send it.
-        self.sources_digest = self._upstream.get("sources_digest", "")
+        self.sources_digest = self._upstream["sources_digest"]
         """A hash of the sources that the node may use in place of an index.
 
         A team's server is one. The hash is part of the cache key for unverified metadata and for

@@ -266,11 +266,8 @@ def _ask_what_was_prefetched(
     folder: Path, settings: Settings, link: NodeLink
 ) -> tuple[bool, list[str]]:
     """Return whether `dpip prefetch` has recorded a project, and its indirect git dependencies."""
-    # A node of an older version has no such query.
-    with contextlib.suppress(DpipError):
-        answer = Admin(settings.home, link.node).get(PREFETCHED, folder=os.path.realpath(folder))
-        return answer["has_additions"], answer["indirect_repositories"]
-    return False, []
+    answer = Admin(settings.home, link.node).get(PREFETCHED, folder=os.path.realpath(folder))
+    return answer["has_additions"], answer["indirect_repositories"]
 
 
 def _link_to_node(settings: Settings, additions: ToolAdditions) -> NodeLink:
@@ -293,7 +290,7 @@ def _choose_routing(
     plan = node.plan
     # The tool's own certificates are a reason to let it connect directly. But not in offline mode:
     # the node then asks no index, and a tool must not do so either.
-    tool_has_certificates = has_own_certificates(command) and not plan.get("is_offline")
+    tool_has_certificates = has_own_certificates(command) and not plan["is_offline"]
     relayed = [
         index
         for index in node.extra_indexes
@@ -338,7 +335,7 @@ def _intercepts_all_hosts(
     recording the command, or may have done so. Routes, offline mode, rules and certificates count
     for the same reasons as in `_is_relayed`.
     """
-    if node.plan["has_routes"] or node.plan.get("is_offline"):
+    if node.plan["has_routes"] or node.plan["is_offline"]:
         return True
     if not settings.cache_extra_indexes:
         return False
@@ -370,7 +367,7 @@ def _is_relayed(
         # The tool would look up private projects on this index too, which allows dependency
         # confusion. Only the node prevents that, so relay whatever the settings are.
         return True
-    if plan.get("is_offline"):
+    if plan["is_offline"]:
         # The node asks no index, and a tool must not do so either.
         return True
     if not settings.cache_extra_indexes:
@@ -413,7 +410,7 @@ def _node_access(command: ToolCommand, node: _NodeFacts, settings: Settings) -> 
     if command.tool.takes_pip_options and command.call.subcommand in INSTALLS:
         started = time.time()
     link, plan = node.link, node.plan
-    is_offline = plan.get("is_offline", False)
+    is_offline = plan["is_offline"]
     return NodeAccess(
         url=link.node.url,
         token=link.token,
@@ -421,8 +418,8 @@ def _node_access(command: ToolCommand, node: _NodeFacts, settings: Settings) -> 
         command_id=str(os.getpid()),
         connect=link.connect,
         is_offline=is_offline,
-        replaced_origins=frozenset(map(origin_of, plan.get("replaced_origins", ()))),
-        sources_digest=plan.get("sources_digest", ""),
+        replaced_origins=frozenset(map(origin_of, plan["replaced_origins"])),
+        sources_digest=plan["sources_digest"],
         writes_pylock=_writes_pylock(command),
         host_names=settings.allowed_hosts,
         public_index=_public_index_among(plan["urls"]) if node.is_named or is_offline else "",
@@ -558,7 +555,7 @@ def _turns_pip_cache_off(command: ToolCommand) -> bool:
 
 def _wait_until_stored(settings: Settings, report: ProxyReport, began: float) -> None:
     """Wait for the node to store what it has sent: a container may end with this command."""
-    # A node that has ended, or is of an older version, has nothing left to store.
+    # A node that has ended has nothing left to store.
     with contextlib.suppress(DpipError):
         report.storage_errors.update(queries.admin(settings.home).post(END_COMMAND, since=began))
 

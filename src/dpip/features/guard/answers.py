@@ -6,7 +6,7 @@ Installs do not import this module. So their operations are in `copies/tool_runs
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, NotRequired, TypedDict
+from typing import TYPE_CHECKING, TypedDict
 
 from dpip.ipc.admin import AdminCommand, AdminQuery
 
@@ -44,7 +44,7 @@ class GuardStatus(TypedDict):
 
     cooldown: float
     blocks: int
-    quarantines: NotRequired[int]
+    quarantines: int
     alarms: list[NoticeJson]
 
 
@@ -52,8 +52,8 @@ class InstallWarnings(TypedDict):
     """What a command prints after its tool has ended."""
 
     warnings: list[NoticeJson]
-    alarms: NotRequired[list[NoticeJson]]
-    feeds: NotRequired[list[str]]
+    alarms: list[NoticeJson]
+    feeds: list[str]
 
 
 class FileDecision(TypedDict):
@@ -86,7 +86,7 @@ class RulesExplanation(TypedDict):
     blocked: str | None
     files: list[ExplainedFile]
     alarms: list[NoticeJson]
-    quarantines: NotRequired[list[str]]
+    quarantines: list[str]
     sources: list[ExplainedSource]
 
 

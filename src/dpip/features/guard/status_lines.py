@@ -31,7 +31,7 @@ def guard_fields(facts: GuardStatus) -> list[Field]:
         fields.append(Field("alarms", text, details))
     if blocks := facts["blocks"]:
         fields.append(Field("blocks", f"{blocks:,} (see `dpip rules`)"))
-    quarantines: int = facts.get("quarantines", 0)
+    quarantines = facts["quarantines"]
     if quarantines:
         fields.append(Field("quarantines", f"{quarantines:,} (see `dpip rules`)"))
     if cooldown := facts.get("cooldown"):

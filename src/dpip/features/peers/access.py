@@ -15,8 +15,8 @@ from dpip.store.catalog.file_records import OWN_INDEX, PUBLIC_URLS
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from dpip.archives import StoredArchive
     from dpip.ipfs import CID
-    from dpip.ipfs.archive import StoredArchive
     from dpip.node.index.default_indexes import DefaultIndexes
     from dpip.node.index.index import Index
     from dpip.node.interfaces.rules import ReleaseRules

@@ -26,9 +26,9 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
+    from dpip.archives import StoredArchive
     from dpip.features.snapshots.snapshot import ShowProgress
     from dpip.features.snapshots.wheelhouse import Wheelhouse
-    from dpip.ipfs.archive import StoredArchive
     from dpip.ipfs.disk import Archives
 
 _STAGING = ".dpip-wheelhouse.new"

@@ -28,10 +28,10 @@ class TeamContact(TypedDict):
 class TeamStatus(TeamContact):
     """A member's team. `overridden` has own uploads and routes that the team's names replace."""
 
-    name: NotRequired[str]
+    name: str
     overridden: list[str]
-    signed_in: NotRequired[SignedInPerson | None]
-    unloaded_feeds: NotRequired[int]
+    signed_in: SignedInPerson | None
+    unloaded_feeds: int
 
 
 class RecoveryJson(TypedDict):

@@ -6,7 +6,6 @@ commands `status` and `doctor` print all of it with `--json`, and else a `team_f
 
 from __future__ import annotations
 
-import contextlib
 import os
 import sys
 from typing import TYPE_CHECKING
@@ -83,9 +82,7 @@ def _is_refused(team: TeamContact) -> bool:
 def team_status(admin: Admin) -> StatusReport:
     """Ask a node about its team, for `dpip status`. `team` and `members` may be None."""
     facts: TeamFacts = {"team": admin.get(TEAM_STATUS), "members": admin.get(MEMBERS)}
-    # A node that still runs an earlier dpip does not know this query.
-    with contextlib.suppress(DpipError):
-        facts = {**facts, **admin.get(TEAM_ATTENTION)}
+    facts = {**facts, **admin.get(TEAM_ATTENTION)}
     status = ""
     if _is_waiting(facts):
         # For `/readyz` it is only degraded: a load balancer must let members return their rules.
@@ -125,7 +122,7 @@ def examine_team(settings: Settings) -> DoctorReport:
         with Databases(settings.home) as databases:
             facts = {**facts, **attention(databases.state, settings)}
     has_failed = bool(attention_fields(facts))
-    if team and (team["problem"] or team.get("unloaded_feeds")):
+    if team and (team["problem"] or team["unloaded_feeds"]):
         has_failed = True
     return DoctorReport(dict(facts), lines_of(status_fields(facts)), failed=has_failed)
 
@@ -146,12 +143,12 @@ def team_field(team: TeamStatus) -> Field:
     """Return the team server, the age of its rules and any problem, for `status` and `doctor`."""
     details = []
     problem = team["problem"]
-    if (person := team.get("signed_in")) and not _is_refused(team):
+    if (person := team["signed_in"]) and not _is_refused(team):
         until = moment(person["expires"])
         details.append(f"signed in as {person['name']}; without a renewal, until {until}")
     if problem:
         details += [problem["message"], f"  hint: {problem['hint']}"]
-    if team.get("unloaded_feeds"):
+    if team["unloaded_feeds"]:
         details += [
             "the server has not loaded its malware feed, so that feed blocks nothing",
             "  hint: ask its owner to run `dpip status` there",

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 
     from packaging.metadata import RawMetadata
 
-    from dpip.ipfs.archive import StoredArchive
+    from dpip.archives import StoredArchive
     from dpip.simple.model import File, Project
     from dpip.store.catalog.records import ArchiveRecord
     from dpip.store.stores import Stores

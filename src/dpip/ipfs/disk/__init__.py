@@ -17,6 +17,7 @@ from .leaves import ArchiveBlockstore, RestrictedBlockstore
 from .lost_index import reindex
 from .packs import packs_in_use
 from .pins import PARTIAL, ContentPin, Pins
+from .shared_store import SharedArchiveStore
 from .size_limit import KEEP, SETTLED, enforce_limit, plan_removal, remove_lost, store_size, trim
 from .store import INDEX, Batch, DiskBlockstore
 
@@ -39,6 +40,7 @@ __all__ = [
     "Pins",
     "ReachableBlocks",
     "RestrictedBlockstore",
+    "SharedArchiveStore",
     "check_archive",
     "check_blocks",
     "collect",

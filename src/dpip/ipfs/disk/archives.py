@@ -32,10 +32,10 @@ from itertools import islice
 from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO
 
+from dpip.archives.store import LocalArchives
 from dpip.base.packages.hashes import is_sha256
 from dpip.base.system.files import open_shared
 
-from ..archive.store import LocalArchives, SharedArchiveStore
 from ..budget import stopping_when
 from ..cid import CID, DAG_PB, RAW
 from ..errors import ContentMismatch, InvalidArchive, LimitExceeded, NotFound
@@ -54,14 +54,16 @@ from .layouts import (
 )
 from .pins import Pins
 from .proofs import Proved, is_whole
+from .shared_store import SharedArchiveStore
 from .store import Batch
 
 if TYPE_CHECKING:
     import sqlite3
     from collections.abc import Callable, Iterable, Iterator, Sequence
 
-    from ..archive.store import ArchiveStore, StoredArchive
-    from ..archive.zips import Sliceable
+    from dpip.archives.store import ArchiveStore, StoredArchive
+    from dpip.archives.zips import Sliceable
+
     from ..blockstore import Block, Blockstore
     from ..recipes.encoders import Search
     from .layouts import FileLayout

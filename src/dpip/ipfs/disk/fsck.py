@@ -10,7 +10,8 @@ from __future__ import annotations
 import errno
 from typing import TYPE_CHECKING, Literal
 
-from ..archive import RemoteStoreError
+from dpip.archives import RemoteStoreError
+
 from ..cid import CID, RAW
 from ..errors import ContentMismatch, IpfsError, Unavailable
 from ..recipes.exporter import rebuild
@@ -24,7 +25,8 @@ from .proofs import is_whole
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
-    from ..archive import StoredArchive
+    from dpip.archives import StoredArchive
+
     from .archives import Archive, Archives
     from .store import DiskBlockstore
 

@@ -17,7 +17,8 @@ from __future__ import annotations
 import itertools
 from typing import TYPE_CHECKING, NamedTuple
 
-from ..archive import zips
+from dpip.archives import zips
+
 from ..blockstore import Block, MemoryBlockstore
 from ..budget import WalkBudget
 from ..car import MAX_SECTION

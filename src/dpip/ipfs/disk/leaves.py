@@ -20,7 +20,8 @@ from .layouts import leaf_block, leaf_key, leaf_size
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
-    from ..archive.store import StoredArchive
+    from dpip.archives.store import StoredArchive
+
     from ..blockstore import Block
     from .archives import Archives
 

@@ -12,9 +12,10 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING
 
-from ..archive import gzips, tars, zips
-from ..archive.inflate import Budget
-from ..archive.spool import join_pieces
+from dpip.archives import gzips, tars, zips
+from dpip.archives.inflate import Budget
+from dpip.archives.spool import join_pieces
+
 from ..budget import BLOCKS, SIZE, WalkBudget
 from ..errors import ContentMismatch, InvalidArchive, Unavailable
 from ..unixfs import nodes

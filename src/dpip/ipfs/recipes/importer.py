@@ -12,9 +12,10 @@ import zlib
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Protocol
 
-from ..archive import gzips, tars, zips
-from ..archive.inflate import Budget, inflate
-from ..archive.spool import IN_MEMORY
+from dpip.archives import gzips, tars, zips
+from dpip.archives.inflate import Budget, inflate
+from dpip.archives.spool import IN_MEMORY
+
 from ..codecs import dagpb
 from ..errors import InvalidArchive
 from ..unixfs import nodes

@@ -13,10 +13,11 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING
 
-from ..archive import zips
-from ..archive.inflate import Budget
-from ..archive.range_reader import RangeReader
-from ..archive.tar_reader import TarContent, read_tar
+from dpip.archives import zips
+from dpip.archives.inflate import Budget
+from dpip.archives.range_reader import RangeReader
+from dpip.archives.tar_reader import TarContent, read_tar
+
 from ..errors import InvalidArchive, InvalidPath, NoLink
 from ..unixfs import files
 

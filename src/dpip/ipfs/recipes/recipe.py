@@ -14,7 +14,8 @@ from dataclasses import dataclass
 
 import msgspec
 
-from ..archive import tars
+from dpip.archives import tars
+
 from ..errors import InvalidArchive
 
 ABOUT, MEMBERS, PLAN, TIMES = "about.json", "members", "plan", "times"

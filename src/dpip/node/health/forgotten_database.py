@@ -9,8 +9,8 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
+from dpip.archives import RemoteStoreError
 from dpip.home import Home
-from dpip.ipfs.archive import RemoteStoreError
 from dpip.store.archives.content_store import open_team_bucket
 from dpip.store.state.postgres.model import WrongDatabase, team_id_of
 

@@ -23,8 +23,8 @@ from dpip.store.checks.home_check import REPAIR_HINT, check_uploads, current_los
 from dpip.store.state import findings
 
 if TYPE_CHECKING:
+    from dpip.archives import StoredArchive
     from dpip.ipc.answers import LossesJson
-    from dpip.ipfs.archive import StoredArchive
     from dpip.store.state.findings import Finding
     from dpip.store.state.state import LostUpload
     from dpip.store.stores import Stores

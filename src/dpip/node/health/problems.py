@@ -25,10 +25,11 @@ import time
 from math import inf
 from typing import TYPE_CHECKING
 
+from dpip.archives import RemoteStoreError
 from dpip.base.errors import DpipError
 from dpip.base.system.files import NO_SPACE
 from dpip.base.units import format_duration
-from dpip.ipfs.archive import RemoteStoreError, SharedArchiveStore
+from dpip.ipfs.disk import SharedArchiveStore
 from dpip.node.health.forgotten_database import ForgottenDatabase
 from dpip.store.archives.uploads import ObjectStoreUnavailable
 from dpip.store.checks.problems import DAMAGE, Problem, problems_of_home, status_of

@@ -21,10 +21,11 @@ from typing import TYPE_CHECKING
 from cachetools import TTLCache
 from msgspec import structs
 
+from dpip.archives import RemoteStoreError
 from dpip.base.http.urls import NOT_FOUND
 from dpip.base.threads.storage import to_storage_thread
 from dpip.base.threads.workers import in_parallel
-from dpip.ipfs.archive import RemoteStoreError, SharedArchiveStore
+from dpip.ipfs.disk import SharedArchiveStore
 from dpip.simple.model import Project, files_of_index, is_valid_name, with_files
 from dpip.simple.page import PARTIAL_WARNING, PageResponse
 from dpip.simple.routing import DEFAULT_SOURCE

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from dpip.ipfs.archive import SharedArchiveStore
+from dpip.ipfs.disk import SharedArchiveStore
 from dpip.node.relay.command_start import CommandStart
 from dpip.node.relay.connections import ToolConnections
 from dpip.node.relay.files.direct_urls import DirectUrls

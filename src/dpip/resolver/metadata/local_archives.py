@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from dpip.ipfs.errors import InvalidArchive
+from dpip.archives import InvalidArchive
 from dpip.resolver.errors import BadMetadata
 from dpip.simple import archive_metadata
 

@@ -1,7 +1,7 @@
 """Remote zip archives: reads parts of a wheel by HTTP range requests (RFC 9110, section 14).
 
 A zip archive is read from its end: end record, central directory, then a member (see
-`ipfs/archive/zips.py`). For nine of ten wheels, one request for the last 32 KiB returns all three;
+`archives/zips.py`). For nine of ten wheels, one request for the last 32 KiB returns all three;
 otherwise the missing parts are requested one by one. Because servers differ in their support for
 ranges, there are three modes, tried in this order:
 
@@ -20,10 +20,10 @@ import enum
 import re
 from typing import IO, TYPE_CHECKING
 
+from dpip.archives.zips import TAIL
 from dpip.base.http.errors import BadAnswer, HttpFailure
 from dpip.base.http.transport import Request, Transport
 from dpip.base.http.urls import origin_of
-from dpip.ipfs.archive.zips import TAIL
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping

@@ -19,10 +19,10 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 from msgspec.structs import replace
 
+from dpip.archives import InvalidArchive
 from dpip.base.files import toml
 from dpip.base.files.unpack import unpack_tar
 from dpip.base.packages.requirement_lines import split_marker
-from dpip.ipfs.errors import InvalidArchive
 from dpip.resolver.config import BuildOptions, IndexConfig
 from dpip.resolver.errors import BadMetadata, BuildFailed, BuildsTurnedOff, CannotWrite
 from dpip.resolver.formats.pyproject import is_static

@@ -34,12 +34,11 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
+from dpip.archives import InvalidArchive, zips
 from dpip.base import debug_log
 from dpip.base.http.errors import BadAnswer, HttpFailure, NotOffline, Unreachable
 from dpip.base.http.transport import Request
 from dpip.base.http.urls import origin_of
-from dpip.ipfs.archive import zips
-from dpip.ipfs.errors import InvalidArchive
 from dpip.resolver.errors import BadMetadata, BuildFailed
 from dpip.resolver.fetch.downloads import DEAD_LINK
 from dpip.resolver.metadata import core_metadata, records

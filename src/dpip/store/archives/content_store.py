@@ -31,6 +31,7 @@ from math import inf
 from typing import TYPE_CHECKING
 
 from dpip import settings
+from dpip.archives import LocalArchives, RemoteStoreError
 from dpip.base.errors import (
     DiskFull,
     DpipError,
@@ -42,8 +43,15 @@ from dpip.base.errors import (
 from dpip.base.units import parse_size
 from dpip.home import Home, disk_errors, prepare
 from dpip.ipfs import disk
-from dpip.ipfs.archive import LocalArchives, RemoteStoreError, SharedArchiveStore
-from dpip.ipfs.disk import Archives, DiskBlockstore, ReachableBlocks, compact, reindex, remove_lost
+from dpip.ipfs.disk import (
+    Archives,
+    DiskBlockstore,
+    ReachableBlocks,
+    SharedArchiveStore,
+    compact,
+    reindex,
+    remove_lost,
+)
 from dpip.ipfs.errors import (
     ContentMismatch,
     Damaged,
@@ -70,7 +78,7 @@ if TYPE_CHECKING:
     from concurrent.futures import Future
     from pathlib import Path
 
-    from dpip.ipfs.archive import ArchiveStore, StoredArchive
+    from dpip.archives import ArchiveStore, StoredArchive
     from dpip.ipfs.disk import Archive, ContentPin
     from dpip.store.archives.team_bucket import TeamBucket
     from dpip.store.databases import Databases

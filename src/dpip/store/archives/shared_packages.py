@@ -11,9 +11,9 @@ import logging
 import sqlite3
 from typing import TYPE_CHECKING
 
+from dpip.archives import LocalArchives
 from dpip.base.system.databases import copied, version_of
 from dpip.base.system.files import write_atomically
-from dpip.ipfs.archive import LocalArchives
 from dpip.store.archives.repositories import MARK_PREFIXES
 from dpip.store.archives.uploads import CacheAndUploads
 from dpip.store.catalog.schema import IS_NEW
@@ -23,8 +23,8 @@ from dpip.store.kept_pages import RESTORED
 if TYPE_CHECKING:
     from pathlib import Path
 
+    from dpip.archives import StoredArchive
     from dpip.home import Home
-    from dpip.ipfs.archive import StoredArchive
 
 log = logging.getLogger(__name__)
 

@@ -18,9 +18,9 @@ import time
 from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING
 
+from dpip.archives import RangeReader, RemoteStoreError, check_names
 from dpip.base.errors import DpipError
 from dpip.home import disk_errors
-from dpip.ipfs.archive import RangeReader, RemoteStoreError, check_names
 from dpip.store.archives.uploads import (
     CacheAndUploadsInBucket,
     NewFile,
@@ -37,8 +37,8 @@ if TYPE_CHECKING:
 
     from obstore import ObjectMeta
 
+    from dpip.archives import ArchiveStore, StoredArchive
     from dpip.home import Home
-    from dpip.ipfs.archive import ArchiveStore, StoredArchive
     from dpip.store.state.state import State, UploadRecord
 
 _TEAM = "team"

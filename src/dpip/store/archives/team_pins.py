@@ -50,7 +50,7 @@ from dpip.store.state.state import database_url_missing
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterator
 
-    from dpip.ipfs.archive import StoredArchive
+    from dpip.archives import StoredArchive
     from dpip.ipfs.disk import Archive, Archives
     from dpip.store.archives.uploads import UploadStore
     from dpip.store.state.state import State

@@ -26,19 +26,20 @@ from operator import attrgetter
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from dpip.archives import LocalArchives, RemoteStoreError
 from dpip.base.errors import DpipError
 from dpip.base.system.locks import writing
 from dpip.base.threads.workers import in_parallel
 from dpip.home import disk_errors
-from dpip.ipfs.archive import LocalArchives, RemoteStoreError, SharedArchiveStore
+from dpip.ipfs.disk import SharedArchiveStore
 from dpip.store.state.postgres.model import DatabaseUnavailable
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Sequence
 
+    from dpip.archives import ArchiveStore, StoredArchive
     from dpip.home import Home
     from dpip.ipfs import CID
-    from dpip.ipfs.archive import ArchiveStore, StoredArchive
     from dpip.store.state.state import State, UploadRecord
 
 log = logging.getLogger(__name__)

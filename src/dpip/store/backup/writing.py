@@ -69,7 +69,7 @@ from dpip.store.state.tables import TABLES, UPLOADS
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
 
-    from dpip.ipfs.archive import StoredArchive
+    from dpip.archives import StoredArchive
     from dpip.store.backup.manifest import ShowProgress
     from dpip.store.state.state import LostUpload
 

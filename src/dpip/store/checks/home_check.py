@@ -17,8 +17,8 @@ from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
+from dpip.archives import RemoteStoreError
 from dpip.base.errors import DiskFull, HomeNotWritable
-from dpip.ipfs.archive import RemoteStoreError
 from dpip.ipfs.disk import Archives, DiskBlockstore
 from dpip.ipfs.errors import IpfsError
 from dpip.simple.routing import project_of
@@ -27,7 +27,7 @@ from dpip.store.state.state import LostUpload, StateLost
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Sequence
 
-    from dpip.ipfs.archive import StoredArchive
+    from dpip.archives import StoredArchive
     from dpip.store.archives.uploads import UploadStore
     from dpip.store.state.state import State, UploadRecord
 

@@ -16,7 +16,7 @@ from dpip.store.checks.soundness import hash_archive
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
-    from dpip.ipfs.archive import ArchiveStore, StoredArchive
+    from dpip.archives import ArchiveStore, StoredArchive
     from dpip.ipfs.disk import Archive, Archives
     from dpip.store.catalog.catalog import Catalog
 

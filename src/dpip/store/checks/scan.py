@@ -11,7 +11,7 @@ from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import TYPE_CHECKING
 
-from dpip.ipfs.archive import LocalArchives, RemoteStoreError
+from dpip.archives import LocalArchives, RemoteStoreError
 from dpip.ipfs.disk import LOST, FileFinding, check_archive, check_blocks
 from dpip.ipfs.errors import IpfsError, Unavailable
 from dpip.ipfs.unixfs import walk
@@ -22,7 +22,7 @@ from dpip.store.state import findings
 if TYPE_CHECKING:
     from collections.abc import Callable, Container, Iterable
 
-    from dpip.ipfs.archive import StoredArchive
+    from dpip.archives import StoredArchive
     from dpip.ipfs.disk import Archive, Archives
     from dpip.store.catalog.catalog import Catalog
     from dpip.store.catalog.records import ArchiveRecord

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from pathlib import Path
     from typing import IO
 
-    from dpip.ipfs.archive import StoredArchive
+    from dpip.archives import StoredArchive
     from dpip.store.catalog.file_records import FileRecord
 
 PIECE = 2**20

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from tests.lib.wheels import Archive, wheel
 
-from dpip.ipfs.archive.store import LocalArchives
+from dpip.archives.store import LocalArchives
 from dpip.store.catalog.catalog import Catalog
 from dpip.store.catalog.records import ArchiveRecord
 

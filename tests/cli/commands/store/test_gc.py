@@ -12,8 +12,8 @@ import pytest
 from tests.cli.commands.store.stored_files import FETCHED, UPLOADED, store
 
 from dpip.__main__ import main
+from dpip.archives.store import LocalArchives
 from dpip.features.private.packages import PrivatePackages
-from dpip.ipfs.archive.store import LocalArchives
 from dpip.simple.archive_metadata import Distribution
 from dpip.simple.upload import Upload
 from dpip.store.archives.content_store import maintain, opened

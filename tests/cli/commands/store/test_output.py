@@ -10,7 +10,7 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from tests.ipfs.archive import made
+from tests.archives import made
 from tests.ipfs.conformance.archive_store import put
 from tests.ipfs.disk.conftest import path_of
 

@@ -13,10 +13,10 @@ from tests.features.guard.guarded_home import EXTRA, OLD, GuardedHome, entry
 from tests.features.private.uploads import upload
 from tests.lib.stand_ins import raising, recorded_calls
 
+from dpip.archives import RemoteStoreError
 from dpip.base.errors import DpipError
 from dpip.features.private.packages import PrivatePackages
 from dpip.features.team import recovery
-from dpip.ipfs.archive import RemoteStoreError
 from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store.state import owner_log
 from dpip.store.state.owner_log import Step

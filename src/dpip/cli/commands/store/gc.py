@@ -32,8 +32,8 @@ if TYPE_CHECKING:
     import argparse
     from collections.abc import Iterator
 
+    from dpip.archives import StoredArchive
     from dpip.cli.additions import CommandTable
-    from dpip.ipfs.archive import StoredArchive
     from dpip.ipfs.disk import Archive, Archives, CollectionResult
     from dpip.store.catalog.catalog import Catalog
 

@@ -88,7 +88,7 @@ def _explain(args: argparse.Namespace, loaded: Settings) -> Result:
             lines.append(f"  hint: find installed copies with `dpip rules who-has {shown}`")
         elif hint:
             lines.append(f"  hint: {hint}")
-    lines += explanation.get("quarantines", ())
+    lines += explanation["quarantines"]
     lines += [f"alarm ({alarm['kind']}): {alarm['message']}" for alarm in explanation["alarms"]]
     sources = [
         f"source: {each['source']}" + (f"; {each['remark']}" if each["remark"] else "")

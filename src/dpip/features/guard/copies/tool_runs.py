@@ -98,9 +98,9 @@ def _print_warnings(admin: Admin, since: float) -> set[str]:
     answer = admin.get(WARNINGS, since=since)
     sys.stderr.writelines(f"dpip: warning: {line}\n" for line in _warning_lines(answer["warnings"]))
     # A node of an older release sends neither "feeds" nor "alarms".
-    for line in answer.get("feeds", ()):
+    for line in answer["feeds"]:
         sys.stderr.write(f"dpip: warning: {line}\n")
-    for alarm in answer.get("alarms", ()):
+    for alarm in answer["alarms"]:
         sys.stderr.write(f"dpip: alarm: {alarm['message']}; {alarm['hint']}\n")
     return {warning["project"] for warning in answer["warnings"]}
 

@@ -47,12 +47,12 @@ from dpip.store.checks.soundness import hash_archive
 if TYPE_CHECKING:
     from collections.abc import Callable, Container
 
+    from dpip.archives import ArchiveStore
     from dpip.cache.configured import ConfiguredIndex
     from dpip.cache.files.downloads import Downloader
     from dpip.cache.protocols import PageFetcher
     from dpip.features.mirror.rules.scope import MirrorScope
     from dpip.features.mirror.sync.due import FollowedProject
-    from dpip.ipfs.archive import ArchiveStore
     from dpip.store.catalog.catalog import Catalog
     from dpip.store.catalog.file_records import FileRecord
 

@@ -12,8 +12,8 @@ import re
 import warnings
 from typing import TYPE_CHECKING, NamedTuple
 
+from dpip.archives import InvalidArchive
 from dpip.base.files import toml
-from dpip.ipfs.errors import InvalidArchive
 from dpip.resolver.errors import BadMetadata
 from dpip.resolver.formats import requirements_txt
 from dpip.resolver.inputs import PROJECT_FILE, setup_calls

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from obstore.exceptions import BaseError
 
-from dpip.ipfs.archive import RemoteStoreError
+from dpip.archives import RemoteStoreError
 from dpip.ipfs.errors import InvalidArgument
 from dpip.store.bucket import connect, explained
 from dpip.store.state.postgres.model import bucket_location

@@ -25,9 +25,9 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
+from dpip.archives import RemoteStoreError
 from dpip.base.errors import UsageError
 from dpip.base.times import moment
-from dpip.ipfs.archive import RemoteStoreError
 from dpip.simple.routing import DEFAULT_SOURCE, TEAM, Routes, project_of
 from dpip.store.quarantine import Quarantine
 from dpip.store.state import lost_changes, owner_log, revocations

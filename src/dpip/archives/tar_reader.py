@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, BinaryIO, NamedTuple
 
-from ..errors import InvalidArchive
-from . import tars, zips
-from .inflate import Budget, DecompressedStream
+from dpip.archives import tars, zips
+from dpip.archives.errors import InvalidArchive
+from dpip.archives.inflate import Budget, DecompressedStream
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

@@ -31,7 +31,7 @@ from collections.abc import Generator
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, NamedTuple, Protocol, TypeVar
 
-from ..errors import InvalidArchive
+from dpip.archives.errors import InvalidArchive
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence

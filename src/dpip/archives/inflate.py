@@ -7,8 +7,8 @@ import lzma
 import zlib
 from typing import TYPE_CHECKING, Protocol
 
-from ..errors import InvalidArchive
-from .spool import join_pieces
+from dpip.archives.errors import InvalidArchive
+from dpip.archives.spool import join_pieces
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

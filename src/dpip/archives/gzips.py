@@ -6,8 +6,8 @@ import struct
 import zlib
 from dataclasses import dataclass
 
-from ..errors import InvalidArchive
-from .inflate import Budget, inflate
+from dpip.archives.errors import InvalidArchive
+from dpip.archives.inflate import Budget, inflate
 
 MAGIC = b"\x1f\x8b\x08"
 TIME = slice(4, 8)

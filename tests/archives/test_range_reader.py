@@ -6,7 +6,7 @@ import io
 import random
 from collections.abc import Iterator
 
-from dpip.ipfs.archive import MIN_READ, RangeReader
+from dpip.archives import MIN_READ, RangeReader
 
 CONTENT, PIECE = random.Random(1).randbytes(10 * MIN_READ), 4096
 

@@ -18,18 +18,15 @@ from dataclasses import dataclass, field
 from functools import lru_cache
 from itertools import takewhile
 from pathlib import Path
-from typing import TYPE_CHECKING, BinaryIO, Protocol, runtime_checkable
+from typing import TYPE_CHECKING, BinaryIO, Protocol
 
+from dpip.archives.errors import InvalidArgument
 from dpip.base.packages.hashes import is_sha256
 from dpip.base.system.files import open_shared, remove, replace, sync, sync_folder
 from dpip.base.system.names import inside, is_plain_name
 
-from ..errors import InvalidArgument
-
 if TYPE_CHECKING:
     from collections.abc import Callable, Container, Iterable, Iterator
-
-    from ..cid import CID
 
 _FILENAME = re.compile(r"[^./\\\0][^/\\\0]{0,254}")
 _path = lru_cache(256)(Path)
@@ -146,52 +143,6 @@ class ArchiveStore(Protocol):
 
     def strays(self) -> Iterable[Path]:
         """Return local files in the store that are not archives."""
-        ...
-
-
-@runtime_checkable
-class SharedArchiveStore(ArchiveStore, Protocol):
-    """A remote store that other homes use, too. These methods wait for the network."""
-
-    def share(self, sha256: str) -> None:
-        """Let other homes adopt an archive. Never raises.
-
-        Args:
-            sha256: The SHA-256 of the archive in lower-case hexadecimal.
-        """
-        ...
-
-    def adopt(
-        self,
-        sha256: str,
-        filename: str,
-        max_size: int,
-        blake2b: str = "",
-        *,
-        must_be_shared: bool = True,
-    ) -> tuple[StoredArchive, CID] | None:
-        """Verify and add an archive that another home has shared, or return None.
-
-        Args:
-            sha256: The SHA-256 of the archive in lower-case hexadecimal.
-            filename: The archive's file name, without a folder.
-            max_size: The largest archive to accept, in bytes.
-            blake2b: The BLAKE2b-256 digest that it must have too, in hexadecimal; empty for any.
-            must_be_shared: Turn this off only for an archive that is known to belong to this home.
-                An outage then raises RemoteStoreError.
-        """
-        ...
-
-    def check(self) -> None:
-        """Raise RemoteStoreError unless the store answers."""
-        ...
-
-    def is_backing_off(self) -> bool:
-        """Return whether a request has failed a short while ago, so that `check` is due."""
-        ...
-
-    def catch_up(self, stop: Callable[[], bool]) -> None:
-        """Do the uploads and deletions that an outage has left, until `stop`. Raises OSError."""
         ...
 
 

@@ -14,7 +14,7 @@ import re
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from ..errors import InvalidArchive
+from dpip.archives.errors import InvalidArchive
 
 if TYPE_CHECKING:
     from collections.abc import Callable

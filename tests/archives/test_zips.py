@@ -5,12 +5,11 @@ from __future__ import annotations
 import io
 
 import pytest
-from tests.ipfs.archive import made
-from tests.ipfs.archive.crafted import HONEST, LYING
+from tests.archives import made
+from tests.archives.crafted import HONEST, LYING
 
-from dpip.ipfs.archive import zips
+from dpip.archives import InvalidArchive, zips
 from dpip.ipfs.blockstore import MemoryBlockstore
-from dpip.ipfs.errors import InvalidArchive
 from dpip.ipfs.recipes.exporter import rebuild
 from dpip.ipfs.recipes.importer import take_apart
 

@@ -11,12 +11,11 @@ import zipfile
 import zlib
 
 import pytest
-from tests.ipfs.archive import made
+from tests.archives import made
 
-from dpip.ipfs.archive import zips
-from dpip.ipfs.archive.inflate import Budget, inflate
-from dpip.ipfs.archive.tar_reader import read_tar
-from dpip.ipfs.errors import InvalidArchive
+from dpip.archives import InvalidArchive, zips
+from dpip.archives.inflate import Budget, inflate
+from dpip.archives.tar_reader import read_tar
 from dpip.ipfs.recipes.importer import take_apart
 
 

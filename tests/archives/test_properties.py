@@ -11,10 +11,10 @@ import zipfile
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from tests.ipfs.archive import made
+from tests.archives import made
 from tests.ipfs.stores import multihashes
 
-from dpip.ipfs.archive import spool
+from dpip.archives import spool
 from dpip.ipfs.blockstore import Block, MemoryBlockstore
 from dpip.ipfs.cid import CID
 from dpip.ipfs.errors import InvalidArchive, IpfsError

@@ -1,0 +1,13 @@
+"""What is wrong with stored content. `dpip.ipfs` passes these on, and adds its own kinds."""
+
+
+class ContentError(Exception):
+    """The base class."""
+
+
+class InvalidArchive(ContentError):
+    """An archive or its recipe is damaged, unsafe or cannot be stored as a recipe."""
+
+
+class InvalidArgument(ContentError):
+    """An argument is invalid, such as a chunker string, a range or a profile."""
