@@ -23,9 +23,7 @@ if TYPE_CHECKING:
 class Block:
     """A CID and its data. Whoever creates a Block must have hashed or verified the data.
 
-    Args:
-        cid: Its multihash is the hash of `data`.
-        data: The encoded block, uncompressed.
+    `data` is the encoded block, uncompressed.
     """
 
     cid: CID
@@ -45,27 +43,15 @@ class Blockstore(Protocol):
     """
 
     def get(self, cid: CID) -> bytes:
-        """Return the block's bytes.
-
-        Args:
-            cid: The identifier of the block, of any version and codec.
-        """
+        """Return the block's bytes, for a CID of any version and codec."""
         ...
 
     def size(self, cid: CID) -> int:
-        """Return the block's length in bytes without reading it, or raise NotFound.
-
-        Args:
-            cid: The identifier of the block, of any version and codec.
-        """
+        """Return the block's length in bytes without reading it, or raise NotFound."""
         ...
 
     def has(self, cid: CID) -> bool:
-        """Return whether the store has the block.
-
-        Args:
-            cid: The identifier of the block, of any version and codec.
-        """
+        """Return whether the store has the block."""
         try:
             self.size(cid)
         except NotFound:
@@ -77,12 +63,9 @@ class WritableBlockstore(Blockstore, Protocol):
     """A block store that also takes blocks."""
 
     def put(self, blocks: Iterable[Block]) -> None:
-        """Store verified blocks. Storing one twice has no effect.
+        """Store verified blocks, without checking them again. Storing one twice has no effect.
 
         When it returns, all blocks are stored; after an error, some may be.
-
-        Args:
-            blocks: Blocks whose data the caller has hashed or verified; they are not checked again.
         """
         ...
 
@@ -90,8 +73,7 @@ class WritableBlockstore(Blockstore, Protocol):
 class MemoryBlockstore:
     """Block store in a dictionary, for tests and temporary data.
 
-    Args:
-        blocks: The initial content, as for `put`.
+    Only the multihash of a CID counts, not its version or codec.
     """
 
     def __init__(self, blocks: Iterable[Block] = ()) -> None:
@@ -99,37 +81,21 @@ class MemoryBlockstore:
         self.put(blocks)
 
     def get(self, cid: CID) -> bytes:
-        """Return the block's bytes, or raise NotFound.
-
-        Args:
-            cid: The identifier of the block. Only its multihash counts, not its version or codec.
-        """
+        """Return the block's bytes, or raise NotFound."""
         try:
             return self._blocks[cid.multihash]
         except KeyError:
             raise NotFound(f"no block {cid}") from None
 
     def has(self, cid: CID) -> bool:
-        """Return whether the store has the block.
-
-        Args:
-            cid: The identifier of the block. Only its multihash counts, not its version or codec.
-        """
+        """Return whether the store has the block."""
         return cid.multihash in self._blocks
 
     def size(self, cid: CID) -> int:
-        """Return the block's length in bytes, or raise NotFound.
-
-        Args:
-            cid: The identifier of the block. Only its multihash counts, not its version or codec.
-        """
+        """Return the block's length in bytes, or raise NotFound."""
         return len(self.get(cid))
 
     def put(self, blocks: Iterable[Block]) -> None:
-        """Store the blocks.
-
-        Args:
-            blocks: Blocks whose data the caller has hashed or verified; they are not checked again.
-        """
+        """Store verified blocks, without checking them again."""
         for block in blocks:
             self._blocks[block.cid.multihash] = block.data

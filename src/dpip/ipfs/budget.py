@@ -49,13 +49,11 @@ _must_stop: contextvars.ContextVar[Callable[[], bool]] = contextvars.ContextVar(
 
 
 class WalkBudget:
-    """What one walk may still read.
+    """What one walk may still read: a number of `blocks`, and their `size` in bytes.
+
+    A block that is read twice counts twice. The bytes of raw blocks count less, see `RAW_DISCOUNT`.
 
     Several threads may share it. They can lose an update, which only makes it a little inexact.
-
-    Args:
-        blocks: The number of blocks. One that is read twice counts twice.
-        size: The bytes of these blocks. Raw blocks count less, see `RAW_DISCOUNT`.
     """
 
     def __init__(self, blocks: float = BLOCKS, size: float = SIZE) -> None:
@@ -73,12 +71,7 @@ class WalkBudget:
         self._blocks -= 1
 
     def read(self, get: Callable[[CID], bytes], cid: CID) -> bytes:
-        """Return a block, and count it. Raises the errors of `count_block` and of `get`.
-
-        Args:
-            get: Returns the data of a block, like `Blockstore.get`.
-            cid: The identifier of the block. Its codec decides how much its bytes count.
-        """
+        """Return a block, and count it. Raises the errors of `count_block` and of `get`."""
         self.count_block()
         data = get(cid)
         if cid.codec == RAW:
@@ -88,12 +81,10 @@ class WalkBudget:
         return data
 
     def earn(self, delivered: int) -> None:
-        """Refill the budget, but never beyond what it was at first.
+        """Refill the budget for the bytes that the walk has just `delivered` to its caller.
 
-        Otherwise a gigabyte of zeros at the start of a file would pay for minutes of work later.
-
-        Args:
-            delivered: The number of bytes that the walk has just given to its caller.
+        It never grows beyond what it was at first. Otherwise a gigabyte of zeros at the start of a
+        file would pay for minutes of work later.
         """
         self._blocks = min(self._max_blocks, self._blocks + delivered / BYTES_PER_BLOCK)
         self._size = min(self._max_size, self._size + delivered * SIZE_PER_BYTE)
@@ -102,9 +93,7 @@ class WalkBudget:
 class BudgetedBlockstore(Blockstore):
     """The blocks of a store for one walk. Reads raise the errors of `WalkBudget.count_block`.
 
-    Args:
-        inner: Answers all reads.
-        budget: Default: a new one with the default limits.
+    Without a `budget`, it gets a new one with the default limits.
     """
 
     def __init__(self, inner: Blockstore, budget: WalkBudget | None = None) -> None:
@@ -112,19 +101,11 @@ class BudgetedBlockstore(Blockstore):
         self.budget = budget or WalkBudget()
 
     def get(self, cid: CID) -> bytes:
-        """Return the block's bytes.
-
-        Args:
-            cid: The identifier of the block, which is passed to the inner store.
-        """
+        """Return the block's bytes."""
         return self.budget.read(self._inner.get, cid)
 
     def size(self, cid: CID) -> int:
-        """Return the block's length in bytes. That follows no link, and so is not counted.
-
-        Args:
-            cid: The identifier of the block, which is passed to the inner store.
-        """
+        """Return the block's length in bytes. That follows no link, and so is not counted."""
         return self._inner.size(cid)
 
 
@@ -144,8 +125,7 @@ def check_pending(links: int) -> None:
 def stopping_when(must_stop: Callable[[], bool]) -> Iterator[None]:
     """End the walks inside a `with` block, with Unavailable, once a function returns True.
 
-    Args:
-        must_stop: Called before each block is read. It replaces that of an outer `with` block.
+    `must_stop` is called before each block is read. It replaces that of an outer `with` block.
     """
     token = _must_stop.set(must_stop)
     try:

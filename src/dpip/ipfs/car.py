@@ -49,21 +49,13 @@ class Readable(Protocol):
 
 
 def header(roots: Sequence[CID]) -> bytes:
-    """Return the encoded header, preceded by its length.
-
-    Args:
-        roots: The CIDs at which readers begin, usually one.
-    """
+    """Return the encoded header, preceded by its length."""
     body = dagcbor.encode({"version": 1, "roots": list(roots)})
     return varint.encode(len(body)) + body
 
 
 def section(block: Block) -> bytes:
-    """Return an encoded block, preceded by its length and CID.
-
-    Args:
-        block: Written as it is, without a check of its hash.
-    """
+    """Return an encoded block, preceded by its length and CID. Its hash is not checked."""
     raw = block.cid.raw
     return b"".join((varint.encode(len(raw) + len(block.data)), raw, block.data))
 
@@ -71,9 +63,7 @@ def section(block: Block) -> bytes:
 def write(roots: Sequence[CID], blocks: Iterable[Block]) -> Iterator[bytes]:
     """Yield the pieces of a CAR file.
 
-    Args:
-        roots: The CIDs at which readers begin, usually one.
-        blocks: Taken one at a time and written in this order, including any duplicates.
+    `blocks` are taken one at a time and written in their order, including any duplicates.
     """
     yield header(roots)
     for block in blocks:
@@ -84,8 +74,7 @@ def write(roots: Sequence[CID], blocks: Iterable[Block]) -> Iterator[bytes]:
 class Reader:
     """An open CAR file. Its blocks can be iterated once.
 
-    Args:
-        roots: The CIDs in the header. The file need not contain their blocks.
+    The file need not contain the blocks of the `roots` in its header.
     """
 
     roots: tuple[CID, ...]
@@ -108,9 +97,8 @@ class Reader:
 def read(source: Readable) -> Reader:
     """Read the header and return the open CAR file. Raises InvalidCar or LimitExceeded.
 
-    Args:
-        source: A binary stream at the start of a CAR file of version 1. It must stay open while the
-            blocks are iterated.
+    `source` is at the start of a CAR of version 1, and must stay open while the blocks are
+    iterated.
     """
     length = _length(source, MAX_HEADER)
     if not length:
@@ -133,9 +121,7 @@ class FileBlockstore(Blockstore):
     Only their positions are in memory; `get` reads and verifies a block. `damage` says why the file
     could not be read to its end, or is None. Raises the errors of `read`.
 
-    Args:
-        file: A seekable CAR file, at its start. It must stay open while the store is used.
-        inner: Asked for the blocks that the file lacks.
+    `file` must be seekable and at its start, and stay open while the store is used.
     """
 
     def __init__(self, file: BinaryIO, inner: Blockstore) -> None:
@@ -165,22 +151,14 @@ class FileBlockstore(Blockstore):
             file.seek(start + length)
 
     def get(self, cid: CID) -> bytes:
-        """Return the block's bytes. Raises ContentMismatch if they are damaged in the file.
-
-        Args:
-            cid: The identifier of the block, which is looked for in the file first.
-        """
+        """Return the block's bytes. Raises ContentMismatch if they are damaged in the file."""
         if (place := self._places.get(cid.multihash)) is None:
             return self._inner.get(cid)
         self._file.seek(place[0])
         return verify(cid, self._file.read(place[1]))
 
     def size(self, cid: CID) -> int:
-        """Return the block's length in bytes.
-
-        Args:
-            cid: The identifier of the block, which is looked for in the file first.
-        """
+        """Return the block's length in bytes."""
         place = self._places.get(cid.multihash)
         return self._inner.size(cid) if place is None else place[1]
 
@@ -229,9 +207,7 @@ NESTED = 64
 class ByteRange:
     """A part of a file. Negative offsets count from its end.
 
-    Args:
-        first: The offset of the first byte.
-        last: The offset of the last byte, which is included. None is the end of the file.
+    The byte at `last` is included, and None is the end of the file.
     """
 
     first: int = 0
@@ -241,8 +217,7 @@ class ByteRange:
     def parse(cls, text: str) -> ByteRange:
         """Parse `from:to`, where `to` may be `*`. Raises InvalidArgument.
 
-        Args:
-            text: The value of the parameter `entity-bytes`, such as "0:1023" or "-1024:*".
+        `text` is the value of the parameter `entity-bytes`, such as "0:1023" or "-1024:*".
         """
         first, _, last = text.partition(":")
         try:
@@ -259,11 +234,7 @@ class ByteRange:
         return byte_range
 
     def within(self, size: int) -> tuple[int, int]:
-        """Return start and stop for a file of this size; start ≥ stop if the range is empty.
-
-        Args:
-            size: The length of the whole file in bytes.
-        """
+        """Return start and stop for a file of this size; start ≥ stop if the range is empty."""
         start = self.first if self.first >= 0 else max(0, size + self.first)
         if self.last is None:
             return start, size
@@ -285,8 +256,6 @@ def select(
     missing, and LimitExceeded if the selection exceeds a `WalkBudget`.
 
     Args:
-        store: Has the blocks of the path and of the selection.
-        path: The result of `unixfs.resolve`.
         scope: "block" for only the block at the end of the path, "entity" for one file or the
             listing of one directory, "all" for everything below it.
         byte_range: Of a file, select only the blocks that this range needs.

@@ -42,35 +42,22 @@ _V1_PREFIX = {codec: b"\x01" + varint.encode(codec) for codec in CODEC_NAMES}
 class CID:
     """A content identifier, held in its binary form.
 
+    `raw` is not validated. For untrusted input, use `parse` or `from_bytes`.
+
     >>> CID.parse("QmUNLLsPACCz1vLxQVkXqqLX5R1X345qqfHbsf67hvA3Nn").to_v1().codec_name
     'dag-pb'
-
-    Args:
-        raw: The binary CID, which is not validated. For untrusted input, use `parse` or
-            `from_bytes`.
     """
 
     raw: bytes
 
     @classmethod
     def v1(cls, codec: int, multihash: bytes) -> CID:
-        """Return the CIDv1 for a codec and a multihash, without checking them.
-
-        Args:
-            codec: The multicodec number of the block's format, such as `RAW`.
-            multihash: The binary multihash: hash code, length and digest.
-        """
+        """Return the CIDv1 for a multicodec number and a binary multihash, unchecked."""
         return cls((_V1_PREFIX.get(codec) or b"\x01" + varint.encode(codec)) + multihash)
 
     @classmethod
     def of(cls, data: bytes | memoryview, codec: int = RAW, hash_code: int = SHA2_256) -> CID:
-        """Hash `data` and return its CIDv1.
-
-        Args:
-            data: The whole block.
-            codec: The multicodec number of its format, such as `DAG_PB`.
-            hash_code: The multicodec number of the hash function.
-        """
+        """Hash `data` and return its CIDv1. `codec` and `hash_code` are multicodec numbers."""
         return cls.v1(codec, multihash_of(data, hash_code))
 
     @classmethod
@@ -86,10 +73,6 @@ class CID:
         """Parse the binary CID at offset `at`; return it and the offset after it.
 
         Raises InvalidCid.
-
-        Args:
-            data: Bytes that contain a binary CID, and perhaps more after it.
-            at: The position of the CID's first byte.
         """
         end = at + 34 if data[at : at + 2] == _SHA256_PREFIX else _v1_end(data, at)
         if end > len(data):
@@ -100,8 +83,7 @@ class CID:
     def parse(cls, text: str) -> CID:
         """Parse a CID in text form, v0 (Qm…) or multibase. Raises InvalidCid.
 
-        Args:
-            text: A bare CID such as "bafy…", without `/ipfs/` or a path.
+        `text` is a bare CID, without `/ipfs/` or a path.
         """
         if len(text) == 46 and text.startswith("Qm"):
             return cls.from_bytes(multibase.decode_base58(text))
@@ -206,9 +188,5 @@ def verify(cid: CID, data: bytes) -> bytes:
 
 
 def inline(cid: CID) -> bytes | None:
-    """Return the block inside an identity CID, or None for other CIDs.
-
-    Args:
-        cid: Of any codec. Only its hash function matters.
-    """
+    """Return the block inside an identity CID, or None for other CIDs."""
     return cid.digest if cid.multihash[0] == IDENTITY else None

@@ -24,44 +24,28 @@ T = TypeVar("T")
 
 
 class ObservedBlockstore(Blockstore):
-    """Gives each block that is read to `sink`, too.
-
-    Args:
-        inner: Answers all reads.
-        sink: Called with each `Block`, in the thread that reads it.
-    """
+    """Gives each block that is read to `sink`, too, in the thread that reads it."""
 
     def __init__(self, inner: Blockstore, sink: Sink) -> None:
         self._inner = inner
         self._sink = sink
 
     def get(self, cid: CID) -> bytes:
-        """Return the block's bytes.
-
-        Args:
-            cid: The identifier of the block, which is passed to the inner store.
-        """
+        """Return the block's bytes."""
         data = self._inner.get(cid)
         self._sink(Block(cid, data))
         return data
 
     def size(self, cid: CID) -> int:
-        """Return the block's length in bytes.
-
-        Args:
-            cid: The identifier of the block, which is passed to the inner store.
-        """
+        """Return the block's length in bytes."""
         return self._inner.size(cid)
 
 
 class CachedBlockstore(Blockstore):
     """Keeps recently read blocks in memory, up to `capacity` bytes.
 
-    Threads that ask for the same block at the same time share one request.
-
-    Args:
-        inner: The slow store that is read on a miss, such as a gateway.
-        capacity: Bytes of block data. The least recently used blocks make room.
+    The least recently used blocks make room. Threads that ask for the same block at the same time
+    share one request.
     """
 
     def __init__(self, inner: Blockstore, capacity: int) -> None:
@@ -71,11 +55,7 @@ class CachedBlockstore(Blockstore):
         self._lock = threading.Lock()
 
     def get(self, cid: CID) -> bytes:
-        """Return the block's bytes. All waiting threads get the same result or error.
-
-        Args:
-            cid: The identifier of the block, which is looked for in memory first.
-        """
+        """Return the block's bytes. All waiting threads get the same result or error."""
         key, own = cid.multihash, Future[bytes]()
         with self._lock:
             if key in self._blocks:
@@ -98,9 +78,6 @@ class CachedBlockstore(Blockstore):
         """Return the block's length in bytes.
 
         The block is read for that. Its reader wants it next, and so needs one request, not two.
-
-        Args:
-            cid: The identifier of the block, which is looked for in memory first.
         """
         return len(self.get(cid))
 
@@ -110,20 +87,13 @@ class FailoverBlockstore(Blockstore):
 
     If a store fails or returns wrong data, the next one is asked. If none has the block, the error
     of a failed store is raised rather than NotFound.
-
-    Args:
-        stores: In the order in which they are asked. Only the first one is trusted.
     """
 
     def __init__(self, stores: Sequence[Blockstore]) -> None:
         self._stores = tuple(stores)
 
     def get(self, cid: CID) -> bytes:
-        """Return the block's bytes from the first store that has it.
-
-        Args:
-            cid: The identifier of the block, for which the stores are asked in order.
-        """
+        """Return the block's bytes from the first store that has it."""
 
         def read(store: Blockstore) -> bytes:
             return store.get(cid) if store is self._stores[0] else verify(cid, store.get(cid))
@@ -131,11 +101,7 @@ class FailoverBlockstore(Blockstore):
         return self._first(cid, read)
 
     def size(self, cid: CID) -> int:
-        """Return the block's length in bytes.
-
-        Args:
-            cid: The identifier of the block, for which the stores are asked in order.
-        """
+        """Return the block's length in bytes."""
         return self._first(cid, lambda store: store.size(cid))
 
     def _first(self, cid: CID, ask: Callable[[Blockstore], T]) -> T:
@@ -155,14 +121,10 @@ BUFFER_SIZE = 8 * 2**20
 
 
 class BufferedBlockstore(WritableBlockstore):
-    """Collects written blocks in memory until `flush`, or until the buffer is full.
+    """Collects written blocks in memory until `flush`, or until they fill `capacity` bytes.
 
     Reads include the buffered blocks. They are lost if the process dies before `flush`. Not
     thread-safe.
-
-    Args:
-        inner: Gets the buffered blocks, and is read for all others.
-        capacity: Bytes of block data at which the buffer is flushed.
     """
 
     def __init__(self, inner: WritableBlockstore, capacity: int = BUFFER_SIZE) -> None:
@@ -172,29 +134,17 @@ class BufferedBlockstore(WritableBlockstore):
         self._size = 0
 
     def get(self, cid: CID) -> bytes:
-        """Return the block's bytes.
-
-        Args:
-            cid: The identifier of the block, which is looked for in memory first.
-        """
+        """Return the block's bytes."""
         block = self._blocks.get(cid.multihash)
         return self._inner.get(cid) if block is None else block.data
 
     def size(self, cid: CID) -> int:
-        """Return the block's length in bytes.
-
-        Args:
-            cid: The identifier of the block, which is looked for in memory first.
-        """
+        """Return the block's length in bytes."""
         block = self._blocks.get(cid.multihash)
         return self._inner.size(cid) if block is None else len(block.data)
 
     def put(self, blocks: Iterable[Block]) -> None:
-        """Store the blocks.
-
-        Args:
-            blocks: Blocks whose data the caller has hashed or verified; they are not checked again.
-        """
+        """Store verified blocks, without checking them again."""
         for block in blocks:
             if block.cid.multihash not in self._blocks:
                 self._blocks[block.cid.multihash] = block

@@ -56,9 +56,6 @@ def parse_metadata(body: bytes) -> RawMetadata:
 
     Only fields of core metadata reach `parse_email`. It scans all headers once for each name, and
     follows a Content-Type into nested messages until the stack overflows.
-
-    Args:
-        body: The contents of the file, which may be malformed or empty.
     """
     if _has_too_many_fields(body):
         return {}
@@ -72,11 +69,7 @@ def parse_metadata(body: bytes) -> RawMetadata:
 
 
 def parse_fields(body: bytes) -> RawMetadata:
-    """Like `parse_metadata`, but skip the description after the fields, which may be very long.
-
-    Args:
-        body: The contents of the file, which may be malformed or empty.
-    """
+    """Like `parse_metadata`, but skip the description after the fields, which may be very long."""
     return parse_metadata(_fields_in(body))
 
 
@@ -98,11 +91,6 @@ def wheel_metadata(filename: str, size: int, *, whole: bool = False) -> Steps[by
 
     Headers are compared with the central directory as far as they are in the last bytes, or all of
     them if the archive is completely available (`whole`).
-
-    Args:
-        filename: The name of a wheel, such as "lamp-1.0-py3-none-any.whl".
-        size: The size of the whole file in bytes.
-        whole: Whether the archive is completely available.
     """
     directory = yield from zips.read_directory(size)
     yield from zips.read_members(directory, 0 if whole else directory.tail.start)
@@ -113,12 +101,7 @@ def wheel_metadata(filename: str, size: int, *, whole: bool = False) -> Steps[by
 
 
 def is_metadata(name: str, filename: str) -> bool:
-    """Return whether a member is the METADATA file of the wheel's own project.
-
-    Args:
-        name: A path in the wheel, such as "lamp-1.0.dist-info/METADATA".
-        filename: The name of a wheel, such as "lamp-1.0-py3-none-any.whl".
-    """
+    """Return whether a member is the METADATA file of the wheel's own project."""
     folder, _, member = name.partition("/")
     stem = folder.removesuffix(".dist-info")
     if member != "METADATA" or stem == folder:
@@ -141,9 +124,7 @@ def on_disk(path: Path, read: Callable[[int], Steps[T]]) -> T:
 def read_wheel(path: Path, filename: str) -> bytes:
     """Return METADATA of a wheel on disk, after checking all members.
 
-    Args:
-        path: The archive on disk, under any name.
-        filename: The name of a wheel, such as "lamp-1.0-py3-none-any.whl".
+    `filename` is the name of the wheel; `path` may have any name.
     """
     return on_disk(path, lambda size: wheel_metadata(filename, size, whole=True))
 
@@ -151,12 +132,9 @@ def read_wheel(path: Path, filename: str) -> bytes:
 def release_members(path: Path, filename: str) -> Sequence[str]:
     """Return the names in an uploaded zip file, or nothing for a tar.gz.
 
-    Raises InvalidArchive if the file type does not match its name. Also rejects zip files with data
-    descriptors: installers can read them, but the public index does not accept them.
-
-    Args:
-        path: The archive on disk, under any name.
-        filename: Its name on the index, whose suffix says what kind of archive it is.
+    Raises InvalidArchive if the file type does not match `filename`; `path` may have any name. Also
+    rejects zip files with data descriptors: installers can read them, but the public index does not
+    accept them.
     """
     with path.open("rb") as file:
         magic = file.read(4)
@@ -171,11 +149,7 @@ def release_members(path: Path, filename: str) -> Sequence[str]:
 
 
 def is_zip(path: Path) -> bool:
-    """Return whether a file starts like a zip file.
-
-    Args:
-        path: A file on disk, of which four bytes are read.
-    """
+    """Return whether a file starts like a zip file."""
     with path.open("rb") as file:
         return file.read(4) in {zips.LOCAL_MAGIC, zips.END_MAGIC}
 
@@ -183,11 +157,8 @@ def is_zip(path: Path) -> bool:
 def read_source(path: Path, names: Collection[str] = ("PKG-INFO",)) -> dict[str, bytes]:
     """Return files from the top directory of a source distribution by name, if they exist.
 
-    The complete archive is read, so that the result is the same as after unpacking it.
-
-    Args:
-        path: A tar or zip file on disk, under any name.
-        names: The files to return, such as "pyproject.toml", without the top directory.
+    `path` is a tar or zip file, under any name. The complete archive is read, so that the result is
+    the same as after unpacking it.
     """
     limit = min(MAX_UNPACKED, max(ALWAYS_UNPACKED, path.stat().st_size * MAX_RATIO))
     if is_zip(path):
@@ -208,9 +179,7 @@ def read_source(path: Path, names: Collection[str] = ("PKG-INFO",)) -> dict[str,
 def read_metadata(path: Path, filename: str) -> bytes:
     """Return METADATA or PKG-INFO; nothing for an odd archive, which installers may accept.
 
-    Args:
-        path: The archive on disk, under any name.
-        filename: Its name on the index, whose suffix says what kind of archive it is.
+    The suffix of `filename` says what kind of archive it is; `path` may have any name.
     """
     try:
         if filename.endswith(".whl"):
@@ -223,8 +192,7 @@ def read_metadata(path: Path, filename: str) -> bytes:
 def requires_python(metadata: bytes) -> str | None:
     """Return the Python versions that METADATA or PKG-INFO requires.
 
-    Args:
-        metadata: The contents of the file, which may be malformed or empty.
+    `metadata` may be malformed or empty.
     """
     return parse_fields(metadata).get("requires_python", "").strip() or None
 
@@ -285,10 +253,7 @@ class Distribution:
 def describe(path: Path, filename: str, project: str) -> Distribution:
     """Return what is known about a file that another index has accepted, however odd it is.
 
-    Args:
-        path: The archive on disk, under any name.
-        filename: Its name on that index, which gives the version.
-        project: The normalized name of the project (PEP 503).
+    `filename` is its name on that index, which gives the version. `project` must be normalized.
     """
     metadata = read_metadata(path, filename)
     version, is_wheel = version_in(filename, project), filename.endswith(".whl")
@@ -351,11 +316,7 @@ def _check_requirements(filename: str, headers: Message) -> None:
 
 
 def parse_filename(filename: str) -> tuple[str, str, bool]:
-    """Return normalized name, version, and whether it is a wheel. Raises DistributionInvalid.
-
-    Args:
-        filename: The name of the file without a folder, such as "lamp-1.0.tar.gz".
-    """
+    """Return normalized name, version, and whether it is a wheel. Raises DistributionInvalid."""
     if not is_safe_filename(filename):
         raise DistributionInvalid(f"invalid file name {filename!r}")
     is_wheel = filename.endswith(".whl")

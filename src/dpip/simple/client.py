@@ -111,11 +111,7 @@ class Fetched:
     """What has changed the project since the index sent it, in order."""
 
     def after(self, step: PageStep) -> Fetched:
-        """Return the response with the project that a step has made.
-
-        Args:
-            step: A change of the project, with its reason.
-        """
+        """Return the response with the project that a step has made."""
         return replace(self, project=step.after, steps=(*self.steps, step))
 
     @property
@@ -198,11 +194,7 @@ class IndexClient:
         await self._transport.aclose()
 
     async def project(self, name: str) -> Project:
-        """Return a project page. Raises the errors of `fetch`.
-
-        Args:
-            name: The normalized name of the project (PEP 503).
-        """
+        """Return the project page for a normalized name. Raises the errors of `fetch`."""
         project = (await self.fetch(name)).project
         if project is None:
             raise UpstreamInvalid(f"{self._shown(name)} sent 304 for an unconditional request")
@@ -271,12 +263,8 @@ class IndexClient:
     ) -> PageResponse:
         """Return the response for the page of a project, whatever its status.
 
-        It is 304 if the page still matches `known`. Raises UpstreamUnavailable and UpstreamInvalid.
-
-        Args:
-            url: The absolute URL of the page.
-            known: The ETag and Last-Modified of the copy that the caller has, if any.
-            follow: Whether redirects are followed rather than returned.
+        It is 304 if the page still matches `known`. Unless `follow` is set, a redirect is returned.
+        Raises UpstreamUnavailable and UpstreamInvalid.
         """
         if known is None or known.sender:
             # A page with a sender is a copy from the team server or from a peer. An index's 304
@@ -331,11 +319,6 @@ class IndexClient:
         To resume a download, pass the validators of its first part as `known`, so that parts of
         different files are never combined. Raises FileNotFound, UpstreamUnavailable and
         UpstreamInvalid. If the connection breaks, `chunks` raises UpstreamUnavailable.
-
-        Args:
-            url: The absolute URL of the file.
-            offset: The number of bytes to skip.
-            known: The ETag and Last-Modified of the part that the caller has.
         """
         # Sizes, ranges and the hash are those of the file itself, so the server must not compress
         # it. `raw` keeps a .tar.gz intact that is labelled "Content-Encoding: gzip" regardless.
@@ -354,10 +337,6 @@ class IndexClient:
         """Return whether a file still has its validators, of which it must have one.
 
         Raises the errors of `open_file`.
-
-        Args:
-            url: The absolute URL of the file.
-            known: The ETag and Last-Modified of the copy that the caller has.
         """
         # Not HEAD, for which signed links are not valid. Not If-Modified-Since, to which a host
         # answers 304 after an older file has been put back.
@@ -370,12 +349,7 @@ class IndexClient:
             return known != Validators() and _validators(_headers(response)) == known
 
     async def read(self, url: str, limit: int) -> bytes:
-        """Return a small resource. Raises UpstreamInvalid if it exceeds `limit` bytes.
-
-        Args:
-            url: The absolute URL of the file.
-            limit: The most bytes to hold in memory.
-        """
+        """Return a small resource. Raises UpstreamInvalid if it exceeds `limit` bytes."""
 
         async def attempt() -> bytes:
             async with self.open_file(url) as stream:
@@ -384,24 +358,17 @@ class IndexClient:
         return await self._retry(attempt)
 
     async def read_tail(self, url: str, length: int) -> Range:
-        """Return the last `length` bytes of a file with one range request.
+        """Return the last `length` bytes of a file, or all of a shorter one, by one range request.
 
         Raises UpstreamInvalid if the server does not support it, so that the complete file is never
         downloaded.
-
-        Args:
-            url: The absolute URL of the file.
-            length: The number of bytes; a shorter file is returned whole.
         """
         return await self._retry(lambda: self._read_range(url, f"bytes=-{length}", length))
 
     async def read_range(self, url: str, offset: int, length: int) -> Range:
         """Return `length` bytes from `offset` on, or fewer at the end of the file.
 
-        Args:
-            url: The absolute URL of the file.
-            offset: The position of the first byte, counted from 0.
-            length: The number of bytes, at least 1.
+        `length` must be at least 1.
         """
         span = f"bytes={offset}-{offset + length - 1}"
         return await self._retry(lambda: self._read_range(url, span, length))
@@ -453,13 +420,8 @@ async def ask(
     Raises NoResponse for everything that keeps an answer from arriving, and UpstreamInvalid for a
     redirect that is not followed. What the caller raises between goes through untouched.
 
-    Args:
-        transport: The HTTP client, which has the connections and the credentials.
-        url: The absolute URL to request.
-        headers: Request headers by name.
-        data: The body of a POST; None for a GET.
-        raw: Whether this downloads a file, which is not decompressed and waits for a free slot.
-        follow: Whether redirects are followed.
+    `data` is the body of a POST; None is a GET. `raw` is for the download of a file, which is not
+    decompressed and waits for a free slot.
     """
     async with contextlib.AsyncExitStack() as stack:
         with _mapped_errors(url, NoResponse):
@@ -473,9 +435,7 @@ async def ask(
 async def body(response: aiohttp.ClientResponse, url: str) -> AsyncIterator[bytes]:
     """Yield the body in pieces. Raises UpstreamUnavailable where it breaks off.
 
-    Args:
-        response: An open response from `ask`.
-        url: The URL that error messages name.
+    `response` is an open one from `ask`. Error messages name `url`.
     """
     with _mapped_errors(url):
         async for piece in response.content.iter_chunked(PIECE):
@@ -530,10 +490,7 @@ def _mapped_errors(
 async def decoded(response: PageResponse, name: str, index_url: str) -> Fetched:
     """Return the page in a response with the status 200. Raises UpstreamInvalid.
 
-    Args:
-        response: A project page in JSON or HTML. A large one is decoded in a thread.
-        name: The normalized name of the project (PEP 503).
-        index_url: The base URL of the index that was asked.
+    `name` must be normalized. A large page is decoded in a thread.
     """
     try:
         if len(response.body) <= QUICK:
@@ -550,10 +507,7 @@ async def decoded(response: PageResponse, name: str, index_url: str) -> Fetched:
 def received(response: PageResponse, known: Validators | None, index_url: str) -> Fetched:
     """Return a response with the status 200 or 304, without decoding it.
 
-    Args:
-        response: The index's response for a project page.
-        known: The validators that the request had, which remain valid after a 304.
-        index_url: The base URL of the index that was asked.
+    `known` are the validators that the request had, which remain valid after a 304.
     """
     # A 304 need not repeat all validators, and has no body to make one up from.
     is_unchanged = response.status == 304
@@ -566,8 +520,7 @@ def received(response: PageResponse, known: Validators | None, index_url: str) -
 def is_retryable(error: DpipError) -> bool:
     """Return whether an error is temporary and short enough to retry while a client is waiting.
 
-    Args:
-        error: The failure of a request; its `retry_after` decides.
+    Its `retry_after` decides.
     """
     return error.retry_after is not None and error.retry_after <= SHORT_PAUSE
 
@@ -575,11 +528,8 @@ def is_retryable(error: DpipError) -> bool:
 async def patiently(attempt: Callable[[], Awaitable[T]], patience: Patience) -> T:
     """Make an attempt, and again after each pause that a host asks for.
 
-    Raises HostBusy if that takes too long, and the other errors of the attempt.
-
-    Args:
-        attempt: Sends one or more requests. It must be safe to repeat.
-        patience: Decides how long to wait, and tells the user.
+    `attempt` must be safe to repeat. `patience` decides how long to wait, and tells the user.
+    Raises HostBusy if the pauses take too long, and the other errors of the attempt.
     """
     waited = 0.0
     while True:
@@ -599,8 +549,7 @@ async def patiently(attempt: Callable[[], Awaitable[T]], patience: Patience) -> 
 def metadata_url(url: str) -> str:
     """Return the URL of a distribution's metadata file (PEP 658).
 
-    Args:
-        url: The URL of the distribution. Its query is kept, and its fragment is dropped.
+    The query of `url` is kept, and its fragment is dropped.
     """
     # The suffix belongs to the path: before the signature of a signed link, and without the hash.
     location, mark, query = url.partition("#")[0].partition("?")
@@ -654,10 +603,7 @@ def _check_status(status: int, headers: Mapping[str, str], url: str) -> None:
 def check_not_busy(status: int, headers: Mapping[str, str], url: str) -> None:
     """Raise HostBusy if a response asks for a pause.
 
-    Args:
-        status: The HTTP status of the response.
-        headers: Its headers, with names in lower case, or in a mapping that ignores their case.
-        url: The URL that was requested.
+    The names in `headers` must be in lower case, unless the mapping ignores their case.
     """
     if (seconds := requested_pause(status, headers)) is not None:
         raise _busy(url, _returned(status), seconds)

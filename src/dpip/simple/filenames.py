@@ -24,9 +24,7 @@ Release = tuple[str, Version]
 def release_of(filename: str, project: str = "") -> Release | None:
     """Return project and version of a wheel or sdist by its name, or None for other files.
 
-    Args:
-        filename: The name of the file without a folder, such as "lamp-1.0.tar.gz".
-        project: A normalized name. If it is given, the files of other projects have no release.
+    With the normalized name of a `project`, the files of other projects have no release.
     """
     if not filename.endswith(ARCHIVE_SUFFIXES):
         return None
@@ -41,20 +39,12 @@ def release_of(filename: str, project: str = "") -> Release | None:
 
 @lru_cache(maxsize=65536)
 def cached_version(text: str) -> Version:
-    """Parse a version once, although dozens of files have it. Raises packaging's InvalidVersion.
-
-    Args:
-        text: A version (PEP 440), such as "1.0" or "v1.0.0".
-    """
+    """Parse a version once, although dozens of files have it. Raises packaging's InvalidVersion."""
     return Version(text)
 
 
 def parse_version(text: str) -> Version | None:
-    """Return a version, which is equal for all its spellings; None if it is invalid.
-
-    Args:
-        text: A version (PEP 440), such as "1.0" or "v1.0.0".
-    """
+    """Return a version, which is equal for all its spellings; None if it is invalid."""
     try:
         return Version(text)
     except InvalidVersion:
@@ -62,12 +52,7 @@ def parse_version(text: str) -> Version | None:
 
 
 def is_distribution_of(filename: str, project: str) -> bool:
-    """Return whether installers may take a file for a wheel or sdist of a normalized project.
-
-    Args:
-        filename: The name of the file without a folder, such as "lamp-1.0.tar.gz".
-        project: The normalized name of the project (PEP 503).
-    """
+    """Return whether installers may take a file for a wheel or sdist of a normalized project."""
     if not (is_safe_filename(filename) and filename.endswith(ARCHIVE_SUFFIXES)):
         return False
     parts = split_filename(filename, project)
@@ -78,11 +63,7 @@ def is_distribution_of(filename: str, project: str) -> bool:
 
 
 def has_standard_name(filename: str) -> bool:
-    """Return whether a wheel or sdist is named as PyPI demands today, unlike `lamp-1.0.tar.bz2`.
-
-    Args:
-        filename: The name of the file without a folder, such as "lamp-1.0.tar.gz".
-    """
+    """Return whether a wheel or sdist is named as PyPI demands today, unlike `lamp-1.0.tar.bz2`."""
     from packaging import utils  # noqa: PLC0415 - slow, and not needed for the files of a page
 
     try:
@@ -100,9 +81,6 @@ def release_key(filename: str) -> Hashable:
 
     A release has one wheel for each build number and set of tags, and one sdist, whatever its
     format.
-
-    Args:
-        filename: The name of the file without a folder, such as "lamp-1.0.tar.gz".
     """
     release, wheel = release_of(filename), wheel_name(filename)
     if release is None:
@@ -123,8 +101,7 @@ def is_safe_filename(name: str) -> bool:
 def are_safe_filenames(names: Sequence[str]) -> bool:
     """Return whether all names are safe. For thousands, this takes a fifth of the time.
 
-    Args:
-        names: The file names of a page, without percent-encoding.
+    `names` are without percent-encoding.
     """
     lines = "".join([f"{name}\n" for name in names])
     return lines.count("\n") == len(names) and _ALL_SAFE.fullmatch(lines) is not None

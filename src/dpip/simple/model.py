@@ -50,8 +50,7 @@ def is_valid_filename(filename: str) -> bool:
 def are_valid_filenames(names: Sequence[str]) -> bool:
     """Return whether all names are valid. For thousands, this takes a fraction of the time.
 
-    Args:
-        names: The file names of a page, without percent-encoding.
+    `names` are without percent-encoding.
     """
     joined = "".join(names).encode("utf-8", "replace")
     return (
@@ -135,8 +134,7 @@ class DroppedFile(msgspec.Struct, frozen=True):
 def dropped_versions(dropped: Iterable[DroppedFile]) -> list[str]:
     """Return what a page says about its dropped files: their versions, each once.
 
-    Args:
-        dropped: Those of one page. Any whose version has unusual characters is passed over.
+    Any file whose version has unusual characters is passed over.
     """
     versions = dict.fromkeys(file.version for file in dropped)
     return [version for version in versions if _VERSION_CHARACTERS.fullmatch(version)]
@@ -185,9 +183,7 @@ class Project:
 def with_files(project: Project, files: Iterable[File]) -> Project:
     """Return a page with some of its files, and only their versions.
 
-    Args:
-        project: The page whose name, status and serial are kept.
-        files: The files that replace its own.
+    Its name, status and serial are kept.
     """
     kept = tuple(files)
     return replace(project, files=kept, versions=versions_of(kept))
@@ -202,10 +198,7 @@ def keep_yanked(page: Project, other: Project) -> Project:
     """Return `page` with those files yanked, too, that are yanked on another copy of it.
 
     Copies with the same serial may differ, because caches in front of an index return old pages.
-
-    Args:
-        page: The copy whose files are returned.
-        other: The copy whose yanks are added, by file name.
+    Files are matched by name.
     """
     # The serial says nothing about a file that a snapshot or a followed index has added.
     of_index = files_of_index(other)

@@ -60,11 +60,7 @@ class WheelName(NamedTuple):
 
 
 def normalize(name: str) -> str:
-    """Return the normalized form of a project name (PEP 503).
-
-    Args:
-        name: Any spelling, such as "Desk_Lamp" for "desk-lamp". It is not validated.
-    """
+    """Return the normalized form of a project name (PEP 503), without validating it."""
     return _SEPARATORS.sub("-", name).lower()
 
 
@@ -75,10 +71,8 @@ def split_filename(filename: str, project: str = "") -> FileName | None:
     `a-1`, or release 1-2 of `a`. pip always knows which project it is looking for, so pass that if
     you know it too. The result has another project if the name does not begin with this one.
 
-    Args:
-        filename: The name of the file without a folder, such as "lamp-1.0.tar.gz".
-        project: The normalized name of the project that the file is listed under, if known. With
-            it, the formats that only other installers take are read too, such as eggs.
+    `project` must be normalized. With it, the formats that only other installers take are read too,
+    such as eggs.
     """
     if filename.endswith(".whl"):
         if parts := _wheel_parts(filename):
@@ -99,22 +93,13 @@ def split_filename(filename: str, project: str = "") -> FileName | None:
 
 
 def project_from_filename(filename: str) -> str | None:
-    """Return the project that `split_filename` finds, or None.
-
-    Args:
-        filename: The name of the file without a folder, such as "lamp-1.0.tar.gz".
-    """
+    """Return the project that `split_filename` finds, or None."""
     parts = split_filename(filename)
     return parts.project if parts else None
 
 
 def version_in(filename: str, project: str = "") -> str:
-    """Return the version that `split_filename` finds, or an empty string.
-
-    Args:
-        filename: The name of the file without a folder, such as "lamp-1.0.tar.gz".
-        project: The normalized name of the project that the file is listed under, if known.
-    """
+    """Return the version that `split_filename` finds, or an empty string."""
     parts = split_filename(filename, project)
     return parts.version if parts else ""
 
@@ -123,9 +108,6 @@ def possible_projects(filename: str) -> list[str]:
     """Return all projects under which a file may be listed, the most likely one first.
 
     For `lamp-1.0-1.tar.gz`, these are `lamp` and `lamp-1-0`.
-
-    Args:
-        filename: The name of the file without a folder, such as "lamp-1.0.tar.gz".
     """
     likely = project_from_filename(filename)
     if likely is None:
@@ -137,11 +119,7 @@ def possible_projects(filename: str) -> list[str]:
 
 
 def wheel_name(filename: str) -> WheelName | None:
-    """Parse a wheel's file name and normalize the project name. Returns None if it is invalid.
-
-    Args:
-        filename: The name of a wheel, such as "lamp-1.0-py3-none-any.whl".
-    """
+    """Parse a wheel's file name and normalize the project name. Returns None if it is invalid."""
     parts = _wheel_parts(filename)
     if not parts:
         return None

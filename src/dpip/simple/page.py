@@ -241,11 +241,7 @@ class PageResponse(msgspec.Struct, frozen=True):
 
 
 def etag_of(body: bytes) -> str:
-    """Return an ETag, with its quotes, that only this body has.
-
-    Args:
-        body: The decompressed body of a page.
-    """
+    """Return an ETag, with its quotes, that only this body has."""
     return f'"dpip-{hashlib.sha256(body).hexdigest()[:24]}"'
 
 
@@ -482,12 +478,7 @@ class PageFilter(Protocol):
     """Decides which files of a page a client is offered."""
 
     async def apply(self, page: Page, request: PageRequest) -> Page:
-        """Return `page.filtered(…)`, or the same content if there is nothing to change.
-
-        Args:
-            page: The page as the earlier filters have left it.
-            request: The project, how current its page must be, and what the client needs it for.
-        """
+        """Return `page.filtered(…)`, or the same content if there is nothing to change."""
         ...
 
 
@@ -495,11 +486,7 @@ class PageSource(Protocol):
     """The pages that a server answers with."""
 
     async def get(self, request: PageRequest) -> Page:
-        """Return a page. Raises ProjectNotFound, UpstreamUnavailable and UpstreamInvalid.
-
-        Args:
-            request: The project, how current its page must be, and what the client needs it for.
-        """
+        """Return a page. Raises ProjectNotFound, UpstreamUnavailable and UpstreamInvalid."""
         ...
 
     def projects(self) -> AsyncIterator[ProjectEntry]:

@@ -171,9 +171,7 @@ class ForbiddenAddress(UpstreamInvalid):
 def status_of(error: DpipError) -> int:
     """Return the HTTP status for an error.
 
-    Args:
-        error: Any failure. Without a status of its own, it gets 502 if another server is at fault,
-            and else 500.
+    Without a status of its own, it gets 502 if another server is at fault, and else 500.
     """
     # pip, uv and poetry retry after a 503.
     if isinstance(error, UpstreamUnavailable) and error.retry_after is not None:
@@ -251,10 +249,8 @@ class FileSource(Protocol):
     def whole(self, sha256: str, filename: str) -> WholeFile | None:
         """Return the file if it is stored. Does not block for long, never raises.
 
-        Args:
-            sha256: The key of the file in the node's URLs (`file_key`), usually its SHA-256 in
-                hexadecimal.
-            filename: The name of the file without a folder, such as "lamp-1.0.tar.gz".
+        Here and in the other methods, `sha256` is the key of the file in the node's URLs
+        (`file_key`), usually its SHA-256 in hexadecimal.
         """
         ...
 
@@ -263,34 +259,18 @@ class FileSource(Protocol):
     ) -> WholeFile | ArrivingFile:
         """Return the file, and download it if necessary. Concurrent requests share one download.
 
-        Args:
-            sha256: The key of the file in the node's URLs (`file_key`), usually its SHA-256 in
-                hexadecimal.
-            filename: The name of the file without a folder, such as "lamp-1.0.tar.gz".
-            needs_hash: Whether the SHA-256 must be recorded by the end of the file. One that
-                cannot be stored is then refused, instead of being forwarded.
+        With `needs_hash`, the SHA-256 must be recorded by the end of the file. One that cannot be
+        stored is then refused, instead of being forwarded.
         """
         ...
 
     async def unstored(self, sha256: str, filename: str, *, must_ask: bool) -> UnstoredFile | None:
         """Return a file to read parts of it without a download; None if `open` should handle it.
 
-        Raises the errors of the host.
-
-        Args:
-            sha256: The key of the file in the node's URLs (`file_key`), usually its SHA-256 in
-                hexadecimal.
-            filename: The name of the file without a folder, such as "lamp-1.0.tar.gz".
-            must_ask: Whether to ask the host even if the size is known.
+        With `must_ask`, the host is asked even if the size is known. Raises the errors of the host.
         """
         ...
 
     async def metadata(self, sha256: str, filename: str) -> WheelMetadata:
-        """Return the METADATA file of a wheel (PEP 658) without downloading the wheel.
-
-        Args:
-            sha256: The key of the file in the node's URLs (`file_key`), usually its SHA-256 in
-                hexadecimal.
-            filename: The name of a wheel, such as "lamp-1.0-py3-none-any.whl".
-        """
+        """Return the METADATA file of a wheel (PEP 658) without downloading the wheel."""
         ...

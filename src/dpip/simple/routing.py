@@ -42,8 +42,7 @@ _UPLOADS = "+"
 def uploads_of(project: str) -> str:
     """Return the name of the private page that has the uploads of an extended project.
 
-    Args:
-        project: The normalized name of the project (PEP 503).
+    `project` must be normalized.
     """
     return project + _UPLOADS
 
@@ -51,8 +50,7 @@ def uploads_of(project: str) -> str:
 def project_of(page: str) -> str:
     """Return the project that a page belongs to: its name, unless that is from `uploads_of`.
 
-    Args:
-        page: A normalized project name, or a result of `uploads_of`.
+    `page` must be normalized.
     """
     return page.removesuffix(_UPLOADS)
 
@@ -76,11 +74,8 @@ class Routes:
     def from_patterns(cls, patterns: Mapping[str, str]) -> Routes:
         """Create routes from a table such as `{"acme-*": "private", "tool": "private"}`.
 
-        `acme-*` includes `acme` itself. `*` sets the default. Raises UsageError for invalid
-        patterns, and for two spellings of a pattern with different sources.
-
-        Args:
-            patterns: Sources by name or prefix, in any spelling.
+        Names may have any spelling. `acme-*` includes `acme` itself. `*` sets the default. Raises
+        UsageError for invalid patterns, and for two spellings of a pattern with different sources.
         """
         default = DEFAULT_SOURCE
         names: dict[str, str] = {}
@@ -96,11 +91,7 @@ class Routes:
         return cls(names, prefixes, default)
 
     def source_of(self, name: str) -> str:
-        """Return the only source for a normalized name.
-
-        Args:
-            name: The normalized name of the project (PEP 503).
-        """
+        """Return the only source for a normalized name."""
         exact = self.names.get(name)
         if exact is not None:
             return exact
@@ -118,8 +109,7 @@ class Routes:
     def extends(self, name: str) -> bool:
         """Return whether a project comes from upstream, and may have uploads beside its files.
 
-        Args:
-            name: The normalized name of the project (PEP 503).
+        `name` must be normalized.
         """
         return uploads_of(name) in self.names and self.source_of(name) == DEFAULT_SOURCE
 
@@ -151,13 +141,9 @@ def _invalid(pattern: str) -> UsageError:
 async def routed_entries(
     routes: Routes, sources: Mapping[str, AsyncIterator[ProjectEntry]]
 ) -> AsyncIterator[ProjectEntry]:
-    """Merge project lists, sorted by name.
+    """Merge project lists, each of which is already sorted by normalized name.
 
-    Each source adds only the projects that are routed to it.
-
-    Args:
-        routes: Decides the one source of each name.
-        sources: The project list of each source, already sorted by normalized name.
+    The result is sorted too. Each source adds only the projects that are routed to it.
     """
     async with contextlib.AsyncExitStack() as stack:
         waiting = []
@@ -189,9 +175,8 @@ async def _own(
 def normalize_route(pattern: str, source: str) -> tuple[str, str]:
     """Return a normalized row of the routing table. Raises UsageError.
 
-    Args:
-        pattern: A name such as "tool", a prefix such as "acme-*", or "*".
-        source: "upstream", "private" or the URL of an index.
+    `pattern` is a name such as "tool", a prefix such as "acme-*", or "*". `source` is "upstream",
+    "private" or the URL of an index.
     """
     if _UPLOADS in pattern:
         raise _invalid(pattern)
@@ -208,11 +193,7 @@ def normalize_route(pattern: str, source: str) -> tuple[str, str]:
 
 
 def shown_routes(table: Mapping[str, str]) -> dict[str, str]:
-    """Return a routing table for people: sorted, without credentials, and with `EXTENDED`.
-
-    Args:
-        table: Sources by pattern, such as `{"acme-*": "private"}`.
-    """
+    """Return a routing table for people: sorted, without credentials, and with `EXTENDED`."""
     return {
         pattern: EXTENDED if uploads_of(pattern) in table else without_credentials(source)
         for pattern, source in sorted(table.items())
@@ -221,22 +202,12 @@ def shown_routes(table: Mapping[str, str]) -> dict[str, str]:
 
 
 def is_of_team(pattern: str, team: Routes) -> bool:
-    """Return whether the routes of a team take all the names that a normalized pattern covers.
-
-    Args:
-        pattern: A name such as "tool", a prefix such as "acme-*", or "*".
-        team: The routing table that the team server has sent.
-    """
+    """Return whether the routes of a team take all the names that a normalized pattern covers."""
     return source_of_pattern(team, pattern) == TEAM
 
 
 def source_of_pattern(routes: Routes, pattern: str) -> str:
-    """Return the source of the names below a normalized pattern that have no closer route.
-
-    Args:
-        routes: The routing table to look in.
-        pattern: A name such as "tool", a prefix such as "acme-*", or "*".
-    """
+    """Return the source of the names below a normalized pattern that have no closer route."""
     if pattern == _ANY:
         return routes.default
     if not pattern.endswith(_ANY):
@@ -247,9 +218,7 @@ def source_of_pattern(routes: Routes, pattern: str) -> str:
 def add_team_routes(own: Mapping[str, str], team: Mapping[str, str]) -> dict[str, str]:
     """Return a routing table with the team's routes, and without own ones for the team's names.
 
-    Args:
-        own: This home's sources by normalized pattern, such as `{"acme-*": "private"}`.
-        team: The team's table, in the same form.
+    Both tables have sources by normalized pattern, such as `{"acme-*": "private"}`.
     """
     routes = Routes.from_patterns(team)
     kept = {pattern: own[pattern] for pattern in own if not is_of_team(pattern, routes)}

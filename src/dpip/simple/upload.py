@@ -79,20 +79,12 @@ class UploadForm:
     """The SHA-256 of those bytes in hexadecimal."""
 
     def first(self, name: str) -> str:
-        """Return the first value of a field, or an empty string.
-
-        Args:
-            name: The name of a text field, such as "name" or ":action".
-        """
+        """Return the first value of a field, or an empty string."""
         return self.fields.get(name, [""])[0]
 
 
 def boundary_of(content_type: str) -> bytes:
-    """Return the boundary of a multipart/form-data content type. Raises UploadInvalid.
-
-    Args:
-        content_type: The value of the header, such as "multipart/form-data; boundary=abc".
-    """
+    """Return the boundary of a multipart/form-data content type. Raises UploadInvalid."""
     message = Message()
     message["Content-Type"] = _checked_header(content_type)
     boundary = message.get_boundary()
@@ -121,7 +113,6 @@ async def read_form(
     exceeded.
 
     Args:
-        body: The request's body, in pieces of any size.
         content_type: The value of the header, which has the boundary.
         into: The file to create or overwrite. The caller deletes it, also after an error.
         max_file_size: The limit for the file, in bytes.
@@ -282,11 +273,7 @@ class TokenPermissions:
     """For the token of a CI job: a name that all jobs of its repository share."""
 
     def covers(self, project: str) -> bool:
-        """Return whether the token is valid for a project.
-
-        Args:
-            project: The name of the project, in any spelling.
-        """
+        """Return whether the token is valid for a project, in any spelling."""
         if self.projects is None:
             return True
         routes = Routes.from_patterns(dict.fromkeys(self.projects, PRIVATE))
@@ -321,18 +308,11 @@ class TokenStore(Protocol):
         """Return the permissions of a token, or None if it is invalid.
 
         Compares in constant time.
-
-        Args:
-            secret: The token as the client has sent it, from `token_from_header`.
         """
         ...
 
     async def check_again(self, secret: str) -> TokenPermissions | None:
-        """Return the same as `grant`, after asking whether another server has ended the token.
-
-        Args:
-            secret: The token as the client has sent it, from `token_from_header`.
-        """
+        """Return the same as `grant`, after asking whether another server has ended the token."""
         ...
 
 
@@ -343,28 +323,21 @@ class UploadReceiver(Protocol):
         """Store the file durably and add it to its project page; return a warning, or "".
 
         Uploading the same file again succeeds. Raises FileExists if the name has other content, and
-        UploadForbidden if the project belongs to another source.
-
-        Args:
-            upload: The result of `check`, whose temporary file may be moved.
+        UploadForbidden if the project belongs to another source. The temporary file of `upload` may
+        be moved.
         """
         ...
 
 
 def token_digest(secret: str) -> str:
-    """Return the SHA-256 under which a token is stored. Tokens are too long to need a slow hash.
-
-    Args:
-        secret: The token as the client has sent it.
-    """
+    """Return the SHA-256 under which a token is stored. Tokens are too long to need a slow hash."""
     return hashlib.sha256(secret.encode()).hexdigest()
 
 
 def token_from_header(authorization: str) -> str | None:
     """Return the token from an Authorization header: Basic `__token__:TOKEN`, or Bearer.
 
-    Args:
-        authorization: The value of the header with its scheme; empty if there is none.
+    `authorization` is empty if there is no such header.
     """
     scheme, _, value = authorization.partition(" ")
     if scheme.lower() == "bearer":
@@ -381,12 +354,8 @@ def token_from_header(authorization: str) -> str | None:
 def check(form: UploadForm, path: Path, grant: TokenPermissions) -> Upload:
     """Validate an upload: form, file name and metadata must agree.
 
-    Raises UploadInvalid, and UploadForbidden if the token is not valid for the project.
-
-    Args:
-        form: The result of `read_form`.
-        path: The file that `read_form` has written.
-        grant: The permissions of the client's token.
+    `form` and the file at `path` are from `read_form`. Raises UploadInvalid, and UploadForbidden if
+    the token is not valid for the project.
     """
     if form.first(":action") not in {"", "file_upload"}:
         raise UploadInvalid(f"unknown action {form.first(':action')!r}")

@@ -21,10 +21,8 @@ _COMMON_PREFIXES = frozenset({b"\x12\x20", b"\x01\x55\x12\x20", b"\x01\x70\x12\x
 class Link:
     """A link from a DAG-PB node to a child.
 
-    Args:
-        cid: The child's root block.
-        name: Its name in a directory; "" in a file. Bytes that are not UTF-8 are lone surrogates.
-        tsize: Bytes of the child's block and of all blocks below it.
+    `name` is "" in a file, and has lone surrogates for bytes that are not UTF-8. `tsize` counts the
+    bytes of the child's block and of all blocks below it.
     """
 
     cid: CID

@@ -83,9 +83,6 @@ class Archive:
 
     Args:
         id: Its row in the store's index.
-        sha256: The hash of the file, as 64 lower-case hexadecimal digits.
-        filename: Without a folder, such as "flask-3.0.0.tar.gz".
-        size: Of the complete file, in bytes.
         root: Its first UnixFS file, which has the automatic pin. This is the same as `profile`,
             except in a store of format 1, which gave wheels the member layout.
         profile: The CID that `ipfs add` gives it. `Archives.standard_cid` makes that readable.
@@ -129,38 +126,22 @@ class Archives:
             self.files = LocalArchives(store.folder) if files is None else files
 
     def find(self, sha256: str) -> Archive | None:
-        """Return the record of an archive, or None.
-
-        Args:
-            sha256: The SHA-256 of the archive in lower-case hexadecimal.
-        """
+        """Return the record of an archive by its lower-case hexadecimal SHA-256, or None."""
         return self._one("sha256", bytes.fromhex(sha256)) if is_sha256(sha256) else None
 
     def find_all(self, hashes: Iterable[str]) -> Iterator[Archive]:
-        """Yield the records of those archives that have one, with one query for hundreds.
-
-        Args:
-            hashes: The SHA-256 of each archive in lower-case hexadecimal.
-        """
+        """Yield the records of those archives that have one, with one query for hundreds."""
         digests = map(bytes.fromhex, filter(is_sha256, hashes))
         while batch := list(islice(digests, 500)):
             query = f"SELECT {FIELDS} FROM archives WHERE sha256 IN ({','.join('?' * len(batch))})"
             yield from map(_archive, self.store.index.read(query, *batch))
 
     def named(self, filename: str) -> Archive | None:
-        """Return the newest archive of that file name, or None.
-
-        Args:
-            filename: The archive's file name, without a folder.
-        """
+        """Return the newest archive of that file name, or None."""
         return self._one("filename", filename)
 
     def published_as(self, cid: CID) -> Archive | None:
-        """Return the archive that has a CID as its root or as an alias, or None.
-
-        Args:
-            cid: Of any version.
-        """
+        """Return the archive that has a CID of any version as its root or an alias, or None."""
         raw = cid.to_v1().raw
         row = self.store.index.read_one(
             f"SELECT {FIELDS} FROM archives"
@@ -171,11 +152,7 @@ class Archives:
         return None if row is None else _archive(row)
 
     def cids(self, archive: Archive) -> list[CID]:
-        """Return the root of an archive, and then its aliases.
-
-        Args:
-            archive: Its record, as `find` returns it.
-        """
+        """Return the root of an archive, and then its aliases."""
         rows = self.store.index.read("SELECT cid FROM aliases WHERE archive = ?", archive.id)
         return [archive.root, *(CID(raw) for (raw,) in rows)]
 
@@ -184,9 +161,6 @@ class Archives:
 
         An archive from a store of format 1 is read for that, once. If that is impossible, because
         it is damaged or this machine cannot rebuild it, the result is its root.
-
-        Args:
-            archive: Its record, as `find` returns it.
         """
         if archive.root == archive.profile or self.published_as(archive.profile):
             return archive.profile
@@ -197,22 +171,15 @@ class Archives:
             return archive.root
 
     def member_cid(self, archive: Archive) -> CID:
-        """Give an archive the member layout, and return its CID. Raises the errors of `open`.
-
-        Args:
-            archive: Its record, as `find` returns it.
-        """
+        """Give an archive the member layout, and return its CID. Raises the errors of `open`."""
         return self._add_layout(archive, member_layout)
 
     def add_alias(self, archive: Archive, cid: CID, nodes: Blockstore) -> None:
         """Make an archive readable under the CID that another program has given it.
 
-        Raises the errors of `open` and of `layouts.matching_layout`.
-
-        Args:
-            archive: Its record, as `find` returns it.
-            cid: The root of a UnixFS file. It is checked that this has the bytes of the archive.
-            nodes: Has the inner nodes of that file. No leaf is read from it.
+        It is checked that the UnixFS file `cid` has the bytes of the archive. Only its inner nodes
+        are read from `nodes`, no leaves. Raises the errors of `open` and of
+        `layouts.matching_layout`.
         """
         known = self.cids(archive)
         if cid.to_v1() in known and not missing_node(self.store, cid):
@@ -224,25 +191,18 @@ class Archives:
     def nodes_of(self, archive: Archive, cid: CID) -> Sequence[Block]:
         """Return the inner nodes of a layout, which `add_alias` needs. Raises IpfsError.
 
-        Args:
-            archive: Its record, as `find` returns it.
-            cid: One of its `cids`.
+        `cid` is one of the archive's `cids`.
         """
         return stored_layout(self.store, cid, archive.size).nodes
 
     def with_recipe(self, recipe: CID) -> Archive | None:
-        """Return the archive that a recipe was made of, or None.
-
-        Args:
-            recipe: The root of the recipe, as in `Archive.recipe`.
-        """
+        """Return the archive whose recipe has this root, or None."""
         return self._one("recipe", recipe.raw)
 
     def with_leaf(self, cid: CID) -> set[str]:
         """Return the SHA-256 of each archive that has a block as a leaf of one of its layouts.
 
-        Args:
-            cid: Of any codec. Blocks are found by their hash, so a client can name any.
+        Blocks are found by their hash, so a client can name any codec in `cid`.
         """
         rows = self.store.index.read(
             "SELECT sha256 FROM leaves JOIN archives ON id = archive WHERE hash IN (?, ?)",
@@ -276,19 +236,13 @@ class Archives:
         return (archive for file in files if (archive := self.find(file.sha256)))
 
     def whole(self, archive: Archive) -> StoredArchive | None:
-        """Return the whole file of an archive if it is here.
-
-        Args:
-            archive: Its record, as `find` returns it.
-        """
+        """Return the whole file of an archive if it is here."""
         return self.files.find(archive.sha256, archive.filename)
 
     def has(self, sha256: str, filename: str | None = None) -> bool:
         """Return whether an archive is here, whole or as a recipe.
 
-        Args:
-            sha256: The SHA-256 of the archive in lower-case hexadecimal.
-            filename: Its probable file name, which saves a search.
+        Its probable `filename` saves a search.
         """
         if self.files.find(sha256, filename) is not None:
             return True
@@ -299,10 +253,8 @@ class Archives:
     def add(self, sha256: str, *, search: Search | None = None, split: bool = True) -> Archive:
         """Add a complete file from `files` to the block store, and pin it. Raises NotFound.
 
-        Args:
-            sha256: The SHA-256 of the archive in lower-case hexadecimal.
-            search: Remembers compressor settings from one archive to the next.
-            split: Whether the archive is split into chunks. Not splitting it is much faster.
+        `search` remembers compressor settings from one archive to the next. It is much faster not
+        to `split` the archive into chunks.
         """
         if (archive := self.find(sha256)) is not None:
             self.pins.add(archive.root, PIN)  # It may have been unpinned.
@@ -326,9 +278,6 @@ class Archives:
 
         The file is kept for at least `size_limit.KEEP` seconds. Raises ContentMismatch or
         Unavailable if it cannot be rebuilt on this machine.
-
-        Args:
-            sha256: The SHA-256 of the archive in lower-case hexadecimal.
         """
         archive = self.find(sha256)
         if archive is None:
@@ -348,11 +297,7 @@ class Archives:
         return whole
 
     def touch(self, sha256s: Iterable[str]) -> None:
-        """Update the last use of archives. Unknown ones are ignored.
-
-        Args:
-            sha256s: Their SHA-256 hashes in hexadecimal.
-        """
+        """Update the last use of archives. Unknown ones are ignored."""
         now = int(self.store.clock())
         with self.store.index.write() as db:
             db.executemany(
@@ -366,10 +311,6 @@ class Archives:
         `only_if` is called inside the write transaction, so nobody can pin the archive between its
         answer and the removal. Blocks are left to garbage collection. The file is deleted after the
         commit, so a crash in between leaves a new archive, not a lost one.
-
-        Args:
-            sha256: The SHA-256 of the archive in lower-case hexadecimal.
-            only_if: Gets the archive's record, and returns whether to remove it.
         """
         with self.store.index.write() as db:
             archive = self.find(sha256)
@@ -384,11 +325,7 @@ class Archives:
         return True
 
     def restore_blocks(self, archive: Archive) -> Archive | None:
-        """Split a complete archive again, and return its new record; None if the file is gone.
-
-        Args:
-            archive: Its record, as `find` returns it.
-        """
+        """Split a complete archive again, and return its new record; None if the file is gone."""
         whole = self.whole(archive)
         if whole is None:
             return None

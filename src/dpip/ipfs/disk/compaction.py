@@ -52,13 +52,12 @@ def compact(
     delay: float = 0.0,
     progress: Callable[[int, int], object] = lambda *_: None,
 ) -> CompactionResult:
-    """Rewrite all packs with enough unused space.
+    """Rewrite all packs with enough unused space. The store may be in use meanwhile.
 
     The used blocks of a pack are copied before it is deleted. So packs with little to copy come
     first, and packs for which there is not enough disk space are skipped.
 
     Args:
-        store: It may be in use meanwhile.
         dead: The share of a pack, from 0 to 1, that must be unused.
         delay: Seconds to sleep between steps, so that other writers get their turn.
         progress: Called with the estimated number of bytes to copy, and the number copied.

@@ -12,9 +12,7 @@ class FileFinding:
     Args:
         kind: A stable identifier, such as "damaged-archive".
         name: The file, as it is shown to the user.
-        detail: An explanation for people.
         hashes: The SHA-256 that the file has in each place, such as "index" and "store".
-        repaired: Whether the check has already mended it.
     """
 
     kind: str

@@ -42,10 +42,8 @@ def check_blocks(
 ) -> Iterator[FileFinding]:
     """Hash all blocks, and look for files that belong to nothing.
 
-    Args:
-        archives: The block store, together with its pins and its complete files.
-        repair: Remove what is damaged or stray, instead of only reporting it.
-        progress: Called with the total number of bytes, and the number checked.
+    With `repair`, what is damaged or stray is removed, not only reported. `progress` is called with
+    the total number of bytes, and the number checked.
     """
     yield from _frames(archives.store, progress, repair=repair)
     yield from _stray_packs(archives.store, repair=repair)
@@ -64,10 +62,7 @@ def check_archive(
     """Return what is wrong with an archive, or None.
 
     Args:
-        archives: The block store, together with its pins and its complete files.
-        sha256: The expected hash, as 64 lower-case hexadecimal digits.
         name: Without a folder, such as "flask-3.0.0.tar.gz".
-        size: The expected size in bytes.
         deep: Hash the complete file and rebuild the recipe, instead of comparing only the size.
         repair: Delete a damaged file, and restore damaged blocks from an intact file.
 

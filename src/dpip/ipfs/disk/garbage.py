@@ -51,9 +51,7 @@ class CollectionResult:
     """What a collection removed, or would remove.
 
     Args:
-        blocks: The number of removed blocks.
         size: Bytes of the removed complete files and uncompressed blocks.
-        archives: The number of removed archives.
         kept: The number of blocks that are still reachable.
         young: The number of unreachable blocks that were kept because of their age.
         missing: The number of nodes that are linked to, but not stored.
@@ -84,9 +82,7 @@ def collect(
     unknown. Nothing more is removed then.
 
     Args:
-        archives: The block store, together with its pins and its complete files.
         grace: Seconds for which a new block is kept without a pin, so that imports can finish.
-        dry_run: Only count what would be removed.
         released: Pins to ignore, each as (root, name).
         settled: Multihashes of blocks that no running import needs.
         settled_grace: Replaces `grace` for the blocks in `settled`.
@@ -178,10 +174,7 @@ NODES = frozenset({DAG_PB, DAG_CBOR})
 class ReachableBlocks:
     """The multihashes of all blocks that pins reach. `update` and `keep` only add to them.
 
-    Args:
-        store: Has the pins and the blocks.
-        ignored: The names of pins that do not count.
-        released: The root and the name of single pins that do not count.
+    Pins do not count if their name is in `ignored`, or their root and name are in `released`.
     """
 
     def __init__(
@@ -206,8 +199,7 @@ class ReachableBlocks:
     def update(self, progress: Callable[[int, int, str], object] = lambda *_: None) -> None:
         """Mark the blocks that new pins reach.
 
-        Args:
-            progress: Called with the number of pins, the number done, and a label.
+        `progress` is called with the number of pins, the number done, and a label.
         """
         index = self._store.index
         # Each step of a sweep calls this, and there can be millions of pins. The counter is read
@@ -258,11 +250,7 @@ class ReachableBlocks:
         return new
 
     def unmark(self, multihashes: Collection[bytes]) -> None:
-        """Take back marks.
-
-        Args:
-            multihashes: What `keep` has returned.
-        """
+        """Take back the marks that `keep` has returned."""
         self.seen.difference_update(multihashes)
         self._opened.difference_update(multihashes)
 

@@ -36,8 +36,7 @@ WINDOW_AGE = 5.0
 class ArchiveBlockstore(WritableBlockstore):
     """The blocks of a store and the leaves of its archives.
 
-    Args:
-        archives: Leaves are read from their files. Other reads, and writes, go to `archives.store`.
+    Leaves are read from the archives' files. Other reads, and writes, go to `archives.store`.
     """
 
     def __init__(self, archives: Archives) -> None:
@@ -45,11 +44,7 @@ class ArchiveBlockstore(WritableBlockstore):
         self._store = archives.store
 
     def get(self, cid: CID) -> bytes:
-        """Return the block's bytes, or raise NotFound. May rebuild an archive.
-
-        Args:
-            cid: The identifier of a stored block, or of a leaf inside an archive.
-        """
+        """Return the block's bytes, or raise NotFound. May rebuild an archive."""
         try:
             return self._store.get(cid)
         except NotFound as missing:
@@ -73,11 +68,7 @@ class ArchiveBlockstore(WritableBlockstore):
         raise failure
 
     def size(self, cid: CID) -> int:
-        """Return the block's length in bytes, or raise NotFound.
-
-        Args:
-            cid: The identifier of a stored block, or of a leaf inside an archive.
-        """
+        """Return the block's length in bytes, or raise NotFound."""
         try:
             return self._store.size(cid)
         except NotFound:
@@ -89,8 +80,7 @@ class ArchiveBlockstore(WritableBlockstore):
     def put(self, blocks: Iterable[Block]) -> None:
         """Store the blocks. Leaves are stored too, because their archive may be removed.
 
-        Args:
-            blocks: Blocks whose data the caller has hashed or verified; they are not checked again.
+        The caller must have verified them; they are not checked again.
         """
         self._store.put(blocks)
 
@@ -110,45 +100,24 @@ class RestrictedBlockstore(ArchiveBlockstore, ABC):
 
     @abstractmethod
     def hides_archive(self, sha256: str) -> bool:
-        """Return whether no leaf may be read from an archive.
-
-        Args:
-            sha256: The SHA-256 of the archive in lower-case hexadecimal.
-        """
+        """Return whether no leaf may be read from an archive."""
 
     @abstractmethod
     def hides_block(self, cid: CID) -> bool:
-        """Return whether a block is hidden, such as the root of a hidden archive.
-
-        Args:
-            cid: The identifier of the block, of any version and codec.
-        """
+        """Return whether a block is hidden, such as the root of a hidden archive."""
 
     def note_served(self, cid: CID, data: bytes) -> None:
-        """Take note of a block that `get` returns. By default, nothing is noted.
-
-        Args:
-            cid: The identifier of the block.
-            data: Its bytes, as the caller of `get` receives them.
-        """
+        """Take note of a block that `get` returns. By default, nothing is noted."""
 
     def get(self, cid: CID) -> bytes:
-        """Return the block's bytes, or raise NotFound.
-
-        Args:
-            cid: The identifier of the block, of any version and codec.
-        """
+        """Return the block's bytes, or raise NotFound."""
         self._check(cid)
         data = super().get(cid)
         self.note_served(cid, data)
         return data
 
     def size(self, cid: CID) -> int:
-        """Return the block's length in bytes, or raise NotFound.
-
-        Args:
-            cid: The identifier of the block, of any version and codec.
-        """
+        """Return the block's length in bytes, or raise NotFound."""
         self._check(cid)
         return super().size(cid)
 

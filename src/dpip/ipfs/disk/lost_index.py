@@ -29,11 +29,8 @@ def reindex(folder: Path, clock: Callable[[], float]) -> DiskBlockstore:
     """Rebuild the index of the store in `folder`, rename the old one, and return the open store.
 
     No other process may use the store. The new index replaces the old one only when it is complete,
-    because opening a store deletes all packs that its index does not have.
-
-    Args:
-        folder: The folder that `DiskBlockstore` was given.
-        clock: Returns seconds since the epoch. All blocks count as written now.
+    because opening a store deletes all packs that its index does not have. All blocks count as
+    written now, by `clock`, in seconds since the epoch.
     """
     for suffix in ("-wal", "-shm", ""):
         (folder / f"{REBUILT_INDEX}{suffix}").unlink(missing_ok=True)

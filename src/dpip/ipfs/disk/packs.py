@@ -32,9 +32,7 @@ def _path(folder: Path, pack: int) -> Path:
 def packs_in_use(index: sqlite3.Connection, folder: Path) -> list[Path]:
     """Return the packs in a folder to which an index, or a copy of one, refers.
 
-    Args:
-        index: The open database.
-        folder: Where the packs are. It is not read.
+    `index` is the open database. The `folder` is not read.
     """
     return [_path(folder, pack) for (pack,) in index.execute("SELECT id FROM packs WHERE size>0")]
 

@@ -23,12 +23,7 @@ _DROP_NAMED = "DELETE FROM pins WHERE name = ? AND name <> 'archive'"
 
 @dataclass(frozen=True, slots=True)
 class ContentPin:
-    """A pinned root. The same root can be pinned under several names.
-
-    Args:
-        cid: The root of the DAG.
-        name: The label that says who needs it.
-    """
+    """A pinned root. It can be pinned under several names, each of which says who needs it."""
 
     cid: CID
     name: str
@@ -37,8 +32,7 @@ class ContentPin:
 class Pins:
     """The pins of a store. All pins are recursive.
 
-    Args:
-        store: Its index holds the pins, so all processes that open it see the same ones.
+    They are in the store's index, so all processes that open it see the same ones.
     """
 
     def __init__(self, store: DiskBlockstore) -> None:
@@ -47,9 +41,7 @@ class Pins:
     def add(self, cid: CID, name: str = "") -> None:
         """Pin `cid` and everything below it. Adding a pin again has no effect.
 
-        Args:
-            cid: The root of the DAG.
-            name: A label that says who needs it. A root may have several.
+        `name` says who needs it. A root may have several.
         """
         with self._store.index.write() as db:
             added = db.execute("INSERT OR IGNORE INTO pins VALUES (?, ?)", (cid.raw, name))
@@ -57,11 +49,9 @@ class Pins:
                 self._store.journal.write(Pinned(str(cid), name))
 
     def remove(self, cid: CID, name: str | None = None) -> bool:
-        """Remove the pin with this name, or all pins of `cid`. Return whether there was one.
+        """Remove the pin of `cid` with this name, or with None all its pins.
 
-        Args:
-            cid: The root of the DAG.
-            name: The label that was given to `add`; None for all labels.
+        Returns whether there was one.
         """
         with self._store.index.write() as db:
             query = "DELETE FROM pins WHERE cid = ? AND name = ifnull(?, name)"
@@ -78,30 +68,18 @@ class Pins:
             self._store.journal.write(Unpinned(None, name), Pinned(str(cid), name))
 
     def clear(self, name: str) -> None:
-        """Remove all pins with a name.
-
-        Args:
-            name: The label that was given to `add`.
-        """
+        """Remove all pins with a name."""
         with self._store.index.write() as db:
             if db.execute(_DROP_NAMED, (name,)).rowcount:
                 self._store.journal.write(Unpinned(None, name))
 
     def named(self, name: str) -> list[CID]:
-        """Return the roots that are pinned under a name, which is not that of automatic pins.
-
-        Args:
-            name: The label that was given to `add`.
-        """
+        """Return the roots that are pinned under a name, which is not that of automatic pins."""
         query = "SELECT cid FROM pins WHERE name = ? AND name <> 'archive' ORDER BY cid"
         return [CID(raw) for (raw,) in self._store.index.read(query, name)]
 
     def names_of(self, cid: CID) -> set[str]:
-        """Return the names under which a root is pinned.
-
-        Args:
-            cid: The root of the DAG, with the version and codec with which it was pinned.
-        """
+        """Return the names under which a root is pinned with this very version and codec."""
         rows = self._store.index.read("SELECT name FROM pins WHERE cid = ?", cid.raw)
         return {name for (name,) in rows}
 

@@ -65,7 +65,6 @@ def trim(
     Takes about as long as compressing them, so run it in the background.
 
     Args:
-        archives: The block store, together with its pins and its complete files.
         limit: Bytes that the remaining complete files may take. With 0, as many as possible go.
         keep: Seconds for which an archive stays after its last use.
         stop: Called between archives; returns True to end early.
@@ -129,8 +128,7 @@ class LimitResult:
 def store_size(archives: Archives) -> int:
     """Return the size of blocks and complete archives on disk, in bytes.
 
-    Args:
-        archives: All of `archives.files` are listed, so the time grows with their number.
+    All of `archives.files` are listed, so the time grows with their number.
     """
     (packs,) = archives.store.index.read_one("SELECT COALESCE(SUM(size), 0) FROM packs")
     return int(packs) + sum(file.size for file in archives.files)
@@ -142,7 +140,6 @@ def plan_removal(
     """Return what to remove to get below a limit. The plan is empty if it is not exceeded.
 
     Args:
-        archives: The block store, together with its pins and its complete files.
         limit: Bytes, as `store_size` counts them. 0 means no limit.
         spared: The hexadecimal SHA-256 of each archive that must stay.
         keep: Seconds for which an archive stays after its last use.
@@ -217,7 +214,6 @@ def enforce_limit(
     If the process is killed, the store stays valid and the next call continues.
 
     Args:
-        archives: The block store, together with its pins and its complete files.
         limit: Bytes, as `store_size` counts them. 0 means no limit.
         spared: The hexadecimal SHA-256 of each archive that must stay.
         forget: Called with the SHA-256 of each archive before it is removed, inside the write
@@ -273,9 +269,7 @@ def _size_in_packs(store: DiskBlockstore, hashes: Iterable[bytes]) -> float:
 def remove_lost(archives: Archives, hashes: Iterable[str]) -> None:
     """Remove the records of archives whose only copy is gone, unless somebody has pinned them.
 
-    Args:
-        archives: The block store, together with its pins and its complete files.
-        hashes: The hexadecimal SHA-256 of each archive to consider.
+    `hashes` has the SHA-256 of each archive to consider.
     """
     marks = ReachableBlocks(archives.store, frozenset({PIN}))
     for sha256 in hashes:

@@ -152,10 +152,8 @@ class DiskBlockstore:
     def get(self, cid: CID) -> bytes:
         """Return the verified data of a block, or raise NotFound.
 
-        Raises ContentMismatch if the data on disk is damaged.
-
-        Args:
-            cid: The identifier of the block. Only its multihash counts, not its version or codec.
+        Only the multihash of `cid` counts, not its version or codec. Raises ContentMismatch if the
+        data on disk is damaged.
         """
         # The lookup and the read are two steps, and no lock keeps other processes out in between.
         for _ in range(TRIES):
@@ -169,28 +167,16 @@ class DiskBlockstore:
         raise NotFound(f"the pack with block {cid} is missing")
 
     def has(self, cid: CID) -> bool:
-        """Return whether the store has the block.
-
-        Args:
-            cid: The identifier of the block. Only its multihash counts, not its version or codec.
-        """
+        """Return whether the store has the block."""
         row = self.index.read_one("SELECT 1 FROM blocks WHERE hash = ?", cid.multihash)
         return row is not None
 
     def size(self, cid: CID) -> int:
-        """Return the block's length in bytes, or raise NotFound.
-
-        Args:
-            cid: The identifier of the block. Only its multihash counts, not its version or codec.
-        """
+        """Return the block's length in bytes, or raise NotFound."""
         return self._find(cid)[2]
 
     def put(self, blocks: Iterable[Block]) -> None:
-        """Store the blocks. They are synced when this returns.
-
-        Args:
-            blocks: Blocks whose data the caller has hashed or verified; they are not checked again.
-        """
+        """Store verified blocks, without checking them again. They are synced when this returns."""
         with Batch(self) as batch:
             for block in blocks:
                 batch.add(block)
@@ -200,11 +186,7 @@ class DiskBlockstore:
         return int(self.index.read_one("SELECT count(*) FROM blocks")[0])
 
     def write(self, blocks: Sequence[Block]) -> None:
-        """Write the blocks that are new, in one transaction.
-
-        Args:
-            blocks: Blocks whose data the caller has hashed or verified; they are not checked again.
-        """
+        """Write the blocks that are new, in one transaction. The caller must have verified them."""
         with self.index.write() as db:
             now = int(self.clock())
             # A block that is stored already may be garbage that is about to be collected. Touching
@@ -256,11 +238,7 @@ def _has_bytes(path: Path) -> bool:
 
 
 class Batch:
-    """Collects blocks and writes them in large transactions. Thread-safe.
-
-    Args:
-        store: Gets the blocks. It does not have them until the batch is written.
-    """
+    """Collects blocks and writes them in large transactions. Thread-safe."""
 
     def __init__(self, store: DiskBlockstore) -> None:
         self._store = store
@@ -277,11 +255,7 @@ class Batch:
             self.flush()
 
     def add(self, block: Block) -> None:
-        """Add a block.
-
-        Args:
-            block: A verified block. It is written when the batch is full or flushed.
-        """
+        """Add a verified block. The store does not have it until the batch is full or flushed."""
         with self._lock:
             self._blocks.append(block)
             self._size += len(block.data)

@@ -34,11 +34,7 @@ class Unresolvable(IpfsError):
 class ContentSource:
     """What a gateway serves.
 
-    Args:
-        store: Has the blocks for paths below `/ipfs/`.
-        records: Has the records for names below `/ipns/`.
-        clock: Returns nanoseconds since 1970.
-        dns: Resolves domain names by DNSLink. Without it, they do not resolve.
+    `clock` returns nanoseconds since 1970. Without `dns`, domain names do not resolve by DNSLink.
     """
 
     store: Blockstore
@@ -74,9 +70,7 @@ def resolve_names(
     That is None for a path that never changes. Raises InvalidCid, or Unresolvable if a name has no
     valid record.
 
-    Args:
-        source: Its records, DNS and clock are used. No block is read.
-        path: If it begins with a name, up to `MAX_NAMES` names are followed.
+    Up to `MAX_NAMES` names are followed, and no block is read.
     """
     if not path.mutable:
         return CID.parse(path.root), path.segments, None

@@ -50,10 +50,7 @@ class GatewayRequest:
 class ContentPath:
     """A decoded path: `/ipfs/<root>/<segments…>` or `/ipns/…`.
 
-    Args:
-        namespace: "ipfs" or "ipns".
-        root: A CID, an IPNS name or a domain, not yet validated.
-        segments: The names below the root, without percent-encoding.
+    `root` is a CID, an IPNS name or a domain, not yet validated.
     """
 
     namespace: str
@@ -62,11 +59,7 @@ class ContentPath:
 
     @classmethod
     def parse(cls, path: str) -> ContentPath:
-        """Parse a path and resolve `.` and `..`. Raises InvalidPath.
-
-        Args:
-            path: Such as "/ipfs/bafy…/folder/file", already percent-decoded.
-        """
+        """Parse a percent-decoded path, and resolve `.` and `..`. Raises InvalidPath."""
         parts = path.split("/")
         if len(parts) < 3 or parts[0] or parts[1] not in {"ipfs", "ipns"} or not parts[2]:
             raise InvalidPath(f"{path!r} is not /ipfs/<cid> or /ipns/<name>")

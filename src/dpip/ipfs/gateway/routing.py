@@ -45,12 +45,9 @@ _CORS = {
 
 @dataclass(frozen=True, slots=True)
 class RoutingPeer:
-    """The address of a node.
+    """The address of a node: its peer ID, and multiaddrs such as "/dns4/host/tcp/443/tls/http".
 
-    Args:
-        id: Its peer ID, such as "12D3…".
-        addresses: Multiaddrs such as "/dns4/host/tcp/443/tls/http". Kubo ignores all of them if it
-            cannot parse one.
+    Kubo ignores all `addresses` if it cannot parse one.
     """
 
     id: str
@@ -67,11 +64,9 @@ class DelegatedRouter:
 
     Args:
         store: The blocks for which this node names itself as a provider.
-        records: The IPNS records that clients can get.
         peer: Returns the address of this node, or None if it is not known.
         keep: Stores an IPNS record that a client sends, like `DiskRecords.put`.
         clock: Returns nanoseconds since 1970.
-        workers: The threads in which the store and the records are read.
     """
 
     store: Blockstore
@@ -82,11 +77,7 @@ class DelegatedRouter:
     workers: GatewayWorkers = field(default_factory=GatewayWorkers)
 
     async def answer(self, request: Request) -> Response:
-        """Answer one request.
-
-        Args:
-            request: An HTTP request whose path begins with `/routing/v1/`.
-        """
+        """Answer one request."""
         response = await self._reply(request)
         response.headers.update(_CORS)
         return response

@@ -38,12 +38,9 @@ has ended keeps little in its buffer."""
 async def serve(source: ContentSource, request: Request) -> Response:
     """Answer a request below `/ipfs/` or `/ipns/`. Never fetches missing blocks.
 
-    Errors of content are responses, as the specification has them.
-
-    Args:
-        source: All that this client may read. It is read in the threads of its `workers`, for as
-            long as the client is connected.
-        request: Other methods than GET, HEAD and OPTIONS get status 405.
+    Errors of content are responses, as the specification has them. Other methods than GET, HEAD and
+    OPTIONS get status 405. `source` is all that this client may read. It is read in the threads of
+    its `workers`, for as long as the client is connected.
     """
     if request.method not in {"GET", "HEAD"}:
         status = 200 if request.method == "OPTIONS" else 405

@@ -69,10 +69,8 @@ class GatewayWorkers:
     async def run(self, request: Request, work: Callable[[], T]) -> T:
         """Return the result of a function that blocks. If this is cancelled, its walks end.
 
-        Args:
-            request: The work counts for the network of its client, until the thread is free again.
-                Otherwise a client could take all threads by hanging up.
-            work: Its exceptions are raised here.
+        The work counts for the network of the client of `request`, until the thread is free again.
+        Otherwise a client could take all threads by hanging up.
         """
         turn = await self._running.take(request)
         return await run_walk(self._threads, work, after_work=turn.close)

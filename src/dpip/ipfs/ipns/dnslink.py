@@ -38,11 +38,7 @@ class DnsLink:
 
 
 def is_domain(name: str) -> bool:
-    """Return whether a name is a domain name with at least two labels.
-
-    Args:
-        name: What follows `/ipns/` in a path, such as "docs.example.org", in either case.
-    """
+    """Return whether a name, in either case, is a domain name with at least two labels."""
     return _DOMAIN.fullmatch(name.lower()) is not None
 
 
@@ -62,10 +58,8 @@ class DnsLinks:
     def resolve(self, domain: str) -> DnsLink:
         """Return the CID or key that a domain points to, following links to other domains.
 
-        Raises InvalidPath if there is no record, and Unavailable if DNS does not answer.
-
-        Args:
-            domain: A name such as "index.example", without the prefix `_dnslink.`.
+        `domain` is given without the prefix `_dnslink.`. Raises InvalidPath if there is no record,
+        and Unavailable if DNS does not answer.
         """
         if not self._slots.acquire(blocking=False):
             raise Unavailable(f"cannot look up {domain}: too many DNS lookups are running")

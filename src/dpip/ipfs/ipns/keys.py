@@ -41,11 +41,7 @@ def is_signed_by(name: CID, signature: bytes, message: bytes) -> bool:
 
 
 class PrivateKey:
-    """An Ed25519 private key. `repr` does not show the seed.
-
-    Args:
-        key: A key of the package cryptography. Its public half determines the IPNS name.
-    """
+    """An Ed25519 private key. `repr` does not show the seed."""
 
     def __init__(self, key: Ed25519PrivateKey) -> None:
         self._key = key
@@ -60,11 +56,7 @@ class PrivateKey:
 
     @classmethod
     def from_seed(cls, seed: bytes) -> PrivateKey:
-        """Return the key for a 32-byte seed. Raises InvalidKey.
-
-        Args:
-            seed: The raw secret of an Ed25519 key (RFC 8032).
-        """
+        """Return the key for a 32-byte seed. Raises InvalidKey."""
         from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
         try:
@@ -74,11 +66,7 @@ class PrivateKey:
 
     @classmethod
     def from_protobuf(cls, data: bytes) -> PrivateKey:
-        """Parse a libp2p PrivateKey message, as `ipfs key export` writes it.
-
-        Args:
-            data: The binary message, which must hold an Ed25519 key.
-        """
+        """Parse a libp2p PrivateKey message with an Ed25519 key, as `ipfs key export` writes it."""
         key_bytes = _key_data(data, 64)
         key = cls.from_seed(key_bytes[:32])
         if key.public != key_bytes[32:]:
@@ -87,11 +75,7 @@ class PrivateKey:
 
     @classmethod
     def from_pem(cls, data: bytes) -> PrivateKey:
-        """Read a PKCS#8 PEM file. Raises InvalidKey, also if it is encrypted.
-
-        Args:
-            data: The contents of the file, which must hold an Ed25519 key.
-        """
+        """Read an Ed25519 key from PKCS#8 PEM. Raises InvalidKey, also if it is encrypted."""
         from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
         from cryptography.hazmat.primitives.serialization import load_pem_private_key
 
@@ -118,21 +102,14 @@ class PrivateKey:
         return self._key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
 
     def sign(self, message: bytes) -> bytes:
-        """Return the 64-byte signature.
-
-        Args:
-            message: The exact bytes to sign; no prefix is added.
-        """
+        """Return the 64-byte signature of exactly these bytes; no prefix is added."""
         return self._key.sign(message)
 
 
 def parse_name(text: str) -> CID:
-    """Parse an IPNS name: a CIDv1 in any base, or a peer ID (12D3…, Qm…).
+    """Parse an IPNS name, with or without "/ipns/": a CIDv1 in any base, or a peer ID (12D3…, Qm…).
 
     Raises InvalidCid if it is neither, or a CID with another codec.
-
-    Args:
-        text: The name, with or without "/ipns/" before it.
     """
     name = text.removeprefix("/ipns/")
     if name.startswith(("1", "Qm")):
@@ -144,11 +121,7 @@ def parse_name(text: str) -> CID:
 
 
 def peer_id(name: CID) -> str:
-    """Return a name as a peer ID in base58 (12D3…), which `parse_name` reads, too.
-
-    Args:
-        name: An IPNS name, as from `parse_name`.
-    """
+    """Return an IPNS name as a peer ID in base58 (12D3…), which `parse_name` reads, too."""
     return encode_base58(name.multihash)
 
 

@@ -22,21 +22,13 @@ _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,100}")
 
 
 class Keystore:
-    """Private keys by name.
-
-    Args:
-        directory: Holds one file for each key. It need not exist yet.
-    """
+    """Private keys by name, with one file for each in `directory`, which need not exist yet."""
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
 
     def get(self, name: str) -> PrivateKey:
-        """Return a key. `self` is created if it does not exist. Raises NotFound, InvalidKey.
-
-        Args:
-            name: The local name of the key, such as "self".
-        """
+        """Return a key. `self` is created if it does not exist. Raises NotFound, InvalidKey."""
         path = self._path(name)
         try:
             return PrivateKey.from_pem(path.read_bytes())
@@ -51,11 +43,7 @@ class Keystore:
         return self.get(SELF)
 
     def generate(self, name: str) -> PrivateKey:
-        """Create a key. Raises InvalidArgument if the name is taken.
-
-        Args:
-            name: The local name of the key, such as "self".
-        """
+        """Create a key. Raises InvalidArgument if the name is taken."""
         key = PrivateKey.generate()
         self.put(name, key)
         return key
@@ -63,9 +51,7 @@ class Keystore:
     def put(self, name: str, key: PrivateKey) -> None:
         """Store a key. Raises InvalidArgument if the name is taken.
 
-        Args:
-            name: The local name of the key, such as "self".
-            key: The key, which is written unencrypted to a file that only its owner can read.
+        The key is written unencrypted, to a file that only its owner can read.
         """
         try:
             write_atomically(self._path(name), key.to_pem(), mode=0o600, only_new=True)
@@ -75,21 +61,16 @@ class Keystore:
             ) from None
 
     def remove(self, name: str) -> None:
-        """Delete a key. Raises NotFound.
-
-        Args:
-            name: The local name of the key, such as "self".
-        """
+        """Delete a key. Raises NotFound."""
         try:
             self._path(name).unlink()
         except FileNotFoundError:
             raise NotFound(f"no key named {name!r}") from None
 
     def find(self, text: str) -> PrivateKey:
-        """Return the key with this name or this IPNS name. Raises NotFound.
+        """Return the key with this local name or this IPNS name. Raises NotFound.
 
-        Args:
-            text: A local name such as "self", or an IPNS name in base36 or base32.
+        An IPNS name is in base36 or base32.
         """
         if _NAME.fullmatch(text) and self._path(text).exists():
             return self.get(text)

@@ -29,9 +29,7 @@ class DiskRecords:
     Records from unknown clients (`guest`) are stored in a subdirectory, which keeps the newest
     `MAX_GUESTS`.
 
-    Args:
-        directory: Holds the records, and the subdirectory `guests`. It need not exist yet.
-        hidden: Names for which `get` finds nothing.
+    `directory` need not exist yet. `get` finds nothing for the names in `hidden`.
     """
 
     def __init__(self, directory: Path, hidden: Collection[CID] = ()) -> None:
@@ -40,11 +38,7 @@ class DiskRecords:
         self._guests = directory / "guests"
 
     def get(self, name: CID) -> records.Record:
-        """Return the record of a name, even if it has expired, or raise NotFound.
-
-        Args:
-            name: The IPNS name, as `parse_name` returns it.
-        """
+        """Return the record of a name, even if it has expired, or raise NotFound."""
         record = records.best(self._records_by_place(name).values())
         if record is None or name.multihash in self._hidden:
             raise NotFound(f"no IPNS record for {name.encode('k')}")

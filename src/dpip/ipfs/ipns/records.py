@@ -41,9 +41,8 @@ _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 class Record:
     """An IPNS record with a verified signature.
 
-    Args:
-        raw: The signed protobuf message, as it is sent and stored.
-        sequence: Of two records for a name, the one with the higher number wins.
+    `raw` is the signed protobuf message, as it is sent and stored. Of two records for a name, the
+    one with the higher `sequence` wins.
     """
 
     raw: bytes
@@ -62,7 +61,6 @@ def create(
     """Create and sign a record, with the fields for readers from before 2021.
 
     Args:
-        key: The record is valid for `key.name`.
         value: The target, as "/ipfs/…" or "/ipns/…".
         sequence: Of two records for a name, the one with the higher number wins. See
             `next_sequence`.
@@ -118,10 +116,7 @@ def best(records: Iterable[Record]) -> Record | None:
     """Return the newest record: highest sequence, then latest expiry, then highest value.
 
     Only signed values count. Of records that are equal in those, the first one wins, so pass the
-    stored one first.
-
-    Args:
-        records: Records of one name. If there are none, the result is None.
+    stored one first. All `records` must be of one name. If there are none, the result is None.
     """
     return max(
         records, key=lambda record: (record.sequence, record.expires, record.value), default=None
@@ -131,11 +126,8 @@ def best(records: Iterable[Record]) -> Record | None:
 def next_sequence(known: int, now: int) -> int:
     """Return the sequence of a new record: the time in milliseconds, or else more than `known`.
 
-    So a later publication wins even if it is made on a machine that has only the key.
-
-    Args:
-        known: The highest sequence number that the name is known to have had.
-        now: In nanoseconds since 1970.
+    So a later publication wins even if it is made on a machine that has only the key. `known` is
+    the highest sequence that the name is known to have had, and `now` is in nanoseconds since 1970.
     """
     return max(known + 1, now // 10**6)
 
@@ -143,10 +135,7 @@ def next_sequence(known: int, now: int) -> int:
 def republish_due(record: Record, now: int, lifetime: int = DEFAULT_LIFETIME) -> bool:
     """Return whether less than half of a record's lifetime is left.
 
-    Args:
-        record: Only its expiry matters.
-        now: In nanoseconds since 1970.
-        lifetime: For how long a new record is valid, in nanoseconds.
+    `now` is in nanoseconds since 1970. `lifetime` is that of a new record, in nanoseconds.
     """
     return record.expires - now < lifetime // 2
 
@@ -168,11 +157,7 @@ def renew(key: PrivateKey, record: Record, now: int) -> Record:
 
 
 def format_time(nanoseconds: int) -> str:
-    """Return the time in RFC 3339 format with nanoseconds, in UTC.
-
-    Args:
-        nanoseconds: Since 1970, as from `time.time_ns`.
-    """
+    """Format `nanoseconds` since 1970 as an RFC 3339 time with nanoseconds, in UTC."""
     seconds, rest = divmod(nanoseconds, SECOND)
     return f"{_EPOCH + timedelta(seconds=seconds):%Y-%m-%dT%H:%M:%S}.{rest:09d}Z"
 
@@ -180,8 +165,7 @@ def format_time(nanoseconds: int) -> str:
 def parse_time(text: str) -> int:
     """Parse an RFC 3339 time into nanoseconds since 1970. Raises InvalidRecord.
 
-    Args:
-        text: Such as "2030-01-02T03:04:05.5Z". It needs a time zone, and may have nine decimals.
+    `text` needs a time zone, and may have nine decimals: "2030-01-02T03:04:05.5Z".
     """
     head, dot, tail = text.partition(".")
     digits = tail[: len(tail) - len(tail.lstrip("0123456789"))] if dot else ""

@@ -15,10 +15,8 @@ if TYPE_CHECKING:
 class KuboBlockstore(Blockstore):
     """Blocks of a Kubo daemon, verified when they are read.
 
-    Args:
-        kubo: The client of the daemon's RPC API.
-        offline: Find only the blocks in the daemon's store. Otherwise `get` waits while the daemon
-            fetches them from its peers.
+    With `offline`, only the blocks in the daemon's store are found. Otherwise `get` waits while the
+    daemon fetches them from its peers.
     """
 
     def __init__(self, kubo: Kubo, *, offline: bool = True) -> None:
@@ -26,27 +24,15 @@ class KuboBlockstore(Blockstore):
         self._offline = offline
 
     def get(self, cid: CID) -> bytes:
-        """Return the block's bytes, or raise NotFound, Unavailable or ContentMismatch.
-
-        Args:
-            cid: The identifier of the block, of any version and codec.
-        """
+        """Return the block's bytes, or raise NotFound, Unavailable or ContentMismatch."""
         return verify(cid, self._kubo.block_get(cid, offline=self._offline))
 
     def size(self, cid: CID) -> int:
-        """Return the block's length in bytes.
-
-        Args:
-            cid: The identifier of the block, of any version and codec.
-        """
+        """Return the block's length in bytes."""
         return self._kubo.block_size(cid, offline=self._offline)
 
     def records(self, name: str) -> list[bytes]:
-        """Return the daemon's IPNS record for a name, unverified. It may search the network.
-
-        Args:
-            name: An IPNS name as a string, such as "k51…".
-        """
+        """Return the daemon's IPNS record for a name, unverified. It may search the network."""
         try:
             return [self._kubo.name_get(name)]
         except NotFound:

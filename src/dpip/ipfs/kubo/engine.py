@@ -62,11 +62,8 @@ class Holdings:
 class KuboEngine:
     """Sends the content of `store` to one daemon. Not for concurrent use.
 
-    Args:
-        kubo: The client of the daemon's RPC API.
-        store: Has all blocks of what is to be sent.
-        owner: A name without slashes. It marks this engine's pins and MFS folder, so that several
-            can share a daemon.
+    `owner` is a name without slashes. It marks this engine's pins and MFS folder, so that several
+    can share a daemon.
     """
 
     def __init__(self, kubo: Kubo, store: Blockstore, owner: str) -> None:
@@ -93,11 +90,9 @@ class KuboEngine:
     def sync(self, wanted: Holdings) -> None:
         """Send what the daemon lacks, and release what is no longer wanted.
 
-        One failure does not keep the rest from being done, unless the daemon is unavailable. Raises
+        `wanted` is everything that the daemon is to hold for this owner, not only the changes. One
+        failure does not keep the rest from being done, unless the daemon is unavailable. Raises
         IpfsError.
-
-        Args:
-            wanted: Everything that the daemon is to hold for this owner, not only the changes.
         """
         if not self.is_known():
             self.forget()

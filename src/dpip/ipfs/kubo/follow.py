@@ -32,10 +32,8 @@ MAX_RETRY_DELAY = 60.0
 class NameFollower:
     """Stores new records of IPNS names. Call `step` every `POLL_INTERVAL` seconds.
 
-    Args:
-        kubo: The client of a daemon. Nothing is followed unless it uses pubsub for names.
-        records: Verifies and stores the new records.
-        clock: Returns nanoseconds since 1970.
+    Nothing is followed unless the daemon uses pubsub for names. `clock` returns nanoseconds since
+    1970.
     """
 
     def __init__(
@@ -50,12 +48,9 @@ class NameFollower:
         """For each name without a record: the number of failed checks, and when the next is due."""
 
     def step(self, names: Iterable[str]) -> int:
-        """Check the names that are due; return the number of new records.
+        """Check those of all followed `names` that are due; return the number of new records.
 
         Names without a record are checked less and less often.
-
-        Args:
-            names: All followed IPNS names as strings, such as "k51…".
         """
         try:
             if not self._kubo.uses_pubsub_for_names():

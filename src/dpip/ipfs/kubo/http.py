@@ -71,7 +71,7 @@ class RpcClient:
         timeout: float = 0,
         **options: str | bool,
     ) -> bytes:
-        """Run a command as `ipfs` would, and return its output. `upload` is its input file.
+        """Run a command as `ipfs` would, and return its output.
 
         In the names of options, `_` stands for `-`. Raises Unavailable if the daemon is not
         reachable or the connection breaks.
@@ -81,7 +81,6 @@ class RpcClient:
             *args: Its positional arguments, which are converted to strings.
             upload: Returns the chunks of the input file.
             timeout: Seconds to wait for the daemon; 0 for the client's default.
-            **options: Its options, such as `pin_roots=False`.
         """
         params = [("arg", str(arg)) for arg in args]
         for name, value in options.items():
@@ -106,24 +105,12 @@ class RpcClient:
             raise Unavailable(f"cannot reach Kubo ({command}): {describe(error)}") from None
 
     def lines(self, command: str, *args: object, **options: Any) -> Iterator[dict[str, Any]]:
-        """Like `read`, but yield the JSON objects of the output, one per line.
-
-        Args:
-            command: The path of the command below `/api/v0/`, such as "block/get".
-            *args: Its positional arguments, which are converted to strings.
-            **options: The keyword arguments of `read`.
-        """
+        """Like `read`, but yield the JSON objects of the output, one per line."""
         output = self.read(command, *args, **options)
         return (_decode(line) for line in io.BytesIO(output) if line.strip())
 
     def call(self, command: str, *args: object, **options: Any) -> dict[str, Any]:
-        """Like `read`, but return the last JSON object of the output; {} if there is none.
-
-        Args:
-            command: The path of the command below `/api/v0/`, such as "block/get".
-            *args: Its positional arguments, which are converted to strings.
-            **options: The keyword arguments of `read`.
-        """
+        """Like `read`, but return the last JSON object of the output; {} if there is none."""
         lines = list(self.lines(command, *args, **options))
         return lines[-1] if lines else {}
 

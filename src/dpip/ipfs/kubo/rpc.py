@@ -33,35 +33,20 @@ class Kubo(RpcClient):
     def dag_import(self, car: Upload) -> None:
         """Store the blocks of a CAR file, without pinning them. CIDs do not change.
 
-        Args:
-            car: Returns the chunks of the file. It may be called again for another attempt.
+        `car` returns the chunks of the file. It may be called again for another attempt.
         """
         self.call("dag/import", upload=car, timeout=TRANSFER_TIMEOUT, pin_roots=False, stats=False)
 
     def block_get(self, cid: CID, *, offline: bool = False) -> bytes:
-        """Return a block's data, unverified. With `offline`, the daemon does not ask its peers.
-
-        Args:
-            cid: The identifier of the block.
-            offline: Whether only the daemon's own store is searched.
-        """
+        """Return a block's data, unverified. With `offline`, the daemon does not ask its peers."""
         return self.read("block/get", cid, offline=offline)
 
     def block_size(self, cid: CID, *, offline: bool = False) -> int:
-        """Return a block's size in bytes.
-
-        Args:
-            cid: The identifier of the block.
-            offline: Whether only the daemon's own store is searched.
-        """
+        """Return a block's size in bytes."""
         return int(self.call("block/stat", cid, offline=offline)["Size"])
 
     def block_rm(self, cids: Sequence[CID]) -> None:
-        """Delete one or more blocks. Missing and pinned ones are ignored.
-
-        Args:
-            cids: The identifiers of single blocks; their children are not deleted.
-        """
+        """Delete one or more blocks, not their children. Missing and pinned ones are ignored."""
         for line in self.lines("block/rm", *cids, force=True):
             problem = str(line.get("Error") or "")
             if problem and not problem.startswith("pinned"):
@@ -70,8 +55,7 @@ class Kubo(RpcClient):
     def refs(self, root: CID) -> list[CID]:
         """Return the CIDs of all blocks below a root that the daemon has completely.
 
-        Args:
-            root: The root of the DAG, which is not in the result.
+        `root` itself is not in the result.
         """
         lines = self.lines("refs", root, recursive=True, unique=True, offline=True)
         return [CID.parse(line["Ref"]) for line in lines if line.get("Ref")]
@@ -79,20 +63,11 @@ class Kubo(RpcClient):
     # Pins
 
     def pin_add(self, cid: CID, name: str) -> None:
-        """Pin a DAG that the daemon has completely. It does not ask its peers for blocks.
-
-        Args:
-            cid: The root of the DAG.
-            name: The label under which the daemon lists the pin.
-        """
+        """Pin a DAG that the daemon has completely. It does not ask its peers for blocks."""
         self.call("pin/add", cid, timeout=TRANSFER_TIMEOUT, offline=True, name=name)
 
     def pin_rm(self, cid: CID) -> None:
-        """Remove a recursive pin. Raises NotFound if there is none.
-
-        Args:
-            cid: The root that was given to `pin_add`.
-        """
+        """Remove a recursive pin. Raises NotFound if there is none."""
         self.call("pin/rm", cid, recursive=True)
 
     def pins(self) -> dict[CID, str]:
@@ -105,20 +80,14 @@ class Kubo(RpcClient):
     def files_cp(self, cid: CID, path: str) -> None:
         """Copy a CID to a path, replacing a file there. Does not fetch blocks.
 
-        Args:
-            cid: The root of a UnixFS file or directory.
-            path: An absolute path in the daemon's mutable file system (MFS). Missing parents are
-                created.
+        `path` is absolute, in the daemon's mutable file system (MFS). Missing parents are created.
         """
         self.call("files/cp", f"/ipfs/{cid}", path, parents=True, force=True)
 
     def files_replace(self, cid: CID, path: str) -> None:
-        """Copy a CID to a path where a directory may exist.
+        """Copy a CID to an absolute MFS path where a directory may exist.
 
-        Args:
-            cid: The root of a UnixFS file or directory.
-            path: An absolute path in the daemon's mutable file system (MFS). Missing parents are
-                created.
+        Missing parents are created.
         """
         staged = f"{path}.next"
         self.files_rm(staged)
@@ -127,67 +96,38 @@ class Kubo(RpcClient):
         self.call("files/mv", staged, path)
 
     def files_rm(self, path: str) -> None:
-        """Remove a path recursively, if it exists.
-
-        Args:
-            path: An absolute path in the daemon's mutable file system (MFS).
-        """
+        """Remove an absolute MFS path recursively, if it exists."""
         with contextlib.suppress(NotFound):
             self.call("files/rm", path, recursive=True, force=True)
 
     def files_mkdir(self, path: str) -> None:
-        """Create a directory and its parents.
-
-        Args:
-            path: An absolute path in the daemon's mutable file system (MFS).
-        """
+        """Create a directory and its parents, at an absolute MFS path."""
         self.call("files/mkdir", path, parents=True)
 
     def files_ls(self, path: str) -> list[str]:
-        """Return the names in a directory.
-
-        Args:
-            path: An absolute path in the daemon's mutable file system (MFS).
-        """
+        """Return the names in the directory at an absolute MFS path."""
         return [entry["Name"] for entry in self.call("files/ls", path).get("Entries") or ()]
 
     def files_cid(self, path: str) -> CID | None:
-        """Return the CID at a path; None if it does not exist.
-
-        Args:
-            path: An absolute path in the daemon's mutable file system (MFS).
-        """
+        """Return the CID at an absolute MFS path; None if it does not exist."""
         try:
             return CID.parse(self.call("files/stat", path)["Hash"])
         except NotFound:
             return None
 
     def files_flush(self, path: str) -> None:
-        """Write the changes below a path to the datastore.
-
-        Args:
-            path: An absolute path in the daemon's mutable file system (MFS).
-        """
+        """Write the changes below an absolute MFS path to the datastore."""
         self.call("files/flush", path)
 
     # Names
 
     def name_put(self, name: str, record: bytes) -> None:
-        """Publish a signed IPNS record. The daemon does not need the key.
-
-        Args:
-            name: An IPNS name as a string, such as "k51…".
-            record: The record in its protobuf encoding.
-        """
+        """Publish a signed IPNS record, given as protobuf. The daemon does not need the key."""
         # Without `force` it refuses a renewal, which has the same sequence. It keeps the best.
         self.call("name/put", name, force=True, upload=lambda: [record], timeout=TRANSFER_TIMEOUT)
 
     def name_get(self, name: str) -> bytes:
-        """Return the best signed record that the daemon finds for a name.
-
-        Args:
-            name: An IPNS name as a string, such as "k51…".
-        """
+        """Return the best signed record that the daemon finds for a name."""
         return self.read("name/get", name)
 
     def uses_pubsub_for_names(self) -> bool:

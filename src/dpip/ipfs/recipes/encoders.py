@@ -158,14 +158,9 @@ class Search:
         return None
 
     def is_promising(self, content: memoryview, stream: memoryview, kind: str) -> bool:
-        """Return whether an encoder reproduces the start of `stream`.
+        """Return whether an encoder reproduces the start of the deflate `stream` from `content`.
 
-        Fast and nearly always right.
-
-        Args:
-            content: The uncompressed data.
-            stream: The deflate stream that the archive has for it.
-            kind: The kind of archive, which decides which encoders are tried.
+        Fast and nearly always right. The `kind` of archive decides which encoders are tried.
         """
         return any(
             _begins(encoder, content, stream)

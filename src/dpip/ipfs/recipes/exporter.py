@@ -58,7 +58,6 @@ def rebuild(
 
     Args:
         get: Returns the data of a block for its CID. It is called from several threads.
-        cid: The root of the recipe, such as `Archive.recipe`.
         write: Gets the archive piece by piece. That is valid only if this function returns.
         size: The archive's size in bytes, if it is known. Otherwise the recipe can claim any.
 

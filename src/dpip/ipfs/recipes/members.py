@@ -51,12 +51,8 @@ class _Member:
 def list_directory(store: Blockstore, archive: CID, path: str) -> list[TreeEntry]:
     """Return the entries of a directory in an archive by name; for a file, that file.
 
-    Raises NoLink, InvalidArchive and the errors of the store.
-
-    Args:
-        store: Has the blocks of the archive.
-        archive: The CID of a zip or tar file.
-        path: Inside the archive, with slashes, such as "flask/json". "" is the top.
+    `archive` is the CID of a zip or tar file. `path` has slashes, such as "flask/json", and "" is
+    the top. Raises NoLink, InvalidArchive and the errors of the store.
     """
     wanted, sizes = _split(path), dict[tuple[str, bool], int]()
     for member in _members(store, archive):
@@ -70,15 +66,10 @@ def list_directory(store: Blockstore, archive: CID, path: str) -> list[TreeEntry
 
 
 def read_file(store: Blockstore, archive: CID, path: str) -> Iterator[bytes]:
-    """Yield the content of a file in an archive.
+    """Yield the content of a file in a zip or tar archive, by a `path` such as "flask/app.py".
 
     Raises InvalidPath for a directory, and the errors of `list_directory`. An archive with several
     files of that name is invalid: installers differ in which one they take.
-
-    Args:
-        store: Has the blocks of the archive.
-        archive: The CID of a zip or tar file.
-        path: Inside the archive, with slashes, such as "flask/app.py".
     """
     wanted, count = _split(path), 0
     for member in _members(store, archive):

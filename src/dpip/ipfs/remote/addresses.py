@@ -32,9 +32,6 @@ def parse_address(text: str) -> Address:
     """Parse a bare CID or name, `/ipfs/…`, `ipfs://…`, or the URL of a path or subdomain gateway.
 
     The target is not validated. Raises InvalidPath for any other URL.
-
-    Args:
-        text: As a user gives it, with or without a path, such as "ipns://example.org/simple".
     """
     if match := _NATIVE.fullmatch(text):
         # Only a URL has percent-encoding. A path such as `/ipfs/…` has the names as they are.
@@ -67,11 +64,8 @@ def _is_content(text: str) -> bool:
 def server_url(text: str) -> str:
     """Return the base URL for a URL or a multiaddr, such as `/ip4/127.0.0.1/tcp/8080`.
 
-    Raises InvalidArgument.
-
-    Args:
-        text: An http or https URL, or a TCP multiaddr. That means http unless it ends with "/https"
-            or "/tls/http".
+    A multiaddr must be for TCP, and means http unless it ends with "/https" or "/tls/http". Raises
+    InvalidArgument.
     """
     url = text
     if match := _MULTIADDR.fullmatch(text):
@@ -90,9 +84,6 @@ def server_url(text: str) -> str:
 def gateway_url(text: str) -> str:
     """Return the base URL of a gateway; lists of gateways often end them with `/ipfs/`.
 
-    Raises InvalidArgument.
-
-    Args:
-        text: A URL or a multiaddr, as for `server_url`.
+    `text` is a URL or a multiaddr, as for `server_url`. Raises InvalidArgument.
     """
     return re.sub(r"(?<!/)/ip[fn]s$", "", server_url(text))

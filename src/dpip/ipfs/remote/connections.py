@@ -119,11 +119,7 @@ class DirectHttp:
 
     @contextlib.contextmanager
     def open(self, request: HttpRequest) -> Iterator[Answer]:
-        """Yield the response.
-
-        Args:
-            request: The method, target, headers and body to send to this peer.
-        """
+        """Yield the response."""
         with self._as_unavailable(), self._connections.exchange(request) as response:
             headers = {name.lower(): value for name, value in response.headers.items()}
             yield Answer(response.status, headers, self._chunks(response))

@@ -44,9 +44,8 @@ MAX_AHEAD = 32
 class FetchingBlockstore(CachedBlockstore):
     """Local blocks, and behind them those of the network, which are not stored. Thread-safe.
 
-    Args:
-        local: Asked first, and trusted.
-        network: Has verified blocks, and may be `Streaming`. None if there is nobody to ask.
+    `local` is asked first, and trusted. `network` has verified blocks, and may be `Streaming`; it
+    is None if there is nobody to ask.
     """
 
     def __init__(self, local: Blockstore, network: Blockstore | None = None) -> None:
@@ -60,10 +59,7 @@ class FetchingBlockstore(CachedBlockstore):
     def read_file(self, cid: CID, start: int = 0, sink: Sink | None = None) -> Generator[bytes]:
         """Yield a file's verified data up to its end. Raises the errors of `unixfs.read`.
 
-        Args:
-            cid: The root of a UnixFS file, or a raw block.
-            start: The offset of the first byte.
-            sink: Gets each block that is read.
+        `sink` gets each block that is read.
         """
         with contextlib.closing(_FileBlocks(self, cid, start, self._room_ahead)) as blocks:
             store = blocks if sink is None else ObservedBlockstore(blocks, sink)

@@ -60,11 +60,7 @@ class Remote(Blockstore, Protocol):
     """A gateway, or anything else that has verified blocks and IPNS records. Raises IpfsError."""
 
     def records(self, name: str) -> list[bytes]:
-        """Return IPNS records for a name, unverified.
-
-        Args:
-            name: An IPNS name as a string, such as "k51…".
-        """
+        """Return IPNS records for a name, unverified."""
         ...
 
     def close(self) -> None:
@@ -81,10 +77,8 @@ class Streaming(Blockstore, Protocol):
 
         Nothing ensures that they are, or that they ever end. Raises IpfsError.
 
-        Args:
-            root: Where to begin.
-            start: For a file, the offset from which its blocks are wanted, each as often as it is
-                linked to. None asks for each block of any DAG once.
+        For a file, `start` is the offset from which its blocks are wanted, each as often as it is
+        linked to. None asks for each block of any DAG once.
         """
         ...
 
@@ -94,10 +88,8 @@ class GatewayClient(Blockstore):
 
     All methods raise NotFound, Unavailable and, for wrong data, ContentMismatch.
 
-    Args:
-        connection: A `DirectHttp`, or the caller's own transport. `close` closes it.
-        pause: Shared by all clients of this gateway. While it lasts, methods raise RateLimited, and
-            send nothing.
+    `close` closes the `connection`. `pause` is shared by all clients of this gateway. While it
+    lasts, methods raise RateLimited, and send nothing.
     """
 
     def __init__(self, connection: Http, pause: Pause | None = None) -> None:
@@ -112,22 +104,14 @@ class GatewayClient(Blockstore):
         self._http.close()
 
     def get(self, cid: CID) -> bytes:
-        """Return the verified data of a block.
-
-        Args:
-            cid: The identifier of the block, of any version and codec.
-        """
+        """Return the verified data of a block."""
         try:
             return verify(cid, self._read(f"/ipfs/{cid}?format=raw", "ipld.raw", MAX_BLOCK))
         except ContentMismatch as error:
             raise ContentMismatch(f"{self.url}: {error}") from None
 
     def size(self, cid: CID) -> int:
-        """Return a block's length by a HEAD request.
-
-        Args:
-            cid: The identifier of the block, of any version and codec.
-        """
+        """Return a block's length by a HEAD request."""
         with self._ask("HEAD", f"/ipfs/{cid}?format=raw", "ipld.raw") as answer:
             length = answer.headers.get("content-length", "")
         # `int` would raise an error for a header with thousands of digits.
@@ -136,21 +120,12 @@ class GatewayClient(Blockstore):
         return stated or len(self.get(cid))
 
     def records(self, name: str) -> list[bytes]:
-        """Return the IPNS record for a name, unverified. Nodes of dpip also send an expired one.
-
-        Args:
-            name: An IPNS name as a string, such as "k51…".
-        """
+        """Return the IPNS record for a name, unverified. Nodes of dpip also send an expired one."""
         target = f"/ipns/{quote(name)}?format=ipns-record&expired=true"
         return [self._read(target, "ipfs.ipns-record", MAX_RECORD)]
 
     def stream(self, root: CID, start: int | None = None) -> Generator[Block]:
-        """Yield the blocks of a CAR response, as `Streaming` describes.
-
-        Args:
-            root: Where to begin.
-            start: The offset in a file, or None for a whole DAG.
-        """
+        """Yield the blocks of a CAR response, as `Streaming` describes."""
         if time.monotonic() < self._no_streams_until:
             raise Unavailable(f"{self.url} sends no CAR streams")
         if not self._stream_slots.acquire(blocking=False):
@@ -243,26 +218,17 @@ class GatewayBlockstore(Blockstore):
     def get(self, cid: CID) -> bytes:
         """Return the block from the first gateway that sends the right data.
 
-        Args:
-            cid: The identifier of the block. An identity CID needs no request.
+        An identity CID needs no request.
         """
         data = inline(cid)  # an identity CID contains its data, so nobody has to be asked
         return data if data is not None else self._first(lambda remote: remote.get(cid))
 
     def size(self, cid: CID) -> int:
-        """Return the block's length from the first gateway that has it.
-
-        Args:
-            cid: The identifier of the block, of any version and codec.
-        """
+        """Return the block's length from the first gateway that has it."""
         return self._first(lambda remote: remote.size(cid))
 
     def records(self, name: str) -> list[bytes]:
-        """Return the IPNS records of all gateways that have one for a name, unverified.
-
-        Args:
-            name: An IPNS name as a string, such as "k51…".
-        """
+        """Return the IPNS records of all gateways that have one for a name, unverified."""
         records = []
         # All are asked, because the first to answer may have an old record. The list starts all
         # requests before the loop waits for one.
@@ -272,12 +238,7 @@ class GatewayBlockstore(Blockstore):
         return records
 
     def stream(self, root: CID, start: int | None = None) -> Generator[Block]:
-        """Yield blocks from the gateway that has answered last, as `Streaming` describes.
-
-        Args:
-            root: Where to begin.
-            start: The offset in a file, or None for a whole DAG.
-        """
+        """Yield blocks from the gateway that has answered last, as `Streaming` describes."""
         try:
             yield from self._stream(root, start)
         except Paused:
@@ -331,9 +292,7 @@ def in_thread(work: Callable[[], T]) -> Future[T]:
     """Start a request in a thread that nobody has to wait for.
 
     In a pool, an unresponsive server would occupy all threads, and delay the end of the process.
-
-    Args:
-        work: Starts at once, and cannot be cancelled. The future gets its result or its exception.
+    `work` starts at once, and cannot be cancelled.
     """
     future: Future[T] = Future()
 

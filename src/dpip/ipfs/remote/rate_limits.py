@@ -39,9 +39,8 @@ class Paused(RateLimited):
 class RateLimits:
     """The pauses of all gateways of a node or a command. Thread-safe.
 
-    Args:
-        patience: Seconds for which a gateway may refuse all requests before they fail.
-        announce: Gets a sentence for the user when the wait for a pause begins.
+    A gateway may refuse all requests for `patience` seconds before they fail. `announce` gets a
+    sentence for the user when the wait for a pause begins.
     """
 
     def __init__(self, patience: float, announce: Callable[[str], object] = lambda _: None) -> None:
@@ -57,8 +56,7 @@ class RateLimits:
     def retrying(self, ask: Callable[[], T]) -> T:
         """Return the result of a request, which is repeated after each pause. Raises RateLimited.
 
-        Args:
-            ask: Sends the request. Its other errors are raised at once.
+        Other errors of `ask` are raised at once.
         """
         began = time.monotonic()
         while True:

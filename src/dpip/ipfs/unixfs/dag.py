@@ -36,12 +36,7 @@ class ResolvedPath:
 
 
 def get(store: Blockstore, cid: CID) -> bytes:
-    """Return a block's data. Identity CIDs contain it themselves.
-
-    Args:
-        store: Asked for all other CIDs, and raises NotFound if it lacks the block.
-        cid: Of any codec; the data is not decoded.
-    """
+    """Return a block's data, or raise NotFound. Identity CIDs contain it themselves."""
     data = inline(cid)
     return store.get(cid) if data is None else data
 
@@ -53,21 +48,15 @@ def block_size(store: Blockstore, cid: CID) -> int:
 
 
 def load(store: Blockstore, cid: CID) -> nodes.UnixfsEntry:
-    """Return a block as a UnixFS entry. Raises NotFound or InvalidBlock.
-
-    Args:
-        store: Only the one block is read from it.
-        cid: Of a DAG-PB or raw block.
-    """
+    """Return a DAG-PB or raw block as a UnixFS entry. Raises NotFound or InvalidBlock."""
     return nodes.read(cid, get(store, cid))
 
 
 def children(cid: CID, block: bytes) -> list[CID]:
     """Return the CIDs that a block links to, in order.
 
-    Args:
-        cid: Gives the codec. Any other than DAG-PB, DAG-CBOR and raw raises InvalidBlock.
-        block: The encoded data. Its hash is not checked.
+    Raises InvalidBlock for any other codec than DAG-PB, DAG-CBOR and raw. The hash of `block` is
+    not checked.
     """
     codec = cid.codec
     if codec == DAG_PB:
@@ -82,19 +71,13 @@ def children(cid: CID, block: bytes) -> list[CID]:
 def named_links(block: bytes) -> Sequence[dagpb.Link]:
     """Return the links of a DAG-PB block, with their names and sizes. Raises InvalidBlock.
 
-    Args:
-        block: The encoded node. In a shard, the names still begin with their slots.
+    In a shard, the names still begin with their slots.
     """
     return dagpb.decode(block).links
 
 
 def entries(store: Blockstore, entry: nodes.UnixfsEntry) -> Iterator[dagpb.Link]:
-    """Yield the entries of a plain or sharded directory. Raises InvalidPath for other nodes.
-
-    Args:
-        store: Has the shards, if the directory is sharded.
-        entry: The directory's root, from `load`.
-    """
+    """Yield the entries of a plain or sharded directory. Raises InvalidPath for other nodes."""
     if entry.kind is nodes.Kind.HAMT:
         return _sharded_entries(BudgetedBlockstore(store), entry)
     if entry.kind is not nodes.Kind.DIRECTORY:
@@ -111,8 +94,7 @@ def _sharded_entries(store: BudgetedBlockstore, entry: nodes.UnixfsEntry) -> Ite
 def split(path: str) -> tuple[CID, tuple[str, ...]]:
     """Return the root and the segments of a path. Raises InvalidPath and LimitExceeded.
 
-    Args:
-        path: "/ipfs/<cid>/…" or "<cid>/…", without percent-encoding. Empty segments are ignored.
+    `path` is "/ipfs/<cid>/…" or "<cid>/…", without percent-encoding. Empty segments are ignored.
     """
     parts = path.removeprefix("/ipfs/").split("/")
     try:
@@ -128,13 +110,9 @@ def split(path: str) -> tuple[CID, tuple[str, ...]]:
 def resolve(store: Blockstore, root: CID, segments: Sequence[str]) -> ResolvedPath:
     """Resolve a path through UnixFS and DAG-CBOR. It ends at a block if it ends inside it.
 
-    Raises NoLink if the path does not exist, NotFound if a block is missing, and LimitExceeded if
-    the blocks on the way exceed a `WalkBudget`.
-
-    Args:
-        store: Has the blocks along the path.
-        root: Where the path begins.
-        segments: Decoded names, as from `split`. Without any, the result is the root.
+    `segments` are decoded names, as from `split`. Without any, the result is the root. Raises
+    NoLink if the path does not exist, NotFound if a block is missing, and LimitExceeded if the
+    blocks on the way exceed a `WalkBudget`.
     """
     store = BudgetedBlockstore(store)
     cid, roots = root, [root]

@@ -53,10 +53,7 @@ class Directory:
     Of a stored one, only the shards on the way to a change are read and written. Raises NotFound,
     or InvalidBlock if `cid` is not a directory.
 
-    Args:
-        store: Has the stored directory, and gets the new blocks.
-        cid: A plain or sharded directory. With None, the directory begins empty.
-        max_plain: The size of its block, in bytes, above which the directory is sharded.
+    The directory is sharded when its block has more than `max_plain` bytes.
     """
 
     def __init__(
@@ -78,12 +75,9 @@ class Directory:
             raise InvalidBlock(f"{cid} is not a directory")
 
     def set(self, name: str, cid: CID, tsize: int) -> None:
-        """Add or replace an entry. `tsize` is the total size of its blocks.
+        """Add or replace an entry. `tsize` is the total size of its blocks, in bytes.
 
-        Args:
-            name: One segment of a path; InvalidPath is raised for "", ".", ".." or a slash.
-            cid: The root of the file or directory.
-            tsize: The size of all its blocks, in bytes.
+        Raises InvalidPath if `name` is "", "." or "..", or has a slash.
         """
         if not name or "/" in name or name in {".", ".."}:
             raise InvalidPath(f"invalid file name {name!r}")
@@ -94,11 +88,7 @@ class Directory:
             self._has_shrunk |= len(encode_link(link)) < len(encode_link(replaced))
 
     def remove(self, name: str) -> None:
-        """Remove an entry, if it exists.
-
-        Args:
-            name: One segment of a path, as it was given to `set`.
-        """
+        """Remove an entry, if it exists."""
         if self._shard is None:
             self._plain.pop(name, None)
         else:

@@ -33,38 +33,24 @@ class Extent:
 
 
 def size(store: Blockstore, cid: CID) -> int:
-    """Return a file's length in bytes. Only reads the root block.
-
-    Args:
-        store: Needs to have only that block.
-        cid: The root of a UnixFS file, or a raw block.
-    """
+    """Return a file's length in bytes. Only reads the root block."""
     return dag.block_size(store, cid) if cid.codec == RAW else load_file(store, cid).size
 
 
 def read(store: Blockstore, cid: CID, start: int = 0, stop: int | None = None) -> Iterator[bytes]:
     """Yield a file's data from `start` up to `stop`, block by block.
 
-    Raises NotFound if a block is missing, InvalidBlock if sizes in the DAG are inconsistent, and
-    LimitExceeded if its nodes take far more work than their content explains (`WalkBudget`).
-
-    Args:
-        store: Has the blocks of the file. Only those for the range are read.
-        cid: The root of a UnixFS file, or a raw block.
-        start: The offset of the first byte.
-        stop: The offset after the last byte. None, or a larger one than the file has, is its end.
+    The byte at `stop` is not included. None, or an offset beyond the file, is its end. Only the
+    blocks for the range are read. Raises NotFound if a block is missing, InvalidBlock if sizes in
+    the DAG are inconsistent, and LimitExceeded if its nodes take far more work than their content
+    explains (`WalkBudget`).
     """
     for extent in extents(store, cid, start, stop):
         yield content(store, extent)
 
 
 def content(store: Blockstore, extent: Extent) -> bytes:
-    """Return the data of an extent.
-
-    Args:
-        store: Read only if the extent does not carry its data.
-        extent: One of the results of `extents`.
-    """
+    """Return the data of an extent. `store` is read only if the extent does not carry it."""
     if extent.data is not None:
         return extent.data
     block = dag.get(store, extent.cid)
@@ -79,11 +65,7 @@ def extents(
 ) -> Iterator[Extent]:
     """Yield the extents from `start` up to `stop`. Raw leaves are not read.
 
-    Args:
-        store: Has the inner nodes of the file.
-        cid: The root of a UnixFS file, or a raw block.
-        start: The offset of the first byte.
-        stop: The offset after the last byte. None, or a larger one than the file has, is its end.
+    The byte at `stop` is not included. None, or an offset beyond the file, is its end.
     """
     store = BudgetedBlockstore(store)
     entry = None if cid.codec == RAW else load_file(store, cid)

@@ -53,18 +53,13 @@ def digits(fanout: int) -> int:
 def prefix_length(shard: nodes.UnixfsEntry) -> int:
     """Return how many characters of a shard's link names are the slot. Raises InvalidBlock.
 
-    Args:
-        shard: A node of a sharded directory, from `load`. With 256 slots, the result is 2.
+    With 256 slots, the result is 2.
     """
     return digits(width(shard))
 
 
 def hash_name(name: str) -> int:
-    """Return the 64-bit hash of a name, which selects its slots.
-
-    Args:
-        name: One entry of a directory. It is hashed as UTF-8, with MurmurHash3.
-    """
+    """Return the 64-bit MurmurHash3 of a name in UTF-8, which selects its slots."""
     return murmur3(name.encode("utf-8", "surrogateescape"))
 
 

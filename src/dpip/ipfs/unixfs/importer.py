@@ -45,9 +45,8 @@ class Profile:
     The defaults are `unixfs-v1-2025` (https://specs.ipfs.tech/ipips/ipip-0499/). As there, CIDs
     have version 1, and leaves are raw blocks.
 
-    Args:
-        chunker: As for `ipfs add --chunker`, in bytes: "size-N", "rabin", "rabin-AVG" or
-            "rabin-MIN-AVG-MAX"; or dpip's own "fastcdc-AVG".
+    `chunker` is as for `ipfs add --chunker`, in bytes: "size-N", "rabin", "rabin-AVG" or
+    "rabin-MIN-AVG-MAX"; or dpip's own "fastcdc-AVG".
     """
 
     chunker: str = "size-1048576"
@@ -62,13 +61,7 @@ UNIXFS_V1_2025 = Profile()
 
 @dataclass(frozen=True, slots=True)
 class Leaf:
-    """A leaf, and its position in the file.
-
-    Args:
-        cid: Of a raw block.
-        offset: Bytes of the file before it.
-        length: In bytes.
-    """
+    """A raw leaf, and its position in the file, in bytes."""
 
     cid: CID
     offset: int
@@ -99,10 +92,8 @@ class _Subtree:
 class FileHasher:
     """Converts a stream to a UnixFS file.
 
-    Args:
-        profile: The chunker and the layout, which determine the CID.
-        sink: Called in the caller's thread with each block: leaves in file order, children before
-            parents. Without it, only CIDs are calculated.
+    `sink` is called in the caller's thread with each block: leaves in file order, children before
+    parents. Without it, only CIDs are calculated.
     """
 
     def __init__(self, profile: Profile = UNIXFS_V1_2025, sink: Sink | None = None) -> None:
@@ -115,11 +106,7 @@ class FileHasher:
         self._size = 0
 
     def update(self, data: bytes) -> None:
-        """Add data. It must not be changed afterwards.
-
-        Args:
-            data: The next bytes of the file, in a piece of any size.
-        """
+        """Add data. It must not be changed afterwards."""
         for chunk in self._splitter.push(data):
             if len(self._pending) >= PENDING:
                 self._take(*self._pending.popleft())
@@ -162,10 +149,8 @@ def layout(
 ) -> UnixfsFile:
     """Return a file over consecutive leaves. The balanced layout needs at least one.
 
-    Args:
-        leaves: In file order, without gaps.
-        profile: Its `max_links` and `trickle` shape the tree. Its chunker is not used.
-        sink: Called with each inner node, children before parents.
+    The chunker of `profile` is not used. `sink` is called with each inner node, children before
+    parents.
     """
     level = [_Subtree(leaf.cid, leaf.length, leaf.length) for leaf in leaves]
     nodes: list[Block] = []

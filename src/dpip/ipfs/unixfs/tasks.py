@@ -19,11 +19,9 @@ async def run_walk(
 ) -> T:
     """Return the result of a function that reads blocks. If this is cancelled, its walks end.
 
-    Args:
-        threads: Runs the function. None is the default pool of the event loop.
-        work: Its exceptions are raised here.
-        after_work: Called in the event loop once the thread is free again. After a cancellation
-            that is later than this function ends, because a walk stops only between two blocks.
+    With None for `threads`, it runs in the default pool of the event loop. `after_work` is called
+    in the loop once the thread is free again. After a cancellation that is later than this function
+    ends, because a walk stops only between two blocks.
     """
     import asyncio  # noqa: PLC0415 - slow, and most commands that read blocks need no event loop
 

@@ -33,10 +33,8 @@ MAX_COMPARED_BLOCKS, MAX_COMPARED_SIZE = 20_000, 32 * 2**20
 def walk(store: Blockstore, root: CID, seen: set[bytes] | None = None) -> Iterator[Block]:
     """Yield the blocks of a DAG, depth-first. Raises NotFound at the first missing block.
 
-    Args:
-        store: Read one block at a time, as they are yielded.
-        root: The first block.
-        seen: Multihashes of blocks to leave out, with all below them. Visited blocks are added.
+    Blocks are read one at a time, as they are yielded. `seen` has the multihashes of blocks to
+    leave out, with all below them. Visited blocks are added to it.
     """
     store = BudgetedBlockstore(store, WalkBudget(MAX_BLOCKS, inf))
     seen = set() if seen is None else seen
@@ -99,11 +97,6 @@ def changed_entries(store: Blockstore, old: CID, new: CID) -> Iterator[str]:
 
     Names may be repeated. Raises NotFound, InvalidBlock, InvalidPath if a CID is not a
     directory, and LimitExceeded if the two differ too much to be compared.
-
-    Args:
-        store: Has the blocks of both directories.
-        old: The earlier directory, plain or sharded.
-        new: The later one.
     """
     budget = WalkBudget(MAX_COMPARED_BLOCKS, MAX_COMPARED_SIZE)
     return _changed(BudgetedBlockstore(store, budget), old, new, 0)

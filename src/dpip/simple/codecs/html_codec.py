@@ -50,11 +50,7 @@ _TEXT_ENDS = {
 
 
 class HtmlPage:
-    """The files of a page with their URLs as written, its `base`, `meta` elements and serial.
-
-    Args:
-        text: The decoded HTML of a project page (PEP 503) or of a page of links.
-    """
+    """The files of a page with their URLs as written, its `base`, `meta` elements and serial."""
 
     def __init__(self, text: str) -> None:
         """Raises UpstreamInvalid if the page has an unsupported API version."""
@@ -127,15 +123,11 @@ def _unescape(text: str) -> str:
 def decode_html_page(
     raw: bytes, *, name: str, base_url: str = "", charset: str = "utf-8"
 ) -> Project:
-    """Decode a project page. `name` is the requested project.
+    """Decode an uncompressed project page. Relative URLs are resolved against `base_url`.
 
-    Raises UpstreamInvalid if the page is not text, or has an unsupported API version.
-
-    Args:
-        raw: The uncompressed body of the page.
-        name: The name that the result gets, because HTML pages have no field for it.
-        base_url: The URL against which relative links are resolved.
-        charset: The encoding from the Content-Type header.
+    The result gets `name`, because HTML pages have no field for it. `charset` is that of the
+    Content-Type header. Raises UpstreamInvalid if the page is not text, or has an unsupported API
+    version.
     """
     try:
         page = HtmlPage(raw.decode(charset))
@@ -179,11 +171,7 @@ def _metadata(attributes: Mapping[str, str]) -> dict[str, str] | None:
 
 
 def encode_html_page(project: Project) -> bytes:
-    """Encode a project page as HTML 5, with one line for each file.
-
-    Args:
-        project: The page, whose files have the URLs that the links are to have.
-    """
+    """Encode a project page as HTML 5, with one line for each file, which links to its URL."""
     name = escape(project.name)
     meta = [("pypi:repository-version", project.api_version)]
     if project.status != "active" or project.status_reason is not None:
@@ -233,11 +221,7 @@ def _fragment(hashes: Mapping[str, str]) -> str:
 
 
 def encode_html_entry(entry: ProjectEntry) -> bytes:
-    """Encode an entry of the project list.
-
-    Args:
-        entry: The project, whose link is its normalized name.
-    """
+    """Encode an entry of the project list. Its link is the normalized name."""
     return f'    <a href="{normalize(entry.name)}/">{escape(entry.name)}</a><br>\n'.encode()
 
 

@@ -103,13 +103,10 @@ _encoder = msgspec.json.Encoder()
 
 
 def decode_json_page(raw: bytes, *, base_url: str = "") -> Project:
-    """Decode a project page. Relative URLs are resolved against `base_url`.
+    """Decode an uncompressed project page (PEP 691).
 
-    Raises UpstreamInvalid if it is not a project page of API version 1.
-
-    Args:
-        raw: The uncompressed body of the page, in JSON (PEP 691).
-        base_url: The URL from which the page came, after redirects.
+    Relative URLs are resolved against `base_url`, from which the page came after redirects. Raises
+    UpstreamInvalid if it is not a project page of API version 1.
     """
     page = _decode(raw)
     if page.name is None:
@@ -139,9 +136,6 @@ def decode_files(raw: bytes) -> tuple[list[File], list[DroppedFile], str]:
     """Decode only a page's files, those that are dropped, and the project's status (PEP 792).
 
     The URLs stay as they are written. Raises UpstreamInvalid.
-
-    Args:
-        raw: The uncompressed body of the page, in JSON (PEP 691).
     """
     page = _decode(raw)
     if page.files is msgspec.UNSET:
@@ -165,11 +159,7 @@ def _usable(rows: list[_File]) -> list[_File]:
 
 
 def decode_file(row: object) -> File:
-    """Decode a file object of a project page. Raises UpstreamInvalid.
-
-    Args:
-        row: One parsed element of the page's `files` (PEP 691), which is validated here.
-    """
+    """Validate and decode a parsed file object of a project page. Raises UpstreamInvalid."""
     try:
         item = msgspec.convert(row, _File)
     except msgspec.ValidationError as error:
@@ -241,12 +231,8 @@ def absolute(base_url: str, url: str) -> str:
 def encode_json_page(project: Project, served_at: Sequence[str] | None = None) -> bytes:
     """Encode a project page. The API version depends on whether all sizes are known (PEP 700).
 
-    `served_at` are the URLs of the files on a node. There, all readable wheels have a metadata file
-    (PEP 658), because the node can read it from the wheel.
-
-    Args:
-        project: The page with all files that are to be listed.
-        served_at: One URL for each file, in order; None keeps their own.
+    `served_at` are the URLs of the files on a node, in order; None keeps their own. On a node, all
+    readable wheels have a metadata file (PEP 658), because the node can read it from the wheel.
     """
     rows = list(map(_sent, project.files))
     if served_at is not None:
@@ -275,11 +261,7 @@ def encode_json_page(project: Project, served_at: Sequence[str] | None = None) -
 
 
 def encode_file(file: File) -> dict[str, object]:
-    """Encode a file object of a project page.
-
-    Args:
-        file: The file, whose URL is written as it is.
-    """
+    """Encode a file object of a project page, with its URL as it is."""
     row: dict[str, object] = msgspec.to_builtins(_sent(file))
     return row
 

@@ -113,12 +113,7 @@ class HtmlListReader(HTMLParser):
         self._entries: list[ProjectEntry] = []
 
     def handle_starttag(self, tag: str, attrs: Sequence[tuple[str, str | None]]) -> None:
-        """Add the project that a link points to.
-
-        Args:
-            tag: The name of the element in lower case; only "a" counts.
-            attrs: Its attributes as (name, value), as `HTMLParser` passes them.
-        """
+        """Add the project that a link points to."""
         if tag != "a":
             return
         try:
@@ -131,11 +126,7 @@ class HtmlListReader(HTMLParser):
 
     # The method of the base class returns None.
     def feed(self, data: bytes) -> Sequence[ProjectEntry]:  # type: ignore[override]
-        """Return the entries that this data completes.
-
-        Args:
-            data: The next bytes of the list, which may end anywhere.
-        """
+        """Return the entries that this data completes. `data` may end anywhere."""
         return self._take(data, final=False)
 
     def finish(self) -> Sequence[ProjectEntry]:

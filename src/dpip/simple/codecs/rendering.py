@@ -52,11 +52,7 @@ class RenderedPage:
 
 
 def file_key(file: File) -> str:
-    """Return the key of a file in served URLs.
-
-    Args:
-        file: A file of a page. Its key is its SHA-256, or without one is made from its URL.
-    """
+    """Return the key of a file in served URLs: its SHA-256, or else one made from its URL."""
     if sha256 := file.sha256:
         return sha256
     # Signatures in a query change, while a hash identifies the file.
@@ -65,11 +61,7 @@ def file_key(file: File) -> str:
 
 
 def file_keys(files: Sequence[File]) -> list[str]:
-    """Return `file_key` of each file.
-
-    Args:
-        files: The files of a page. The result has the same order.
-    """
+    """Return `file_key` of each file, in order."""
     return [file.hashes.get("sha256") or file_key(file) for file in files]
 
 
@@ -79,11 +71,7 @@ def is_file_key(text: str) -> bool:
 
 
 def served_urls(files: Sequence[File]) -> list[str]:
-    """Return the URLs of files on the node, relative to the project page.
-
-    Args:
-        files: The files of a page. The result has the same order.
-    """
+    """Return the URLs of files on the node, in order and relative to the project page."""
     names = [file.filename for file in files]
     if "".join(names).encode().translate(None, _UNRESERVED):
         names = list(map(quote, names))
@@ -91,13 +79,10 @@ def served_urls(files: Sequence[File]) -> list[str]:
 
 
 def render(project: Project, urls: Sequence[str] | None = None) -> RenderedPage:
-    """Render a page with a URL for each file; by default, the node's own.
+    """Render a page with `urls` for its files, in order; by default, the node's own.
 
-    Call it in a thread if there are thousands of files.
-
-    Args:
-        project: The page. If it is quarantined, no file is listed.
-        urls: One URL for each of its files, in order.
+    If the project is quarantined, no file is listed. Call it in a thread if there are thousands of
+    files.
     """
     if project.status == "quarantined":
         project, urls = replace(project, files=()), ()

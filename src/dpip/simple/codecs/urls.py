@@ -23,12 +23,7 @@ _IN_PLAIN_URLS = f"{ascii_letters}{digits}._~%+!/@:-".encode()
 
 
 def join_url(base: str, url: str) -> str:
-    """Return the same as `urljoin`, or raise ValueError as it does.
-
-    Args:
-        base: The URL of the page.
-        url: A link on it, absolute or relative.
-    """
+    """Return the same as `urljoin`, or raise ValueError as it does."""
     if _ABSOLUTE.fullmatch(url):
         return url
     climbs, last, below = url.rpartition("../")

@@ -112,11 +112,8 @@ class RequestedFile:
     def of(cls, request: Request, key: str, filename: str) -> RequestedFile:
         """Return a file as a request asks for it.
 
-        Args:
-            request: The client's HTTP request, whose Cache-Control may forbid asking other servers.
-            key: The key of the file in the node's URLs (`file_key`), usually its SHA-256 in
-                hexadecimal.
-            filename: The name of the file without a folder, such as "lamp-1.0.tar.gz".
+        The Cache-Control of `request` may forbid asking other servers. `key` is the file's
+        `file_key`.
         """
         only_stored = ONLY_CACHED in (header(request, b"cache-control") or "").lower()
         return cls(key, filename, only_stored)
@@ -385,15 +382,10 @@ async def _read_remote(file: BinaryIO, length: int) -> bytes:
 async def file_chunks(
     file: BinaryIO, offset: int, count: int, *, is_local: bool
 ) -> AsyncGenerator[bytes]:
-    """Yield `count` bytes of a file. Raises FileNotFound if it is shorter.
+    """Yield `count` bytes of a file from `offset` on. Raises FileNotFound if it is shorter.
 
-    A local file is read in the event loop, because a thread would cost more than the read.
-
-    Args:
-        file: A seekable file, which the caller closes.
-        offset: The position of the first byte, counted from 0.
-        count: The exact number of bytes to yield.
-        is_local: Whether it is on a local disk; otherwise it is read in a thread.
+    The caller closes `file`, which must be seekable. A local file is read in the event loop,
+    because a thread would cost more than the read; any other in a thread.
     """
     file.seek(offset)
     while count:

@@ -95,9 +95,7 @@ class FileServer:
     async def answer(self, request: Request, file: RequestedFile) -> Response:
         """Return a file. Raises FileNotFound, BadRequest and the errors of the source.
 
-        Args:
-            request: The client's HTTP request, which may be conditional or ask for a range.
-            file: The key and the name from the request's path.
+        `request` may be conditional, or ask for a range.
         """
         key, filename = file.key, file.filename
         if not filename:

@@ -30,12 +30,9 @@ MEDIA_TYPE = "application/vnd.pypi.integrity.v1+json"
 async def provenance_of_download(
     find: Callable[[str, str], Awaitable[bytes]], request: Request, file: RequestedFile
 ) -> Response:
-    """Answer for a file of another index. `find` returns its provenance by key and name.
+    """Answer for a file of another index.
 
-    Args:
-        find: Returns the provenance object (PEP 740) as JSON.
-        request: The client's HTTP request.
-        file: The distribution that the request is about.
+    `find` returns its provenance object (PEP 740) as JSON, by key and name.
     """
     # Another web site must start no download.
     if not is_file_key(file.key) or request.get(CROSS_SITE):
@@ -46,11 +43,9 @@ async def provenance_of_download(
 async def provenance_of_upload(
     find: Callable[[str], str | None], _request: Request, filename: str
 ) -> Response:
-    """Answer for an uploaded file. `find` returns its attestations as a JSON list, or None.
+    """Answer for an uploaded file.
 
-    Args:
-        find: Called with the name of the file.
-        filename: The name of the file without a folder, such as "lamp-1.0.tar.gz".
+    `find` gets its name, and returns its attestations as a JSON list, or None.
     """
     if (attestations := find(filename)) is None:
         raise FileNotFound(f"no provenance for {filename[:200]!r}")

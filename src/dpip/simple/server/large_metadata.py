@@ -39,10 +39,7 @@ class LargeMetadata:
     ) -> WheelMetadata:
         """Return what `read` returns for the wheel with this key, and raise what it raises.
 
-        Args:
-            request: If its client goes away while it waits, this raises ConnectionResetError.
-            key: The key of the wheel in the node's URLs.
-            read: Returns the wheel's metadata.
+        Raises ConnectionResetError if the client of `request` goes away while it waits.
         """
         if size := self._sizes.get(key):
             turn = await self._turns.take_while_connected(request)

@@ -65,10 +65,8 @@ class NoVulnerabilityData(DpipError):
 class JsonResponses:
     """Answers requests for the JSON API from project pages.
 
-    Args:
-        pages: Returns the pages that this client may see.
-        read_metadata: Returns the metadata of a file by its key and name. Without it, single
-            versions are not described.
+    `pages` are those that this client may see. `read_metadata` returns the metadata of a file by
+    its key and name. Without it, single versions are not described.
     """
 
     def __init__(self, pages: PageSource, read_metadata: ReadMetadata | None = None) -> None:
@@ -120,10 +118,7 @@ class JsonResponses:
         It has all files even during an outage: tools copy them into lock files, and poetry caches
         them for ever.
 
-        Args:
-            request: The client's HTTP request, whose User-Agent says whether it writes lock files.
-            name: The project's name from the path, in any spelling.
-            version: The version to describe; empty for the whole project.
+        The arguments are those of `answer`.
         """
         if version and not (self._read_metadata and agent_of(request).locks_all_files):
             raise NoVulnerabilityData("this node does not know all about a release")

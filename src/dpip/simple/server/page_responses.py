@@ -70,8 +70,7 @@ _CONTROL = re.compile(rb"[\x00-\x20\x7f]")
 class RenderedPages:
     """Answers with pages that have the node's own links, and keeps those that were sent lately.
 
-    Args:
-        workers: The turns and threads for large pages, which all handlers of a node share.
+    All handlers of a node share its `workers`.
     """
 
     def __init__(self, workers: PageWorkers) -> None:
@@ -82,9 +81,7 @@ class RenderedPages:
     async def get(self, request: Request, page: Page) -> RenderedPage:
         """Return a page, which is decoded and rendered only once. Raises UpstreamInvalid.
 
-        Args:
-            request: The client's HTTP request, which may have to wait for a turn.
-            page: A page after all filters.
+        `page` has passed all filters. `request` may have to wait for a turn.
         """
         if (rendered := self._pages.get((page.content.version, None))) is not None:
             return rendered
@@ -146,8 +143,6 @@ async def page_response(
     """Return a page in the format that the client prefers, or 304 if the client has it.
 
     Args:
-        request: The client's HTTP request, with Accept, Accept-Encoding and If-None-Match.
-        page: The result of `render`.
         run: Runs the work for an encoding that the page lacks so far.
         is_stale: Whether the index has failed to confirm the page, so that clients must ask again.
         max_age: Seconds for which clients other than pip may cache it.
@@ -218,11 +213,8 @@ async def redirect_to_root(_request: Request) -> Response:
 def page_request(request: Request, name: str, confirmed_since: float | None = None) -> PageRequest:
     """Return what a client needs of the page of a normalized name. Raises for an invalid name.
 
-    Args:
-        request: The client's HTTP request, whose User-Agent and Cache-Control are read.
-        name: The normalized name of the project (PEP 503).
-        confirmed_since: When the client's install began, in seconds since the epoch; None if that
-            is unknown.
+    The User-Agent and Cache-Control of `request` are read. `confirmed_since` is when the client's
+    install began, in seconds since the epoch; None if that is unknown.
     """
     if not is_valid_name(name):
         raise _unknown(name)
@@ -243,8 +235,7 @@ def page_request(request: Request, name: str, confirmed_since: float | None = No
 def freshness_of(request: Request) -> Freshness:
     """Return how current a page must be, by the Cache-Control header of a request.
 
-    Args:
-        request: The client's HTTP request. Without that header, a recent page will do.
+    Without that header, a recent page will do.
     """
     directives = (header(request, b"cache-control") or "").lower().split(",")
     wanted = set(map(str.strip, directives))
@@ -299,11 +290,8 @@ def _is_local(request: Request) -> bool:
 def redirect_to_normalized(request: Request, written: str) -> Response | None:
     """Return a redirect, unless the last part of a page's path is a normalized name with a slash.
 
-    The target is relative, so it works under any host name.
-
-    Args:
-        request: The client's HTTP request, whose query is kept.
-        written: The last part of its path, such as "Flask" or "flask/".
+    `written` is that part, such as "Flask" or "flask/". The target keeps the query. It is relative,
+    so it works under any host name.
     """
     name, has_slash = written.removesuffix("/"), written.endswith("/")
     if has_slash and name == normalize(name):
@@ -327,8 +315,7 @@ def _unknown(name: str) -> ProjectNotFound | BadRequest:
 def naming_outage(response: Response) -> Response:
     """Say in a response that the node has answered for a host that is down.
 
-    Args:
-        response: It is changed in place, and only if its status is 200.
+    `response` is changed in place, and only if its status is 200.
     """
     if response.status_code == 200 and STALE_MARK not in response.headers:
         for name, value in STALE.items():

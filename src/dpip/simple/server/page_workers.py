@@ -42,21 +42,14 @@ class PageWorkers:
         Do not wait for upstream or for a second turn inside it. Entering it raises
         ConnectionResetError if the client goes away while it waits.
 
-        Args:
-            request: The client's HTTP request, whose body must have been read.
-            page: The page that the work is about.
+        The body of `request` must have been read.
         """
         if page.content.size <= LARGE_PAGE:
             return contextlib.nullcontext(asyncio.to_thread)
         return self._workers.turn(request)
 
     def with_turns(self, request: Request, wanted: PageRequest) -> PageRequest:
-        """Return a request for a page whose filters work in the turns of an HTTP client.
-
-        Args:
-            request: The client's HTTP request.
-            wanted: What that client needs of the page.
-        """
+        """Return a request for a page whose filters work in the turns of an HTTP client."""
         return replace(wanted, turn=partial(self._turn_of_filter, request))
 
     @contextlib.asynccontextmanager
@@ -70,10 +63,7 @@ class PageWorkers:
     async def run(self, request: Request, page: Page, work: Callable[[], T]) -> T:
         """Call a function that blocks, in a `turn` of its own, and return its result.
 
-        Args:
-            request: The client's HTTP request, whose body must have been read.
-            page: The page that the work is about.
-            work: Its exceptions are raised here.
+        The body of `request` must have been read.
         """
         async with self.turn(request, page) as run:
             return await run(work)

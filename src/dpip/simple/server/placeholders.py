@@ -59,9 +59,7 @@ class ReleaseWithheld(DpipError):
 def tool_for_placeholders(request: Request, page: Page) -> Tool | None:
     """Return the client's tool if a page needs placeholders, and the client is known to skip them.
 
-    Args:
-        request: The client's HTTP request, whose User-Agent names the tool.
-        page: A page after all filters, which may have withheld releases.
+    `page` has passed all filters. The User-Agent of `request` names the tool.
     """
     agent = agent_of(request)
     return agent.tool if page.withheld_releases and agent.skips_placeholders else None
@@ -72,11 +70,8 @@ def render_with_placeholders(
 ) -> RenderedPage:
     """Render a page as `render` does, with placeholders whose links start with `folder`. Blocks.
 
-    Args:
-        page: A page with withheld releases.
-        tool: The result of `tool_for_placeholders`.
-        urls: One URL for each real file, in order. Default: the node's own.
-        folder: The prefix for the links of placeholders; empty for links relative to the page.
+    `tool` is from `tool_for_placeholders`. With an empty `folder`, the links are relative to the
+    page.
     """
     project, placeholders = page.content.project, _placeholders(page)
     offered = set(filter(None, (parse_version(version_in(x.filename)) for x in project.files)))
@@ -107,11 +102,7 @@ def _changes_no_choice(withheld: Version, offered: Collection[Version]) -> bool:
 
 
 def project_of_placeholder(path: str) -> str | None:
-    """Return the project, if a path ends with the name of a placeholder or of its metadata.
-
-    Args:
-        path: The path of a request, of which only the last part counts.
-    """
+    """Return the project, if a path ends with the name of a placeholder or of its metadata."""
     filename = path.rpartition("/")[2].removesuffix(_METADATA)
     name = project_from_filename(filename) if filename.endswith(_SUFFIX) else None
     return name if name and is_valid_name(name) else None
@@ -120,11 +111,7 @@ def project_of_placeholder(path: str) -> str | None:
 async def answer_for_placeholder(pages: PageSource, name: str, path: str) -> Response:
     """Return the metadata of a placeholder. For the wheel, raises ReleaseWithheld.
 
-    Args:
-        pages: Returns the pages that this client may see.
-        name: The project, from `project_of_placeholder`.
-        path: The path of the request, which ends with the placeholder's name or that of its
-            metadata.
+    `name` is the project that `project_of_placeholder` finds in the request's `path`.
     """
     filename = path.rpartition("/")[2].removesuffix(_METADATA)
     for version, file in _placeholders(await pages.get(PageRequest(name))).items():

@@ -36,12 +36,8 @@ CHECKS, CHECKS_PER_CLIENT = 2, 1
 class UploadServer:
     """Authenticates the client, writes its file to a temporary directory, and hands it on.
 
-    Args:
-        tokens: Says what the token of a client may upload.
-        uploads: Stores each file that has passed the checks.
-        scratch: The folder for temporary files. It must be on the same file system as the store, so
-            that accepted files can be moved without copying.
-        max_file_size: The limit for one file, in bytes.
+    `scratch` is the folder for temporary files. It must be on the same file system as the store, so
+    that accepted files can be moved without copying. `max_file_size` is in bytes.
     """
 
     def __init__(
@@ -56,11 +52,7 @@ class UploadServer:
         self._form_thread = ThreadPoolExecutor(1, "upload-form")
 
     async def answer(self, request: Request) -> Response:
-        """Answer one request.
-
-        Args:
-            request: A POST with a token and a multipart form, as twine sends it.
-        """
+        """Answer a POST with a token and a multipart form, as twine sends it."""
         try:
             require_method(request, POST)
             warning = await self._receive(request)

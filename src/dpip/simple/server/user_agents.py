@@ -12,9 +12,5 @@ if TYPE_CHECKING:
 
 
 def agent_of(request: Request) -> UserAgent:
-    """Return what is known about the client of a request.
-
-    Args:
-        request: The client's HTTP request; its User-Agent decides.
-    """
+    """Return what is known about the client of a request."""
     return user_agent(header(request, b"user-agent") or "")
