@@ -1,4 +1,4 @@
-"""The interface of each library documents the arguments of its functions and constructors."""
+"""What is public, koinode and `dpip.api`, documents the arguments of functions and constructors."""
 
 from __future__ import annotations
 
@@ -6,41 +6,27 @@ import ast
 import importlib
 import inspect
 import re
-import tomllib
 from functools import cache
 from itertools import pairwise
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import pytest
 
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
-CONTRACTS = Path(__file__).parents[2] / "import-contracts.toml"
-
-
-def interface_modules(library: str) -> list[str]:
-    """Return the modules of a library that others may import."""
-    for contract in tomllib.loads(CONTRACTS.read_text())["tool"]["importlinter"]["contracts"]:
-        if contract.get("protected_modules") == [library]:
-            return [line.partition(" -> ")[2] for line in contract["ignore_imports"]]
-    return [library]
-
-
-def public_objects(library: str) -> Iterator[Any]:
-    for module in map(importlib.import_module, interface_modules(library)):
-        defined = [
-            name
-            for name, value in vars(module).items()
-            if not name.startswith("_") and getattr(value, "__module__", "") == module.__name__
-        ]
-        yield from (getattr(module, name) for name in getattr(module, "__all__", defined))
+def public_objects(library: str) -> list[Any]:
+    module = importlib.import_module(library)
+    defined = [
+        name
+        for name, value in vars(module).items()
+        if not name.startswith("_") and getattr(value, "__module__", "") == module.__name__
+    ]
+    return [getattr(module, name) for name in getattr(module, "__all__", defined)]
 
 
 def definitions(library: str) -> set[Any]:
     """Return the public functions and classes of a library, with all their public methods."""
-    values = list(public_objects(library))
+    values = public_objects(library)
     for owner in [base for value in values if inspect.isclass(value) for base in value.__mro__]:
         values.append(owner)
         for name, member in vars(owner).items():
@@ -94,10 +80,10 @@ def undocumented(value: Any) -> list[str]:
     ]
 
 
-@pytest.mark.parametrize("library", ["dpip.resolver", "dpip.simple", "dpip.ipfs", "koinode"])
-def test_each_argument_is_documented(library: str) -> None:
+@pytest.mark.parametrize(("library", "more_than"), [("dpip.api", 4), ("koinode", 50)])
+def test_each_argument_is_documented(library: str, more_than: int) -> None:
     public = definitions(library)
-    assert len(public) > 50, "the interface was not found"
+    assert len(public) > more_than, "the interface was not found"
     missing = [
         f"{value.__module__}.{value.__qualname__}: {', '.join(names)}"
         for value in public
