@@ -20,10 +20,8 @@ class RangeReader(io.RawIOBase):
     Reading a wheel's metadata takes a few small ranges. Sending the wheel takes one small range,
     and then one for all the rest.
 
-    Args:
-        read: Yields the bytes from a start offset up to a stop offset, in pieces. It may end
-            early after the first piece, and is then called again.
-        size: The length of the file in bytes.
+    `read` yields the bytes from a start offset up to a stop offset, in pieces. It may end early
+    after the first piece, and is then called again. `size` is the length of the file in bytes.
     """
 
     def __init__(self, read: Callable[[int, int], Iterable[bytes]], size: int) -> None:

@@ -55,12 +55,7 @@ class StoredArchive:
     """Whether the store keeps this archive even after `delete`, so that evicting it is no use."""
 
     def read(self, offset: int = 0, length: int = -1) -> bytes:
-        """Return a range of the bytes, or all.
-
-        Args:
-            offset: The position of the first byte, counted from 0.
-            length: The most bytes to return; -1 for all up to the end.
-        """
+        """Return at most `length` bytes from `offset` on; -1 means all up to the end."""
         with self.open() as file:
             file.seek(offset)
             return file.read(length)
@@ -96,7 +91,8 @@ class StoredArchive:
 class ArchiveStore(Protocol):
     """Stores complete archives. Methods may be called from any thread and process.
 
-    Errors are raised as OSError, with `errno.ENOSPC` if the store is full.
+    A `sha256` is in lower-case hexadecimal. Errors are raised as OSError, with `errno.ENOSPC` if
+    the store is full.
     """
 
     @property
@@ -108,10 +104,6 @@ class ArchiveStore(Protocol):
         """Return an archive; `filename` is a hint that makes it faster.
 
         Event loops call this: a remote store has to remember what it holds.
-
-        Args:
-            sha256: The SHA-256 of the archive in lower-case hexadecimal.
-            filename: Its probable file name, which saves a search.
         """
         ...
 
@@ -121,20 +113,12 @@ class ArchiveStore(Protocol):
         It is visible only once it is complete, and survives a power cut from then on. After an
         error the source is still there. Raises InvalidArgument for a name that is a path.
 
-        Args:
-            source: The file to move, in the store's `scratch` folder.
-            sha256: The SHA-256 of the archive in lower-case hexadecimal, which the caller has
-                verified.
-            filename: The archive's file name, without a folder.
+        `source` is in the store's `scratch` folder, and the caller has verified its hash.
         """
         ...
 
     def delete(self, sha256: str) -> None:
-        """Remove an archive; no error if there is none.
-
-        Args:
-            sha256: The SHA-256 of the archive in lower-case hexadecimal.
-        """
+        """Remove an archive; no error if there is none."""
         ...
 
     def __iter__(self) -> Iterator[StoredArchive]:
@@ -153,10 +137,7 @@ class RemoteStoreError(OSError):
 class LocalArchives:
     """Archives in a folder, as `whole/ab/<sha256>/<filename>`; partial files in `arriving/`.
 
-    The folders are made when they are first needed.
-
-    Args:
-        root: The parent of `whole/` and `arriving/`. It need not exist.
+    The folders, `root` too, are made when they are first needed.
     """
 
     def __init__(self, root: Path) -> None:
@@ -171,12 +152,7 @@ class LocalArchives:
         return self._scratch
 
     def find(self, sha256: str, filename: str | None = None) -> StoredArchive | None:
-        """Return an archive: one `stat` if `filename` is its name.
-
-        Args:
-            sha256: The SHA-256 of the archive in lower-case hexadecimal.
-            filename: Its probable file name, which saves a search.
-        """
+        """Return an archive: one `stat` if `filename` is its name."""
         if not is_sha256(sha256):
             return None
         # Text, because each request looks several times, and a Path costs more than the `stat`.
@@ -202,14 +178,7 @@ class LocalArchives:
         return found[0] if found else None
 
     def put(self, source: Path, sha256: str, filename: str) -> StoredArchive:
-        """Move a finished file in: fsync, then one atomic rename.
-
-        Args:
-            source: The file to move, in the store's `scratch` folder.
-            sha256: The SHA-256 of the archive in lower-case hexadecimal, which the caller has
-                verified.
-            filename: The archive's file name, without a folder.
-        """
+        """Move a finished, verified file in from `scratch`: fsync, then one atomic rename."""
         check_names(sha256, filename)
         folder = inside(self._whole, sha256[:2], sha256)
         # The name of each new folder has to reach the disk too, or a power cut loses the archive.
@@ -226,11 +195,7 @@ class LocalArchives:
         return local_archive(path, sha256, about)
 
     def delete(self, sha256: str) -> None:
-        """Remove an archive. Its folder stays, because another process may be putting it back.
-
-        Args:
-            sha256: The SHA-256 of the archive in lower-case hexadecimal.
-        """
+        """Remove an archive. Its folder stays, because another process may be putting it back."""
         if is_sha256(sha256):
             for path in _entries(inside(self._whole, sha256[:2], sha256)):
                 remove(path, self.scratch)
@@ -240,11 +205,7 @@ class LocalArchives:
         return self.all_except(())
 
     def all_except(self, hashes: Container[str]) -> Iterator[StoredArchive]:
-        """Yield the other archives in order of their hash, without opening the folders of these.
-
-        Args:
-            hashes: The SHA-256 of each archive to skip, in lower-case hexadecimal.
-        """
+        """Yield the other archives in order of their hash, without opening the folders of these."""
         for folder in (f for prefix in _entries(self._whole) for f in _entries(prefix)):
             if folder.name not in hashes and (archive := self.find(folder.name)) is not None:
                 yield archive

@@ -26,10 +26,8 @@ class TarContent(NamedTuple):
 def read_tar(file: BinaryIO, max_unpacked: int) -> Iterator[TarContent]:
     """Yield the regular files. A name that occurs twice is yielded twice.
 
-    Args:
-        file: The archive, which is read once from its current position. So read each member before
-            you take the next.
-        max_unpacked: The most bytes that the archive may have when it is decompressed.
+    `file` is read once from its current position, so read each member before you take the next. It
+    may have at most `max_unpacked` bytes when it is decompressed.
 
     Raises:
         InvalidArchive: It is damaged, or exceeds a limit.

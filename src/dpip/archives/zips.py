@@ -93,12 +93,7 @@ class CentralEntry(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class ArchiveTail:
-    """The last bytes of an archive, which are read first.
-
-    Args:
-        start: The offset of `data` in the archive, in bytes.
-        data: All bytes from there to the end.
-    """
+    """The bytes of an archive from the offset `start` to its end, which are read first."""
 
     start: int
     data: bytes
@@ -106,9 +101,8 @@ class ArchiveTail:
     def get(self, at: int, count: int) -> Steps[bytes]:
         """Return a part of the archive. Only requests data that is not in the tail.
 
-        Args:
-            at: The position of the first byte, from the start of the whole archive.
-            count: The exact number of bytes; InvalidArchive is raised if there are fewer.
+        `at` counts from the start of the whole archive. Raises InvalidArchive if there are fewer
+        than `count` bytes.
         """
         if at >= self.start:
             chunk = self.data[at - self.start : at - self.start + count]
@@ -121,12 +115,9 @@ class ArchiveTail:
 
 @dataclass(frozen=True, slots=True)
 class CentralDirectory:
-    """The members in file order, and the position of the central directory.
+    """The members in file order, and the offset at which the central directory starts.
 
-    Args:
-        entries: Sorted by their offsets in the archive.
-        start: The offset of the central directory, in bytes.
-        tail: What has been read already, and need not be requested again.
+    `tail` has been read already, and need not be requested again.
     """
 
     entries: tuple[CentralEntry, ...]
@@ -157,23 +148,16 @@ class ZipMember(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Zip:
-    """Members in file order, and the end record.
-
-    Args:
-        members: Where the headers and the compressed data of each member are.
-        end: The "end of central directory" record, with the archive's comment.
-    """
+    """Members in file order, and the "end of central directory" record with the comment."""
 
     members: tuple[ZipMember, ...]
     end: bytes
 
 
 def run(steps: Steps[T], read: Callable[[int, int], bytes]) -> T:
-    """Run a parser, and return its result.
+    """Run a parser such as `read_directory(size)`, and return its result.
 
-    Args:
-        steps: A generator such as `read_directory(size)`, which yields the ranges that it needs.
-        read: Returns the bytes of the archive for an offset and a count.
+    The parser yields the ranges that it needs. `read` returns the bytes for an offset and a count.
     """
     try:
         wanted = next(steps)
@@ -193,14 +177,11 @@ class Sliceable(Protocol):
 
 
 def read(data: Sliceable) -> Zip:
-    """Parse a zip file for a recipe.
+    """Parse a whole zip file, such as bytes or a memory map, for a recipe.
 
     Checks only the layout, because the archive is rebuilt byte for byte and ambiguity is harmless.
     Raises InvalidArchive for zip64 files, and if members are not in the order of the central
     directory.
-
-    Args:
-        data: The whole archive, for example as bytes or a memory map.
     """
 
     def piece(at: int, count: int) -> bytes:
@@ -406,10 +387,7 @@ def read_members(
 
     Over HTTP each header would cost a request, so such callers check only those in the tail.
 
-    Args:
-        directory: The result of `read_directory`.
-        since: An offset in bytes. Members that begin before it are left out.
-        strict: Also compare names, flags, checksums and sizes, and not only positions.
+    `strict` also compares names, flags, checksums and sizes, and not only positions.
     """
     members = []
     for entry in directory.entries:
@@ -427,12 +405,7 @@ def read_members(
 
 
 def read_content(directory: CentralDirectory, entry: CentralEntry, limit: int) -> Steps[bytes]:
-    """Return the verified content of a member.
-
-    Args:
-        directory: The result of `read_directory`.
-        entry: One of `directory.entries`.
-        limit: The most bytes that the member may have, compressed or not.
+    """Return the verified content of a member, which has at most `limit` bytes, compressed or not.
 
     Raises:
         InvalidArchive: It is too large, damaged, or neither stored nor deflated.
@@ -523,10 +496,9 @@ def descriptor(size: int, crc: int, packed: int, content: int) -> bytes:
 
 
 def decode_name(raw: bytes) -> str:
-    """Decode a member's name. Bytes that are not UTF-8 become lone surrogates.
+    """Decode a member's name as UTF-8, whatever its flags say.
 
-    Args:
-        raw: The name field of a header. It is read as UTF-8 whatever the header's flags say.
+    Bytes that are not UTF-8 become lone surrogates.
     """
     return raw.decode("utf-8", "surrogateescape")
 
@@ -545,9 +517,7 @@ def decode_name(raw: bytes) -> str:
 def take_head(data: memoryview, member: ZipMember) -> tuple[bytes, bytes | None]:
     """Return the headers as a template and their time, or else `whole_head` and None.
 
-    Args:
-        data: The whole archive.
-        member: One of `read(data).members`.
+    `data` is the whole archive.
     """
     local, central = bytearray(data[member.local]), bytearray(data[member.central])
     time = bytes(local[10:14])
@@ -591,9 +561,7 @@ def fill_head(
 def whole_head(data: memoryview, member: ZipMember) -> bytes:
     """Return the headers as they are, but without the offset, which `place_head` adds.
 
-    Args:
-        data: The whole archive.
-        member: One of `read(data).members`.
+    `data` is the whole archive.
     """
     central = bytearray(data[member.central])
     central[42:46] = bytes(4)
@@ -601,31 +569,21 @@ def whole_head(data: memoryview, member: ZipMember) -> bytes:
 
 
 def place_head(whole: bytes, offset: int) -> tuple[bytes, bytes]:
-    """Return the local and central headers of a `whole_head` with an offset.
-
-    Args:
-        whole: The local header followed by the central one, as from `whole_head`.
-        offset: Where the local header begins in the archive, in bytes.
-    """
+    """Return the local and central headers of a `whole_head` whose local one is at `offset`."""
     local, central = _split(whole)
     return local, central[:42] + struct.pack("<I", offset) + central[46:]
 
 
 def head_sums(whole: bytes) -> tuple[int, int]:
-    """Return checksum and size of the content from a `whole_head`.
-
-    Args:
-        whole: The local header followed by the central one, as from `whole_head`.
-    """
+    """Return checksum and size of the content from a `whole_head`."""
     crc, _, size = struct.unpack("<III", _split(whole)[1][16:28])
     return crc, size
 
 
 def head_name(stable: bytes) -> str:
-    """Return the name in a header template. Raises InvalidArchive if it is truncated.
+    """Return the name in the headers from `take_head` or `whole_head`.
 
-    Args:
-        stable: The headers from `take_head` or `whole_head`.
+    Raises InvalidArchive if they are truncated.
     """
     _, central = _split(stable)
     length = int.from_bytes(central[28:30], "little")

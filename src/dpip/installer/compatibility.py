@@ -31,11 +31,7 @@ class PlatformTag(NamedTuple):
 
     @classmethod
     def parse(cls, tag: str) -> PlatformTag:
-        """Split a tag such as manylinux_2_17_x86_64.
-
-        Args:
-            tag: One platform tag, not a set that is joined by dots.
-        """
+        """Split one tag such as manylinux_2_17_x86_64, not a set that is joined by dots."""
         match = re.fullmatch(r"(manylinux|musllinux|macosx)_(\d+)_(\d+)_(.+)", tag)
         if match:
             return cls(match[1], (int(match[2]), int(match[3])), match[4])
@@ -45,11 +41,7 @@ class PlatformTag(NamedTuple):
         return cls(system, (), machine) if system == "linux" else cls(tag)
 
     def supports(self, needed: PlatformTag) -> bool:
-        """Return whether a machine with this tag runs wheels with another one.
-
-        Args:
-            needed: The platform tag of the wheel.
-        """
+        """Return whether a machine with this tag runs wheels with the tag `needed`."""
         if needed.system == "any":
             return True
         is_linux = needed.system == "linux" and self.system.endswith("linux")

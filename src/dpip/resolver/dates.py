@@ -12,13 +12,10 @@ from dpip.simple.names import normalize
 
 
 def date(text: str) -> float:
-    """Read a date, a time or an age such as `7 days`.
+    """Read a date or a time in ISO 8601, such as `2026-11-20`, or an age such as `7 days`.
 
     Returns seconds since the epoch. As for uv, a date means the end of that day in this machine's
     time zone. A time without a zone is in UTC. Raises UsageError.
-
-    Args:
-        text: A date or a time in ISO 8601, such as "2026-11-20", or an age.
     """
     if (moment := _before_now(text)) is not None:
         return moment
@@ -35,8 +32,7 @@ def date(text: str) -> float:
 def pip_date(text: str) -> float:
     """Read a time as pip does: a date means its first moment, in this machine's time zone.
 
-    Args:
-        text: A date or a time in ISO 8601, such as "2026-11-20", or an age.
+    It accepts a date or a time in ISO 8601, or an age.
     """
     if (moment := _before_now(text)) is not None:
         return moment
@@ -65,10 +61,6 @@ def _before_now(text: str) -> float | None:
 
 
 def package_date(text: str) -> tuple[str, float]:
-    """Read `NAME=DATE`; `false` stands for no limit.
-
-    Args:
-        text: Such as "lamp=2026-11-20" or "lamp=7 days".
-    """
+    """Read `NAME=DATE`, such as `lamp=2026-11-20` or `lamp=7 days`; `false` means no limit."""
     name, _, limit = text.partition("=")
     return normalize(name), NEVER if limit == "false" else date(limit)

@@ -28,12 +28,7 @@ if TYPE_CHECKING:
 
 
 def moved_commits(solution: Solution, earlier: EarlierLock) -> Iterator[str]:
-    """Yield a warning for each package whose locked commit was not for the requested revision.
-
-    Args:
-        solution: The result of `Resolver.solve`.
-        earlier: The pins that the output file had before this run.
-    """
+    """Yield a warning for each package whose locked commit was not for the requested revision."""
     for pin in solution.pins:
         before = [old.commit for old in earlier.pins if old.name == pin.name and old.commit]
         if before and pin.url.startswith("git+") and pin.file.filename not in before:
@@ -46,10 +41,7 @@ def moved_commits(solution: Solution, earlier: EarlierLock) -> Iterator[str]:
 def with_kept_hashes(solution: Solution, earlier: EarlierLock, request: ResolveRequest) -> Solution:
     """Return the solution with the hashes of the earlier lock. Raises HashMismatch.
 
-    Args:
-        solution: The result of `Resolver.solve`.
-        earlier: The pins that the output file had before this run.
-        request: The request that was solved. Hashes in it take precedence over the earlier ones.
+    Hashes in the request take precedence over the earlier ones.
     """
     # Hashes in the input are the user's own word, and the solver has obeyed them.
     given = (*request.requirements, *request.constraints, *request.overrides)

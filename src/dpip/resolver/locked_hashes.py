@@ -125,10 +125,8 @@ def with_locked_hashes(
 ) -> ProjectPage:
     """Return a page on which the files that a request may take have a SHA-256. Raises DpipError.
 
-    Args:
-        page: The page of a project. Only releases that the request pins with hashes are looked at.
-        request: The requirements, the target environment and the options.
-        downloads: Fetches the files for which the page gives no SHA-256.
+    Only releases that the request pins with hashes are looked at. Their files are downloaded if the
+    page gives no SHA-256.
     """
     locked = _locked_releases(request).get(page.name, [])
     allowed = {sha256 for each in locked for sha256 in each.sha256_hashes}

@@ -26,12 +26,8 @@ def with_hashes(
 ) -> Solution:
     """Return a solution whose files have a SHA-256. Raises DpipError.
 
-    A file that cannot be had is left out with a warning, unless it is the one to install.
-
-    Args:
-        solution: The result of `Resolver.solve`.
-        downloads: Fetches the files for which the index gives no SHA-256.
-        is_wanted: Returns whether such a file is worth fetching. Default: all are.
+    Files for which the index gives none are downloaded, if `is_wanted` accepts them. A file that
+    cannot be had is left out with a warning, unless it is the one to install.
     """
     chosen = {pin.file for pin in solution.pins}
     # A direct reference has its hash already, or is a directory or a repository.

@@ -39,8 +39,7 @@ MAX_READ = 64 * 2**20
 class RemoteWheels:
     """Opens wheels on their hosts, by range requests. It remembers which ranges a host supports.
 
-    Args:
-        resolver: Its connections and its downloads are used, so it must stay open.
+    It uses the connections and the downloads of `resolver`, which must stay open.
     """
 
     def __init__(self, resolver: Resolver) -> None:
@@ -51,8 +50,7 @@ class RemoteWheels:
     def open(self, file: CandidateFile) -> Iterator[zipfile.ZipFile]:
         """Yield a wheel as a zip file. Raises the errors of `zipfile` and of requests.
 
-        Args:
-            file: A wheel on an index. It is downloaded whole if its host supports no ranges.
+        The wheel is downloaded whole if its host supports no ranges.
         """
         whole = partial(self._resolver.downloads.path_of, file)
         remote = RemoteFile(file.url, self._resolver.transport, self._ranges, whole, file.size)

@@ -59,11 +59,8 @@ __all__ = [
 def solve_stored(request: ResolveRequest, facts: Facts) -> Solution | Impossible:
     """Return the solution, or the explanation why there is none, without hints.
 
-    `facts` must answer every question, if only with an `UnavailableFact`. Raises DpipError.
-
-    Args:
-        request: The requirements, the target environment and the options.
-        facts: The stored pages and metadata; nothing is fetched.
+    Nothing is fetched: `facts` must answer every question, if only with an `UnavailableFact`.
+    Raises DpipError.
     """
     return run_search(request, facts, _no_fetch)
 
@@ -77,11 +74,7 @@ def locked_files(
 ) -> tuple[CandidateFile, ...]:
     """Return the files of a locked package that fit a target. An installer chooses the first.
 
-    Args:
-        package: A package from an index, with its locked version and hashes.
-        page: The page of its project on that index.
-        target: The Python and the platform to install for.
-        formats: Whether wheels or source archives are forbidden.
+    The package is from an index, and `page` is that of its project there.
     """
     request = locked_request(package, target, formats)
     pinned = request.requirements[0].requirement
@@ -96,13 +89,7 @@ def locked_files(
 def locked_request(
     package: LockedPackage, target: Target, formats: FormatControl
 ) -> ResolveRequest:
-    """Return the request for a locked package alone.
-
-    Args:
-        package: A package from an index, with its locked version and hashes.
-        target: The Python and the platform to install for.
-        formats: Whether wheels or source archives are forbidden.
-    """
+    """Return the request for just one locked package of an index, with its version and hashes."""
     pinned = Requirement(package.name, f"=={package.version}")
     return ResolveRequest(
         (UserRequirement(pinned, hashes=package.hashes),), target, formats=formats
@@ -110,13 +97,7 @@ def locked_request(
 
 
 def matching_versions(wanted: Requirement, page: ProjectPage, target: Target) -> Iterator[str]:
-    """Yield the versions on a page that have a file which meets a requirement, the newest first.
-
-    Args:
-        wanted: A requirement on the project of the page.
-        page: The versions and files to choose from.
-        target: The Python and the platform to install for.
-    """
+    """Yield the versions on a page that have a file which meets a requirement, the newest first."""
     given = (UserRequirement(wanted),)
     listed = Candidates(page.name, ResolveRequest(given, target), target, page, given)
     for number in listed.universe.members(listed.matching(wanted)):
@@ -156,11 +137,8 @@ def linked_project(
 ) -> ProjectPage | None:
     """Return a project with its files among those of --find-links; None if it has no file at all.
 
-    Args:
-        name: The normalized name of the project (PEP 503).
-        linked: The files of all projects in `--find-links`.
-        listed: The project's page on the index, if any. Its files win over linked ones with the
-            same name.
+    `name` is normalized, and `linked` has the files of all projects. `listed` is the project's page
+    on the index, if any. Its files win over linked ones with the same name.
     """
     rows = [page_parser.row_of(file) for file in linked if is_file_of(file.filename, name)]
     if not rows:
@@ -182,10 +160,6 @@ def metadata_without_build(path: Path, file: CandidateFile) -> bytes:
     """Return the METADATA of a wheel or a source archive at `path`. Raises BadMetadata.
 
     Unless a source archive has `static_metadata`, a build may find other dependencies.
-
-    Args:
-        path: The archive on disk, under any name.
-        file: Its entry on the index, which gives its kind and its name.
     """
     if file.kind == "wheel":
         return wheel_metadata(path, file.filename)

@@ -32,7 +32,6 @@ def loses_unlisted(
     Args:
         solution: The result of `with_kept_versions`.
         earlier: The pins that the output file had before this run, without those to upgrade.
-        request: The request that was solved.
         pages: The pages that the resolver has read, by their `page_key`.
     """
     from_indexes = [old for old in earlier.pins if old.version and not old.url]

@@ -42,9 +42,7 @@ def may_reuse_tox_environments(argv: Sequence[str]) -> bool:
 def only_prints(program: str, argv: Sequence[str]) -> bool:
     """Return whether one of the `environment_managers_in` a command creates no environments.
 
-    Args:
-        program: Its name, such as "nox".
-        argv: The whole command.
+    `program` is its name, such as "nox", and `argv` is the whole command.
     """
     printing = {"--version", "--help", "-h", "--list", "-l", "list"}
     return all(printing.intersection(arguments) for arguments in _runs_of(program, argv))

@@ -55,7 +55,6 @@ def format_line(
     Args:
         requirement: Without a marker, such as "lamp==1.0", "lamp @ URL" or "./lamp".
         options: Long names with their values, such as `("--hash", "sha256:…")`; "" for a flag.
-        marker: The environment marker of the requirement.
         editable: Whether the requirement gets `-e`.
         written_by_user: The user's own text for this line. Only its variables may be in the
             requirement and the options: others would send a secret to a stranger's host.

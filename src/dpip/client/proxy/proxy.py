@@ -49,11 +49,9 @@ USER = "dpip"
 class Proxy:
     """A port on loopback with a password. Connections wait there until `process.py` serves them.
 
-    Args:
-        routing: Says which hosts the command reaches through the node.
-        expects_tools: Whether a client counts as a package tool if there is no way to tell.
-        checks_user: Whether other users are refused even with the password, which pip may show
-            them on a command line. This works only on Linux.
+    `expects_tools` says whether a client counts as a package tool if there is no way to tell.
+    `checks_user` refuses other users even with the password, which pip may show them on a command
+    line. That works only on Linux.
     """
 
     def __init__(

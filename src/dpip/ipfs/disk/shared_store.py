@@ -19,11 +19,7 @@ class SharedArchiveStore(ArchiveStore, Protocol):
     """A remote store that other homes use, too. These methods wait for the network."""
 
     def share(self, sha256: str) -> None:
-        """Let other homes adopt an archive. Never raises.
-
-        Args:
-            sha256: The SHA-256 of the archive in lower-case hexadecimal.
-        """
+        """Let other homes adopt an archive. Never raises."""
         ...
 
     def adopt(
@@ -38,7 +34,6 @@ class SharedArchiveStore(ArchiveStore, Protocol):
         """Verify and add an archive that another home has shared, or return None.
 
         Args:
-            sha256: The SHA-256 of the archive in lower-case hexadecimal.
             filename: The archive's file name, without a folder.
             max_size: The largest archive to accept, in bytes.
             blake2b: The BLAKE2b-256 digest that it must have too, in hexadecimal; empty for any.

@@ -173,10 +173,9 @@ class Downloads:
 
 
 def archive_at(url: str) -> CandidateFile:
-    """Return the archive at a URL, as far as the URL tells. Raises InvalidHash.
+    """Return the archive at an absolute URL, as far as the URL tells. Raises InvalidHash.
 
-    Args:
-        url: An absolute URL. A fragment `#sha256=…` gives the hash, and credentials are removed.
+    A fragment `#sha256=…` gives the hash, and credentials are removed.
     """
     bare, hashes = url.partition("#")[0], hashes_in(url)
     # Any file but a wheel may be a source archive, such as `…/tarball/main`.
@@ -285,11 +284,7 @@ def _resumes(response: Response, have: int) -> bool:
 
 
 def hash_of(path: Path) -> str:
-    """Return the SHA-256 of a file in hexadecimal.
-
-    Args:
-        path: A file of any size; it is read in pieces.
-    """
+    """Return the SHA-256 of a file in hexadecimal. It is read in pieces."""
     with path.open("rb") as file:
         return file_digest(file, "sha256").hexdigest()
 

@@ -113,10 +113,5 @@ def is_on_disk(file: CandidateFile) -> bool:
 
 
 def is_file_of(filename: str, name: str) -> bool:
-    """Return whether a file is a wheel or a source archive of a normalized project name.
-
-    Args:
-        filename: The name of the file without a folder, such as "lamp-1.0.tar.gz".
-        name: The normalized name of the project (PEP 503).
-    """
+    """Return whether a file is a wheel or a source archive of a normalized project name."""
     return release_of(filename, name) is not None

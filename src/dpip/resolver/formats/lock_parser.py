@@ -570,10 +570,8 @@ def select_as_pip(
     InvalidHash if pip would notice the error only after its download, and UnsafePath for a
     subdirectory that leads outside.
 
-    Args:
-        text: The contents of the file.
-        markers: The values of the environment markers (PEP 508), by name.
-        tags: The supported wheel tags, such as "py3-none-any", the best one first.
+    `markers` has the values of the environment markers (PEP 508). `tags` are the supported wheel
+    tags, such as "py3-none-any", the best one first.
     """
     from packaging import pylock  # noqa: PLC0415 - slow, rarely needed
     from packaging.tags import Tag  # noqa: PLC0415 - the same

@@ -131,9 +131,8 @@ def as_json(solution: Solution, *, all_files: bool = False) -> str:
 
     Fields may only be added, and docs/reference/resolve-json.md describes each.
 
-    Args:
-        solution: A solution that `portable` has prepared for writing.
-        all_files: Whether each package lists all its files, besides the one to install.
+    `portable` must have prepared the solution for writing. With `all_files`, each package lists all
+    its files, besides the one to install.
     """
     packages = [_package(pin, all_files=all_files) for pin in solution.pins]
     body: dict[str, Any] = {"version": 1, "packages": packages}

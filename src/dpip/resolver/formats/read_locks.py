@@ -99,7 +99,6 @@ def read(
 
     Args:
         filename: The name without its folder, such as "uv.lock".
-        text: The contents of the file.
         target: The Python and the platform to install for; None for the packages of all
             environments.
         project: The parsed pyproject.toml beside it. The lock files of poetry 1 do not say what

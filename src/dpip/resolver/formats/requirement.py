@@ -41,10 +41,9 @@ class InvalidRequirement(UsageError):
 
 @lru_cache(maxsize=32768)
 def parse(text: str) -> Requirement:
-    """Parse a requirement that has a name. Raises InvalidRequirement.
+    """Parse a named requirement (PEP 508), such as `lamp[led]>=2; os_name == "nt"`.
 
-    Args:
-        text: A dependency specifier (PEP 508), such as `lamp[led]>=2; os_name == "nt"`.
+    Raises InvalidRequirement.
     """
     line = text.strip().replace("\t", " ")
     # Only spaces and tabs separate the parts. In a requirements file, a form feed ends the line.

@@ -40,12 +40,7 @@ class BadScript(UsageError):
 
 
 class TomlDocument:
-    """A parsed TOML text. `name` is that of its file, for messages. Raises BadProject.
-
-    Args:
-        text: The decoded contents of the file.
-        name: What error messages call the file.
-    """
+    """A parsed TOML text. `name` is that of its file, for messages. Raises BadProject."""
 
     def __init__(self, text: str, name: str) -> None:
         self.name = name
@@ -65,9 +60,7 @@ class TomlDocument:
     def find(self, *keys: str | int) -> Any:
         """Return a value, or None if it is missing.
 
-        Args:
-            *keys: The keys of tables and positions in arrays that lead to the value, such as
-                `"tool", "uv", "index", 0`.
+        `keys` lead to it through tables and arrays, such as `"tool", "uv", "index", 0`.
         """
         value: Any = self.data
         for key in keys:
@@ -80,9 +73,7 @@ class TomlDocument:
     def get(self, kind: type[Value], *keys: str | int) -> Value:
         """Return a value, or an empty one if it is missing. Raises BadProject for another type.
 
-        Args:
-            kind: The expected type: str, bool, list or dict.
-            *keys: The keys of tables and positions in arrays that lead to the value.
+        `kind` is str, bool, list or dict.
         """
         value = self.find(*keys)
         if value is None:
@@ -94,9 +85,7 @@ class TomlDocument:
     def items(self, kind: type[Value], *keys: str | int) -> Iterator[tuple[Keys, Value]]:
         """Yield the items of a list, each with its keys. Raises BadProject for another type.
 
-        Args:
-            kind: The expected type of each item: str, bool, list or dict.
-            *keys: The keys of tables and positions in arrays that lead to the value.
+        `kind` is the type of each item, as for `get`.
         """
         for position in range(len(self.get(list, *keys))):
             yield (*keys, position), self.get(kind, *keys, position)
@@ -104,22 +93,14 @@ class TomlDocument:
     def origin(self, keys: Keys) -> str:
         """Return where a value is, such as "pyproject.toml, line 12".
 
-        Args:
-            keys: The keys of tables and positions in arrays that lead to the value. If it is
-                missing, the nearest table around it counts.
+        If the value is missing, the nearest table around it counts.
         """
         while keys and keys not in self._lines:
             keys = keys[:-1]
         return f"{self.name}, line {self._lines.get(keys, 1)}"
 
     def error(self, keys: Keys, message: str, kind: type[UsageError] = BadProject) -> UsageError:
-        """Return an error about a value, with file and line.
-
-        Args:
-            keys: The keys of tables and positions in arrays that lead to the value.
-            message: What is wrong, without the place.
-            kind: The class of the error.
-        """
+        """Return an error about a value, with file and line before the `message`."""
         origin = self.origin(keys)
         return kind(f"{origin}: {message}", origin=origin)
 
@@ -131,11 +112,7 @@ class TomlDocument:
 def script_metadata(text: str, name: str) -> TomlDocument:
     """Return the metadata of a script (PEP 723), with the script's line numbers.
 
-    Raises BadScript and BadProject.
-
-    Args:
-        text: The whole source code of the script.
-        name: What error messages call the file.
+    `name` is that of its file, for messages. Raises BadScript and BadProject.
     """
     text = text.replace("\r\n", "\n")
     blocks = [match for match in re.finditer(_BLOCK, text) if match["type"] == "script"]

@@ -51,9 +51,8 @@ class UnknownPlatform(UsageError):
 def tag_of_machine(name: str) -> str:
     """Return the best platform tag of a machine. Raises UnknownPlatform, with the nearest names.
 
-    Args:
-        name: One of `ALIASES`, a target triple, or a platform tag. "linux_aarch64" means the same
-            as "aarch64-unknown-linux-gnu", which also installs the wheels with that very tag.
+    `name` is one of `ALIASES`, a target triple, or a platform tag. "linux_aarch64" means the same
+    as "aarch64-unknown-linux-gnu", which also installs the wheels with that very tag.
     """
     if tag := _tag_of(name):
         return tag
@@ -64,11 +63,7 @@ def tag_of_machine(name: str) -> str:
 
 
 def normal_tag(tag: str) -> str:
-    """Return a platform tag with underscores only, and for manylinux in the form of PEP 600.
-
-    Args:
-        tag: Such as "manylinux2014_x86_64" or "macosx-14.0-arm64".
-    """
+    """Return a platform tag with underscores only, and for manylinux in the form of PEP 600."""
     tag = re.sub(r"[-.]", "_", tag)
     for minor, legacy in LEGACY_TAGS.items():
         tag = re.sub(rf"^{legacy}_", f"manylinux_2_{minor}_", tag)
@@ -78,8 +73,7 @@ def normal_tag(tag: str) -> str:
 def oldest_glibc(machine: str) -> int:
     """Return the minor version of the oldest glibc for which manylinux has wheels.
 
-    Args:
-        machine: An architecture, such as "aarch64".
+    `machine` is an architecture, such as "aarch64".
     """
     return 5 if machine in {"x86_64", "i686"} else 17
 

@@ -58,11 +58,9 @@ class CoreMetadata(msgspec.Struct, frozen=True):
 
 
 def parse(data: bytes, where: str) -> CoreMetadata:
-    """Parse core metadata. `where` names the file in errors. Raises BadMetadata.
+    """Parse METADATA or PKG-INFO of at most `MAX_SIZE` bytes. Raises BadMetadata.
 
-    Args:
-        data: The contents of METADATA or PKG-INFO, at most `MAX_SIZE` bytes.
-        where: What error messages call the file.
+    `where` names the file in errors.
     """
     if len(data) > MAX_SIZE:
         raise BadMetadata(f"{where}: metadata of {len(data):,} bytes is too large")
@@ -114,8 +112,7 @@ def _fields(data: bytes) -> defaultdict[str, list[str]]:
 def parse_requires_txt(text: str) -> tuple[list[str], list[str]]:
     """Return the requirements and the extras in the requires.txt of an .egg-info folder.
 
-    Args:
-        text: The contents of the file, which has sections such as `[extra:marker]`.
+    The file has sections such as `[extra:marker]`.
     """
     requirements = []
     extras = []

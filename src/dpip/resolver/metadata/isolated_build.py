@@ -63,12 +63,7 @@ class BuildSystem:
 
     @classmethod
     def of(cls, pyproject: dict[str, Any], where: str) -> BuildSystem:
-        """Read the table from a parsed pyproject.toml. Raises BadMetadata.
-
-        Args:
-            pyproject: The whole document, as `tomllib` returns it.
-            where: What error messages call the file.
-        """
+        """Read the table from a parsed pyproject.toml. Raises BadMetadata that names `where`."""
         table = pyproject.get("build-system")
         if table is None:
             return cls()

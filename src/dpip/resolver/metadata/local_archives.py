@@ -20,9 +20,7 @@ def wheel_metadata(path: Path, filename: str) -> bytes:
 
     Raises BadMetadata, also for a zip archive that different programs would read differently.
 
-    Args:
-        path: The archive, whatever it is called there.
-        filename: Its name on the index, which says whose metadata to look for.
+    `filename` is its name on the index, which says whose metadata to look for.
     """
     try:
         return archive_metadata.read_wheel(path, filename)
@@ -33,10 +31,7 @@ def wheel_metadata(path: Path, filename: str) -> bytes:
 def metadata_of_download(path: Path, file: CandidateFile, downloads: Downloads) -> bytes:
     """Return `wheel_metadata` of a file whose hash has been verified. Each is checked only once.
 
-    Args:
-        path: The wheel on disk.
-        file: Its entry on the index.
-        downloads: Those of this run, which remember the result.
+    `downloads` remembers the result for this run.
     """
     if file.sha256 is None:
         return wheel_metadata(path, file.filename)

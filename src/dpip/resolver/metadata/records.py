@@ -19,21 +19,14 @@ from dpip.simple.model import is_valid_name
 
 
 def from_text(metadata: bytes, where: str) -> Dependencies:
-    """Return the dependencies in a METADATA file. Raises BadMetadata.
-
-    Args:
-        metadata: The contents of METADATA or PKG-INFO.
-        where: What error messages call the file.
-    """
+    """Return the dependencies in METADATA or PKG-INFO. Raises BadMetadata that names `where`."""
     return from_metadata(core_metadata.parse(metadata, where), where)
 
 
 def from_metadata(metadata: core_metadata.CoreMetadata, where: str) -> Dependencies:
     """Parse the requirements in core metadata. Raises BadMetadata that names an invalid one.
 
-    Args:
-        metadata: The fields of METADATA or PKG-INFO, still as strings.
-        where: What error messages call the file.
+    `where` names the file in errors.
     """
     if not is_valid_name(metadata.name):
         raise BadMetadata(f"{where}: {metadata.name[:100]!r} is not a valid project name")

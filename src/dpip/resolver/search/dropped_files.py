@@ -36,8 +36,7 @@ def about_dropped_files(
 
     Args:
         dropped: The dropped files of the pages that were read, by project.
-        request: The request that was solved.
-        pins: Those of its solution; none if it has no solution.
+        pins: Those of the solution; none if the request has no solution.
         records: The metadata that the search has read, also of versions that it has given up.
     """
     required = [each.requirement for each in request.requirements]

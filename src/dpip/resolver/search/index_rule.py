@@ -61,9 +61,8 @@ class IndexRule(msgspec.Struct, frozen=True):
     def with_urls(self, new_urls: Mapping[str, str]) -> IndexRule:
         """Return the same rule for indexes that are reached at other URLs.
 
-        Args:
-            new_urls: The new URL of each index. If one stands for several indexes, as a mirror may,
-                it keeps only the limits that all of them have.
+        `new_urls` has the new URL of each index. If one stands for several indexes, as a mirror
+        may, it keeps only the limits that all of them have.
         """
 
         def limited(old_urls: Set[str]) -> frozenset[str]:
@@ -81,24 +80,14 @@ class IndexRule(msgspec.Struct, frozen=True):
         )
 
     def indexes_for(self, name: str, indexes: Sequence[str]) -> list[str]:
-        """Return the indexes that may provide a project, in their order.
-
-        Args:
-            name: The normalized name of the project (PEP 503).
-            indexes: The URLs of all indexes.
-        """
+        """Return the URLs of the indexes that may provide a normalized name, in their order."""
         if included := {url for url, pattern in self.included if fnmatchcase(name, pattern)}:
             return [url for url in indexes if index_root(url) in included]
         excluded = {url for url, pattern in self.excluded if fnmatchcase(name, pattern)}
         return [url for url in indexes if not excluded or index_root(url) not in excluded]
 
     def also_asks(self, index: str, name: str) -> bool:
-        """Return whether an index is asked for a project that an earlier index has.
-
-        Args:
-            index: The URL of the later index.
-            name: The normalized name of the project (PEP 503).
-        """
+        """Return whether an index is asked for a normalized name that an earlier index has."""
         if name in self.search_all:
             return True
         return self.strategy != "first-index" and index_root(index) not in self.supplemental
@@ -106,8 +95,7 @@ class IndexRule(msgspec.Struct, frozen=True):
     def merge(self, pages: Mapping[str, ProjectPage]) -> ProjectPage:
         """Return one page with the files of several indexes.
 
-        Args:
-            pages: At least one page of a project, by the URL of its index, in order of priority.
+        `pages` has at least one page of a project, by the URL of its index, in order of priority.
         """
         first, *others = pages.values()
         if not others:

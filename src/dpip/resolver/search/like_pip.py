@@ -100,10 +100,6 @@ class PipSearch:
 
     The dependencies of source archives are not taken from `facts`, because pip builds them. They
     are asked for last, when nothing else is missing, and the caller adds them to `built`.
-
-    Args:
-        request: The requirements, and the options and environment of the user's pip.
-        facts: The pages and the metadata that have been fetched so far.
     """
 
     def __init__(self, request: PipRequest, facts: Facts) -> None:

@@ -89,10 +89,8 @@ class PipRequest(msgspec.Struct, frozen=True, kw_only=True):
 def applies(requirement: Requirement, markers: Mapping[str, str], extras: Iterable[str]) -> bool:
     """Return whether a marker is true without an extra, or with one. Raises PipMayDiffer.
 
-    Args:
-        requirement: Only its marker counts; without one it always applies.
-        markers: The values of the marker variables (PEP 508), such as `{"os_name": "posix"}`.
-        extras: The extras that are asked of the package that has this requirement.
+    A requirement without a marker always applies. `markers` has the values of the variables
+    (PEP 508), and `extras` are asked of the package that has the requirement.
     """
     if not requirement.marker:
         return True
@@ -103,12 +101,7 @@ def applies(requirement: Requirement, markers: Mapping[str, str], extras: Iterab
 
 
 def admits(requirement: Requirement, version: str) -> bool:
-    """Return whether a version satisfies a requirement, even if it is a pre-release.
-
-    Args:
-        requirement: Only its version specifier counts.
-        version: A valid version (PEP 440), such as "2.0rc1".
-    """
+    """Return whether a valid version meets a requirement's specifier, even as a pre-release."""
     return all(each.contains(version, prereleases=True) for each in clauses(requirement.specifier))
 
 

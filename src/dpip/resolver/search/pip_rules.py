@@ -32,8 +32,7 @@ class PipRules(NamedTuple):
     def allows_prereleases(self, requirement: Requirement) -> bool:
         """Return whether a requirement lets this pip take a pre-release before a final release.
 
-        Args:
-            requirement: Only its version specifier counts. An invalid one allows nothing.
+        Only its version specifier counts. An invalid one allows nothing.
         """
         if not is_valid(requirement.specifier):
             return False
@@ -43,11 +42,7 @@ class PipRules(NamedTuple):
         return False
 
     def falls_back_on_prerelease(self, requirement: Requirement) -> bool:
-        """Return whether this pip takes a pre-release if no final release meets a requirement.
-
-        Args:
-            requirement: Only its version specifier counts.
-        """
+        """Return whether this pip takes a pre-release if no final release meets a requirement."""
         return self.falls_back_with_specifier or not requirement.specifier
 
 

@@ -30,21 +30,14 @@ VOLATILE = frozenset({"platform_release", "platform_version"})
 
 
 def dotted(version: tuple[int, ...]) -> str:
-    """Return a version as text.
-
-    Args:
-        version: Its numbers, such as `(3, 12)` for "3.12".
-    """
+    """Return a version as text, such as "3.12" for `(3, 12)`."""
     return ".".join(map(str, version))
 
 
 class SolutionScope:
-    """The conditions under which a solution of a request is right.
+    """The conditions under which the solution of a request for one environment is right.
 
-    Args:
-        request: The request that was solved, for one environment.
-        solution: The result of `Resolver.solve`.
-        facts: The facts of that run, which have the sources of direct references.
+    `facts` are those of that run, which have the sources of direct references.
     """
 
     def __init__(self, request: ResolveRequest, solution: Solution, facts: Facts) -> None:
@@ -72,11 +65,7 @@ class SolutionScope:
         return {name: self._target[name] for _, names in self._decisions for name in names}
 
     def holds_for(self, version: PythonVersion) -> bool:
-        """Return whether the solution is right for another Python. Upper bounds are ignored.
-
-        Args:
-            version: The numbers of a Python version, such as `(3, 13, 0)`.
-        """
+        """Return whether the solution is right for another Python. Upper bounds are ignored."""
         full = dotted(version)
         changed = dict.fromkeys(parser.VERSIONS, full) | {"python_version": dotted(version[:2])}
         return (
@@ -85,11 +74,7 @@ class SolutionScope:
         )
 
     def upper_bound_against(self, version: PythonVersion) -> str:
-        """Return which package declares that a Python is too new for it, or "".
-
-        Args:
-            version: The numbers of a Python version, such as `(3, 13, 0)`.
-        """
+        """Return which package declares that a Python is too new for it, or ""."""
         for bounds, release in self._bounds.items():
             pythons = RequiresPython.parse(bounds)
             if pythons.admits(dotted(version)) and not pythons.admits_as_pip(dotted(version)):

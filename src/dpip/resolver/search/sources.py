@@ -14,12 +14,7 @@ if TYPE_CHECKING:
 
 
 def sources_of(name: str, sources: Iterable[PackageSource]) -> list[PackageSource]:
-    """Return the sources that are for a package.
-
-    Args:
-        name: The normalized name of the project (PEP 503).
-        sources: The sources to choose from, whose names may be shell patterns.
-    """
+    """Return the sources that are for a normalized name. Their names may be shell patterns."""
     return [each for each in sources if fnmatchcase(name, each.name)]
 
 
@@ -28,9 +23,7 @@ def for_extras(
 ) -> Iterator[PackageSource]:
     """Yield the sources that apply with some extras, with markers that name no extra.
 
-    Args:
-        sources: The sources of a project.
-        extras: The normalized names of its extras that are installed.
+    `extras` are the normalized names of the project's extras that are installed.
     """
     for source in sources:
         if "extra" not in source.marker:
