@@ -12,8 +12,8 @@ import re
 import warnings
 from typing import TYPE_CHECKING, NamedTuple
 
+from dpip.archives import InvalidArchive
 from dpip.base.files import toml
-from dpip.ipfs.errors import InvalidArchive
 from dpip.projects.setuptools_files import setup_calls
 from dpip.projects.without_builds import BuildSystem, build_requires
 from dpip.resolver.errors import BadMetadata

@@ -1,7 +1,7 @@
 """Metadata of wheels and source distributions, read with limits and strict checks.
 
 Archives are rejected if two programs could find different files in them (see
-`ipfs/archive/zips.py`), if they are too large when decompressed, or if they have no metadata in the
+`archives/zips.py`), if they are too large when decompressed, or if they have no metadata in the
 right place. The functions raise InvalidArchive.
 """
 
@@ -24,11 +24,10 @@ from packaging.utils import (
 )
 from packaging.version import InvalidVersion, Version
 
+from dpip.archives import InvalidArchive, read_tar, zips
 from dpip.base.errors import DpipError
 from dpip.installer import wheel_install
 from dpip.installer.hostile_wheels import refuse_hostile
-from dpip.ipfs.archive import read_tar, zips
-from dpip.ipfs.errors import InvalidArchive
 from dpip.simple.filenames import is_safe_filename, parse_version, release_of
 from dpip.simple.names import normalize, version_in
 
@@ -37,7 +36,7 @@ if TYPE_CHECKING:
     from email.message import Message
     from pathlib import Path
 
-    from dpip.ipfs.archive.zips import Steps, T
+    from dpip.archives.zips import Steps, T
 
 
 MAX_METADATA = 16 * 2**20
@@ -56,9 +55,6 @@ def parse_metadata(body: bytes) -> RawMetadata:
 
     Only fields of core metadata reach `parse_email`. It scans all headers once for each name, and
     follows a Content-Type into nested messages until the stack overflows.
-
-    Args:
-        body: The contents of the file, which may be malformed or empty.
     """
     if _has_too_many_fields(body):
         return {}
@@ -72,11 +68,7 @@ def parse_metadata(body: bytes) -> RawMetadata:
 
 
 def parse_fields(body: bytes) -> RawMetadata:
-    """Like `parse_metadata`, but skip the description after the fields, which may be very long.
-
-    Args:
-        body: The contents of the file, which may be malformed or empty.
-    """
+    """Like `parse_metadata`, but skip the description after the fields, which may be very long."""
     return parse_metadata(_fields_in(body))
 
 
@@ -98,11 +90,6 @@ def wheel_metadata(filename: str, size: int, *, whole: bool = False) -> Steps[by
 
     Headers are compared with the central directory as far as they are in the last bytes, or all of
     them if the archive is completely available (`whole`).
-
-    Args:
-        filename: The name of a wheel, such as "lamp-1.0-py3-none-any.whl".
-        size: The size of the whole file in bytes.
-        whole: Whether the archive is completely available.
     """
     directory = yield from zips.read_directory(size)
     yield from zips.read_members(directory, 0 if whole else directory.tail.start)
@@ -113,12 +100,7 @@ def wheel_metadata(filename: str, size: int, *, whole: bool = False) -> Steps[by
 
 
 def is_metadata(name: str, filename: str) -> bool:
-    """Return whether a member is the METADATA file of the wheel's own project.
-
-    Args:
-        name: A path in the wheel, such as "lamp-1.0.dist-info/METADATA".
-        filename: The name of a wheel, such as "lamp-1.0-py3-none-any.whl".
-    """
+    """Return whether a member is the METADATA file of the wheel's own project."""
     folder, _, member = name.partition("/")
     stem = folder.removesuffix(".dist-info")
     if member != "METADATA" or stem == folder:
@@ -141,9 +123,7 @@ def on_disk(path: Path, read: Callable[[int], Steps[T]]) -> T:
 def read_wheel(path: Path, filename: str) -> bytes:
     """Return METADATA of a wheel on disk, after checking all members.
 
-    Args:
-        path: The archive on disk, under any name.
-        filename: The name of a wheel, such as "lamp-1.0-py3-none-any.whl".
+    `filename` is the name of the wheel; `path` may have any name.
     """
     return on_disk(path, lambda size: wheel_metadata(filename, size, whole=True))
 
@@ -151,12 +131,9 @@ def read_wheel(path: Path, filename: str) -> bytes:
 def release_members(path: Path, filename: str) -> Sequence[str]:
     """Return the names in an uploaded zip file, or nothing for a tar.gz.
 
-    Raises InvalidArchive if the file type does not match its name. Also rejects zip files with data
-    descriptors: installers can read them, but the public index does not accept them.
-
-    Args:
-        path: The archive on disk, under any name.
-        filename: Its name on the index, whose suffix says what kind of archive it is.
+    Raises InvalidArchive if the file type does not match `filename`; `path` may have any name. Also
+    rejects zip files with data descriptors: installers can read them, but the public index does not
+    accept them.
     """
     with path.open("rb") as file:
         magic = file.read(4)
@@ -171,11 +148,7 @@ def release_members(path: Path, filename: str) -> Sequence[str]:
 
 
 def is_zip(path: Path) -> bool:
-    """Return whether a file starts like a zip file.
-
-    Args:
-        path: A file on disk, of which four bytes are read.
-    """
+    """Return whether a file starts like a zip file."""
     with path.open("rb") as file:
         return file.read(4) in {zips.LOCAL_MAGIC, zips.END_MAGIC}
 
@@ -183,11 +156,8 @@ def is_zip(path: Path) -> bool:
 def read_source(path: Path, names: Collection[str] = ("PKG-INFO",)) -> dict[str, bytes]:
     """Return files from the top directory of a source distribution by name, if they exist.
 
-    The complete archive is read, so that the result is the same as after unpacking it.
-
-    Args:
-        path: A tar or zip file on disk, under any name.
-        names: The files to return, such as "pyproject.toml", without the top directory.
+    `path` is a tar or zip file, under any name. The complete archive is read, so that the result is
+    the same as after unpacking it.
     """
     limit = min(MAX_UNPACKED, max(ALWAYS_UNPACKED, path.stat().st_size * MAX_RATIO))
     if is_zip(path):
@@ -208,9 +178,7 @@ def read_source(path: Path, names: Collection[str] = ("PKG-INFO",)) -> dict[str,
 def read_metadata(path: Path, filename: str) -> bytes:
     """Return METADATA or PKG-INFO; nothing for an odd archive, which installers may accept.
 
-    Args:
-        path: The archive on disk, under any name.
-        filename: Its name on the index, whose suffix says what kind of archive it is.
+    The suffix of `filename` says what kind of archive it is; `path` may have any name.
     """
     try:
         if filename.endswith(".whl"):
@@ -223,8 +191,7 @@ def read_metadata(path: Path, filename: str) -> bytes:
 def requires_python(metadata: bytes) -> str | None:
     """Return the Python versions that METADATA or PKG-INFO requires.
 
-    Args:
-        metadata: The contents of the file, which may be malformed or empty.
+    `metadata` may be malformed or empty.
     """
     return parse_fields(metadata).get("requires_python", "").strip() or None
 
@@ -285,10 +252,7 @@ class Distribution:
 def describe(path: Path, filename: str, project: str) -> Distribution:
     """Return what is known about a file that another index has accepted, however odd it is.
 
-    Args:
-        path: The archive on disk, under any name.
-        filename: Its name on that index, which gives the version.
-        project: The normalized name of the project (PEP 503).
+    `filename` is its name on that index, which gives the version. `project` must be normalized.
     """
     metadata = read_metadata(path, filename)
     version, is_wheel = version_in(filename, project), filename.endswith(".whl")
@@ -351,11 +315,7 @@ def _check_requirements(filename: str, headers: Message) -> None:
 
 
 def parse_filename(filename: str) -> tuple[str, str, bool]:
-    """Return normalized name, version, and whether it is a wheel. Raises DistributionInvalid.
-
-    Args:
-        filename: The name of the file without a folder, such as "lamp-1.0.tar.gz".
-    """
+    """Return normalized name, version, and whether it is a wheel. Raises DistributionInvalid."""
     if not is_safe_filename(filename):
         raise DistributionInvalid(f"invalid file name {filename!r}")
     is_wheel = filename.endswith(".whl")

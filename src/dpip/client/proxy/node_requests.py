@@ -68,7 +68,9 @@ def request_for_node(
     The headers replace Host and Authorization. `credentials` is the original Authorization, or "".
     """
     node = routing.node
-    origin, path = node.without_setup(origin, path)
+    asked, (origin, path) = origin, node.without_setup(origin, path)
+    if origin != asked:
+        credentials = ""  # That is the node's token, which `dpip setup` has given to the tool.
     # Address the node, and authenticate with its token. The index's credentials, if any, are
     # forwarded in the header INDEX_AUTHORIZATION.
     headers = [("host", urlsplit(node.url).netloc), ("authorization", f"Bearer {node.token}")]
@@ -101,6 +103,7 @@ def request_for_node(
         are_hashes_public=routing.locked.are_public,
         # Unlike `indexes`, this includes the indexes on other hosts.
         extra_indexes=routing.indexes_for_all_names(),
+        writes_pylock=node.writes_pylock,
     )
     headers.append((RELAY, json.dumps(context)))
     if debug_log.is_on():

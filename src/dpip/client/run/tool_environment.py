@@ -70,7 +70,7 @@ from dpip.ipc.admin import END_COMMAND, PREFETCHED, STORE_FROM_PIP_CACHE, Admin
 from dpip.ipc.relay_protocol import FOLLOWED_FILES, plan_headers
 from dpip.settings import load as load_settings
 from dpip.simple.names import project_from_filename
-from dpip.tools import package_tool
+from dpip.tools import lock_files_of, package_tool
 from dpip.tools.calls import possible_options
 from dpip.tools.pip import PIP, REFRESH_ALL
 from dpip.tools.pip_cache import cache_folders
@@ -217,7 +217,9 @@ def open_node_session(
             wait_notices.stop(wait=True)
             environ = stack.enter_context(proxy)
             wait_notices.start()
-            _add_tool_variables(environ, command, access.url, upstream_url=node.plan["urls"][0])
+            # The plan has no password, and `dpip setup` has taken it out of pip's settings.
+            upstream_url = settings.index_url or node.plan["urls"][0]
+            _add_tool_variables(environ, command, access.url, upstream_url)
             environ |= stack.enter_context(_git_variables(command, settings, node, report))
             return environ | run.variables
 
@@ -264,11 +266,8 @@ def _ask_what_was_prefetched(
     folder: Path, settings: Settings, link: NodeLink
 ) -> tuple[bool, list[str]]:
     """Return whether `dpip prefetch` has recorded a project, and its indirect git dependencies."""
-    # A node of an older version has no such query.
-    with contextlib.suppress(DpipError):
-        answer = Admin(settings.home, link.node).get(PREFETCHED, folder=os.path.realpath(folder))
-        return answer["has_additions"], answer["indirect_repositories"]
-    return False, []
+    answer = Admin(settings.home, link.node).get(PREFETCHED, folder=os.path.realpath(folder))
+    return answer["has_additions"], answer["indirect_repositories"]
 
 
 def _link_to_node(settings: Settings, additions: ToolAdditions) -> NodeLink:
@@ -291,7 +290,7 @@ def _choose_routing(
     plan = node.plan
     # The tool's own certificates are a reason to let it connect directly. But not in offline mode:
     # the node then asks no index, and a tool must not do so either.
-    tool_has_certificates = has_own_certificates(command) and not plan.get("is_offline")
+    tool_has_certificates = has_own_certificates(command) and not plan["is_offline"]
     relayed = [
         index
         for index in node.extra_indexes
@@ -336,7 +335,7 @@ def _intercepts_all_hosts(
     recording the command, or may have done so. Routes, offline mode, rules and certificates count
     for the same reasons as in `_is_relayed`.
     """
-    if node.plan["has_routes"] or node.plan.get("is_offline"):
+    if node.plan["has_routes"] or node.plan["is_offline"]:
         return True
     if not settings.cache_extra_indexes:
         return False
@@ -368,7 +367,7 @@ def _is_relayed(
         # The tool would look up private projects on this index too, which allows dependency
         # confusion. Only the node prevents that, so relay whatever the settings are.
         return True
-    if plan.get("is_offline"):
+    if plan["is_offline"]:
         # The node asks no index, and a tool must not do so either.
         return True
     if not settings.cache_extra_indexes:
@@ -411,7 +410,7 @@ def _node_access(command: ToolCommand, node: _NodeFacts, settings: Settings) -> 
     if command.tool is PIP and command.call.subcommand in INSTALLS:
         started = time.time()
     link, plan = node.link, node.plan
-    is_offline = plan.get("is_offline", False)
+    is_offline = plan["is_offline"]
     return NodeAccess(
         url=link.node.url,
         token=link.token,
@@ -419,11 +418,19 @@ def _node_access(command: ToolCommand, node: _NodeFacts, settings: Settings) -> 
         command_id=str(os.getpid()),
         connect=link.connect,
         is_offline=is_offline,
-        replaced_origins=frozenset(map(origin_of, plan.get("replaced_origins", ()))),
-        sources_digest=plan.get("sources_digest", ""),
+        replaced_origins=frozenset(map(origin_of, plan["replaced_origins"])),
+        sources_digest=plan["sources_digest"],
+        writes_pylock=_writes_pylock(command),
         host_names=settings.allowed_hosts,
         public_index=_public_index_among(plan["urls"]) if node.is_named or is_offline else "",
     )
+
+
+def _writes_pylock(command: ToolCommand) -> bool:
+    """Return whether a command is `pip lock`, or `uv pip compile` with a format that has URLs."""
+    if command.call.subcommand == "pip compile":
+        return lock_files_of(command) is None
+    return any(call.subcommand == "lock" for call in command.calls_of(PIP))
 
 
 def _public_index_among(urls: Sequence[str]) -> str:
@@ -548,7 +555,7 @@ def _turns_pip_cache_off(command: ToolCommand) -> bool:
 
 def _wait_until_stored(settings: Settings, report: ProxyReport, began: float) -> None:
     """Wait for the node to store what it has sent: a container may end with this command."""
-    # A node that has ended, or is of an older version, has nothing left to store.
+    # A node that has ended has nothing left to store.
     with contextlib.suppress(DpipError):
         report.storage_errors.update(queries.admin(settings.home).post(END_COMMAND, since=began))
 

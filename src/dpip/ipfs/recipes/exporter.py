@@ -12,9 +12,10 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING
 
-from ..archive import gzips, tars, zips
-from ..archive.inflate import Budget
-from ..archive.spool import join_pieces
+from dpip.archives import gzips, tars, zips
+from dpip.archives.inflate import Budget
+from dpip.archives.spool import join_pieces
+
 from ..budget import BLOCKS, SIZE, WalkBudget
 from ..errors import ContentMismatch, InvalidArchive, Unavailable
 from ..unixfs import nodes
@@ -58,7 +59,6 @@ def rebuild(
 
     Args:
         get: Returns the data of a block for its CID. It is called from several threads.
-        cid: The root of the recipe, such as `Archive.recipe`.
         write: Gets the archive piece by piece. That is valid only if this function returns.
         size: The archive's size in bytes, if it is known. Otherwise the recipe can claim any.
 

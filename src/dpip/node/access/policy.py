@@ -154,7 +154,7 @@ class Policy:
         self._has_remote_blocks = bool(blockstore_wrappers)
 
         self.readers = View(True, pages, rules.guard_blocks(reader_blocks))
-        public_pages = PublicPages(pages, access.index.is_private)
+        public_pages = PublicPages(pages, access.index)
         self.everybody = View(False, public_pages, rules.guard_blocks(access.public_blocks))
         self._local = View(False, LocalPages(pages, access.index), self.everybody.blocks)
 
@@ -214,10 +214,14 @@ class Policy:
         endpoint = self._under_rule(access, build)
 
         async def protected(request: Request, *args: Any, **parameters: str) -> Response:
-            if access in _PACKAGES:
+            # The gateway is open to this machine, but has the same files.
+            if access in _PACKAGES or (
+                access in _CONTENT and self._access.readers.is_local(request)
+            ):
                 self._require_open_packages(request)
             if access in _CONTENT:
-                is_for_member = header(request, HAS_TEAM_RULES.encode()) is not None
+                has_rules = header(request, HAS_TEAM_RULES.encode()) is not None
+                is_for_member = has_rules and self._access.readers.is_allowed(request)
                 await self._require_rules(is_for_member=is_for_member)
             answer = partial(endpoint, request, *args, **parameters)
             return await (self._if_admitted(request, answer) if access in _CONTENT else answer())
@@ -228,7 +232,8 @@ class Policy:
         """Refuse a stranger on a closed node, before anything has looked at what it asks for."""
         if self._access.is_admitted(request):
             return
-        if self._access.index.is_restricted():
+        is_local = self._access.readers.is_local(request)
+        if is_local or self._access.index.is_restricted():
             # To open the service would not help, so this error does not suggest it.
             raise self._needs_credentials(request)
         self._require_open(PublicService.PUBLIC_PACKAGES)

@@ -18,18 +18,15 @@ from dataclasses import dataclass, field
 from functools import lru_cache
 from itertools import takewhile
 from pathlib import Path
-from typing import TYPE_CHECKING, BinaryIO, Protocol, runtime_checkable
+from typing import TYPE_CHECKING, BinaryIO, Protocol
 
+from dpip.archives.errors import InvalidArgument
 from dpip.base.packages.hashes import is_sha256
 from dpip.base.system.files import open_shared, remove, replace, sync, sync_folder
 from dpip.base.system.names import inside, is_plain_name
 
-from ..errors import InvalidArgument
-
 if TYPE_CHECKING:
     from collections.abc import Callable, Container, Iterable, Iterator
-
-    from ..cid import CID
 
 _FILENAME = re.compile(r"[^./\\\0][^/\\\0]{0,254}")
 _path = lru_cache(256)(Path)
@@ -58,12 +55,7 @@ class StoredArchive:
     """Whether the store keeps this archive even after `delete`, so that evicting it is no use."""
 
     def read(self, offset: int = 0, length: int = -1) -> bytes:
-        """Return a range of the bytes, or all.
-
-        Args:
-            offset: The position of the first byte, counted from 0.
-            length: The most bytes to return; -1 for all up to the end.
-        """
+        """Return at most `length` bytes from `offset` on; -1 means all up to the end."""
         with self.open() as file:
             file.seek(offset)
             return file.read(length)
@@ -99,7 +91,8 @@ class StoredArchive:
 class ArchiveStore(Protocol):
     """Stores complete archives. Methods may be called from any thread and process.
 
-    Errors are raised as OSError, with `errno.ENOSPC` if the store is full.
+    A `sha256` is in lower-case hexadecimal. Errors are raised as OSError, with `errno.ENOSPC` if
+    the store is full.
     """
 
     @property
@@ -111,10 +104,6 @@ class ArchiveStore(Protocol):
         """Return an archive; `filename` is a hint that makes it faster.
 
         Event loops call this: a remote store has to remember what it holds.
-
-        Args:
-            sha256: The SHA-256 of the archive in lower-case hexadecimal.
-            filename: Its probable file name, which saves a search.
         """
         ...
 
@@ -124,20 +113,12 @@ class ArchiveStore(Protocol):
         It is visible only once it is complete, and survives a power cut from then on. After an
         error the source is still there. Raises InvalidArgument for a name that is a path.
 
-        Args:
-            source: The file to move, in the store's `scratch` folder.
-            sha256: The SHA-256 of the archive in lower-case hexadecimal, which the caller has
-                verified.
-            filename: The archive's file name, without a folder.
+        `source` is in the store's `scratch` folder, and the caller has verified its hash.
         """
         ...
 
     def delete(self, sha256: str) -> None:
-        """Remove an archive; no error if there is none.
-
-        Args:
-            sha256: The SHA-256 of the archive in lower-case hexadecimal.
-        """
+        """Remove an archive; no error if there is none."""
         ...
 
     def __iter__(self) -> Iterator[StoredArchive]:
@@ -149,52 +130,6 @@ class ArchiveStore(Protocol):
         ...
 
 
-@runtime_checkable
-class SharedArchiveStore(ArchiveStore, Protocol):
-    """A remote store that other homes use, too. These methods wait for the network."""
-
-    def share(self, sha256: str) -> None:
-        """Let other homes adopt an archive. Never raises.
-
-        Args:
-            sha256: The SHA-256 of the archive in lower-case hexadecimal.
-        """
-        ...
-
-    def adopt(
-        self,
-        sha256: str,
-        filename: str,
-        max_size: int,
-        blake2b: str = "",
-        *,
-        must_be_shared: bool = True,
-    ) -> tuple[StoredArchive, CID] | None:
-        """Verify and add an archive that another home has shared, or return None.
-
-        Args:
-            sha256: The SHA-256 of the archive in lower-case hexadecimal.
-            filename: The archive's file name, without a folder.
-            max_size: The largest archive to accept, in bytes.
-            blake2b: The BLAKE2b-256 digest that it must have too, in hexadecimal; empty for any.
-            must_be_shared: Turn this off only for an archive that is known to belong to this home.
-                An outage then raises RemoteStoreError.
-        """
-        ...
-
-    def check(self) -> None:
-        """Raise RemoteStoreError unless the store answers."""
-        ...
-
-    def is_backing_off(self) -> bool:
-        """Return whether a request has failed a short while ago, so that `check` is due."""
-        ...
-
-    def catch_up(self, stop: Callable[[], bool]) -> None:
-        """Do the uploads and deletions that an outage has left, until `stop`. Raises OSError."""
-        ...
-
-
 class RemoteStoreError(OSError):
     """A remote store does not answer or refuses a request. Its archives may be intact."""
 
@@ -202,10 +137,7 @@ class RemoteStoreError(OSError):
 class LocalArchives:
     """Archives in a folder, as `whole/ab/<sha256>/<filename>`; partial files in `arriving/`.
 
-    The folders are made when they are first needed.
-
-    Args:
-        root: The parent of `whole/` and `arriving/`. It need not exist.
+    The folders, `root` too, are made when they are first needed.
     """
 
     def __init__(self, root: Path) -> None:
@@ -220,12 +152,7 @@ class LocalArchives:
         return self._scratch
 
     def find(self, sha256: str, filename: str | None = None) -> StoredArchive | None:
-        """Return an archive: one `stat` if `filename` is its name.
-
-        Args:
-            sha256: The SHA-256 of the archive in lower-case hexadecimal.
-            filename: Its probable file name, which saves a search.
-        """
+        """Return an archive: one `stat` if `filename` is its name."""
         if not is_sha256(sha256):
             return None
         # Text, because each request looks several times, and a Path costs more than the `stat`.
@@ -251,14 +178,7 @@ class LocalArchives:
         return found[0] if found else None
 
     def put(self, source: Path, sha256: str, filename: str) -> StoredArchive:
-        """Move a finished file in: fsync, then one atomic rename.
-
-        Args:
-            source: The file to move, in the store's `scratch` folder.
-            sha256: The SHA-256 of the archive in lower-case hexadecimal, which the caller has
-                verified.
-            filename: The archive's file name, without a folder.
-        """
+        """Move a finished, verified file in from `scratch`: fsync, then one atomic rename."""
         check_names(sha256, filename)
         folder = inside(self._whole, sha256[:2], sha256)
         # The name of each new folder has to reach the disk too, or a power cut loses the archive.
@@ -275,11 +195,7 @@ class LocalArchives:
         return local_archive(path, sha256, about)
 
     def delete(self, sha256: str) -> None:
-        """Remove an archive. Its folder stays, because another process may be putting it back.
-
-        Args:
-            sha256: The SHA-256 of the archive in lower-case hexadecimal.
-        """
+        """Remove an archive. Its folder stays, because another process may be putting it back."""
         if is_sha256(sha256):
             for path in _entries(inside(self._whole, sha256[:2], sha256)):
                 remove(path, self.scratch)
@@ -289,11 +205,7 @@ class LocalArchives:
         return self.all_except(())
 
     def all_except(self, hashes: Container[str]) -> Iterator[StoredArchive]:
-        """Yield the other archives in order of their hash, without opening the folders of these.
-
-        Args:
-            hashes: The SHA-256 of each archive to skip, in lower-case hexadecimal.
-        """
+        """Yield the other archives in order of their hash, without opening the folders of these."""
         for folder in (f for prefix in _entries(self._whole) for f in _entries(prefix)):
             if folder.name not in hashes and (archive := self.find(folder.name)) is not None:
                 yield archive
