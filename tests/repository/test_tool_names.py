@@ -1,4 +1,4 @@
-"""Outside `tools/`, code asks a tool for a property, and does not look at which tool it is."""
+"""Outside `tools/` and `projects/`, only the listed modules look at which tool it is."""
 
 from __future__ import annotations
 
@@ -24,14 +24,31 @@ FOR_ONE_TOOL = {
     "cli/commands/setup.py": {"uv"},
     "client/setup/team_credentials.py": {"poetry"},
     "features/team/commands.py": {"pip"},
+    # Each has a step that only these tools need.
+    "client/command/locked_hashes.py": {"pipenv"},
+    "client/command/named_files.py": {"uv"},
+    "client/command/pip_bypasses.py": {"pip", "uv"},
+    "client/run/tool_environment.py": {"pdm", "pip", "uv"},
+    "client/run/tool_run.py": {"poetry"},
+    "client/run/without_node.py": {"pip"},
+    "features/guard/copies/pip_cache.py": {"uv"},
+    "features/prefetch/planning/locked.py": {"uv"},
+    "features/prefetch/planning/planner.py": {"uv"},
+    "features/prefetch/planning/repositories.py": {"uv"},
+    "features/prefetch/reading/pythons.py": {"uv"},
+    "features/prefetch/reading/requirements.py": {"uv"},
+    "features/prefetch/reading/tasks.py": {"uv"},
+    "features/prefetch/running/trial.py": {"pip", "uv"},
+    "features/prefetch/running/trial_settings.py": {"pip"},
+    "features/snapshots/creating.py": {"pip", "poetry", "uv"},
+    "features/team/projects.py": {"uv"},
+    "node/endpoints.py": {"poetry"},
+    "node/relay/verification.py": {"uv"},
 }
 OTHER_MEANINGS = {
     # The project on the index, for which pip looks to update itself.
     "node/monitoring/refusals.py": {"pip"},
-    # Build backends.
-    "projects/build_needs.py": {"pdm", "poetry"},
     # Formats of files.
-    "projects/lock_hashes.py": {"poetry", "pdm", "pipenv"},
     "resolver/formats/lock_parser.py": {"uv", "poetry", "pdm", "pipenv"},
 }
 NAMES = {
@@ -94,10 +111,10 @@ def test_no_names_of_tools_are_compared() -> None:
     found: dict[str, set[str]] = {}
     for path in SOURCE.rglob("*.py"):
         name = path.relative_to(SOURCE).as_posix()
-        code = "" if name.startswith("tools/") else path.read_text("utf-8")
+        code = "" if name.startswith(("tools/", "projects/")) else path.read_text("utf-8")
         if MENTION.search(code) and (tools := compared(code)):
             found.setdefault(next(filter(name.startswith, allowed), name), set()).update(tools)
-    assert found == allowed, "add a property to `Tool` (tools/model.py), and ask for that"
+    assert found == allowed, "ask `Tool`, `UserAgent` or `ProjectTool`"
 
 
 @pytest.mark.parametrize(

@@ -17,6 +17,7 @@ from dpip.node.relay.verification import require_verified
 from dpip.simple.names import normalize
 from dpip.simple.repository import UploadLost
 from dpip.simple.server import FileServer, agent_of, provenance_of_download
+from dpip.tools.poetry import POETRY
 
 if TYPE_CHECKING:
     from starlette.requests import Request
@@ -41,11 +42,11 @@ class PackageHandlers:
             # uv writes down the index that it has asked. Other tools that lock may have this one
             # as a mirror, as poetry does with its plugin, and then name the public index.
             agent = agent_of(request)
-            if agent.tool.needs_mirror_plugin and self.core.stored.home.setup_record.exists():
+            if agent.tool is POETRY and self.core.stored.home.setup_record.exists():
                 # `dpip setup` has put this index in the place of PyPI, which poetry would verify.
                 project = normalize(name.removesuffix("/"))
                 await require_verified(self.core.index, project, request, is_reader=view.is_reader)
-            takes_uploads = agent.tool.locks_the_asked_index or not agent.locks_all_files
+            takes_uploads = agent.locks_the_asked_index or not agent.locks_all_files
             pages = extended if takes_uploads else view.pages
             return await self.core.pages.rendered.answer(pages, request, name)
 

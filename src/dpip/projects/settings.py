@@ -96,7 +96,7 @@ _LISTS = frozenset(
 DECIDING = frozenset(
     {"dependency-metadata", "torch-backend", "fork-strategy", "upgrade", "upgrade-package"}
     | {"python", "python-version", "python-platform", "universal", "no-deps", "no-emit-package"}
-    | {"extra", "all-extras", "no-extra", "group", "exclude-newer"}
+    | {"extra", "all-extras", "group", "exclude-newer"}
     | {"overrides", "excludes", "allow-prereleases", "no-binary", "only-binary", "prefer-binary"}
 )
 """Where dpip does not obey one of these keys, the tool would choose other packages."""

@@ -41,36 +41,14 @@ class Tool:
     """Whether `dpip setup` always makes it use the node."""
     needs_dpip_run = False
     """Whether `dpip doctor` says that it uses the node only under `dpip run`."""
-    needs_mirror_plugin = False
-    """Whether no setting of its own can replace the public index."""
     reads_pip_settings = False
     copies_pip_settings = False
     """Whether it writes pip's index into its files, where the node must not appear."""
-    loses_certificates_with_ca_bundle = False
-    """Whether REQUESTS_CA_BUNDLE makes it forget its client certificates."""
 
     # -- Its requests; see also `UserAgent`
 
     agents: tuple[str, ...] = ()
     """The names before the slash in its User-Agent."""
-    locks_the_asked_index = False
-    """Whether its lock names the index that it has asked, and never one that this one mirrors."""
-    uses_proxy_indexes = False
-    """Whether it may ask the node in the place of a host, and accepts only that host's links."""
-    chooses_version_before_hash = False
-    """Whether it takes the best version even if that has none of the required hashes."""
-    prefers_unyanked = False
-    """Whether it takes a yanked file only if no other one will do."""
-    prefers_unyanked_in_installs = False
-    """The same, but only known for one run of its `install`: other tools have its User-Agent."""
-    quotes_yank_reasons = False
-    """Whether it says why a release is yanked if it finds no other."""
-    trusts_cached_pages = False
-    """Whether it installs from its cache without any request while a page is fresh there."""
-    caches_plain_http = True
-    """Whether it caches pages that come without TLS, even if their host is no trusted host."""
-    ignores_login_errors = False
-    """Whether it goes on to the next index after status 401."""
 
     # -- Its lock files
 
@@ -82,10 +60,6 @@ class Tool:
     """What `resolver/formats/lock_parser.py` calls their format."""
     always_reads_lock = False
     """Whether all its commands work on the project, and dpip reads that lock file for them."""
-    lock_has_urls = True
-    """Whether the lock file has the URLs of files."""
-    are_lock_indexes_known = True
-    """Whether dpip finds all indexes that the packages of a lock file may come from."""
     lock_omits_project = False
     """Whether it installs the project itself, although the lock file does not list that."""
     locks_again = False
@@ -192,6 +166,24 @@ class UserAgent(NamedTuple):
     """It asks about all projects."""
     appends_blindly: bool = False
     """If it asks for the rest of a file and gets all of it, it keeps the beginning that it has."""
+    locks_the_asked_index: bool = False
+    """Whether its lock names the index that it has asked, and never one that this one mirrors."""
+    uses_proxy_indexes: bool = False
+    """Whether it may ask the node in the place of a host, and accepts only that host's links."""
+    chooses_version_before_hash: bool = False
+    """Whether it takes the best version even if that has none of the required hashes."""
+    prefers_unyanked: bool = False
+    """Whether it takes a yanked file only if no other one will do."""
+    prefers_unyanked_in_installs: bool = False
+    """The same, but only known for one run of its `install`: other tools have its User-Agent."""
+    quotes_yank_reasons: bool = False
+    """Whether it says why a release is yanked if it finds no other."""
+    trusts_cached_pages: bool = False
+    """Whether it installs from its cache without any request while a page is fresh there."""
+    caches_plain_http: bool = True
+    """Whether it caches pages that come without TLS, even if their host is no trusted host."""
+    ignores_login_errors: bool = False
+    """Whether it goes on to the next index after status 401."""
 
 
 class CommandLine:

@@ -21,8 +21,6 @@ class _Pdm(Tool):
     programs = ("pdm",)
     timeout_variables = ("PDM_REQUEST_TIMEOUT",)
     needs_dpip_run = True
-    # It also reads SSL_CERT_FILE, so it does not need that variable.
-    loses_certificates_with_ca_bundle = True
 
     agents = ("pdm", "unearth")
 

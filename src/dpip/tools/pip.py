@@ -38,11 +38,6 @@ class _Pip(Tool):
     reads_pip_settings = True
 
     agents = ("pip",)
-    prefers_unyanked_in_installs = True
-    # Older versions ask each time by themselves.
-    trusts_cached_pages = True
-    # https://github.com/pypa/pip/blob/main/src/pip/_internal/network/session.py
-    caches_plain_http = False
 
     lock_name = "pylock.toml"
     lock_patterns = (lock_name, "pylock.*.toml")
@@ -61,6 +56,11 @@ class _Pip(Tool):
             locks_all_files=locks,
             skips_placeholders=version >= pip_versions.FIRST_WITH_METADATA_IN_JSON,
             has_pip_cache=bool(own),
+            prefers_unyanked_in_installs=True,
+            # Older versions ask each time by themselves.
+            trusts_cached_pages=True,
+            # https://github.com/pypa/pip/blob/main/src/pip/_internal/network/session.py
+            caches_plain_http=False,
         )
 
     def lock_files(self, command: CommandLine) -> list[Path] | None:

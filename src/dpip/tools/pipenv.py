@@ -36,7 +36,6 @@ class _Pipenv(Tool):
     lock_patterns = (lock_name,)
     lock_format = "pipenv"
     always_reads_lock = True
-    are_lock_indexes_known = False
 
     project_file = "Pipfile"
     may_omit_locked_groups = True

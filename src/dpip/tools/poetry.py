@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.tools.files import PROJECT_FILE, read_toml, table
-from dpip.tools.model import CommandLine, Tool
+from dpip.tools.model import CommandLine, Tool, UserAgent
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -18,19 +18,19 @@ class _Poetry(Tool):
 
     programs = ("poetry",)
     timeout_variables = ("POETRY_REQUESTS_TIMEOUT",)
-    needs_mirror_plugin = True
 
     agents = ("poetry",)
-    ignores_login_errors = True
 
     lock_name = "poetry.lock"
     lock_patterns = (lock_name,)
     lock_format = "poetry"
     always_reads_lock = True
-    lock_has_urls = False
     lock_omits_project = True
 
     project_file = PROJECT_FILE
+
+    def user_agent(self, header: str) -> UserAgent:
+        return UserAgent(self, locks_all_files=True, ignores_login_errors=True)
 
     def has_own_certificates(self, command: CommandLine) -> bool:
         if any(name.startswith("POETRY_CERTIFICATES_") for name in command.environ):

@@ -39,11 +39,6 @@ class _Uv(Tool):
     is_set_up = True
 
     agents = ("uv",)
-    locks_the_asked_index = True
-    uses_proxy_indexes = True
-    chooses_version_before_hash = True
-    prefers_unyanked = True
-    quotes_yank_reasons = True
 
     lock_name = "uv.lock"
     lock_patterns = (lock_name, "*.py.lock")
@@ -53,14 +48,22 @@ class _Uv(Tool):
     project_file = PROJECT_FILE
 
     def user_agent(self, header: str) -> UserAgent:
+        agent = UserAgent(
+            self,
+            skips_placeholders=True,
+            locks_the_asked_index=True,
+            uses_proxy_indexes=True,
+            chooses_version_before_hash=True,
+            prefers_unyanked=True,
+            quotes_yank_reasons=True,
+        )
         named = re.search(r'"subcommand":\[([^\]]{0,100})', header)
         if named is None:
             # Older versions do not name it.
-            return UserAgent(self, private_index_advice=advice_for(""), skips_placeholders=True)
+            return agent._replace(private_index_advice=advice_for(""))
         subcommand = " ".join(re.findall(r'"([^"]*)"', named[1]))
         effect = SUBCOMMANDS.get(subcommand, UNKNOWN)
-        return UserAgent(
-            self,
+        return agent._replace(
             only_installs=not effect.writes_urls,
             # Like pip-compile, this one mostly writes a requirements file, which has no URLs.
             keeps_no_lock_file=not effect.writes_urls or subcommand == "pip compile",
@@ -68,7 +71,6 @@ class _Uv(Tool):
             needs_files=effect.needs_files,
             builds=effect.builds,
             private_index_advice=advice_for(subcommand),
-            skips_placeholders=True,
         )
 
     def uses_project(self, command: CommandLine) -> bool:

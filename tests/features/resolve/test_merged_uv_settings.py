@@ -49,10 +49,10 @@ def company(resolve: Resolve) -> Iterator[FixtureIndex]:
         yield index
 
 
-def resolved(resolve: Resolve, company: FixtureIndex, settings: str) -> Printed:
+def resolved(resolve: Resolve, company: FixtureIndex, settings: str, code: int = 0) -> Printed:
     text = settings.replace("OWN", repr(company.url)).replace("PUBLIC", repr(resolve.index.url))
     Path("pyproject.toml").write_text(PROJECT.format("app") + text.replace("; ", "\n"))
-    return resolve("pyproject.toml")
+    return resolve("pyproject.toml", code=code)
 
 
 @pytest.mark.parametrize(
@@ -94,7 +94,8 @@ def test_what_dpip_cannot_follow_is_named(
         if variable:
             # uv would ask the public index, for which the fixture stands in.
             patch.setenv(*variable.replace("PUBLIC", public_index_url()).split("="))
-        assert warning in resolved(resolve, company, settings).err
+        code = 2 if warning.endswith("is ignored") else 0
+        assert warning in resolved(resolve, company, settings, code).err
 
 
 @pytest.mark.parametrize(

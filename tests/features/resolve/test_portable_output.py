@@ -220,8 +220,10 @@ def test_a_variable_with_more_than_a_url(
 ) -> None:
     monkeypatch.setenv("OPTION", f"--extra-index-url {checkout.own.url}")
     checkout.write({"in.txt": "${OPTION}\ninhouse"})
-    checkout.run("resolve -r in.txt")
-    assert "the value of ${OPTION} is written" in checkout.stderr
+    output = checkout.run("resolve -r in.txt")
+    assert output.startswith("${OPTION}\n")
+    assert checkout.own.url not in output
+    assert "put only the URL" in checkout.error("in.txt --format pylock")
     monkeypatch.setenv("NAME", "inhouse")
     monkeypatch.setenv("TOKEN", "packages")
     [file] = checkout.own.projects["inhouse"]

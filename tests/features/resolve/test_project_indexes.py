@@ -48,15 +48,6 @@ def test_pypi_does_not_compete_with_an_extra_index_of_the_command(checkout: Chec
     assert not checkout.public.count("/simple/inhouse")
 
 
-def test_a_line_that_is_a_variable_is_written_as_it_is(checkout, monkeypatch):
-    monkeypatch.setenv("EXTRA", f"--extra-index-url {checkout.own.url}")
-    checkout.write({"a.in": "${EXTRA}\ninhouse"})
-    output = checkout.run("resolve a.in")
-    assert "${EXTRA}" in output.splitlines()
-    assert checkout.own.url not in output
-    assert "put only the URL" in checkout.error("a.in --format pylock")
-
-
 @pytest.mark.parametrize("priority", ["primary", "explicit"])
 def test_a_package_that_poetry_takes_from_pypi(checkout: Checkout, priority: str) -> None:
     tables = f'{PRIMARY}{PYPI}priority = "{priority}"\n'

@@ -18,6 +18,7 @@ from dpip.client.command.command_files import ToolCommand, read_files
 from dpip.client.command.named_files import lock_texts
 from dpip.simple.names import normalize
 from dpip.tools import tool_of_lock
+from dpip.tools.pipenv import PIPENV
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence
@@ -56,8 +57,8 @@ def allowed_hashes(command: ToolCommand, indexes: Sequence[str] = ()) -> Project
     # The files are read again, because the running command may have written them meanwhile.
     files = read_files(command.argv, command.folder, command.environ)
     locks = lock_texts(command, files)
-    # If dpip does not know a lock file's indexes, it cannot tell whether its hashes are public.
-    locks = [lock for lock in locks if tool_of_lock(lock.filename).are_lock_indexes_known]
+    # dpip does not know all indexes of a Pipfile.lock, nor whether its hashes are public.
+    locks = [lock for lock in locks if tool_of_lock(lock.filename) is not PIPENV]
     for summary in command.summaries(locks):
         foreign_hashes: set[str] = set()
         if not summary.indexes:

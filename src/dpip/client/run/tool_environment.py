@@ -72,9 +72,10 @@ from dpip.settings import load as load_settings
 from dpip.simple.names import project_from_filename
 from dpip.tools import lock_files_of, package_tool
 from dpip.tools.calls import possible_options
+from dpip.tools.pdm import PDM
 from dpip.tools.pip import PIP, REFRESH_ALL
 from dpip.tools.pip_cache import cache_folders
-from dpip.tools.uv import fewer_downloads
+from dpip.tools.uv import UV, fewer_downloads
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterator, Mapping, Sequence
@@ -256,8 +257,7 @@ def _note_snapshots(command: ToolCommand, node: _NodeFacts, report: ProxyReport)
     path `FOLLOWED_FILES`. A lock file with such a URL does not work on other machines.
     """
     report.has_snapshots = node.plan["has_snapshots"]
-    # Only uv.lock is checked. `uses_proxy_indexes` is true for uv alone.
-    if report.has_snapshots and command.tool.uses_proxy_indexes and command.uses_project:
+    if report.has_snapshots and command.tool is UV and command.uses_project:
         # `uv sync` may have written the lock file outside of dpip, where the node could not warn.
         report.has_made_up_urls = FOLLOWED_FILES in command.uv_lock().text
 
@@ -518,7 +518,7 @@ def _add_tool_variables(
     # REQUESTS_CA_BUNDLE makes pdm forget its client certificates. So if it has some, the variable
     # is removed again, unless the user had set it.
     has_user_bundle = bool(user_environ.get("REQUESTS_CA_BUNDLE"))
-    loses_certificates = command.tool.loses_certificates_with_ca_bundle and not has_user_bundle
+    loses_certificates = command.tool is PDM and not has_user_bundle
     if loses_certificates and has_own_certificates(command):
         del environ["REQUESTS_CA_BUNDLE"]
 

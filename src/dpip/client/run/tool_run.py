@@ -28,6 +28,7 @@ from dpip.client.run.node_session import NodeSession, NodeUse
 from dpip.client.run.tool_environment import open_node_session
 from dpip.tools import TOOLS, CommandLine, lock_files_of
 from dpip.tools.pip import without_cert_option
+from dpip.tools.poetry import POETRY
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
@@ -129,7 +130,8 @@ def _may_have_written_urls(
         return False
     # A lock file without the URLs of files still names each package's index. A snapshot answers for
     # any index, so that may be wrong.
-    return command.tool.lock_has_urls or report.has_snapshots
+    # poetry.lock has no URLs of files.
+    return command.tool is not POETRY or report.has_snapshots
 
 
 def _print_missing_commits(command: ToolCommand, report: ProxyReport) -> None:

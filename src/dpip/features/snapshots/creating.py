@@ -76,6 +76,7 @@ from dpip.store.catalog.file_records import OWN_INDEX
 from dpip.store.databases import Databases
 from dpip.store.team_config import is_server_of_team
 from dpip.tools.pip import PIP
+from dpip.tools.poetry import POETRY
 from dpip.tools.uv import UV
 
 if TYPE_CHECKING:
@@ -591,7 +592,7 @@ def _mention_other_hosts(tasks: list[InstallTask], records: Sequence[FileRecord]
             f" {printable(short_list(sorted(elsewhere)))}\n"
         )
     for tool in dict.fromkeys(tool_of(task.project.path) for task in tasks):
-        if tool.needs_mirror_plugin:
+        if tool is POETRY:
             needed = "`dpip run`, or a mirror plugin,"
             sys.stderr.write(f"note: {tool.name} needs {needed} to use a snapshot\n")
 

@@ -67,7 +67,7 @@ def stopping_poetry(error: DpipError, request: Request) -> DpipError:
     next one, where a stranger may own the name. It sends its credentials without being asked for
     them, so it has no use for a 401.
     """
-    goes_on = agent_of(request).tool.ignores_login_errors
+    goes_on = agent_of(request).ignores_login_errors
     if goes_on and request.method == "GET" and isinstance(error, CredentialsRequired):
         return PoetryCredentialsRequired(error.message)
     return error

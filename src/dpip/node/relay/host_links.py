@@ -104,7 +104,7 @@ class HostRequest:
     @property
     def is_uv_install(self) -> bool:
         """Whether uv asks, and will write no URLs. For a proxy index, those would be public."""
-        return self.agent.tool.uses_proxy_indexes and self.agent.only_installs
+        return self.agent.uses_proxy_indexes and self.agent.only_installs
 
     @property
     def is_plain_uv_install(self) -> bool:

@@ -128,7 +128,7 @@ class HostPaths:
                 # For `six==1.0` with hashes, uv would choose 1.0+acme1 and then refuse its hash.
                 # pip chooses among the files with one of the hashes (`filter_unallowed_hashes`):
                 # https://github.com/pypa/pip/blob/main/src/pip/_internal/index/package_finder.py
-                only_if_pinned = request.agent.tool.chooses_version_before_hash
+                only_if_pinned = request.agent.chooses_version_before_hash
                 pages = ExtendedPages(pages, self._index.routes, only_if_pinned=only_if_pinned)
             wanted = page_request(http, name, request.started)
             page = await pages.get(self._workers.with_turns(http, wanted))
@@ -331,7 +331,7 @@ class HostPaths:
         """Load what `_links_of` must know about the hosts. That may wait, so hold no turn."""
         is_private = self.is_reader and self._index.is_private(page.name)
         # Plain uv may be the first to ask: no command has had the hosts described.
-        if is_private or (request.agent.tool.uses_proxy_indexes and self._defaults.public is None):
+        if is_private or (request.agent.uses_proxy_indexes and self._defaults.public is None):
             await self._defaults.load()
 
     async def _links_of(self, request: HostRequest, page: Page, run: RunInThread) -> Links:

@@ -165,7 +165,7 @@ class ToolRequest:
     @property
     def would_cache_pages(self) -> bool:
         """Whether the tool would keep the pages of this host in its own cache, without dpip."""
-        if self.url.startswith("https://") or agent_of(self.http).tool.caches_plain_http:
+        if self.url.startswith("https://") or agent_of(self.http).caches_plain_http:
             return True
         return self.context.connection.is_trusted(self.url)
 

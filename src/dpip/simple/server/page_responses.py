@@ -158,7 +158,7 @@ async def page_response(
     if gzipped:
         etag = f'{etag[:-1]}-gz"'
     # With a page and a file from its cache, pip would install a release that is blocked by now.
-    must_ask = agent_of(request).tool.trusts_cached_pages
+    must_ask = agent_of(request).trusts_cached_pages
     caching = "no-cache" if is_stale else f"max-age={0 if must_ask else max_age}"
     headers = {"etag": etag, "cache-control": caching} | _VARY
     if page.last_serial is not None:
@@ -221,14 +221,14 @@ def page_request(request: Request, name: str, confirmed_since: float | None = No
     agent = agent_of(request)
     purpose = Purpose.LOCK if agent.locks_all_files else Purpose.INSTALL
     locked = request.get(LOCKED_FILES) or LockedFiles()
-    in_install = confirmed_since is not None and agent.tool.prefers_unyanked_in_installs
+    in_install = confirmed_since is not None and agent.prefers_unyanked_in_installs
     return PageRequest(
         name,
         freshness_of(request),
         purpose,
         confirmed_since,
         locked,
-        prefers_unyanked=agent.tool.prefers_unyanked or in_install,
+        prefers_unyanked=agent.prefers_unyanked or in_install,
     )
 
 

@@ -41,7 +41,7 @@ if TYPE_CHECKING:
 
     from dpip.simple.codecs.rendering import RenderedPage
     from dpip.simple.page import Page, PageSource
-    from dpip.tools import Tool
+    from dpip.tools import UserAgent
 
 _SUFFIX = "-0withheld-py3-none-any.whl"
 _METADATA = ".metadata"
@@ -56,17 +56,17 @@ class ReleaseWithheld(DpipError):
     default_hint = "see `dpip rules explain NAME`"
 
 
-def tool_for_placeholders(request: Request, page: Page) -> Tool | None:
-    """Return the client's tool if a page needs placeholders, and the client is known to skip them.
+def tool_for_placeholders(request: Request, page: Page) -> UserAgent | None:
+    """Return the client if a page needs placeholders, and it is known to skip them.
 
     `page` has passed all filters. The User-Agent of `request` names the tool.
     """
     agent = agent_of(request)
-    return agent.tool if page.withheld_releases and agent.skips_placeholders else None
+    return agent if page.withheld_releases and agent.skips_placeholders else None
 
 
 def render_with_placeholders(
-    page: Page, tool: Tool, urls: Sequence[str] | None = None, folder: str = ""
+    page: Page, tool: UserAgent, urls: Sequence[str] | None = None, folder: str = ""
 ) -> RenderedPage:
     """Render a page as `render` does, with placeholders whose links start with `folder`. Blocks.
 
