@@ -3,6 +3,8 @@
 uv's order of priority is: variables, then for `uv pip` the tables `pip` of all files, then the rest
 of all files. Lists and tables are joined in that order, and of other values the first one counts.
 
+`projects/uv.py` has the order of indexes.
+
 The files may be a stranger's, so a value may have any type. `make oracle-uv` compares all this with
 the real uv.
 """

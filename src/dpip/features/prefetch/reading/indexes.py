@@ -48,7 +48,7 @@ def with_indexes(needs: Needs, project: Project) -> Needs:
         needs,
         indexes=completed(needs.indexes),
         indexes_of_uv_pip=needs.indexes_of_uv_pip and completed(needs.indexes_of_uv_pip),
-        credentials=credentials_in((*configured, *needs.indexes.declared, *more)),
+        credentials=credentials_in((*configured, *project.indexes.declared, *more)),
     )
 
 
@@ -78,7 +78,7 @@ def _for_file_of_pip(needs: Needs, project: Project, of_pip: Indexes) -> Needs:
         return replace(needs, indexes=as_uv, installer=Installer.UV_PIP)
     return replace(
         needs,
-        indexes=of_pip._replace(declared=(*extra, *first, *last, *turned_off)),
+        indexes=of_pip._replace(declared=(*extra, *first, *last)),
         installer=Installer.PIP_INSTALL,
         indexes_of_uv_pip=as_uv if turned_off else None,
     )
