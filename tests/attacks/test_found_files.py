@@ -33,7 +33,7 @@ from dpip.features.guard.copies.uv_cache import UvCache, UvCacheNotCleaned
 from dpip.features.resolve import command_cache
 from dpip.home import Home
 from dpip.projects.indexes import credentials_of
-from dpip.projects.model import Index
+from dpip.projects.model import NamedIndex
 from dpip.resolver.metadata.direct_url import check_out
 from dpip.tools.poetry import POETRY
 
@@ -179,12 +179,14 @@ def test_a_folder_that_becomes_a_link_is_not_followed(swapped: str) -> None:
 def test_a_clone_gets_no_password_by_using_a_name_in_the_settings_of_poetry(tmp_path: Path) -> None:
     write(tmp_path / "config.toml", '[repositories.corp]\nurl = "https://corp.example/legacy/"')
     environ = {"POETRY_CONFIG_DIR": str(tmp_path), "POETRY_HTTP_BASIC_CORP_PASSWORD": "s3cret"}
-    assert credentials_of(Index("https://corp.example/simple/", POETRY.name, "corp"), environ) == (
+    assert credentials_of(
+        NamedIndex("https://corp.example/simple/", POETRY.name, "corp"), environ
+    ) == (
         "",
         "s3cret",
     )
     assert (
-        credentials_of(Index("https://stranger.example/simple/", POETRY.name, "corp"), environ)
+        credentials_of(NamedIndex("https://stranger.example/simple/", POETRY.name, "corp"), environ)
         is None
     )
 

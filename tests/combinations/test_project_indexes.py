@@ -95,5 +95,6 @@ def test_all_commands_ask_the_indexes_of_the_tool(tmp_path, state, case):
         assert {x: outcome(user, x) for x in commands} == dict.fromkeys(commands, expected)
         # A mirror has one index, so it must not ask that one in their place.
         name = write(user)
-        assert "--ignore-indexes" in user.run("dpip mirror init -r pyproject.toml", fails=True)
+        refusal = user.run("dpip mirror init --allow desk -r pyproject.toml", fails=True)
+        assert "--ignore-indexes" in refusal
         assert not asked(name)

@@ -25,6 +25,14 @@ def test_each_tool_has_a_manual_and_names_of_its_own() -> None:
         assert len(names) == len(set(names))
 
 
+OF_EVERY_VERSION = {
+    "pip": "prefers_unyanked_in_installs trusts_cached_pages caches_only_https",
+    "uv": "locks_the_asked_index uses_proxy_indexes chooses_version_before_hash prefers_unyanked"
+    " quotes_yank_reasons",
+    "poetry": "ignores_login_errors",
+}
+
+
 @pytest.mark.parametrize(
     ("header", "tool", "properties"),
     [
@@ -57,9 +65,8 @@ def test_each_tool_has_a_manual_and_names_of_its_own() -> None:
 def test_user_agents(header: str, tool: str, properties: str) -> None:
     agent = user_agent(header)
     assert agent.tool.name == tool
-    assert {name for name, value in agent._asdict().items() if value is True} == {
-        *properties.split()
-    }
+    expected = {*properties.split(), *OF_EVERY_VERSION.get(tool, "").split()}
+    assert {name for name, value in agent._asdict().items() if value is True} == expected
 
 
 @pytest.mark.parametrize(

@@ -18,7 +18,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from dpip.projects.project import Project as read  # noqa: N813
+    from dpip.projects.project import UserProject as read  # noqa: N813
 
 __all__ = ["read"]
 
@@ -26,6 +26,6 @@ __all__ = ["read"]
 def __getattr__(name: str) -> object:
     if name != "read":
         raise AttributeError(name)
-    from dpip.projects.project import Project  # noqa: PLC0415 - slow, and installs do without it
+    from dpip.projects.project import UserProject  # noqa: PLC0415 - slow, and installs do without it
 
-    return Project
+    return UserProject

@@ -11,7 +11,7 @@ from dpip.base.files.upwards import upwards
 from dpip.base.http.urls import Origin, index_root, origin_of, split_credentials
 from dpip.projects.lookup import BY_NAME, PROJECT_TOOLS
 from dpip.projects.model import (
-    Index,
+    NamedIndex,
     name_in_variables,
 )
 from dpip.projects.poetry import upload_repositories
@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 _FILES = tuple(dict.fromkeys(name for each in PROJECT_TOOLS for name in each.index_tables))
 
 
-def project_indexes(folder: Path) -> list[Index]:
+def project_indexes(folder: Path) -> list[NamedIndex]:
     """Return the indexes that the nearest project in or above a folder and its workspace name."""
     for parent in dict.fromkeys(path.parent for path in upwards(folder, *_FILES)):
         indexes = _indexes_in_folder(parent)
@@ -42,7 +42,7 @@ def project_indexes(folder: Path) -> list[Index]:
     return []
 
 
-def _indexes_in_folder(folder: Path) -> list[Index]:
+def _indexes_in_folder(folder: Path) -> list[NamedIndex]:
     files = {folder / name: read_toml(folder / name) for name in _FILES}
     found = (
         x for path in files for each in PROJECT_TOOLS for x in each.declared(path, files[path])
@@ -50,12 +50,12 @@ def _indexes_in_folder(folder: Path) -> list[Index]:
     return [index for index in found if index.url]
 
 
-def configured_indexes(folder: Path, environ: Mapping[str, str]) -> list[Index]:
+def configured_indexes(folder: Path, environ: Mapping[str, str]) -> list[NamedIndex]:
     """Return the indexes in the variables and the settings of all tools."""
     return [index for each in PROJECT_TOOLS for index in each.configured(folder, environ)]
 
 
-def credentials_of(index: Index, environ: Mapping[str, str]) -> tuple[str, str] | None:
+def credentials_of(index: NamedIndex, environ: Mapping[str, str]) -> tuple[str, str] | None:
     """Return the user name and password that the user has set for the name of an index.
 
     If the user's own settings have an index of that name, they are only for the host of that one.
@@ -88,7 +88,7 @@ def credentials_in_variables(
     return {root: login for root, login in logins if root and login}
 
 
-def credentials_in(indexes: Iterable[Index]) -> dict[str, tuple[str, str]]:
+def credentials_in(indexes: Iterable[NamedIndex]) -> dict[str, tuple[str, str]]:
     """Return those that are written in or beside URLs, by their roots. No variable is expanded."""
     found = {}
     for index in indexes:
@@ -98,7 +98,7 @@ def credentials_in(indexes: Iterable[Index]) -> dict[str, tuple[str, str]]:
     return found
 
 
-def note_index(index: Index, inputs: Inputs, environ: Mapping[str, str]) -> Index:
+def note_index(index: NamedIndex, inputs: Inputs, environ: Mapping[str, str]) -> NamedIndex:
     """Return an index with the values of its variables. Note how it is written, and its login."""
     real = index.expanded(environ)
     if real.url:

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 
     from dpip.projects.files import ProjectFiles
     from dpip.projects.model import ProjectTool
-    from dpip.projects.project import Project
+    from dpip.projects.project import UserProject
     from dpip.projects.without_builds import Lock
     from dpip.resolver.formats.requirements_txt import Inputs
     from dpip.resolver.markers.environment import Target
@@ -40,7 +40,7 @@ _SYSTEMS_OF_PDM = {"linux": "linux", "darwin": "macos", "win32": "windows"}
 _SAME_MACHINES = (("x86_64", "amd64"), ("aarch64", "arm64"), ("x86", "i386", "i686"))
 
 
-def why_outdated(project: Project, lock: Lock, target: Target) -> Iterator[str]:
+def why_outdated(project: UserProject, lock: Lock, target: Target) -> Iterator[str]:
     """Yield each reason why the tool of a lock file would lock again, or refuse to install."""
     path, tool, settings = project.path, project.tool, project.settings
     if tool.locks_again and path.name == tool.lock_name:

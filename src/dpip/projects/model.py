@@ -39,7 +39,7 @@ _DECIDING_NAMES = frozenset({"pre", "python", "upgrade", "platform", "python-ver
 _URL = r"(?i)https?://[^\s\"']+"
 
 
-class Index(NamedTuple):
+class NamedIndex(NamedTuple):
     """An index, wherever it is named."""
 
     url: str
@@ -75,7 +75,7 @@ class Index(NamedTuple):
         """False if the user has chosen it for certain packages, or for one command."""
         return not (self.is_explicit or self.included)
 
-    def expanded(self, environ: Mapping[str, str]) -> Index:
+    def expanded(self, environ: Mapping[str, str]) -> NamedIndex:
         """Return it with the values of its variables. A stranger's file may name any secret."""
         if not self.has_variables:
             return self
@@ -91,7 +91,7 @@ class Indexes(NamedTuple):
     The three fields after `declared` are those of the resolver's `IndexRule`.
     """
 
-    declared: tuple[Index, ...] = ()
+    declared: tuple[NamedIndex, ...] = ()
     """By priority."""
     strategy: IndexStrategy = "first-index"
     mixes_files: bool = False
@@ -101,7 +101,7 @@ class Indexes(NamedTuple):
     no_index: bool = False
     """Whether only the flat ones count."""
 
-    def adding(self, indexes: Iterable[Index]) -> Indexes:
+    def adding(self, indexes: Iterable[NamedIndex]) -> Indexes:
         """Return the same with further ones at the end."""
         return self._replace(declared=(*self.declared, *indexes))
 
@@ -110,7 +110,7 @@ class Indexes(NamedTuple):
         return self._replace(declared=tuple(x._replace(url=x.url or url) for x in self.declared))
 
     @property
-    def asked(self) -> list[Index]:
+    def asked(self) -> list[NamedIndex]:
         """Those that are asked for the page of a package that has no source of its own."""
         return [each for each in self.declared if not (each.is_explicit or each.is_flat)]
 
@@ -157,9 +157,9 @@ def index_roots(urls: Iterable[str]) -> tuple[str, ...]:
     return tuple(dict.fromkeys(filter(None, map(index_root, urls))))
 
 
-def indexes_in(text: str, tool: str = "") -> list[Index]:
+def indexes_in(text: str, tool: str = "") -> list[NamedIndex]:
     """Return an index for each URL in the value of a variable or an option."""
-    return [Index(url, tool) for url in re.findall(_URL, text)]
+    return [NamedIndex(url, tool) for url in re.findall(_URL, text)]
 
 
 class ProjectTool:
@@ -188,27 +188,28 @@ class ProjectTool:
         """Return where it looks for the packages of a project's file, given by an absolute path."""
         raise NotImplementedError
 
-    def declared(self, path: Path, document: Table) -> list[Index]:
+    def declared(self, path: Path, document: Table) -> list[NamedIndex]:
         """Return the rows of `index_tables` in the contents of a file."""
         found = rows(document, *keys) if (keys := self.index_tables.get(path.name)) else []
         return [
             self.with_role(
-                Index(str(row.get("url", "")), self.tool.name, str(row.get("name", "")), path), row
+                NamedIndex(str(row.get("url", "")), self.tool.name, str(row.get("name", "")), path),
+                row,
             )
             for row in found
         ]
 
-    def with_role(self, index: Index, row: Table) -> Index:
+    def with_role(self, index: NamedIndex, row: Table) -> NamedIndex:
         """Return an index with what its row says besides the name and the URL."""
         return index
 
-    def configured(self, folder: Path, environ: Mapping[str, str]) -> Iterable[Index]:
+    def configured(self, folder: Path, environ: Mapping[str, str]) -> Iterable[NamedIndex]:
         """Return the indexes in its variables and settings, also those that it would not ask."""
         return indexes_in(
             " ".join(environ.get(x, "") for x in self.index_variables), self.tool.name
         )
 
-    def possible(self, command: CommandLine) -> Iterable[Index]:
+    def possible(self, command: CommandLine) -> Iterable[NamedIndex]:
         """Return those that it may use in any command, because one tool may start another."""
         return self.configured(command.project, command.environ)
 

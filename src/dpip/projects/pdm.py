@@ -17,8 +17,8 @@ from typing import TYPE_CHECKING
 from dpip.base.errors import UsageError
 from dpip.base.http.urls import index_root
 from dpip.projects.model import (
-    Index,
     Indexes,
+    NamedIndex,
     ProjectTool,
 )
 from dpip.tools.files import (
@@ -59,7 +59,7 @@ class _Pdm(ProjectTool):
         has_settings = table(pyproject, "tool", "pdm").keys() - {"build", "version"}
         return bool(has_settings) or any(os.path.lexists(folder / x) for x in self.own_files)
 
-    def with_role(self, index: Index, row: Table) -> Index:
+    def with_role(self, index: NamedIndex, row: Table) -> NamedIndex:
         def patterns(key: str) -> tuple[str, ...]:
             return tuple(re.sub(r"[_.]+", "-", str(each)).lower() for each in array(row, key))
 
@@ -86,7 +86,9 @@ class _Pdm(ProjectTool):
             # The user's password is not for whatever URL a project gives that name; see `login`.
             password = beside.get(name, {}).get("password")
             row = stored.get(name, {}) | {"password": password} | own.get(name, {})
-            index = Index(str(row.get("url", "")), "pdm", name, path, is_supplemental=is_ordered)
+            index = NamedIndex(
+                str(row.get("url", "")), "pdm", name, path, is_supplemental=is_ordered
+            )
             if index.url or name == "pypi":
                 sources.append(self.with_role(index, row))
         return Indexes(
@@ -97,10 +99,10 @@ class _Pdm(ProjectTool):
             is_for_locked=True,
         )
 
-    def configured(self, folder: Path, environ: Mapping[str, str]) -> Iterable[Index]:
+    def configured(self, folder: Path, environ: Mapping[str, str]) -> Iterable[NamedIndex]:
         return self.indexes(folder / PROJECT_FILE, environ).declared
 
-    def possible(self, command: CommandLine) -> Iterable[Index]:
+    def possible(self, command: CommandLine) -> Iterable[NamedIndex]:
         return self.configured(root_of(command), command.environ) if command.may_start(PDM) else ()
 
     def login(self, name: str, environ: Mapping[str, str]) -> tuple[str, str]:

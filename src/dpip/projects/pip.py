@@ -6,8 +6,8 @@ from typing import TYPE_CHECKING, Any
 
 from dpip.base.pip.config import settings_on
 from dpip.projects.model import (
-    Index,
     Indexes,
+    NamedIndex,
     ProjectTool,
     indexes_in,
 )
@@ -29,7 +29,7 @@ class _Pip(ProjectTool):
     tool = PIP
     index_variables = ("PIP_INDEX_URL", "PIP_EXTRA_INDEX_URL")
 
-    def configured(self, folder: Path, environ: Mapping[str, str]) -> Iterator[Index]:
+    def configured(self, folder: Path, environ: Mapping[str, str]) -> Iterator[NamedIndex]:
         yield from super().configured(folder, environ)
         for section in settings_on(_OPTIONS, environ).values.values():
             yield from indexes_in(" ".join(str(section.get(key)) for key in _OPTIONS), PIP.name)
@@ -53,8 +53,8 @@ def indexes_of_pip(path: Path, inputs: Inputs) -> Indexes:
     """
     in_lines = {url for _, url in inputs.index_lines}
 
-    def index(url: str) -> Index:
-        return Index(url, PIP.name, file=path if url in in_lines else None)
+    def index(url: str) -> NamedIndex:
+        return NamedIndex(url, PIP.name, file=path if url in in_lines else None)
 
     extra = sorted(map(index, reversed(inputs.extra_index_urls)), key=lambda x: x.file is None)
     turned_off = (index(url)._replace(is_explicit=True) for url in inputs.turned_off_indexes())

@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from dpip.projects.model import (
-    Index,
     Indexes,
+    NamedIndex,
     ProjectTool,
 )
 from dpip.projects.pip import PIP_PROJECTS, PIP_RULE
@@ -28,14 +28,14 @@ class _Pipenv(ProjectTool):
     index_variables = ("PIPENV_PYPI_MIRROR",)
     own_files = (PIPENV.project_file,)
 
-    def declared(self, path: Path, document: Table) -> list[Index]:
+    def declared(self, path: Path, document: Table) -> list[NamedIndex]:
         sources = super().declared(path, document)
         return [*sources[:1], *(each._replace(is_explicit=True) for each in sources[1:])]
 
     def indexes(self, path: Path, environ: Mapping[str, str]) -> Indexes:
         document = read_toml(path := path.with_name(PIPENV.project_file))
         sources = self.declared(path, document)
-        first, *_ = *self.configured(path.parent, environ), *sources, Index("")
+        first, *_ = *self.configured(path.parent, environ), *sources, NamedIndex("")
         default = first._replace(is_default=True)
         if table(document, "pipenv").get("install_search_all_sources"):
             others = (each._replace(is_explicit=False) for each in reversed(sources[1:]))

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from dpip.projects.model import (
-    Index,
+    NamedIndex,
     ProjectTool,
 )
 from dpip.tools.files import (
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 class _Pixi(ProjectTool):
     tool = PIXI
 
-    def possible(self, command: CommandLine) -> Iterator[Index]:
+    def possible(self, command: CommandLine) -> Iterator[NamedIndex]:
         _, manifest = PIXI.workspace(command)
         # `[project]` is the earlier name of `[workspace]`.
         parts: list[Any] = [manifest, manifest.get("workspace"), manifest.get("project")]
@@ -33,11 +33,11 @@ class _Pixi(ProjectTool):
             for url in filter(
                 None, (options.get("index-url"), *array(options, "extra-index-urls"))
             ):
-                yield Index(str(url), PIXI.name)
+                yield NamedIndex(str(url), PIXI.name)
             for target in (part, *table(part, "target").values()):
                 for requirement in table(target, "pypi-dependencies").values():
                     if url := table(requirement).get("index"):
-                        yield Index(str(url), PIXI.name, is_explicit=True)
+                        yield NamedIndex(str(url), PIXI.name, is_explicit=True)
 
 
 PIXI_PROJECTS = _Pixi()

@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING
 
 from dpip.base.http.urls import index_root
 from dpip.projects.model import (
-    Index,
     Indexes,
+    NamedIndex,
     ProjectTool,
     login_in,
     name_in_variables,
@@ -48,7 +48,7 @@ class _Poetry(ProjectTool):
     def is_configured_in(self, folder: Path, pyproject: Table) -> bool:
         return "poetry" in table(pyproject, "tool")
 
-    def with_role(self, index: Index, row: Table) -> Index:
+    def with_role(self, index: NamedIndex, row: Table) -> NamedIndex:
         return index._replace(
             is_default=not index.url,  # Only PyPI is listed without a URL.
             is_explicit=row.get("priority") == "explicit",
@@ -63,7 +63,7 @@ class _Poetry(ProjectTool):
         sources = self.declared(path, document)
         if all(each.url for each in sources):
             priorities.append("explicit" if {"default", "primary"} & {*priorities} else "primary")
-            sources.append(self.with_role(Index(""), {"priority": priorities[-1]}))
+            sources.append(self.with_role(NamedIndex(""), {"priority": priorities[-1]}))
         # The other values of `source` name an index with a URL, and are read by `sources.py`.
         from_pypi = tuple(
             re.sub(r"[-_.]+", "-", name).lower()
@@ -125,9 +125,9 @@ def poetry_dependencies(settings: Table) -> Iterator[tuple[str, Table]]:
             yield from ((name, row) for row in rows(each, name) or [table(entry)])
 
 
-def upload_repositories(name: str, environ: Mapping[str, str]) -> Iterator[Index]:
+def upload_repositories(name: str, environ: Mapping[str, str]) -> Iterator[NamedIndex]:
     """Yield the user's repositories, which share the logins of sources with the same name."""
     settings = table(read_toml(poetry_folder(environ) / "config.toml"), "repositories")
-    yield from (Index(str(table(settings, each).get("url")), name=each) for each in settings)
+    yield from (NamedIndex(str(table(settings, each).get("url")), name=each) for each in settings)
     if url := environ.get(f"POETRY_REPOSITORIES_{name_in_variables(name)}_URL"):
-        yield Index(url, name=name)
+        yield NamedIndex(url, name=name)

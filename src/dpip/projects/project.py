@@ -60,7 +60,7 @@ class NotUnderstood(NamedTuple):
     """Unknown keys, and those for builds or connections."""
 
 
-class Project:
+class UserProject:
     """A lock file, a project file, a requirements file or a script, as its tool reads it.
 
     No code of the project runs, and no variable in its files is expanded. All parts raise
@@ -102,13 +102,13 @@ class Project:
         """The tool that installs it."""
         return self.reader.tool
 
-    def for_other_tools(self) -> Iterator[Project]:
+    def for_other_tools(self) -> Iterator[UserProject]:
         """Yield a pyproject.toml for each tool but uv that installs it, or has indexes in it."""
         for reader in WITH_PYPROJECT:
             if reader is not UV_PROJECTS and (
                 reader is self.reader or reader.declared(self.path, self.folder.document.data)
             ):
-                project = Project(self.path, self.files, self._environ)
+                project = UserProject(self.path, self.files, self._environ)
                 project.reader = reader
                 yield project
 

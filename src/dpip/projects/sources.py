@@ -34,7 +34,7 @@ from dpip.tools.files import PROJECT_FILE
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 
-    from dpip.projects.model import Index
+    from dpip.projects.model import NamedIndex
     from dpip.resolver.formats.toml_document import Keys, TomlDocument
 
 _SOURCES = (*UV, "sources")
@@ -203,7 +203,7 @@ def _direct(source: PackageSource, owner: ProjectFolder, keys: Keys) -> PackageS
     )
 
 
-def _on_index(source: PackageSource, name: str, declared: Iterable[Index]) -> PackageSource:
+def _on_index(source: PackageSource, name: str, declared: Iterable[NamedIndex]) -> PackageSource:
     named = (each for each in declared if each.name.lower() == name.lower())
     index = next(named, None)
     if index is None:

@@ -18,8 +18,8 @@ from typing import TYPE_CHECKING, Any
 from dpip.base.errors import UsageError
 from dpip.base.files.text import text_of
 from dpip.projects.model import (
-    Index,
     Indexes,
+    NamedIndex,
     ProjectTool,
     is_deciding,
     login_in,
@@ -61,7 +61,7 @@ class _Uv(ProjectTool):
     install_command = ("sync", "--all-packages", "--all-extras", "--all-groups")
     package_switch = "package"
 
-    def with_role(self, index: Index, row: Table) -> Index:
+    def with_role(self, index: NamedIndex, row: Table) -> NamedIndex:
         return index._replace(
             is_default=bool(row.get("default")),
             is_explicit=bool(row.get("explicit")),
@@ -80,12 +80,12 @@ class _Uv(ProjectTool):
             strategy_of(settings) or "first-index",
         )
         has_default = any(each.is_default for each in found.declared)
-        return found if has_default else found.adding([Index("", is_default=True)])
+        return found if has_default else found.adding([NamedIndex("", is_default=True)])
 
-    def configured(self, folder: Path, environ: Mapping[str, str]) -> Iterable[Index]:
+    def configured(self, folder: Path, environ: Mapping[str, str]) -> Iterable[NamedIndex]:
         return written_indexes(settings_of_uv((), folder, environ))
 
-    def possible(self, command: CommandLine) -> Iterable[Index]:
+    def possible(self, command: CommandLine) -> Iterable[NamedIndex]:
         return written_indexes(possible_settings(command.argv, command.folder, command.environ))
 
     def login(self, name: str, environ: Mapping[str, str]) -> tuple[str, str]:
@@ -146,14 +146,14 @@ def strategy_of(settings: UvSettings) -> IndexStrategy | None:
     return next((each for each in _STRATEGIES if each == settings.value("index-strategy")), None)
 
 
-def written_indexes(settings: UvSettings) -> list[Index]:
+def written_indexes(settings: UvSettings) -> list[NamedIndex]:
     """Return all indexes, also overridden ones, for callers that must not miss any."""
     return _indexes_in(settings.written, is_for_pip=settings.is_for_pip)
 
 
-def declared_indexes(settings: UvSettings) -> list[Index]:
+def declared_indexes(settings: UvSettings) -> list[NamedIndex]:
     """Return the indexes in force by priority, also explicit ones and unused default ones."""
-    found: dict[str | int, Index] = {}
+    found: dict[str | int, NamedIndex] = {}
     for position, index in enumerate(
         _indexes_in(settings.in_force, is_for_pip=settings.is_for_pip)
     ):
@@ -161,12 +161,12 @@ def declared_indexes(settings: UvSettings) -> list[Index]:
     return list(found.values())
 
 
-def default_index(settings: UvSettings) -> Index | None:
+def default_index(settings: UvSettings) -> NamedIndex | None:
     """Return the index in the place of the public one; None if there is none but explicit ones."""
     return next((x for x in declared_indexes(settings) if x.is_default and not x.is_explicit), None)
 
 
-def asked_indexes(settings: UvSettings) -> list[Index]:
+def asked_indexes(settings: UvSettings) -> list[NamedIndex]:
     """Return the indexes that uv asks for any package, in its order, without an implied PyPI."""
     declared = [] if settings.value("no-index") is True else declared_indexes(settings)
     extra = [each for each in declared if not each.is_default]
@@ -174,7 +174,7 @@ def asked_indexes(settings: UvSettings) -> list[Index]:
     return [each for each in (*extra, *default) if not each.is_explicit]
 
 
-def _indexes_in(settings: Iterable[UvSetting], *, is_for_pip: bool) -> list[Index]:
+def _indexes_in(settings: Iterable[UvSetting], *, is_for_pip: bool) -> list[NamedIndex]:
     def priority(setting: UvSetting) -> tuple[bool, int]:
         # UV_DEFAULT_INDEX stands for a row of `index`.
         key = "index" if setting.variable == "UV_DEFAULT_INDEX" else setting.key
@@ -190,8 +190,8 @@ def _indexes_in(settings: Iterable[UvSetting], *, is_for_pip: bool) -> list[Inde
     return found
 
 
-def _indexes_of(setting: UvSetting) -> Iterator[Index]:
-    index = Index("", UV.name, file=setting.file, setting=setting)
+def _indexes_of(setting: UvSetting) -> Iterator[NamedIndex]:
+    index = NamedIndex("", UV.name, file=setting.file, setting=setting)
     for item in setting.value if isinstance(setting.value, list) else [setting.value]:
         if isinstance(item, dict):
             url, name = str(item.get("url", "")), str(item.get("name", ""))

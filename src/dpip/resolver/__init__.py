@@ -34,7 +34,7 @@ files into requests, may use more.
 
     inputs                      the parts of a request, and the parsers of options
     formats.requirements_txt    pip's requirements files
-    formats.toml_document       TOML with line numbers, and the metadata of scripts
+    formats.toml_document       values of TOML with their lines, and the metadata of scripts
     markers.environment         the Python and the platform to resolve for
     search.facts                pages, files and dependencies, as the solver reads them
     stored                      resolving from pages and archives that the caller has stored

@@ -180,8 +180,8 @@ class UserAgent(NamedTuple):
     """Whether it says why a release is yanked if it finds no other."""
     trusts_cached_pages: bool = False
     """Whether it installs from its cache without any request while a page is fresh there."""
-    caches_plain_http: bool = True
-    """Whether it caches pages that come without TLS, even if their host is no trusted host."""
+    caches_only_https: bool = False
+    """Whether it caches no page that comes without TLS, unless its host is a trusted host."""
     ignores_login_errors: bool = False
     """Whether it goes on to the next index after status 401."""
 

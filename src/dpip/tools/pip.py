@@ -60,7 +60,7 @@ class _Pip(Tool):
             # Older versions ask each time by themselves.
             trusts_cached_pages=True,
             # https://github.com/pypa/pip/blob/main/src/pip/_internal/network/session.py
-            caches_plain_http=False,
+            caches_only_https=True,
         )
 
     def lock_files(self, command: CommandLine) -> list[Path] | None:

@@ -15,7 +15,7 @@ from dpip.client.command.lock_files import MAX_CACHED_LOCKS, LockText, summary_o
 from dpip.client.command.locked_hashes import allowed_hashes, hashes_in_files
 from dpip.client.command.named_files import NamedFile, named_files
 from dpip.client.command.project_indexes import extra_indexes
-from dpip.projects.model import Index
+from dpip.projects.model import NamedIndex
 
 INDEX = "https://index.example/simple/"
 URL = "https://files.example/lamp-1.0+cpu-py3-none-any.whl"
@@ -66,7 +66,7 @@ def test_the_spelling_of_a_lock_file_does_not_matter(
     assert files.get(URL) == files.get(URL.replace("+", "%2B")) == NamedFile(HASH, is_direct=False)
     assert files.origins == {"https://files.example"}
     assert extra_indexes(command) == [
-        Index(INDEX, is_explicit=True, file_origin="https://files.example/")
+        NamedIndex(INDEX, is_explicit=True, file_origin="https://files.example/")
     ]
     assert dict(allowed_hashes(command)) == {"lamp": [HASH]}
     assert hashes_in_files(command) == {HASH}

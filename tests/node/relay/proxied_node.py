@@ -99,7 +99,7 @@ class ProxiedNode:
         started = time.time() if is_install else None
         access = node_access(self.node.url, Owner(self.node.home).token(), started=started)
         extra = [
-            model.Index(index, is_explicit=True, file_origin=f"https://{host}")
+            model.NamedIndex(index, is_explicit=True, file_origin=f"https://{host}")
             for host in (COMPANY, STORE)
         ]
         context = ssl.create_default_context(cadata=trusted(bundle, certificate.path).decode())

@@ -25,7 +25,7 @@ from dpip.client.command.command_files import ToolCommand
 from dpip.client.command.project_indexes import extra_indexes
 from dpip.home import Home
 from dpip.ipc.relay_protocol import RELAY, RelayContext
-from dpip.projects.model import Index
+from dpip.projects.model import NamedIndex
 from dpip.simple.client import IndexClient
 from dpip.simple.repository import AccessDenied, ProjectNotFound
 
@@ -235,10 +235,10 @@ def test_indexes_are_found_in_variables_arguments_and_files(tmp_path: Path) -> N
     command = ["pip", "install", "-r", "outer.txt", "--index-url=https://known.invalid/simple"]
     environ = {"UV_INDEX": "a=https://me:x@A.invalid:443/", "PIP_CONFIG_FILE": os.devnull}
     assert extra_indexes(ToolCommand(command, tmp_path, environ)) == [
-        Index("https://a.invalid/"),
-        Index("https://known.invalid/simple/", is_explicit=True),
-        Index("https://inner.invalid/simple/"),
-        Index(
+        NamedIndex("https://a.invalid/"),
+        NamedIndex("https://known.invalid/simple/", is_explicit=True),
+        NamedIndex("https://inner.invalid/simple/"),
+        NamedIndex(
             "https://locked.invalid/cpu/", is_explicit=True, file_origin="https://files.invalid/"
         ),
     ]

@@ -12,7 +12,7 @@ from dpip.base.http.urls import index_root
 from dpip.base.pip.config import settings_on
 from dpip.projects.indexes import project_indexes
 from dpip.projects.lookup import PROJECT_TOOLS
-from dpip.projects.model import Index, indexes_in
+from dpip.projects.model import NamedIndex, indexes_in
 from dpip.projects.uv import SETUP_INDEX_PREFIX, written_indexes
 from dpip.tools.calls import possible_installer_options
 from dpip.tools.files import table
@@ -27,13 +27,13 @@ if TYPE_CHECKING:
 MAX_INDEXES = 32
 
 
-def extra_indexes(command: ToolCommand) -> list[Index]:
+def extra_indexes(command: ToolCommand) -> list[NamedIndex]:
     """Return the roots of the indexes that a command may use, with what the proxy needs of each.
 
     Finding too many does no harm: an index is asked only when the tool asks it.
     """
     found = (
-        Index(
+        NamedIndex(
             root, is_explicit=not each.for_all_names, file_origin=index_root(each.file_origin) or ""
         )
         for each in _all_indexes(command)
@@ -58,7 +58,7 @@ def find_links(command: ToolCommand) -> list[str]:
     return [each.url for each in indexes_in(" ".join(strings)) if index_root(each.url)]
 
 
-def _all_indexes(command: ToolCommand) -> Iterator[Index]:
+def _all_indexes(command: ToolCommand) -> Iterator[NamedIndex]:
     """Yield every index that is configured for a command, with duplicates."""
     for each in PROJECT_TOOLS:
         yield from each.possible(command)
@@ -69,10 +69,10 @@ def _all_indexes(command: ToolCommand) -> Iterator[Index]:
         is_additional = option.name in {"index", "extra-index-url"}
         if is_additional or option.name in {"index-url", "default-index"}:
             yield from (x._replace(is_explicit=not is_additional) for x in indexes_in(option.value))
-    yield from map(Index, command.files.index_urls)
+    yield from map(NamedIndex, command.files.index_urls)
     for path, script in command.script_metadata().items():
         yield from written_indexes(UvSettings({path: table(script.data, "tool", "uv")}, {}))
     for lock in command.summaries([*command.files.locks, command.uv_lock()]):
         yield from (
-            Index(url, is_explicit=True, file_origin=origin) for url, origin in lock.indexes
+            NamedIndex(url, is_explicit=True, file_origin=origin) for url, origin in lock.indexes
         )

@@ -44,7 +44,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 
     from dpip.client.proxy.routing import NodeAccess, Routing
-    from dpip.projects.model import Index
+    from dpip.projects.model import NamedIndex
 
 OUTSIDE = "DPIP_OUTSIDE"
 """The variable with the former and the new values of the proxy's variables (see `cli/main.py`)."""
@@ -217,7 +217,9 @@ def _reading_certificates(variable: str, bundle: str) -> Iterator[None]:
         raise UsageError(message, hint=f"correct or unset {variable}") from None
 
 
-def with_file_hosts(indexes: Sequence[Index], origins: Mapping[str, Sequence[str]]) -> list[Index]:
+def with_file_hosts(
+    indexes: Sequence[NamedIndex], origins: Mapping[str, Sequence[str]]
+) -> list[NamedIndex]:
     """Return `indexes` with a further entry for each origin on which one has its files.
 
     `origins` maps the URL of an index to the origins of its files, such as "https://files.example".

@@ -33,7 +33,7 @@ from dpip.client.proxy.environment import with_file_hosts
 from dpip.client.proxy.routing import NodeAccess, Routing
 from dpip.ipc.admin import NODE_UPSTREAM, Admin
 from dpip.ipc.relay_protocol import plan_headers
-from dpip.projects.model import Index
+from dpip.projects.model import NamedIndex
 from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, TEAM, uploads_of
 from dpip.store.state.routing_table import routes_at
 
@@ -146,7 +146,7 @@ class OwnRelay(NodeRelay):
     def add_indexes(self, urls: Iterable[str], *, offline: bool) -> None:
         """Add extra indexes. The node trusts only declared indexes to describe their files."""
         roots = set(map(index_root, urls)) - {index_root(self._node.upstream_url)}
-        indexes = [Index(root) for root in roots if root]
+        indexes = [NamedIndex(root) for root in roots if root]
         # Ask the node on which hosts the indexes keep their files. Skip this when offline, because
         # the node may contact its upstream to find out.
         if not offline:
@@ -168,7 +168,7 @@ class OwnRelay(NodeRelay):
         # One file for each index and host is enough.
         samples = {(file.index, origin_of(file.url)): file.url for file in files}
         indexes = (
-            Index(root, file_origin=url)
+            NamedIndex(root, file_origin=url)
             for (index, host), url in samples.items()
             if (root := index_root(index)) and host not in self._upstream_hosts
         )

@@ -42,7 +42,7 @@ if TYPE_CHECKING:
 
     from dpip.base.http.urls import Origin
     from dpip.client.command.tool_settings import ToolSettings
-    from dpip.projects.model import Index
+    from dpip.projects.model import NamedIndex
 
 MAX_INDEXES_PER_REQUEST = 32
 """The most indexes that a request to the node names for one project."""
@@ -132,7 +132,7 @@ class Routing:
         node: NodeAccess,
         origin_urls: Collection[str],
         settings: ToolSettings,
-        extra: Iterable[Index] = (),
+        extra: Iterable[NamedIndex] = (),
         *,
         report: ProxyReport | None = None,
         has_rules: bool = False,
@@ -164,7 +164,7 @@ class Routing:
         """By project, the indexes from which tools have got its page."""
         self._lock = threading.Lock()
 
-    def add_extra(self, extra: Iterable[Index], upstream: Collection[Origin]) -> None:
+    def add_extra(self, extra: Iterable[NamedIndex], upstream: Collection[Origin]) -> None:
         """Add extra indexes, each under its own origin and under the origin of its files.
 
         `upstream` are the origins of the node's upstream. A file there belongs to upstream, even if

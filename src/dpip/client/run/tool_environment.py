@@ -82,7 +82,7 @@ if TYPE_CHECKING:
 
     from dpip.client.proxy.report import ProxyReport
     from dpip.ipc.answers import ProxyPlan
-    from dpip.projects.model import Index
+    from dpip.projects.model import NamedIndex
     from dpip.settings import Settings
 
 
@@ -92,7 +92,7 @@ class _NodeFacts(NamedTuple):
     link: NodeLink
     plan: ProxyPlan
     """Which indexes the node answers for, and whether it has rules, routes and snapshots."""
-    extra_indexes: list[Index]
+    extra_indexes: list[NamedIndex]
     """The command's indexes, except those that the node always answers for."""
     is_named: bool
     """Whether a tool may have the node's own URL, from `dpip setup` or from the user."""
@@ -108,7 +108,7 @@ class _NodeFacts(NamedTuple):
 class _RoutingChoices(NamedTuple):
     """Which of a command's requests go through the node."""
 
-    relayed_indexes: list[Index]
+    relayed_indexes: list[NamedIndex]
     direct_indexes: set[str]
     origins: list[str]
     """The origins of the node's own indexes, and of the command's `files`."""
@@ -360,7 +360,7 @@ def _expects_any_url(
 
 
 def _is_relayed(
-    index: Index, settings: Settings, plan: ProxyPlan, *, tool_has_certificates: bool
+    index: NamedIndex, settings: Settings, plan: ProxyPlan, *, tool_has_certificates: bool
 ) -> bool:
     """Return whether the tool reaches an extra index through the node, rather than directly."""
     if plan["has_routes"] and index.for_all_names:

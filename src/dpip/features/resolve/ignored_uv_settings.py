@@ -41,7 +41,7 @@ if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Iterator, Mapping
 
     from dpip.features.resolve.inputs import CommandInputs
-    from dpip.projects.model import Index
+    from dpip.projects.model import NamedIndex
     from dpip.resolver import UserRequirement
     from dpip.tools.uv_merge import UvSetting
 
@@ -159,7 +159,7 @@ def _location(setting: UvSetting, written: str) -> str:
 # -- indexes
 
 
-def _indexes(merged: UvSettings, given: CommandInputs) -> list[Index]:
+def _indexes(merged: UvSettings, given: CommandInputs) -> list[NamedIndex]:
     """Return the indexes that uv would ask with this command line, in its order."""
     if given.options.no_index:
         return []
@@ -174,7 +174,7 @@ def _indexes(merged: UvSettings, given: CommandInputs) -> list[Index]:
     return found
 
 
-def _option(index: Index) -> str:
+def _option(index: NamedIndex) -> str:
     """Return the option that makes dpip ask an index."""
     if index.is_flat:
         return "--find-links"
@@ -186,7 +186,7 @@ def _stands_for_default(url: str) -> bool:
     return is_public_index(url) or own_urls(settings.load()).find(url) is not None
 
 
-def _is_asked(index: Index, given: CommandInputs) -> bool:
+def _is_asked(index: NamedIndex, given: CommandInputs) -> bool:
     """Return whether the command gets the packages of an index, or those of its own mirror."""
     config = given.index_config
     places = config.find_links if index.is_flat else config.indexes
@@ -199,7 +199,7 @@ def _is_asked(index: Index, given: CommandInputs) -> bool:
     return index_root(index.url) in given.node.served_index_urls() - {None}
 
 
-def _has_same_order(indexes: list[Index], given: CommandInputs) -> bool:
+def _has_same_order(indexes: list[NamedIndex], given: CommandInputs) -> bool:
     """Return whether no index comes before those that uv prefers, or after its default one.
 
     `indexes` is not empty. The first index that has a name wins.
@@ -252,7 +252,7 @@ def _refuse_unreadable(files: Iterable[Path]) -> None:
             )
 
 
-def _refuse(lacking: list[Index], indexes: list[Index], given: CommandInputs) -> None:
+def _refuse(lacking: list[NamedIndex], indexes: list[NamedIndex], given: CommandInputs) -> None:
     if not lacking:
         return
     named = (f"{each.url} ({_place(each.setting)})" for each in lacking)
@@ -262,7 +262,7 @@ def _refuse(lacking: list[Index], indexes: list[Index], given: CommandInputs) ->
     )
 
 
-def _how_to_add(indexes: list[Index], given: CommandInputs) -> str:
+def _how_to_add(indexes: list[NamedIndex], given: CommandInputs) -> str:
     """Return the options for all of uv's indexes: adding only some would change their order."""
     if any(not (each.is_flat or is_on_web(each.url)) for each in indexes):
         return "dpip reads no index in a folder, so serve it over HTTP, and add its URL"

@@ -37,7 +37,7 @@ from dpip.features.resolve.options import IndexOfUv
 from dpip.home import Home
 from dpip.ipc.process import read_record
 from dpip.projects.indexes import note_index
-from dpip.projects.model import Index, Indexes
+from dpip.projects.model import Indexes, NamedIndex
 from dpip.projects.sources import TreeReader
 from dpip.resolver import BuildOptions, IndexConfig, RelayKind
 from dpip.resolver.inputs import IndexRule
@@ -48,7 +48,7 @@ if TYPE_CHECKING:
     from dpip.base.http.connection_settings import ConnectionSettings
     from dpip.client.proxy.own_commands import HomeNode
     from dpip.features.resolve.options import ResolveOptions
-    from dpip.projects.project import Project
+    from dpip.projects.project import UserProject
     from dpip.resolver.formats.requirements_txt import Inputs
     from dpip.settings import Settings
 
@@ -204,7 +204,7 @@ def _in_order(main: str, options: ResolveOptions, inputs: Inputs, own: Inputs) -
     return [*(url for url in extra if url not in public), *filter(None, [main]), *public]
 
 
-def add_indexes_of_tool(project: Project, options: ResolveOptions, inputs: Inputs) -> Indexes:
+def add_indexes_of_tool(project: UserProject, options: ResolveOptions, inputs: Inputs) -> Indexes:
     """Add the indexes of a project of poetry or pdm to the inputs, and return them.
 
     The main index of the command stands for PyPI. If the tool does not ask that, one of its own
@@ -232,7 +232,7 @@ def _as_for_tool(of_tool: Indexes, urls: Sequence[str], public: str) -> Indexes:
     Extra indexes that the tool does not know come first, and PyPI does not compete with them.
     """
     own = of_tool.with_public(public).asked
-    others = [Index(url) for url in urls if url not in {each.url for each in own}]
+    others = [NamedIndex(url) for url in urls if url not in {each.url for each in own}]
     last = [x for x in others if x.url == public or _is_open_to_anybody(x.url)]
     if first := [each for each in others if each not in last]:
         last[:0] = [each for each in own if each.url == public]

@@ -165,7 +165,7 @@ class ToolRequest:
     @property
     def would_cache_pages(self) -> bool:
         """Whether the tool would keep the pages of this host in its own cache, without dpip."""
-        if self.url.startswith("https://") or agent_of(self.http).caches_plain_http:
+        if self.url.startswith("https://") or not agent_of(self.http).caches_only_https:
             return True
         return self.context.connection.is_trusted(self.url)
 

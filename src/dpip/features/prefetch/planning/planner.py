@@ -185,7 +185,8 @@ class Planner:
         for index in order.urls:
             # Under this strategy, any extra index may be the first: `uv pip` has an order of its
             # own. The last one is often public, and need not learn the names that another has.
-            may_be_first = order.rule.strategy == "first-index" and index != order.urls[-1]
+            is_first_index = order.rule.strategy == "first-index"
+            may_be_first = is_first_index and not order.is_certain and index != order.urls[-1]
             asked = [name for name in names if may_be_first or index in offered.asked_for(name)]
             if lacking := stored.unanswered(index, asked):
                 yield index, lacking

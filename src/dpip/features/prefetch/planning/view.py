@@ -101,6 +101,7 @@ def order_for_solving(stored: StoredPackages, needs: Needs) -> IndexOrder:
         link_pages=indexes.link_pages,
         has_only_links=indexes.no_index,
         rule=rule.with_urls(answering),
+        is_certain=True,
     )
 
 
@@ -118,4 +119,5 @@ def _default_last(stored: StoredPackages, needs: Needs, extra: Sequence[str]) ->
         has_other_sources=needs.installer is not Installer.PROJECT_TOOL and last != OWN,
         link_pages=indexes.link_pages,
         has_only_links=indexes.no_index,
+        is_certain=needs.installer is Installer.PROJECT_TOOL,
     )

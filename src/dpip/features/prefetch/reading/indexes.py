@@ -14,15 +14,15 @@ from dpip.client.node.own_urls import index_behind_pip
 from dpip.features.prefetch.reading.needs import Installer
 from dpip.projects import uv
 from dpip.projects.indexes import configured_indexes, credentials_in
-from dpip.projects.model import Index, Indexes
+from dpip.projects.model import Indexes, NamedIndex
 from dpip.settings import load as load_settings
 
 if TYPE_CHECKING:
     from dpip.features.prefetch.reading.needs import Needs
-    from dpip.projects.project import Project
+    from dpip.projects.project import UserProject
 
 
-def with_indexes(needs: Needs, project: Project) -> Needs:
+def with_indexes(needs: Needs, project: UserProject) -> Needs:
     """Add the indexes of a project, with their credentials. Raises UsageError."""
     public = ""
     with suppress(PipMissing):
@@ -36,8 +36,8 @@ def with_indexes(needs: Needs, project: Project) -> Needs:
     settings = project.settings
     parts = project.requirements if needs.requirements else []
     sources = [x.index for inputs, _ in parts for x in inputs.sources if x.index]
-    more = [Index(url, is_explicit=True) for url in sources]
-    more += (Index(url, is_flat=True) for url in settings.find_links if is_link_page(url))
+    more = [NamedIndex(url, is_explicit=True) for url in sources]
+    more += (NamedIndex(url, is_flat=True) for url in settings.find_links if is_link_page(url))
 
     def completed(indexes: Indexes) -> Indexes:
         used = (each for each in indexes.declared if each.is_default or not each.is_explicit)
@@ -57,7 +57,7 @@ def is_link_page(url: str) -> bool:
     return bool(index_root(url)) and "${" not in url and "?" not in url
 
 
-def _for_file_of_pip(needs: Needs, project: Project, of_pip: Indexes) -> Needs:
+def _for_file_of_pip(needs: Needs, project: UserProject, of_pip: Indexes) -> Needs:
     """Nothing in such a file says which tool will install it, so the indexes of both count.
 
     It is taken for `uv pip` if uv has a strategy or an extra index, because pip's rule could

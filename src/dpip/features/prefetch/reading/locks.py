@@ -25,11 +25,11 @@ from dpip.tools.uv import UV
 
 if TYPE_CHECKING:
     from dpip.features.prefetch.reading.needs import LocalProject
-    from dpip.projects.project import Project
+    from dpip.projects.project import UserProject
     from dpip.resolver.markers.environment import Target
 
 
-def needs_of_lock(local: LocalProject, project: Project, lock: Lock, target: Target) -> Needs:
+def needs_of_lock(local: LocalProject, project: UserProject, lock: Lock, target: Target) -> Needs:
     """Return what a lock file needs. Raises DpipError."""
     path, files = project.path, project.files
     if why := why_not_for(path, target):

@@ -38,7 +38,7 @@ if TYPE_CHECKING:
     from dpip.base.pip.options import PipSetting
     from dpip.features.prefetch.reading.files import RemoteIncludes
     from dpip.features.prefetch.reading.needs import LocalProject
-    from dpip.projects.project import Project
+    from dpip.projects.project import UserProject
     from dpip.resolver.markers.environment import Target
 
 MAX_DIGESTED = 50
@@ -103,7 +103,7 @@ def needs_of(project: LocalProject, target: Target, remote: RemoteIncludes) -> N
     )
 
 
-def _read(local: LocalProject, project: Project, target: Target) -> Needs:
+def _read(local: LocalProject, project: UserProject, target: Target) -> Needs:
     path = project.path
     try:
         if project.lock is not None:
@@ -119,7 +119,7 @@ def _read(local: LocalProject, project: Project, target: Target) -> Needs:
     return Needs(concerns=(unsolved(reason),))
 
 
-def _may_have_cutoff(project: Project, texts: Iterable[str]) -> bool:
+def _may_have_cutoff(project: UserProject, texts: Iterable[str]) -> bool:
     """Return whether any file or setting of an install names a limit on upload times.
 
     This searches the text, so that it also finds a limit that dpip does not obey, such as one in

@@ -28,12 +28,12 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from dpip.features.prefetch.reading.needs import LocalProject
-    from dpip.projects.project import Project
+    from dpip.projects.project import UserProject
     from dpip.resolver.formats.requirements_txt import Inputs
     from dpip.resolver.markers.environment import Target
 
 
-def needs_of_requirements(local: LocalProject, project: Project, target: Target) -> Needs:
+def needs_of_requirements(local: LocalProject, project: UserProject, target: Target) -> Needs:
     """Return what a file needs. Raises DpipError."""
     path, tool, files = project.path, project.tool, project.files
     if path.name == tool.project_file != PROJECT_FILE:
@@ -60,7 +60,7 @@ def needs_of_requirements(local: LocalProject, project: Project, target: Target)
     return with_settings(needs, project)
 
 
-def _requirements(local: LocalProject, project: Project, target: Target) -> Requirements | None:
+def _requirements(local: LocalProject, project: UserProject, target: Target) -> Requirements | None:
     """Return the requests for the parts of a project."""
     everything, *others = (inputs for inputs, _ in project.requirements)
     if not (everything.requirements or everything.repositories):
@@ -83,7 +83,7 @@ def _requirements(local: LocalProject, project: Project, target: Target) -> Requ
 
 def _with_settings_of_uv_pip(found: Requirements, folder: Path) -> Requirements:
     """Add what would change the choice if `uv pip` installed a file of pip."""
-    # The variables name files, which `Project.ignored_settings` reports.
+    # The variables name files, which `UserProject.ignored_settings` reports.
     settings = settings_of_uv_pip(folder, {**os.environ, "UV_CONSTRAINT": "", "UV_OVERRIDE": ""})
     limits = []
     for line in settings.joined("constraint-dependencies") + settings.joined(
@@ -102,7 +102,7 @@ def _selection(inputs: Inputs, target: Target) -> InstallRequest:
     return InstallRequest(request, tuple(inputs.repositories), tuple(inputs.limits_by_url))
 
 
-def _concerns(local: LocalProject, project: Project, target: Target) -> Iterator[Concern]:
+def _concerns(local: LocalProject, project: UserProject, target: Target) -> Iterator[Concern]:
     inputs, tool = project.settings, project.tool
     for reason in (*inputs.problems, *inputs.not_on_index):
         if reason in inputs.dynamic:

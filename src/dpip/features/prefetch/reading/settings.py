@@ -20,12 +20,12 @@ if TYPE_CHECKING:
 
     from dpip.features.prefetch.reading.needs import Needs
     from dpip.projects.files import ProjectFiles
-    from dpip.projects.project import Project
+    from dpip.projects.project import UserProject
     from dpip.resolver.formats.requirements_txt import Inputs
     from dpip.tools import Tool
 
 
-def with_settings(needs: Needs, project: Project) -> Needs:
+def with_settings(needs: Needs, project: UserProject) -> Needs:
     """Add the indexes and the limits of a project, and a concern for each ignored setting."""
     settings, (deciding, others) = project.settings, project.not_understood
     links = (url for url in settings.find_links if "://" in url and not is_link_page(url))

@@ -42,6 +42,8 @@ class IndexOrder(NamedTuple):
     has_only_links: bool = False
     """Whether no index is asked after all, as with --no-index."""
     rule: IndexRule = IndexRule()
+    is_certain: bool = False
+    """False for a file of pip, for which `uv pip` has an order of its own."""
 
     def searching_all(self, names: Iterable[str]) -> IndexOrder:
         """Return the same order, in which the supplemental indexes are asked for more names."""
