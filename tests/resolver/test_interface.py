@@ -51,7 +51,7 @@ def test_the_contract_allows_the_modules_that_are_described() -> None:
 
 @pytest.mark.process
 def test_a_look_at_project_files_does_not_import_the_solver() -> None:
-    code = "import sys, dpip.projects.files; print(*sys.modules)"
+    code = "import sys, dpip.projects.files, dpip.projects.indexes; print(*sys.modules)"
     loaded = subprocess.check_output([sys.executable, "-c", code], text=True).split()
     slow = ("packaging", "dpip.resolver.search", "dpip.resolver.solver")
     assert not [name for name in loaded if name.startswith(slow)]

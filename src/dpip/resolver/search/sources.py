@@ -15,7 +15,13 @@ if TYPE_CHECKING:
 
 def sources_of(name: str, sources: Iterable[PackageSource]) -> list[PackageSource]:
     """Return the sources that are for a normalized name. Their names may be shell patterns."""
-    return [each for each in sources if fnmatchcase(name, each.name)]
+    # A large workspace has a source for each member, and few of them are patterns.
+    return [
+        x
+        for x in sources
+        if x.name == name
+        or (("*" in x.name or "?" in x.name or "[" in x.name) and fnmatchcase(name, x.name))
+    ]
 
 
 def for_extras(

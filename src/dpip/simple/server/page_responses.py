@@ -47,7 +47,7 @@ if TYPE_CHECKING:
     from dpip.simple.model import ProjectEntry
     from dpip.simple.page import Page, PageSource, RunInThread
     from dpip.simple.server.page_workers import PageWorkers
-    from dpip.tools import Tool
+    from dpip.tools import UserAgent
 
 _REFRESH = frozenset({"max-age=0", "no-cache"})
 PAGE_MAX_AGE = 10
@@ -88,7 +88,9 @@ class RenderedPages:
         async with self._workers.turn(request, page) as run:
             return await self._get_in_turn(page, None, run)
 
-    async def _get_in_turn(self, page: Page, tool: Tool | None, run: RunInThread) -> RenderedPage:
+    async def _get_in_turn(
+        self, page: Page, tool: UserAgent | None, run: RunInThread
+    ) -> RenderedPage:
         # Another request may have rendered the page while this one waited for its turn.
         key = page.content.version, tool
         if (rendered := self._pages.get(key)) is None:
@@ -128,7 +130,7 @@ class RenderedPages:
             return await page_response(request, rendered, run, is_stale=page.is_stale)
 
 
-def _render(page: Page, tool: Tool | None) -> RenderedPage:
+def _render(page: Page, tool: UserAgent | None) -> RenderedPage:
     return render_with_placeholders(page, tool) if tool else render(page.content.project)
 
 
