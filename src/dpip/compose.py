@@ -16,12 +16,14 @@ only this module names features. `tests/node/test_without_features.py` builds a 
 from __future__ import annotations
 
 from dataclasses import dataclass
+from functools import partial
 from typing import TYPE_CHECKING
 
 from dpip.features.guard.service import GuardService
 from dpip.features.guard.serving.release_rules import GuardRules
 from dpip.features.identity.server.service import IdentityService
 from dpip.features.identity.server.tokens import IdentityTokens
+from dpip.features.mirror.denied import denied_names
 from dpip.features.mirror.layer import MirrorExplainer, MirrorLayer
 from dpip.features.mirror.operations import NodeSync
 from dpip.features.peers.discovery.koi import PeerGraph
@@ -152,7 +154,14 @@ def build(
     peers = PeersService(
         core, peer_sources, koi, signed_rules=guard.events.handler, heads=published.heads
     )
-    team = TeamService(core, team_source, guard, identity_tokens, peers.koi_node.key)
+    team = TeamService(
+        core,
+        team_source,
+        guard,
+        identity_tokens,
+        peers.koi_node.key,
+        read_denied=partial(denied_names, settings.home),
+    )
     features = Features(
         guard=guard,
         peers=peers,

@@ -150,6 +150,8 @@ class Home:
     download_history = _Entry("guard/history.sqlite3")
     environments = _Entry("guard/environments")
     first_seen = _Entry("guard/first-seen")
+    young_deletions_mark = _Entry("guard/young-deletions")
+    """Exists while the node knows a file that its index has deleted soon after its upload."""
     uv_caches = _Entry("guard/uv-caches")
     """A file for each cache of uv from which the node removes what its rules forbid."""
 

@@ -35,11 +35,16 @@ class UpstreamSharing:
         self._has_credentials = self._has_credentials or self._mark.exists()
         return self._has_credentials
 
-    def restrictions(self, *, is_unlisted: bool = False) -> list[Restriction]:
-        """Return those of a file; `is_unlisted` if no host in `public_hosts` has sent it."""
+    def restrictions(
+        self, *, is_unlisted: bool = False, has_token: bool = False
+    ) -> list[Restriction]:
+        """Return those of a file; `is_unlisted` if no host in `public_hosts` has sent it.
+
+        `has_token` makes a token in upstream's URL count as credentials.
+        """
         if self._chosen is not None:
             return [] if self._chosen else [Restriction.CONFIDENTIAL]
-        if self.has_needed_credentials:
+        if has_token or self.has_needed_credentials:
             return [Restriction.CONFIDENTIAL]
         return [Restriction.UNLISTED] if is_unlisted else []
 

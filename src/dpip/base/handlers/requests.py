@@ -21,6 +21,8 @@ GET = ("GET", "HEAD")
 POST = ("POST",)
 PUBLIC_URL = "dpip.public_url"
 """Key in the scope of a request that came through a reverse proxy: the server's URL there."""
+CONNECTION_NOTES = "dpip.connection_notes"
+"""Key in a request's scope: a dictionary that all requests of its connection share."""
 CROSS_SITE = "dpip.cross_site"
 """Key in a request's scope: whether the request comes from another web site."""
 CLIENT_LABEL = "dpip.client_label"

@@ -51,6 +51,25 @@ def is_other_user(client: Sequence[Any], server: Sequence[Any]) -> bool:
     return entry is not None and (entry.inode == 0 or entry.user not in {0, user_id()})
 
 
+def is_own_user(client: Sequence[Any], server: Sequence[Any]) -> bool:
+    """Return whether a connection is known to come from this user or root; needs /proc."""
+    entry = client_socket(client, server)
+    return entry is not None and entry.inode != 0 and entry.user in {0, user_id()}
+
+
+def can_tell_users() -> bool:
+    """Return whether this system says whose socket a connection is. Some sandboxes do not."""
+    try:
+        with (
+            socket.create_server(("127.0.0.1", 0)) as server,
+            socket.create_connection(server.getsockname(), timeout=1) as client,
+        ):
+            entry = client_socket(client.getsockname(), server.getsockname())
+    except OSError:
+        return False
+    return entry is not None and entry.inode != 0 and entry.user == user_id()
+
+
 def client_commands(client: Sequence[Any], server: Sequence[Any], mark: str) -> Iterator[list[str]]:
     """Yield the command lines of the processes that have the client's end of a connection.
 

@@ -56,7 +56,8 @@ def apply(plan: SetupPlan, record: SetupRecord, *, as_service: bool) -> str | No
             _start_automatic(config, record)
         record.port = config.port
         _write_files(plan, record)
-        record.needs_token |= plan.scope == "user"
+        if plan.scope == "user":
+            record.needs_token, record.can_tell_users = not plan.is_by_socket, plan.is_by_socket
         _forget_restored_files(plan, record)
     return service_file
 

@@ -15,11 +15,14 @@ from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
 
 from dpip import settings
+from dpip.base.http.addresses import admitted_networks, is_listed_address, is_loopback
+from dpip.base.http.credentials import Credentials
 from dpip.base.http.invitation import Invitation
 from dpip.base.http.own_urls import SETUP_PREFIX, OwnUrls
 from dpip.base.http.public_hosts import PublicHosts
 from dpip.base.pip.indexes import pip_index, public_index_url
 from dpip.base.pip.variables import user_environment
+from dpip.base.system.sockets import can_tell_users
 from dpip.client.node.on_demand import serves_others
 from dpip.client.setup import setup, shell_files, team_credentials
 from dpip.client.setup.setup import ConfigChange, UvConfigMethod, read
@@ -48,6 +51,8 @@ class SetupPlan:
     """The settings to save. `config` has them already."""
     scope: str
     node_url: str
+    is_by_socket: bool
+    """Whether the node is to recognize the user's own tools, which then have no token."""
     team: Invitation | None
     indexes: Mapping[str, str]
     uv_method: UvConfigMethod
@@ -76,7 +81,11 @@ def make_plan(
     # Tokens are this user's secrets, so they are written for no other scope. What DPIP_TEAM allows
     # ends with that variable: the next job on a runner may be a stranger's.
     has_tokens = scope == "user" and config.team == settings.saved(config.home).team
-    node_url = _url(config, with_reader_token=has_tokens)
+    node_url = _url(config)
+    is_by_socket = has_tokens and _can_do_without_token(config, node_url)
+    if has_tokens and not is_by_socket:
+        prepare(config.home)  # The key of the token is kept there.
+        node_url = with_token(node_url, Owner(config.home).reader_token())
     url = node_url + SETUP_PREFIX
     indexes = _public_hosts(config).indexes
     team = None
@@ -105,6 +114,7 @@ def make_plan(
         own_settings=own,
         scope=scope,
         node_url=node_url,
+        is_by_socket=is_by_socket,
         team=team,
         indexes=indexes,
         uv_method=uv_method,
@@ -130,14 +140,19 @@ def _public_hosts(config: Settings) -> PublicHosts:
         return PublicHosts([*config.public_hosts, *databases.state.team_hosts()])
 
 
-def _url(config: Settings, *, with_reader_token: bool) -> str:
+def _url(config: Settings) -> str:
     """Return the URL by which tools reach the home's node."""
     host = {"0.0.0.0": "127.0.0.1", "::": "::1"}.get(config.http_host, config.http_host)
-    url = config._replace(host=host).url
-    if not with_reader_token:
-        return url
-    prepare(config.home)  # The key of the token is kept there.
-    return with_token(url, Owner(config.home).reader_token())
+    return config._replace(host=host).url
+
+
+def _can_do_without_token(config: Settings, url: str) -> bool:
+    """Return whether tools need none. pip-compile and pipenv would copy it into committed files."""
+    host = urlsplit(url).hostname or ""
+    is_admitted = is_listed_address(admitted_networks(config.private_readers), host)
+    # Without a token, tools would send the credentials that netrc has for this host, and be
+    # refused.
+    return is_loopback(host) and is_admitted and not Credentials().find(url) and can_tell_users()
 
 
 def own_settings(config: Settings, port: int | None, record: SetupRecord) -> dict[str, Any]:

@@ -33,6 +33,8 @@ class SetupRecord:
     is_for_team: bool = False
     needs_token: bool = False
     """The owner's tools have the token that they are to have, so the node trusts no socket."""
+    can_tell_users: bool = False
+    """The setup relies on the system to name a socket's user, so an unknown one is no reader."""
     has_installed_service: bool = True
     """False if the home has no service, or one that the user has installed."""
     has_started_node: bool = False

@@ -43,7 +43,7 @@ def undo(home: Path, record: SetupRecord, names: list[str]) -> None:
         if remaining:
             raise UndoIncomplete(f"the node's address is still in {'; '.join(remaining)}")
         if "user" not in record.files.values():
-            record.is_for_team = record.needs_token = False
+            record.is_for_team = record.needs_token = record.can_tell_users = False
         if record.files:
             return  # The other scope still uses the node.
         _restore_home(home, record)

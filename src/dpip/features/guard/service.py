@@ -281,7 +281,7 @@ class GuardService(Service, Explainer):
         }
         with contextlib.suppress(DpipError):
             await self.review()
-        await self._sweeper.sweep_for_quarantines()
+        await self._sweeper.sweep_for_withdrawals()
         return await asyncio.to_thread(explain, self.guards, wanted, pages)
 
     async def _dismiss_alarms(self, subjects: list[str]) -> list[NoticeJson]:
@@ -301,7 +301,7 @@ class GuardService(Service, Explainer):
         """
         core, began = self._core, time.monotonic() - (time.time() - float(since))
         await core.pages.writes.wait_for_urgent(began, core.settings.timeouts.deletion_check)
-        await self._sweeper.sweep_for_quarantines()
+        await self._sweeper.sweep_for_withdrawals()
         warnings = [
             notice for at, to, notice in self.guard.warnings if at >= began and to == client
         ]

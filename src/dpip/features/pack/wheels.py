@@ -21,6 +21,7 @@ from urllib.parse import urlsplit
 from dpip.base.secrets.url_secrets import may_hold_token
 from dpip.base.threads.workers import in_parallel
 from dpip.features.pack.errors import CannotPack
+from dpip.features.resolve.blocked_pins import refuse_blocked_pins
 from dpip.installer import wheel_install
 from dpip.installer.download import MAX_TRANSFERS, NETWORK_ERRORS, AnonymousClient
 from dpip.resolver.errors import BuildFailed
@@ -86,6 +87,7 @@ class WheelReader:
     def read(self, pins: Sequence[Pin]) -> list[PackedWheel]:
         """Return the wheel of each pin. Raises CannotPack, and errors of downloads and builds."""
         new = [pin for pin in pins if (pin.name, pin.file) not in self._read]
+        refuse_blocked_pins(new)
         in_parallel((partial(self._add, pin) for pin in new), MAX_TRANSFERS)
         return [self._read[pin.name, pin.file] for pin in pins]
 

@@ -99,11 +99,11 @@ class PeersService(Service, Explainer):
             self.network, sources.exchange.contents, sources.access, sources.recipes
         )
 
-        async def unless_restored(answer: Handler, request: Request) -> Response:
-            await core.rule_checks.require_nothing_forgotten()
+        async def if_rules_hold(answer: Handler, request: Request) -> Response:
+            await core.rule_checks.require_without_asking()
             return await answer(request)
 
-        on_peer_port = partial(unless_restored, server.on_peer_port)
+        on_peer_port = partial(if_rules_hold, server.on_peer_port)
         self.port = PeerPort(core.settings, self.network, on_peer_port, core.stranger_budget)
 
         self.routes = [
@@ -118,7 +118,7 @@ class PeersService(Service, Explainer):
                 f"/peer{AND_BELOW}",
                 None,
                 Access.OWN_CREDENTIALS,
-                lambda _: partial(unless_restored, server.answer),
+                lambda _: partial(if_rules_hold, server.answer),
                 service=_service_of_peer,
             ),
         ]

@@ -16,6 +16,7 @@ from dpip.features.guard.policy.catalogs import GuardsByIndex
 from dpip.features.guard.policy.policy import Guard, GuardPolicy
 from dpip.features.guard.rules import NoticeKind, PackageBlocked
 from dpip.features.guard.serving.gateway import BlockedContent, GuardedBlockstore
+from dpip.features.team.standing import require_membership
 from dpip.simple.routing import DEFAULT_SOURCE, project_of
 from dpip.store.archives.pin_names import PUBLISHED, UNLISTED
 from dpip.store.catalog.file_records import FOUND_ON_DISK, PUBLIC_URLS
@@ -42,7 +43,10 @@ class NotPublic(DpipError):
 
 
 class HomeExits:
-    """The files of a home under its present rules. A node passes the `guard` that it has."""
+    """The files of a home under its present rules. A node passes the `guard` that it has.
+
+    Raises the errors of `require_membership`, because then nothing may leave.
+    """
 
     def __init__(
         self,
@@ -51,6 +55,7 @@ class HomeExits:
         archives: Archives,
         guard: Guard | None = None,
     ) -> None:
+        require_membership(settings, databases.state)
         self._settings = with_team_settings(settings, databases.state)
         self._databases = databases
         self._archives = archives

@@ -106,8 +106,7 @@ def _written_indexes(
     if is_configured and (options.index_url or options.extra_index_url):
         main = options.index_url or own.index_url or ""
         extra = [*options.extra_index_url, *own.extra_index_urls]
-    if given.uses_upstream:
-        main = index_for_all(solution, given) or main
+    main = index_for_all(solution, given) or main
 
     def without_secrets(url: str) -> str:
         return url if url in given.inputs.written else without_credentials(url)

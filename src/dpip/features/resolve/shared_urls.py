@@ -11,6 +11,8 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 
 from dpip.base.errors import UsageError
+from dpip.base.http.own_urls import is_of_any_setup
+from dpip.base.http.urls import origin_of
 from dpip.base.units import short_list
 from dpip.simple.routing import DEFAULT_SOURCE
 
@@ -35,7 +37,8 @@ def with_true_indexes(solution: Solution, given: CommandInputs) -> Solution:
 
 
 def with_shared_urls(solution: Solution, given: CommandInputs) -> Solution:
-    """Return a solution for a format with URLs. Raises UsageError if only the node has a file."""
+    """Return a solution for a format with URLs. Raises UsageError if only a node has a file."""
+    _refuse_other_node(solution, given, "use `--format requirements`, which needs no URLs")
     if (node := given.node) is None:
         return solution
     local = {pin.name for pin in solution.pins if not pin.url and _is_only_on(node, pin)}
@@ -58,7 +61,9 @@ def index_for_all(solution: Solution, given: CommandInputs) -> str:
 
     With upstream as its index, pip would ask there for private names. Raises UsageError.
     """
-    if (node := given.node) is None:
+    remedy = "leave out --emit-index-url, and install the result through dpip"
+    _refuse_other_node(solution, given, remedy)
+    if (node := given.node) is None or not given.uses_upstream:
         return ""
     if node.urls.team:
         return f"{node.urls.team}/simple/"
@@ -70,8 +75,23 @@ def index_for_all(solution: Solution, given: CommandInputs) -> str:
         if routes.source_of(pin.name) != DEFAULT_SOURCE
         or (routes.extends(pin.name) and _is_only_on(node, pin))
     }
-    remedy = "leave out --emit-index-url, and install the result through dpip"
     return f"{_base_url(node, given, local, remedy)}/simple/" if local else ""
+
+
+def _refuse_other_node(solution: Solution, given: CommandInputs, remedy: str) -> None:
+    """Raise UsageError for a URL that is there only as another home was set up on this machine."""
+    options, own = given.options, given.own_inputs
+    named = (options.index_url, *options.extra_index_url, own.index_url, *own.extra_index_urls)
+    if any(url and is_of_any_setup(url) for url in named):
+        return
+    urls = (url for pin in solution.pins if not pin.url for url in (pin.file.url, pin.file.index))
+    for url in filter(is_of_any_setup, urls):
+        if given.node is None or not given.node.urls.is_node(url):
+            raise UsageError(
+                f"the packages come through the node of another data directory, on port"
+                f" {origin_of(url).port}, whose address does not work elsewhere",
+                hint=f"unset DPIP_HOME, name an index with --index-url, or {remedy}",
+            )
 
 
 def _is_only_on(node: HomeNode, pin: Pin) -> bool:

@@ -43,6 +43,7 @@ if TYPE_CHECKING:
     from dpip.features.identity.rules import VerifiedIdentity
     from dpip.features.identity.server.tokens import IdentityTokens
     from dpip.features.team.answers import TeamAttention
+    from dpip.features.team.denied import ReadDenied
     from dpip.node.core import NodeCore
     from dpip.store.state.postgres.servers import ListedServer
 
@@ -68,6 +69,7 @@ class ServerRole:
         guard: GuardService,
         identity_tokens: IdentityTokens,
         node_key: Callable[[], Awaitable[PrivateKey]],
+        read_denied: ReadDenied,
     ) -> None:
         self._core = core
         self._guard = guard
@@ -80,7 +82,7 @@ class ServerRole:
             self.members = SharedMembers(core.stored, core.stop)
         else:
             self.members = Members(core.stored.catalog, core.stop)
-        self._issuer = RulesIssuer(core, guard)
+        self._issuer = RulesIssuer(core, guard, read_denied)
         core.rule_checks.add_for_restores(self._require_resumed)
         server = TeamServer(core, identity_tokens, self._issuer, self.members, self._key)
         # Members believe only what the team server has signed, so it signs refusals too.

@@ -13,12 +13,11 @@ from typing import TYPE_CHECKING
 import msgspec
 from msgspec.structs import replace
 
-from dpip.base.errors import DpipError, UsageError
-from dpip.base.files.cache_directory import state as file_state
+from dpip.base.errors import DpipError
 from dpip.features.guard.rules import Action
 from dpip.features.guard.team_rules import TeamRules, encode_rules
 from dpip.features.team import receipts, recovery
-from dpip.features.team.denied import denied_projects
+from dpip.features.team.denied import Denials
 from dpip.features.team.protocol import RulesAnswer, index_id
 from dpip.features.team.receipts import Receipt
 from dpip.features.team.stored_rules import RulesOutdated, Teams
@@ -29,6 +28,7 @@ from dpip.store.state import owner_log, restores
 if TYPE_CHECKING:
     from dpip.features.guard.rules import RuleEntry
     from dpip.features.guard.service import GuardService
+    from dpip.features.team.denied import ReadDenied
     from dpip.node.core import NodeCore
     from koinode.signing import PrivateKey
 
@@ -49,7 +49,7 @@ class _Issue:
 class RulesIssuer:
     """Builds the rules once for each change. Methods raise the errors of `State`."""
 
-    def __init__(self, core: NodeCore, guard: GuardService) -> None:
+    def __init__(self, core: NodeCore, guard: GuardService, read_denied: ReadDenied) -> None:
         self._core = core
         self._guard = guard
         self._state = core.stored.state
@@ -63,7 +63,8 @@ class RulesIssuer:
         self._built_for: object = None
         self._waiting: tuple[object, bool] = None, False
         """`is_waiting`, with the version of the state for which it was read."""
-        self._denied: list[RuleEntry] | None = None
+        self._denials = Denials(core.stored.home.mirror_config, read_denied, self._teams)
+        core.problems.include(self._denials.problem)
 
     def version(self) -> object:
         """Return a value that changes whenever the rules may have changed."""
@@ -71,7 +72,7 @@ class RulesIssuer:
         health = index.upstream.health
         roots = () if health.has_ever_answered else index.snapshot_roots
         snapshots = roots and (roots, health.failure is None)
-        mirror = file_state(str(self._core.stored.home.mirror_config))
+        mirror = self._denials.version()
         return index.routes(), self._guard.policy.version, self._changes(), snapshots, mirror
 
     def _changes(self) -> object:
@@ -197,7 +198,7 @@ class RulesIssuer:
         digest = sha256(body).hexdigest()
         built_from = (state_version, digest)
         if not self._state.is_in_postgres:
-            serial = self._teams.own_serial(digest, now)
+            serial = self._teams.own_serial(digest, now, body=body)
         elif other := self._issued_by_another(built_from, snapshots):
             serial, rules, decisions = other
         else:
@@ -206,14 +207,8 @@ class RulesIssuer:
 
     def _read_denied(self) -> list[RuleEntry]:
         """Return the blocks for what a mirror denies. Like the mirror, they spare private names."""
-        try:
-            self._denied = denied_projects(self._core.stored.home.mirror_config)
-        except UsageError:
-            # A slip in that file must not lift these blocks. If they are unknown, as after a
-            # restart, members keep their rules, and the status says why.
-            if self._denied is None:
-                raise
-        return [each for each in self._denied if not self._core.index.is_private(each.subject.name)]
+        is_private = self._core.index.is_private
+        return [each for each in self._denials.blocks() if not is_private(each.subject.name)]
 
     def _issued_by_another(
         self, built_from: tuple[object, str], snapshots: tuple[str, ...]

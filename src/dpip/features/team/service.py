@@ -27,6 +27,7 @@ from dpip.features.team.as_member import (
 from dpip.features.team.as_server import ServerRole
 from dpip.features.team.membership import adopt_rules_of_primary
 from dpip.features.team.overview import TEAM_OVERVIEW, TeamOverview, savings_of
+from dpip.features.team.standing import setting_missing
 from dpip.features.team.status import MEMBERS, TEAM_ATTENTION, TEAM_STATUS
 from dpip.features.team.stored_rules import Teams, forget_server, leave_team, log_joining
 from dpip.node.interfaces.explainer import Explainer
@@ -37,6 +38,7 @@ if TYPE_CHECKING:
 
     from dpip.features.guard.service import GuardService
     from dpip.features.identity.server.tokens import IdentityTokens
+    from dpip.features.team.denied import ReadDenied
     from dpip.node.core import NodeCore
     from dpip.node.interfaces.explainer import Refusal
     from koinode.signing import PrivateKey
@@ -60,17 +62,20 @@ class TeamService(Service, Explainer):
         guard: GuardService,
         identity_tokens: IdentityTokens,
         key: Callable[[], Awaitable[PrivateKey]],
+        *,
+        read_denied: ReadDenied,
     ) -> None:
         self._core = core
         self._guard = guard
         self.index = source.index
-        self.as_server = ServerRole(core, guard, identity_tokens, key)
+        self.as_server = ServerRole(core, guard, identity_tokens, key, read_denied)
         self.as_member: MemberRole | None = None
         self.before_packages: list[Callable[[], Awaitable[None]]] = []
         """Checks that the node awaits before it serves any page or file."""
         if source.index is not None:
             self.as_member = MemberRole(core, source.index, guard)
             self.before_packages.append(self.as_member.membership.require_rules)
+        core.rule_checks.add_standing(self._require_membership)
         self.routes = [self.as_server.route]
         # The queries and changes that dpip's commands can send to the node. `operation` wraps a
         # function that changes the stored state, and reloads the rules after it.
@@ -89,6 +94,14 @@ class TeamService(Service, Explainer):
             core.changes.operation(removals.remove_person),
             core.changes.operation(removals.readmit_person),
         ]
+
+    def _require_membership(self) -> None:
+        """Raise if the node has a team's rules, and will get no newer ones."""
+        if self.as_member is None:
+            if self._guard.policy.team_serial:
+                raise setting_missing()
+        elif (refusal := self.as_member.membership.refusal) is not None:
+            raise refusal
 
     async def _after_leaving(self, _result: None) -> None:
         # A node that was started with DPIP_TEAM stays a member, and must not go on without rules.

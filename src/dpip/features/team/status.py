@@ -16,6 +16,7 @@ from dpip.base.times import moment
 from dpip.cli.additions import DoctorReport, StatusReport
 from dpip.cli.output import Field, lines_of
 from dpip.client.node import on_demand
+from dpip.features.team.standing import setting_missing
 from dpip.features.team.stored_rules import SETTING_LOST, SETTING_LOST_HINT
 from dpip.home import Home
 from dpip.ipc.admin import Admin, AdminQuery
@@ -58,9 +59,14 @@ def ensure_current(settings: Settings) -> RunningNode:
 def require_rules(settings: Settings, node: RunningNode) -> None:
     """Have the node of a member ask for the team's rules, and warn if they cannot be had.
 
-    Raises NoTeamRules if it has never received any, and InvitationRefused.
+    Raises NoTeamRules if it has never received any, InvitationRefused and InvitationMissing.
     """
-    team = Admin(settings.home, node).get(TEAM_STATUS) if settings.team else None
+    admin = Admin(settings.home, node)
+    if not settings.team:
+        if _lacks_setting(admin):
+            raise setting_missing()
+        return
+    team = admin.get(TEAM_STATUS)
     if team is None or (problem := team["problem"]) is None:
         return
     if _is_refused(team):
@@ -74,6 +80,13 @@ def require_rules(settings: Settings, node: RunningNode) -> None:
     is_runner = bool(os.environ.get(VARIABLE))
     if is_runner or problem["error"] != "team-unreachable" or team["age"] > OLD_RULES:
         sys.stderr.write(f"dpip: warning: {problem['message']}; {rules_age(team)}\n")
+
+
+def _lacks_setting(admin: Admin) -> bool:
+    # A node that still runs an earlier dpip does not know this query.
+    with contextlib.suppress(DpipError):
+        return admin.get(TEAM_ATTENTION).get("lacks_team_setting", False)
+    return False
 
 
 def _is_refused(team: TeamContact) -> bool:

@@ -22,7 +22,8 @@ if TYPE_CHECKING:
 SETTING_LOST = "this node has the rules of a team, but the setting team is missing"
 SETTING_LOST_HINT = (
     "run `dpip join` with your invitation, or in CI give this step the variable DPIP_TEAM;"
-    " `dpip leave` ends the rules, and makes the team's names public here"
+    " a job that is to have no team needs another DPIP_HOME, or `dpip leave`, which ends the"
+    " rules, and makes the team's names public here"
 )
 REFUSED = -1.0
 """In place of the time at which rules were confirmed: they no longer count as the team's."""
@@ -118,6 +119,11 @@ class Teams:
         rows = self._state.read(f"SELECT serial, body {_OF_LAST_RULES}")
         return rows[0] if rows and rows[0][1] is not None else None
 
+    def stored_body(self) -> bytes | None:
+        """Return the `body` of the rules that were built last, even if members have later ones."""
+        rows = self._state.read("SELECT body FROM own_rules WHERE body IS NOT NULL")
+        return bytes(rows[0][0]) if rows else None
+
     def own_serial(
         self, digest: str, now: float, built_from: object = None, body: bytes | None = None
     ) -> int:
@@ -125,7 +131,7 @@ class Teams:
 
         It is at least the time in milliseconds, and higher than all that members have returned.
         `built_from` is the `State.version` from before the rules were built, and `body` is the
-        rules themselves, for the other servers of a team. Raises RulesOutdated.
+        rules themselves, for other servers and for a restart. Raises RulesOutdated.
         """
         # Unchanged rules need no transaction, so that they can be sent while PostgreSQL is down.
         if (last := self.last_issued()) and last[0] == digest:

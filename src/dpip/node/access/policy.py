@@ -223,6 +223,8 @@ class Policy:
                 has_rules = header(request, HAS_TEAM_RULES.encode()) is not None
                 is_for_member = has_rules and self._access.readers.is_allowed(request)
                 await self._require_rules(is_for_member=is_for_member)
+                # The rules that have just come may have the first private name.
+                await self._access.recognize_owners_tool(request)
             answer = partial(endpoint, request, *args, **parameters)
             return await (self._if_admitted(request, answer) if access in _CONTENT else answer())
 
@@ -305,8 +307,10 @@ class Policy:
         readers, is_restricted = self._access.readers, self._access.index.is_restricted
 
         async def require_admission() -> None:
-            if is_restricted() and not readers.is_allowed_by_credential(request):
-                raise self._needs_credentials(request)
+            if is_restricted():
+                await self._access.recognize_owners_tool(request)
+                if not readers.is_allowed(request):
+                    raise self._needs_credentials(request)
 
         if readers.is_allowed_by_address(request):
             return await answer()

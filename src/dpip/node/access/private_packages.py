@@ -12,16 +12,20 @@ import asyncio
 import contextlib
 import json
 from dataclasses import replace
-from functools import lru_cache
 from typing import TYPE_CHECKING
 
 from msgspec import structs
 from starlette.responses import Response
 
 from dpip.base.errors import DpipError
-from dpip.base.handlers.requests import CLIENT_LABEL, CROSS_SITE, client_address, header
-from dpip.base.secrets.url_secrets import hide_secrets
-from dpip.base.system.sockets import is_other_user
+from dpip.base.handlers.requests import (
+    CLIENT_LABEL,
+    CONNECTION_NOTES,
+    CROSS_SITE,
+    client_address,
+    header,
+)
+from dpip.base.system.sockets import is_other_user, is_own_user
 from dpip.cache.exits import Recipient, may_leave
 from dpip.cache.files.restricted_files import PublicBlocks, PublicCopies, ReaderBlocks
 from dpip.ipc.relay_protocol import PUBLIC_ONLY
@@ -84,7 +88,6 @@ class PackageAccess:
         self.public_blocks = PublicBlocks(stored.contents, private_files)
         self.reader_blocks = ReaderBlocks(stored.contents, private_files)
         self._owner = owner
-        self._share_upstream = settings.share_upstream
         self._setup_record = stored.home.setup_record
         self._checking_blocks = asyncio.Lock()
         """Keeps all requests for blocks together to one thread of the pool that pages need."""
@@ -122,27 +125,29 @@ class PackageAccess:
         return secret is not None
 
     async def recognize_owners_tool(self, request: Request) -> None:
-        """Make a reader of the owner's pip or uv, if their settings cannot have a token.
-
-        All accounts read the files of `dpip setup --global`, so there the socket tells who asks.
-        """
+        """Make a reader of the owner's pip or uv, if `dpip setup` has given them no token."""
         if not self.readers.is_local(request) or self.readers.is_allowed(request):
             return
         # To find the socket is slow, and would mostly change nothing.
-        if not self.is_confidential_here and self.index.routes().sources == {DEFAULT_SOURCE}:
+        if self._admits_other_accounts and self.index.routes().sources == {DEFAULT_SOURCE}:
             return
-
-        def is_owners_tool() -> bool:
-            try:
-                record = json.loads(self._setup_record.read_bytes())
-            except (OSError, ValueError):
-                return False
-            if not record.get("files") or record.get("needs_token"):
-                return False
-            return not is_other_user(request["client"], request["server"])
-
-        if await asyncio.to_thread(is_owners_tool):
+        # Not by the client's address, which another account may have a moment later.
+        notes = request.get(CONNECTION_NOTES, {})
+        if OWNERS_ACCOUNT not in notes:
+            notes[OWNERS_ACCOUNT] = await asyncio.to_thread(self._is_owners_tool, request)
+        if notes[OWNERS_ACCOUNT]:
             request.scope[OWNERS_ACCOUNT] = True
+
+    def _is_owners_tool(self, request: Request) -> bool:
+        try:
+            record = json.loads(self._setup_record.read_bytes())
+        except (OSError, ValueError):
+            return False
+        if not record.get("files") or record.get("needs_token"):
+            return False
+        ends = request["client"], request["server"]
+        # `dpip setup --global` can write no token, even where the system names no user.
+        return is_own_user(*ends) if record.get("can_tell_users") else not is_other_user(*ends)
 
     async def has_valid_token(self, request: Request) -> bool:
         """Return whether a request has a token of any kind. One that cannot be checked is none."""
@@ -167,13 +172,11 @@ class PackageAccess:
         """Return whether a request may have any package at all."""
         if self.serves_strangers or self.readers.is_allowed(request):
             return True
-        return self.readers.is_local(request) and not self.is_confidential_here
+        return self.readers.is_local(request) and self._admits_other_accounts
 
     @property
-    def is_confidential_here(self) -> bool:
-        """Whether other accounts of this machine get no package. A token in a URL counts too."""
-        has_token = self._share_upstream is None and _has_secret(self.index.upstream.url)
-        return has_token or self.index.is_restricted()
+    def _admits_other_accounts(self) -> bool:
+        return self.index.refusal(Recipient.STRANGER, is_unopened=True) is None
 
     async def file(self, serve: FileHandler, request: Request, key: str, filename: str) -> Response:
         """Have `serve` send a file. For everybody but readers, private files do not exist."""
@@ -262,11 +265,6 @@ class PackageAccess:
 # neither by the text of an error nor by the time that it takes: see `decoys.py`.
 
 
-@lru_cache(8)
-def _has_secret(url: str) -> bool:
-    return hide_secrets(url) != url
-
-
 def _without_provenance(project: Project) -> Project:
     files = (structs.replace(file, provenance=None) for file in project.files)
     return replace(project, files=tuple(files))
@@ -278,7 +276,10 @@ class PublicPages:
     def __init__(self, pages: PageSource, index: Index) -> None:
         self._pages = pages
         self._index = index
-        self._hidden = index.is_private
+
+    def _hidden(self, name: str) -> bool:
+        # Not as for a stranger: `Policy` answers the restriction of upstream, with a 401.
+        return self._index.refusal(Recipient.CARRIER, project=name) is not None
 
     async def get(self, request: PageRequest) -> Page:
         """Return a page. A hidden project is answered like an unknown one."""
@@ -292,7 +293,7 @@ class PublicPages:
     async def _without_token(self, request: PageRequest) -> Page:
         """Return a page without links to provenance, if these may repeat a token of upstream."""
         page = await self._pages.get(request)
-        if not _has_secret(self._index.upstream.url):
+        if not self._index.has_token_in_url:
             return page
         why = StepReason("token", "its link to provenance may have upstream's token")
         return page.filtered(_without_provenance, "without provenance", why)
@@ -313,7 +314,7 @@ class LocalPages(PublicPages):
     async def get(self, request: PageRequest) -> Page:
         """Return a page. Raises CredentialsRequired if a reader would get other files."""
         name = request.name
-        if self._index.is_private(name) or self._index.routes().extends(name):
+        if self._hidden(name) or self._index.routes().extends(name):
             raise token_required(f"{name} is private")
         return await super().get(request)
 

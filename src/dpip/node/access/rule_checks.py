@@ -14,6 +14,7 @@ class RuleChecks:
     def __init__(self) -> None:
         self._checks: list[Callable[[], Awaitable[None]]] = []
         self._restore_checks: list[Callable[[], Awaitable[None]]] = []
+        self._standing_checks: list[Callable[[], None]] = []
 
     def add(self, *checks: Callable[[], Awaitable[None]]) -> None:
         """Have functions awaited by `require`, in this order."""
@@ -23,6 +24,10 @@ class RuleChecks:
         """Add a check that raises while the node may have forgotten rules which it has issued."""
         self._restore_checks.append(check)
 
+    def add_standing(self, check: Callable[[], None]) -> None:
+        """Add a check that raises while the node knows that its rules cannot be renewed."""
+        self._standing_checks.append(check)
+
     async def require(self, *, is_for_member: bool = False) -> None:
         """Return when the rules are current. Raises DpipError while they may be incomplete.
 
@@ -30,10 +35,11 @@ class RuleChecks:
         """
         for check in self._checks:
             await check()
-        if not is_for_member:
-            await self.require_nothing_forgotten()
+        await self.require_without_asking(is_for_member=is_for_member)
 
-    async def require_nothing_forgotten(self) -> None:
-        """Await only the checks of `add_for_restores`, which ask no other machine."""
-        for check in self._restore_checks:
+    async def require_without_asking(self, *, is_for_member: bool = False) -> None:
+        """Make only the checks that ask no other machine, and so suit a stranger's request."""
+        for standing in self._standing_checks:
+            standing()
+        for check in () if is_for_member else self._restore_checks:
             await check()

@@ -28,7 +28,7 @@ from aiohttp.http import HttpProcessingError, RawRequestMessage
 from starlette.requests import Request
 from yarl import URL
 
-from dpip.base.handlers.requests import ON_READER, open_resources
+from dpip.base.handlers.requests import CONNECTION_NOTES, ON_READER, open_resources
 from dpip.base.http.own_urls import SETUP_PREFIX
 from dpip.node.http.stranger_budget import FREE_HEAD
 
@@ -177,6 +177,7 @@ def _scope(request: web.BaseRequest, connection: Connection) -> Scope:
         path = path.removeprefix(SETUP_PREFIX)
     return {
         "type": "http",
+        CONNECTION_NOTES: connection.notes,
         "asgi": {"version": "3.0", "spec_version": "2.4"},
         "http_version": f"1.{request.version.minor}",
         "method": request.method,

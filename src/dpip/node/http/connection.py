@@ -127,6 +127,7 @@ class Connection(web.RequestHandler):
             max_headers=limits.headers,
         )
         self.ends = ends
+        self.notes: dict[str, object] = {}
         self.address = client_network(ends.client[0])
         self.limits = limits
         self.budget = budget

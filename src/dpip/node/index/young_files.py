@@ -37,7 +37,9 @@ class YoungFiles:
         file, catalog = (index_url, name, filename), self._catalog.for_index(index_url)
         with contextlib.suppress(DpipError):
             # The index may have listed it again, as after a false alarm.
-            deleted = deleted_files(catalog, name)
+            deleted = (
+                deleted_files(catalog, name) if name in catalog.young_deleted().projects else []
+            )
             if any(each.was_young and each.record.filename == filename for each in deleted):
                 return True
             if file not in self._upload_times and catalog.revision(name) is not None:

@@ -45,6 +45,7 @@ from dpip.store.archives.content_store import (
 )
 from dpip.store.archives.uploads import ObjectStoreUnavailable
 from dpip.store.backup import of_team
+from dpip.store.backup.link_queries import remove_queries
 from dpip.store.backup.manifest import (
     DATABASES,
     MANIFEST,
@@ -88,8 +89,8 @@ LEFT_OUT = (
 PACKAGES = (Home.catalog, Home.archives, Home.blocks, Home.uploads, Home.state, Home.state_mark)
 """The parts of a home with packages, and the state that says which are private or blocked.
 
-Keys and settings are in none of them, and tokens and the credentials of routes are deleted from
-the copy. A token inside a URL cannot be, so it stops the backup.
+Keys and settings are in none of them, and tokens and the credentials and queries of URLs are
+deleted from the copy. A token in a URL's path cannot be, so it stops the backup.
 """
 DISPOSABLE = (Home.whole_archives, Home.blocks, Home.resolver_cache, Home.guard, Home.tools)
 """The folders in which an unreadable file does not stop a backup."""
@@ -242,6 +243,12 @@ def _is_earlier_backup(target: Path) -> bool:
     return not output.is_stream(target) and target.exists() and bool(target.stat().st_size)
 
 
+def _is_full_backup(path: Path) -> bool:
+    with suppress(tarfile.TarError, EOFError, OSError), open_backup(path) as tar:
+        return any(not _is_below(name, (*PACKAGES, Path(MANIFEST))) for name, _ in files_in(tar))
+    return False
+
+
 def _check(
     home: Home, target: Path, progress: ShowProgress, *, packages_only: bool
 ) -> list[LostUpload]:
@@ -256,6 +263,11 @@ def _check(
             lost = result.lost + result.unchecked
     if not _is_earlier_backup(target):
         return lost
+    if packages_only and _is_full_backup(target):
+        raise BackupWouldLoseData(
+            f"{target} is not replaced, because it is a full backup, with keys and settings",
+            hint="name another file, or delete this one first",
+        )
     if lost:
         raise BackupWouldLoseData(
             f"{target} is not replaced, because the new backup would lack"
@@ -452,6 +464,8 @@ class _Writer:
             try:
                 databases.snapshot(self._home.root / name, copy)
                 if self._packages_only and name == Home.catalog.as_posix():
+                    with closing(sqlite3.connect(copy)) as database:
+                        remove_queries(database)
                     _delete_credentials_of_routes(copy, "projects")
                     _refuse_tokens_in_urls(copy, _URLS_IN_CATALOG)
                 databases.check_integrity(copy)

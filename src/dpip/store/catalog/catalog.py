@@ -63,6 +63,7 @@ from dpip.store.catalog.page_values import (
 from dpip.store.catalog.records import ArchiveRecord, PageRecord
 from dpip.store.catalog.tombstones import TOMBSTONE_COLUMNS, Reason, RemovalReasons, Tombstone
 from dpip.store.catalog.writer import Writer
+from dpip.store.catalog.young_index import YoungIndex
 from dpip.store.failures import StoreFailures
 from dpip.store.sqlite import handle_sqlite_error
 
@@ -96,6 +97,7 @@ class Catalog:
         self._writing, self.set_aside = schema.open_catalog(path)
         self._readers = ReadPool(path)
         self._writer = Writer(self._writing, path)
+        self.young_deleted = YoungIndex(self.read, lambda: self._writer.commits).current
         self._decoded = DecodedPages()
         self.failures = StoreFailures()
         """Of the pages and files of all indexes."""

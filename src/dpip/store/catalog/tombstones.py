@@ -30,6 +30,8 @@ YOUNG_DAYS = 30
 """For so long after its upload, a file that leaves its page may have been withdrawn as malware."""
 QUARANTINED = "quarantined"
 """Project status (PEP 792) under which no file is offered."""
+ENTRIES_VERSION = "version of deleted entries"
+"""The mark that changes whenever `keep_entries` has kept any."""
 SHA256_HEX = 64
 """Length of a key that is a hash; other keys are derived from URLs."""
 
@@ -225,7 +227,8 @@ def keep_entries(connection: sqlite3.Connection, index_url: str, files: Iterable
         for file in files
         if file.sha256
     )
-    connection.executemany("REPLACE INTO marks VALUES (?,?)", rows)
+    if connection.executemany("REPLACE INTO marks VALUES (?,?)", rows).rowcount > 0:
+        connection.execute("REPLACE INTO marks VALUES (?, hex(randomblob(8)))", (ENTRIES_VERSION,))
 
 
 def note_quarantine(connection: sqlite3.Connection, page: tuple[str, str], reason: str) -> None:

@@ -3,8 +3,8 @@
 A tool can install from its own cache or from a local file, and then never asks the node, which
 enforces the rules. So `tool_runs.py` wraps the run in a `CheckedRun`:
 
-1. Before the run, a blocked archive among the arguments is refused, forbidden packages are deleted
-   from uv's caches, and what is installed is noted.
+1. Before the run, a blocked archive that the command names is refused, forbidden packages are
+   deleted from uv's caches, and what is installed is noted.
 2. After the run, each package that is new (a *copy*, see `copies.py`) is sent to the node to be
    judged. A blocked one makes the command fail; other faults are printed as warnings.
 """
@@ -31,7 +31,7 @@ from dpip.features.guard.copies.installs import (
     named_environments,
     reused_environments,
 )
-from dpip.features.guard.copies.local_archives import named_archives, refuse_blocked
+from dpip.features.guard.copies.local_archives import refuse_named
 from dpip.features.guard.copies.uv_cache import UvCache, UvCacheNotCleaned, urls_in
 from dpip.features.guard.rules import PackageBlocked, short_line
 from dpip.tools.calls import UV_PROGRAMS, calls_of
@@ -62,7 +62,7 @@ class CheckedRun:
         self._tool = tool
         self._command = command = tool.argv
         self._caches = caches
-        refuse_blocked(admin, named_archives(command))
+        refuse_named(admin, tool)
         uv_caches = list(map(UvCache, caches))
         for cache in uv_caches:
             cache.remove(cache.forbidden(NodeJudge(admin)))

@@ -23,7 +23,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 from urllib.parse import urlsplit
 
-from dpip.base.http.urls import without_credentials
+from dpip.base.http.urls import filename_in, without_credentials
 from dpip.ipc.admin import AdminCommand, AdminQuery
 from dpip.simple.names import normalize, project_from_filename, version_in
 from dpip.tools.files import read_toml, table
@@ -242,6 +242,19 @@ def archive_copy(path: Path) -> Copy:
         place=str(path.parent),
         url=path.as_uri(),
         hashes=_hashes_of(path),
+    )
+
+
+def url_copy(url: str, sha256: str) -> Copy:
+    """Return the copy that a cache may have for a URL. `sha256` may be empty."""
+    filename = filename_in(url)
+    project = project_from_filename(filename) or ""
+    return Copy(
+        project=project,
+        version=version_in(filename, project),
+        place="",
+        url=without_credentials(url.partition("#")[0]),
+        hashes=[sha256] if sha256 else [],
     )
 
 

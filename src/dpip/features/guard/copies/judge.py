@@ -4,7 +4,8 @@ Such a package is called a *copy* (`copies.py`). dpip's commands find copies on 
 descriptions to the node, which has the rules and runs this module. The node's own sweep of uv's
 caches uses it too (`uv_sweeper.py`). A copy can have one of four faults:
 
-    BLOCKED    a block, a malware feed or an index's quarantine (PEP 792) forbids it
+    BLOCKED    a block, a malware feed or an index's quarantine (PEP 792) forbids it, or its index
+               has deleted it while it was young
     FOREIGN    its name is private or routed to one index, and that source does not list it; so it
                may be an attacker's package of the same name (dependency confusion)
     COOLDOWN   its file was uploaded more recently than the user allows
@@ -89,6 +90,7 @@ class RulesJudge:
         blocked_hashes = self._blocked_hashes()
         quarantined = {quarantine.project for quarantine in self._guard.policy.quarantines.in_force}
         with_blocked_file = blocked_hashes.projects | quarantined
+        with_blocked_file |= self._guard.catalog.young_deleted().projects
         # `names_project` says that a rule or a malware feed is about the project by its name.
         projects = [
             name
@@ -211,6 +213,16 @@ class RulesJudge:
             rules = replace(rules, quarantine=structs.replace(quarantine, ended_at=None))
             if notice := rules.block(copy.version):
                 return Judgement(copy, Fault.BLOCKED, notice.message)
+        return self._judge_young_deletion(copy)
+
+    def _judge_young_deletion(self, copy: Copy) -> Judgement | None:
+        """Return BLOCKED if each file that a copy may be has left its index while it was young."""
+        if copy.project not in self._guard.catalog.young_deleted().projects:
+            return None
+        files = _on_pages(self._candidate_files(copy))
+        notices = [self._guards.of(file.index_url).young_deletion(file.key) for file in files]
+        if all(notices) and (notice := next(iter(notices), None)):
+            return Judgement(copy, Fault.BLOCKED, f"{notice.message}; {notice.hint}")
         return None
 
     def _covering_quarantine(self, copy: Copy) -> Quarantine | None:

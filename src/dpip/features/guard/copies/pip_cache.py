@@ -14,10 +14,8 @@ import contextlib
 import tempfile
 from typing import TYPE_CHECKING
 
-from dpip.base.http.urls import filename_in, without_credentials
 from dpip.client.command.named_files import named_files
-from dpip.features.guard.copies.copies import Copy, Fault, NodeJudge
-from dpip.simple.names import project_from_filename, version_in
+from dpip.features.guard.copies.copies import Fault, NodeJudge, url_copy
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -42,7 +40,7 @@ def empty_cache_if_blocked(run: ToolRun, admin: Admin) -> Iterator[None]:
 def _names_blocked_file(command: ToolCommand, judge: NodeJudge) -> bool:
     """Return whether a URL in a command's arguments, requirements or locks may be blocked."""
     downloads = named_files(command).urls_and_hashes()
-    copies = [_cached_copy(url, sha256) for url, sha256 in downloads]
+    copies = [url_copy(url, sha256) for url, sha256 in downloads]
     if not copies:
         return False
     # A lock may have thousands of files. So the node is first asked which projects have any block.
@@ -53,16 +51,3 @@ def _names_blocked_file(command: ToolCommand, judge: NodeJudge) -> bool:
         return True
     judgements = judge.forbidden([copy for copy in copies if copy.project in suspects.names])
     return any(judgement.fault is Fault.BLOCKED for judgement in judgements)
-
-
-def _cached_copy(url: str, sha256: str) -> Copy:
-    """Describe the file that pip may have cached for a URL, so that the node can judge it."""
-    filename = filename_in(url)
-    project = project_from_filename(filename) or ""
-    return Copy(
-        project=project,
-        version=version_in(filename, project),
-        place="",
-        url=without_credentials(url.partition("#")[0]),
-        hashes=[sha256] if sha256 else [],
-    )

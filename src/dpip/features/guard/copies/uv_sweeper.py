@@ -17,6 +17,7 @@ from dpip.base.errors import DpipError
 from dpip.client.command.uv_caches import known_caches
 from dpip.features.guard.copies.judge import RulesJudge
 from dpip.features.guard.copies.uv_cache import UvCache
+from dpip.home import Home
 from dpip.simple.routing import DEFAULT_SOURCE
 
 if TYPE_CHECKING:
@@ -52,27 +53,45 @@ class UvSweeper:
         self._core = core
         self._sweeping = asyncio.Lock()
         self._last_sweep: _Sweep | None = None
-        self._quarantines_version = guards.main.policy.quarantines.version
+        self._withdrawals = self._current_withdrawals()
+        self._is_marked: bool | None = None
 
-    async def sweep_for_quarantines(self) -> None:
-        """Sweep if a quarantine has changed since the last call, as uv may run next."""
-        version = self._guards.main.policy.quarantines.version
-        if version != self._quarantines_version:
+    def _current_withdrawals(self) -> object:
+        guard = self._guards.main
+        return guard.policy.quarantines.version, guard.catalog.young_deleted()
+
+    async def sweep_for_withdrawals(self) -> None:
+        """Sweep if quarantines or young deletions have changed, as uv may run next."""
+        if (withdrawals := self._current_withdrawals()) != self._withdrawals:
             await self.sweep_if_due()
-            self._quarantines_version = version
+            self._withdrawals = withdrawals
+
+    def _mark_home(self, *, has_young: bool) -> None:
+        """Tell commands that would do without the node that it withholds something."""
+        if has_young != self._is_marked:
+            mark = Home(self._core.settings.home).young_deletions_mark
+            with contextlib.suppress(OSError):
+                if has_young:
+                    mark.parent.mkdir(exist_ok=True)
+                    mark.touch()
+                else:
+                    mark.unlink(missing_ok=True)
+                self._is_marked = has_young
 
     async def sweep_if_due(self) -> None:
         """Sweep if the rules or the list of caches have changed, and else once in each `REPEAT`."""
         async with self._sweeping:
             policy, routes = self._guards.main.policy, self._core.index.routes()
-            if not policy.has_blocks and routes.sources == {DEFAULT_SOURCE}:
+            young = self._guards.main.catalog.young_deleted().hashes
+            self._mark_home(has_young=bool(young))
+            if not (policy.has_blocks or young) and routes.sources == {DEFAULT_SOURCE}:
                 # Without blocks and private names, nothing in a cache can be forbidden.
                 self._last_sweep = None
                 return
             caches = known_caches(self._core.settings.home)
             # `policy.version` would be simpler, but it also grows with each command that has a
             # lock file.
-            rules = (policy.blocks, policy.quarantines.version, policy.malware_version, routes)
+            rules = (policy.blocks, self._current_withdrawals(), policy.malware_version, routes)
             sweep = _Sweep(rules, caches, period=time.monotonic() // REPEAT)
             if sweep != self._last_sweep:
                 if caches and policy.quarantines.in_force:

@@ -42,6 +42,8 @@ def rules_in_force(settings: Settings) -> RulesInForce:
 def _withholds_releases(settings: Settings) -> bool:
     if parse_duration(settings.cooldown) or settings.osv_feeds or settings.team:
         return True
+    if Home(settings.home).young_deletions_mark.exists():
+        return True
     if not Home(settings.home).has_state():
         return False
     from dpip.store.state.state import State  # noqa: PLC0415 - slow, rarely needed

@@ -34,7 +34,9 @@ def young_deletion(home: Path, catalog: Catalog, key: str) -> Notice | None:
     """Return why a file is withheld. `catalog` is that of the index that is asked for it."""
     # A catalog that is damaged must not keep a client from a file that its host would send.
     with contextlib.suppress(DpipError):
-        sha256 = catalog.sha256_of(key) or key
+        hashes = catalog.young_deleted().hashes
+        if not hashes or (sha256 := catalog.sha256_of(key) or key) not in hashes:
+            return None
         for file, deleted_at in deletions.deleted_young(catalog, sha256):
             if not _is_still_offered(catalog, file, deleted_at) and not _is_pinned(home, file):
                 is_stored = catalog.is_stored(sha256)

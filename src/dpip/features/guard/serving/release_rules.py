@@ -45,7 +45,7 @@ class GuardRules(ReleaseRules):
     @property
     def has_any(self) -> bool:
         """Whether there is a cooldown, or anything that may block a release."""
-        return self._policy.has_rules
+        return self._policy.has_rules or bool(self.guards.main.catalog.young_deleted().hashes)
 
     @property
     def blocks_hashes(self) -> bool:
