@@ -242,9 +242,8 @@ def node_checks(settings: Settings) -> list[Callable[[Settings, RunningNode], No
 def steps_around_tool() -> list[Callable[[ToolRun], AbstractContextManager[None]]]:
     """Return the context managers in which a tool runs, the outermost first."""
     from dpip.features.guard.copies.tool_runs import guarded_run
-    from dpip.features.team.standing import run_with_invitation
 
-    return [run_with_invitation, guarded_run]
+    return [guarded_run]
 
 
 def repair_install(command: Sequence[str], environ: Mapping[str, str]) -> bool:

@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from tests.features.guard.records import aged
 from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import LocalNode, dpip, node
 from tests.lib.uploading import token, upload
@@ -125,6 +126,20 @@ def routed(site: Site) -> None:
     dpip("rules", "route", "set", "lamp", site.other_index.url).check_returncode()
 
 
+def deleted_young(site: Site) -> None:
+    site.upstream.add("lamp", aged(LAMP, 1))
+    # With its hash, a command may take the file from a cache, and need no page.
+    site.requirement = (
+        f"lamp @ {site.upstream.origin}/packages/{LAMP.filename}#sha256={LAMP.sha256}"
+    )
+    dpip("resolve", "lamp").check_returncode()
+    site.download()
+    assert EXITS["install"][1](site)
+    assert EXITS["pack"][1](site)
+    site.upstream.projects["lamp"] = []
+    assert not site.sends(FILE)
+
+
 KINDS: dict[str, Callable[[Site], None]] = {
     "public": public,
     "unlisted": public,
@@ -134,6 +149,7 @@ KINDS: dict[str, Callable[[Site], None]] = {
     "owner's": of_the_owner,
     "blocked": blocked("lamp==2.0"),
     "hash": blocked(LAMP.sha256),
+    "young": deleted_young,
 }
 
 
@@ -190,44 +206,45 @@ SNAPSHOT = ("snapshot", "create", "requirements.txt")
 # first publication come before those that publish again.
 #
 # A letter says that the file leaves. In the order of `KINDS`: public; not in `public_hosts`;
-# confidential; routed; uploaded; the owner's; blocked by its name; blocked by its hash.
+# confidential; routed; uploaded; the owner's; blocked by its name; blocked by its hash; deleted
+# while it was young.
 EXITS: dict[str, tuple[str, Callable[[Site], bool]]] = {
-    "node run: gateway": ("pn......", lambda x: x.sends(f"/ipfs/{AS_BLOCK}", **STRANGER)),
-    "node run: peer": ("pn......", to_a_peer),
-    "node run: Kubo": ("p.......", to_kubo),
+    "node run: gateway": ("pn.......", lambda x: x.sends(f"/ipfs/{AS_BLOCK}", **STRANGER)),
+    "node run: peer": ("pn.......", to_a_peer),
+    "node run: Kubo": ("p........", to_kubo),
     "ipfs car export: old publication": (
-        "pnc.....",
+        "pnc......",
         lambda x: x.writes("ipfs", "car", "export", x.first_root, "-o"),
     ),
-    "index publish: followers": ("p.......", by_following),
+    "index publish: followers": ("p........", by_following),
     "index publish: in a file": (
-        "pnc.....",
+        "pnc......",
         lambda x: x.writes("ipfs", "car", "export", f"/ipns/{x.publish()['name']}", "-o"),
     ),
-    "ipfs car export: links": ("pnc.....", from_a_strangers_index),
-    "ipfs cat": ("pnc.....", by_cat),
-    "node run: page": ("pn......", on_a_page),
-    "node run: file": ("pn......", lambda x: x.sends(FILE, **STRANGER)),
-    "node run: file for a reader": ("pncru...", lambda x: x.sends(FILE, **x.as_reader())),
-    "snapshot create": ("pnc.....", lambda x: x.writes(*SNAPSHOT, "-o")),
-    "snapshot create: wheelhouse": ("pnc.....", lambda x: x.writes(*WHEELHOUSE, "-o")),
+    "ipfs car export: links": ("pnc......", from_a_strangers_index),
+    "ipfs cat": ("pnc......", by_cat),
+    "node run: page": ("pn.......", on_a_page),
+    "node run: file": ("pn.......", lambda x: x.sends(FILE, **STRANGER)),
+    "node run: file for a reader": ("pncru....", lambda x: x.sends(FILE, **x.as_reader())),
+    "snapshot create": ("pnc......", lambda x: x.writes(*SNAPSHOT, "-o")),
+    "snapshot create: wheelhouse": ("pnc......", lambda x: x.writes(*WHEELHOUSE, "-o")),
     "snapshot create: private": (
-        "pncruo..",
+        "pncruo...",
         lambda x: x.writes(*SNAPSHOT, "--include-private", "-o"),
     ),
     "snapshot create: private wheelhouse": (
-        "pncruo..",
+        "pncruo...",
         lambda x: x.writes(*WHEELHOUSE, "--include-private", "-o"),
     ),
-    "download": ("pncruo..", lambda x: x.writes("download", x.requirement, "-d")),
-    "install": ("pncruo..", lambda x: x.writes("install", x.requirement, "--target")),
-    "resolve": ("pncruo..", lambda x: x.writes("resolve", x.requirement, "--download")),
+    "download": ("pncruo...", lambda x: x.writes("download", x.requirement, "-d")),
+    "install": ("pncruo...", lambda x: x.writes("install", x.requirement, "--target")),
+    "resolve": ("pncruo...", lambda x: x.writes("resolve", x.requirement, "--download")),
     "pack": (
-        "pncruo..",
+        "pncruo...",
         lambda x: x.writes("pack", x.requirement, "-m", "lamp:main", "--include", "-o"),
     ),
     # A backup is the home itself, with its rules: a node that is restored from it applies them.
-    "node backup": ("pncruobh", lambda x: x.writes("node", "backup")),
+    "node backup": ("pncruobhy", lambda x: x.writes("node", "backup")),
 }
 
 SAME_EXIT = {
@@ -281,6 +298,8 @@ def site(
     index.add("bulb", wheel("bulb", "1.0"))
     if kind == "confidential":
         index.switches.credentials = "alice", "secret"
+    if kind == "young":
+        monkeypatch.setenv("DPIP_PAGE_MAX_AGE", "0")
     if kind != "unlisted":
         monkeypatch.setenv("DPIP_PUBLIC_HOSTS", index.origin)
     monkeypatch.setenv("DPIP_PUBLIC_SERVICES", "public-packages,ipfs-gateway")

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import json
+
 import pytest
 from tests.features.team.office import GOOD, Office, in_office
 from tests.lib.team import Team
 from tests.lib.wheels import wheel
 
 from dpip.features.private.packages import PrivatePackages
+from dpip.features.team.client import InvitationRefused
 
 
 @in_office()
@@ -21,6 +24,9 @@ async def test_a_refusal_holds_until_the_server_takes_the_token_again(office: Of
     assert await alice.problem() == "invitation-refused"
     for status, body in (await alice.get("/simple/demo/"), await alice.download(GOOD)):
         assert (status, b"dpip join" in body) == (424, True)
+
+    with pytest.raises(InvitationRefused):
+        await alice.node.core.rule_checks.require_without_asking()  # as for each peer
 
     office.go_away()
     restarted = await office.member(team=alice.node.settings.team)
@@ -52,9 +58,11 @@ def test_commands_of_a_refused_member_stop_until_it_joins_again(team: Team) -> N
     team.index.add("demo", wheel("demo", "1.0"))
     download = ("download", "demo", "--dest", str(team.folder / "wheels"))
     team.run("alice", "resolve", "demo")
+    root = json.loads(team.run("alice", "index", "publish", "--json"))["root"]
     [token] = PrivatePackages(team.nodes["server"].node.stored.state).tokens()
     team.run("server", "private", "token", "remove", token.id)
-    for command in (download, ("resolve", "demo"), ("run", "true")):
+    export = ("ipfs", "car", "export", root, "-o", str(team.folder / "wheels"))
+    for command in (download, ("resolve", "demo"), ("run", "true"), ("index", "publish"), export):
         done = team.attempt("alice", *command)
         assert (done.returncode, "`dpip join`" in done.stderr) == (6, True), done.stderr
     assert not (team.folder / "wheels").exists()

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import secrets
 import shutil
 import sys
@@ -358,12 +357,13 @@ async def test_a_member_that_has_lost_its_settings_keeps_the_rules_until_it_leav
     await make_changes(office, await office.member())
     node = office.node("alice")
     alice = Member(office, node, await office.listen(node.application))
-    await assert_protected(office, alice)
-    assert b"the setting team is missing" in (await alice.get("/simple/acme/"))[1]
+    for name in ("demo", "acme"):
+        assert b"the setting team is missing" in (await alice.get(f"/simple/{name}/"))[1]
+    assert office.index.count("/simple/acme") == 0
 
     assert (await dpip(office, "alice", "leave"))[0] == 0
     assert "leave  team" in (await dpip(office, "alice", "private", "log"))[1]
-    await asyncio.to_thread(node.index.routes.reload)
+    await node.core.changes.reload_rules()
     assert await alice.versions("acme") == ["99.0"]
 
     # The home joins again by the setting alone, and loses that too.

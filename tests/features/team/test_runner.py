@@ -97,7 +97,13 @@ def test_a_later_job_without_the_secret_gets_no_private_package(
     machine.call(*pip, "demo")
     machine.call(*pip, "acme-tool", code=1)
     for way in ([], ["--use-pip"]):
-        assert "dpip join" in machine.dpip("download", *way, "acme-tool", code=1).stderr
+        assert "dpip join" in machine.dpip("download", *way, "acme-tool", code=6).stderr
+    # Its rules could never be renewed, so public packages stop too.
+    for argv in (("download", "demo"), ("resolve", "demo"), ("run", "true"), ("index", "publish")):
+        said = machine.dpip(*argv, code=6).stderr
+        assert all(word in said for word in ("DPIP_TEAM", "DPIP_HOME", "`dpip leave`")), said
+    machine.dpip("download", "demo", **secret)
+    machine.dpip("leave")
     machine.dpip("download", "demo")
     assert index.count("/simple/acme") == 0
 

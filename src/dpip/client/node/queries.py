@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+from http import HTTPStatus
 from typing import TYPE_CHECKING, Any
 
 from dpip.base.errors import (
@@ -124,4 +125,9 @@ def _get_json(
             answer = read_json(response)
     except (OSError, ValueError) as error:
         raise NotRunning(f"{url} does not answer: {error}", hint=RESTART_HINT) from None
+    if response.status == HTTPStatus.FAILED_DEPENDENCY:
+        from dpip.simple.repository import NodeRefused  # noqa: PLC0415 - slow, rarely needed
+
+        # The node runs, and serves nothing until its owner does what the hint says.
+        raise NodeRefused(answer["message"], hint=answer.get("hint"))
     return dict(answer)

@@ -27,9 +27,15 @@ from dpip.features.team.as_member import (
 from dpip.features.team.as_server import ServerRole
 from dpip.features.team.membership import adopt_rules_of_primary
 from dpip.features.team.overview import TEAM_OVERVIEW, TeamOverview, savings_of
-from dpip.features.team.standing import setting_missing
+from dpip.features.team.sources import InvitationMissing
 from dpip.features.team.status import MEMBERS, TEAM_ATTENTION, TEAM_STATUS
-from dpip.features.team.stored_rules import Teams, forget_server, leave_team, log_joining
+from dpip.features.team.stored_rules import (
+    SETTING_LOST,
+    Teams,
+    forget_server,
+    leave_team,
+    log_joining,
+)
 from dpip.node.interfaces.explainer import Explainer
 from dpip.node.interfaces.service import Service
 
@@ -99,7 +105,7 @@ class TeamService(Service, Explainer):
         """Raise if the node has a team's rules, and will get no newer ones."""
         if self.as_member is None:
             if self._guard.policy.team_serial:
-                raise setting_missing()
+                raise InvitationMissing(SETTING_LOST)
         elif (refusal := self.as_member.membership.refusal) is not None:
             raise refusal
 

@@ -16,7 +16,6 @@ from dpip.base.times import moment
 from dpip.cli.additions import DoctorReport, StatusReport
 from dpip.cli.output import Field, lines_of
 from dpip.client.node import on_demand
-from dpip.features.team.standing import setting_missing
 from dpip.features.team.stored_rules import SETTING_LOST, SETTING_LOST_HINT
 from dpip.home import Home
 from dpip.ipc.admin import Admin, AdminQuery
@@ -64,7 +63,9 @@ def require_rules(settings: Settings, node: RunningNode) -> None:
     admin = Admin(settings.home, node)
     if not settings.team:
         if _lacks_setting(admin):
-            raise setting_missing()
+            from dpip.features.team.sources import InvitationMissing  # noqa: PLC0415 - slow
+
+            raise InvitationMissing(SETTING_LOST)
         return
     team = admin.get(TEAM_STATUS)
     if team is None or (problem := team["problem"]) is None:
