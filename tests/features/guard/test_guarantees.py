@@ -183,7 +183,10 @@ class Case:
                 return (self._url,)
             case Source.LOCAL:
                 # As an argument, `dpip run` would refuse it too. The table has the least.
-                (listed := self._folder / "local.txt").write_text(self._local_file())
+                # The worst case: with a marker, `dpip run` cannot know that the file is needed.
+                (listed := self._folder / "local.txt").write_text(
+                    f"{self._local_file()} ; python_version >= '3'"
+                )
                 return ("-r", str(listed))
         return (self.name,)
 

@@ -42,7 +42,7 @@ class Server(TeamServer):
     def __init__(self, node: CompleteNode) -> None:
         core, state = node.core, node.stored.state
         issuer, members = (
-            RulesIssuer(core, node.features.guard),
+            RulesIssuer(core, node.features.guard, frozenset),
             node.features.team.as_server.members,
         )
         super().__init__(core, IdentityTokens(state), issuer, members, async_returning(KEY))

@@ -517,7 +517,7 @@ async def test_the_server_of_another_office_passes_on_the_rules_of_the_team(offi
     await office.server.core.rules.reload()
     other = await office.member()
     assert await other.problem() is None
-    issue = RulesIssuer(other.node.core, other.node.features.guard)._build((), None)
+    issue = RulesIssuer(other.node.core, other.node.features.guard, frozenset)._build((), None)
     assert issue is not None
     assert (issue.rules.cooldown, issue.rules.cooldown_exceptions) == (7 * 86400, ("acme-*",))
     assert list(issue.rules.malicious) == ["demo"]

@@ -238,7 +238,7 @@ def test_what_a_server_passes_on_to_its_members(tmp_path: Path) -> None:
         ):
             home.policy.log.add(each)
     with built_node(tmp_path, trusted_nodes=(friend,)) as node:
-        issue = RulesIssuer(node.core, node.features.guard)._build((), None)
+        issue = RulesIssuer(node.core, node.features.guard, frozenset)._build((), None)
     assert issue is not None
     assert issue.rules.routes == {"acme": TEAM, "wick": TEAM}
     assert {(str(each.subject), each.why, each.by) for each in issue.rules.rule_entries} == {

@@ -129,5 +129,7 @@ def _get_json(
         from dpip.simple.repository import NodeRefused  # noqa: PLC0415 - slow, rarely needed
 
         # The node runs, and serves nothing until its owner does what the hint says.
-        raise NodeRefused(answer["message"], hint=answer.get("hint"))
+        refusal = NodeRefused(answer["message"], hint=answer.get("hint"))
+        vars(refusal).update(slug=answer["error"], exit_code=6)
+        raise refusal
     return dict(answer)

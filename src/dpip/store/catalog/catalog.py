@@ -107,10 +107,7 @@ class Catalog:
         self._is_present: Callable[[str, str], bool] = lambda *_: True
 
     def check_against(self, is_present: Callable[[str, str], bool]) -> None:
-        """Count an archive as stored only if `is_present`, which gets its SHA-256 and name.
-
-        The catalog does not learn of files that somebody deletes by hand.
-        """
+        """Count an archive as stored only if `is_present(sha256, name)`: it may be deleted."""
         self._is_present = is_present
 
     def close(self) -> None:

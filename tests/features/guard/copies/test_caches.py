@@ -152,9 +152,12 @@ def test_a_build_of_the_source_archive_is_not_taken_for_the_blocked_wheel(
             done = dpip(*install, "--target", target, "demo==2.0")
             assert done.returncode == 0, done.stderr
             assert "blocked file" not in done.stderr
-        done = dpip(*install, "--target", "third", "--no-index", "--find-links", ".", "demo")
+        links = {"PIP_FIND_LINKS": ".", "UV_FIND_LINKS": "."}
+        done = dpip(*install, "--target", "third", "--no-index", "demo", **links)
     assert done.returncode == 1
-    assert "cannot tell whether the command has got a blocked file of demo" in done.stderr
+    # Only `dpip install` sees that file coming.
+    said = "cannot tell whether the command has got a blocked file of demo"
+    assert (said if tool == "uv" else "steals tokens; its file is in") in done.stderr
 
 
 @pytest.mark.process
