@@ -182,8 +182,7 @@ class Case:
             case Source.URL:
                 return (self._url,)
             case Source.LOCAL:
-                # As an argument, `dpip run` would refuse it too. The table has the least.
-                # The worst case: with a marker, `dpip run` cannot know that the file is needed.
+                # Without the marker, `dpip run` would refuse it too. The table has the least.
                 (listed := self._folder / "local.txt").write_text(
                     f"{self._local_file()} ; python_version >= '3'"
                 )

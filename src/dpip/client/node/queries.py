@@ -7,6 +7,7 @@ from http import HTTPStatus
 from typing import TYPE_CHECKING, Any
 
 from dpip.base.errors import (
+    DpipError,
     NotRunning,
 )
 from dpip.base.http.node_proof import NotOurNode
@@ -35,6 +36,14 @@ if TYPE_CHECKING:
 
 HEALTH_TIMEOUT = 20.0
 """Seconds until a node counts as unresponsive: on a busy machine, it may stall for several."""
+
+
+class NodeServesNothing(DpipError):
+    """The node runs, but has the rules of a team that it cannot renew."""
+
+    slug = "node-serves-nothing"
+    exit_code = 6
+    default_hint = "run `dpip status`"
 
 
 def running(home: Path) -> RunningNode:
@@ -126,10 +135,5 @@ def _get_json(
     except (OSError, ValueError) as error:
         raise NotRunning(f"{url} does not answer: {error}", hint=RESTART_HINT) from None
     if response.status == HTTPStatus.FAILED_DEPENDENCY:
-        from dpip.simple.repository import NodeRefused  # noqa: PLC0415 - slow, rarely needed
-
-        # The node runs, and serves nothing until its owner does what the hint says.
-        refusal = NodeRefused(answer["message"], hint=answer.get("hint"))
-        vars(refusal).update(slug=answer["error"], exit_code=6)
-        raise refusal
+        raise NodeServesNothing(answer["message"], hint=answer.get("hint"))
     return dict(answer)

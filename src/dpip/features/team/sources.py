@@ -142,7 +142,7 @@ class TeamIndex(FilesByUrl):
 
 
 class InvitationMissing(TeamError, NodeRefused):
-    """A private name of a team was asked for, but the setting `team` is missing."""
+    """The home has the rules of a team, but the setting `team` is missing."""
 
     # It is no outage, in which stored pages are served: a CI job may lack the secret on purpose.
     slug = "invitation-missing"
