@@ -63,6 +63,7 @@ from dpip.store.catalog.page_values import (
 from dpip.store.catalog.records import ArchiveRecord, PageRecord
 from dpip.store.catalog.tombstones import TOMBSTONE_COLUMNS, Reason, RemovalReasons, Tombstone
 from dpip.store.catalog.writer import Writer
+from dpip.store.catalog.young_index import YoungIndex
 from dpip.store.failures import StoreFailures
 from dpip.store.sqlite import handle_sqlite_error
 
@@ -96,6 +97,7 @@ class Catalog:
         self._writing, self.set_aside = schema.open_catalog(path)
         self._readers = ReadPool(path)
         self._writer = Writer(self._writing, path)
+        self.young_deleted = YoungIndex(self.read, lambda: self._writer.commits).current
         self._decoded = DecodedPages()
         self.failures = StoreFailures()
         """Of the pages and files of all indexes."""
@@ -105,10 +107,7 @@ class Catalog:
         self._is_present: Callable[[str, str], bool] = lambda *_: True
 
     def check_against(self, is_present: Callable[[str, str], bool]) -> None:
-        """Count an archive as stored only if `is_present`, which gets its SHA-256 and name.
-
-        The catalog does not learn of files that somebody deletes by hand.
-        """
+        """Count an archive as stored only if `is_present(sha256, name)`: it may be deleted."""
         self._is_present = is_present
 
     def close(self) -> None:
