@@ -238,7 +238,7 @@ EXITS: dict[str, tuple[str, Callable[[Site], bool]]] = {
     ),
     "download": ("pncruo...", lambda x: x.writes("download", x.requirement, "-d")),
     "install": ("pncruo...", lambda x: x.writes("install", x.requirement, "--target")),
-    "resolve": ("pncruo..y", lambda x: x.writes("resolve", x.requirement, "--download")),
+    "resolve": ("pncruo...", lambda x: x.writes("resolve", x.requirement, "--download")),
     "pack": (
         "pncruo...",
         lambda x: x.writes("pack", x.requirement, "-m", "lamp:main", "--include", "-o"),

@@ -98,6 +98,7 @@ def test_a_blocked_local_wheel_is_refused_beforehand(world):
         "run -- uv pip sync pylock.toml",
         "run -- uv sync",
         "run -- uv sync --frozen",
+        "resolve -r links.txt --download out",
         "pack -r path.txt -m desk -o out",
         "pack -r links.txt -m desk -o out",
     ):

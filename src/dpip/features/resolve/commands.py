@@ -36,6 +36,7 @@ from dpip.features.resolve import (
     input_files,
     output_file,
 )
+from dpip.features.resolve.blocked_pins import refuse_blocked_pins
 from dpip.features.resolve.indexes import default_index, local_files, watched_files
 from dpip.features.resolve.inputs import make_request, read_inputs
 from dpip.features.resolve.option_lines import (
@@ -512,6 +513,7 @@ def _without_namesakes(pin: Pin) -> Pin:
 
 
 def _download(solution: Solution, engine: Resolver, args: argparse.Namespace) -> None:
+    refuse_blocked_pins(solution.pins)
     with Progress("downloading", unit="B", quiet=args.quiet, style=args.progress_bar) as bar:
         engine.download(solution.pins, Path(args.download), bar.show)
     for pin in solution.pins:
