@@ -21,23 +21,30 @@ import sys
 import tempfile
 import threading
 import time
-from functools import partial
+from functools import cache, partial
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from itertools import count
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import urlsplit
 
+from benchmarks.attacks import processor_time
 from benchmarks.ipfs import node
 from tests.ipfs import swarms
 from tests.ipfs.kubo import daemon
+from tests.lib.nodes import NodeProcess, node_process
 from tests.lib.programs import directory as peers_directory
+from tests.lib.waiting import until
 from tests.lib.wheels import wheel
 
 from dpip.features.published.tree import PublishedFile, put_file, write_project
-from dpip.ipfs import CID, MemoryBlockstore, car, unixfs
+from dpip.home import Home
+from dpip.ipfs import CID, MemoryBlockstore, car, ipns, unixfs
+from dpip.ipfs.disk import PARTIAL
 from dpip.simple.model import File, Project
 from dpip.simple.names import project_from_filename
+from dpip.store.archives.content_store import opened
+from dpip.store.archives.pin_names import WHOLE
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -49,6 +56,8 @@ SWARM_DELAY = 0.1
 """Seconds of a round trip between two Kubos."""
 ROUNDS = 3
 SMALL_PROJECTS = 3000
+IDLE = 0.03
+"""Processor seconds in a second below which a node has nothing left to do."""
 NOWHERE = "http://127.0.0.1:9/simple/"
 _numbers = count()
 
@@ -190,17 +199,24 @@ def publish(work: Path) -> Publication:
     return Publication(work / "publisher", head["name"], root, work / "wheels")
 
 
+def add_project(
+    store: MemoryBlockstore, directory: unixfs.Directory, name: str, *versions: str
+) -> None:
+    files, stored = [], {}
+    for archive in (wheel(name, version) for version in versions):
+        link = put_file(store, archive.content)
+        files.append(File(archive.filename, "", {"sha256": archive.sha256}))
+        stored[archive.filename] = PublishedFile(link.cid, link.tsize, archive.metadata)
+    link = write_project(store, Project(name, tuple(files)), stored)
+    directory.set(name, link.cid, link.tsize)
+
+
 def small_projects() -> tuple[CID, bytes]:
     """Return the root and the CAR file of an index with thousands of projects of one wheel."""
     store = MemoryBlockstore()
     directory = unixfs.Directory(store)
     for number in range(SMALL_PROJECTS):
-        archive = wheel(name := f"project{number}", "1.0")
-        link = put_file(store, archive.content)
-        page = Project(name, (File(archive.filename, "", {"sha256": archive.sha256}),))
-        stored = {archive.filename: PublishedFile(link.cid, link.tsize, archive.metadata)}
-        link = write_project(store, page, stored)
-        directory.set(name, link.cid, link.tsize)
+        add_project(store, directory, f"project{number}", "1.0")
     root = directory.write().cid
     return root, b"".join(car.write([root], unixfs.walk(store, root)))
 
@@ -344,12 +360,67 @@ def swarm(work: Path, published: Publication) -> None:
     )
 
 
+def update_cost(work: Path, projects: int) -> tuple[float, float]:
+    """Return a follower's processor time for one release, and for its next start."""
+    store, key = MemoryBlockstore(), ipns.PrivateKey.generate()
+    directory, name = unixfs.Directory(store), key.name.encode("k")
+    publisher, home = work / f"publisher-{projects}", work / f"keeper-{projects}"
+    for number in range(projects):
+        add_project(store, directory, f"project{number}", "1.0")
+
+    def release() -> CID:
+        root, now = directory.write().cid, time.time_ns()
+        with opened(publisher) as archives:
+            archives.store.put(unixfs.walk(store, root))
+            archives.pins.add(root)
+        sequence, expires = ipns.next_sequence(0, now), now + ipns.DEFAULT_LIFETIME
+        record = ipns.create(key, f"/ipfs/{root}", sequence=sequence, expires=expires)
+        ipns.DiskRecords(Home(publisher).ipns_records).put(key.name, record.raw, now)
+        return root
+
+    def has_only(root: CID) -> bool:
+        with opened(home) as archives:
+            return all(archives.pins.named(kind + name) == [root] for kind in (WHOLE, PARTIAL))
+
+    def time_when_idle(follower: NodeProcess) -> float:
+        before, now = -1.0, processor_time(follower)
+        while now - before > IDLE:
+            time.sleep(1)
+            before, now = now, processor_time(follower)
+        return now
+
+    release()
+    dpip = partial(run, "dpip", DPIP_HOME=str(home), DPIP_INDEX_URL=NOWHERE)
+    with node(publisher) as url:
+        dpip("index", "use", "--only", "--keep", f"{name}@{url}")
+        with node_process(home, "--index-url", NOWHERE) as follower:
+            add_project(store, directory, "project7", "1.0", "2.0")
+            root, before = release(), time_when_idle(follower)
+            dpip("index", "refresh", "--wait")
+            until(lambda: has_only(root))
+            update = time_when_idle(follower) - before
+        with node_process(home, "--index-url", NOWHERE) as follower:
+            return update, time_when_idle(follower)
+
+
+def updates(work: Path) -> None:
+    print_row("projects kept", "one release, processor seconds", "a start")
+    print_row(*["---"] * 3)
+    for projects in (1000, 10_000):
+        print_row(f"{projects:,}", *(f"{seconds:.2f}" for seconds in update_cost(work, projects)))
+
+
 def main() -> None:
-    parts = {"gateways": gateways, "swarm": swarm}
     with tempfile.TemporaryDirectory(prefix="bench-following-") as folder:
-        published = publish(Path(folder))
+        work = Path(folder)
+        published = cache(partial(publish, work))
+        parts = {
+            "gateways": lambda: gateways(work, published()),
+            "swarm": lambda: swarm(work, published()),
+            "updates": lambda: updates(work),
+        }
         for name in sys.argv[1:] or parts:
-            parts[name](Path(folder), published)
+            parts[name]()
 
 
 if __name__ == "__main__":

@@ -381,6 +381,16 @@ def filtered_upstream(upstream: ConfiguredIndex, home: Path, catalog: Catalog) -
     return MirroredPages(upstream, LiveScope(home, catalog), catalog)
 
 
+# `dpip index remove`
+
+
+def before_index_ends() -> list[Callable[[Settings, str], None]]:
+    """Return what is called with the IPNS name of an own index, so that nothing publishes it."""
+    from dpip.features.mirror.mirror import stop_publishing
+
+    return [stop_publishing]
+
+
 # `dpip store verify`
 
 

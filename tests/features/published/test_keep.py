@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 from tests.ipfs.stores import delete, leaf_cids
+from tests.lib.stand_ins import recorded_calls
 from tests.lib.wheels import wheel
 
 from dpip.features.published.fetch_dag import fetch_dag
@@ -84,6 +85,22 @@ def test_used_projects_move_to_a_new_root_of_a_sharded_index(archives: Archives)
     assert not archives.store.has(old)
     assert read(archives, new, DEMO.filename) == DEMO.content
     assert read(archives, new, f"{DEMO.filename}.metadata") == DEMO.metadata
+
+
+@pytest.mark.parametrize("others", [20, 2000], ids=["one block", "sharded"])
+def test_an_update_visits_only_the_projects_that_have_changed(
+    archives: Archives, others: int
+) -> None:
+    network, archive = MemoryBlockstore(), stored(archives)
+    old, new = (index(network, state, archive.root, others=others) for state in "12")
+    keeper = replicator(archives, network)
+    keeper.keep_all(old)
+    with recorded_calls(keeper, "keep_pages") as visits:
+        keeper.follow(new, lambda: False)
+        replicator(archives, network).follow(new, lambda: False)
+    assert len(visits) == 1
+    assert keeper.roots() == [new]
+    assert read(archives, new, DEMO.filename) == DEMO.content
 
 
 def test_a_page_cannot_make_a_follower_store_metadata_without_end(archives: Archives) -> None:

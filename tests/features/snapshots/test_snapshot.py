@@ -660,5 +660,5 @@ def test_a_directory_cannot_repeat_its_entries(
     export(tmp_path / "a.car", [LAMP])
     entries = unixfs.entries
     monkeypatch.setattr(unixfs, "entries", lambda *given: list(entries(*given)) * times)
-    monkeypatch.setattr(importing, "MAX_FILES", 99)
+    monkeypatch.setattr(importing, "MAX_CARRIED_FILES", 99)
     assert reason in use(tmp_path / "a.car", code=1)

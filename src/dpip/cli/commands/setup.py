@@ -23,6 +23,7 @@ from dpip.base.system.programs import find_program
 from dpip.cache.upstream_index import UNVERIFIED_HINT
 from dpip.cli.arguments import add_json
 from dpip.cli.output import print_result
+from dpip.cli.questions import confirm
 from dpip.client.node import control
 from dpip.client.setup import setup, shell_files
 from dpip.client.setup.applying import apply, with_marks_repaired
@@ -209,15 +210,6 @@ def _default_uv_method(scope: str, *, may_ask: bool) -> UvConfigMethod:
         return method
     note = f"here, uv needs a key in uv.toml to use the node. It {UV_TOML_DRAWBACK}."
     return UvConfigMethod.FILE if confirm(note, "Write that key?") else method
-
-
-def confirm(note: str, question: str) -> bool:
-    """Return whether a person at a terminal agrees. Without a terminal, nothing is printed."""
-    if not (sys.stdin and sys.stdin.isatty() and sys.stderr.isatty()):
-        return False
-    sys.stderr.write(f"note: {note}\n{question} [y/N] ")
-    sys.stderr.flush()
-    return sys.stdin.readline().strip().lower() in {"y", "yes"}
 
 
 def _about_uv(scope: str, method: UvConfigMethod, indexes: Mapping[str, str]) -> dict[str, Any]:

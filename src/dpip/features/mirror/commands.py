@@ -290,6 +290,8 @@ def _add_head(config: Settings, answer: dict[str, Any], lines: list[str]) -> Non
         hours, minutes = divmod(head["age"] // 60, 60)
         age = f"{hours} h {minutes} min" if hours else f"{minutes} min"
         lines.append(f"published as {head['name']}, {age} ago")
+        if head["behind"]:
+            lines.append("that is newer than this mirror; a complete sync publishes it again")
 
 
 def _answer(covered: Coverage) -> dict[str, Any]:

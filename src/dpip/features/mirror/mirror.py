@@ -31,7 +31,7 @@ from dpip.features.mirror.rules.scope import (
 from dpip.features.mirror.sync.queue import SyncQueue, coverage
 from dpip.features.mirror.sync.sync import SyncLimits, SyncRound
 from dpip.features.published.kubo import KuboUnavailable
-from dpip.features.published.own_index import publish_mirror
+from dpip.features.published.own_index import head_status, publish_mirror
 from dpip.home import Home, prepare
 from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store.databases import Databases
@@ -125,6 +125,18 @@ def _edited(path: Path, table: dict[str, Any]) -> bytes:
         document["mirror"] = {}
     toml.replace_values(document["mirror"], table)
     return toml.encode(document)
+
+
+def stop_publishing(settings: Settings, name: str) -> None:
+    """Take `publish` out of the configuration, if its key has this IPNS name."""
+    path = Home(settings.home).mirror_config
+    # Not `read`: a lost requirements file must not keep an index from ending.
+    table = (document := toml.read_document(path)).get("mirror", {})
+    head = head_status(settings, key) if (key := table.get("publish")) else None
+    if head is not None and head["name"] == name:
+        del table["publish"]
+        with OutputFile(path) as file:
+            file.write(toml.encode(document))
 
 
 def scope_of(configured: ConfiguredMirror, catalog: Catalog) -> MirrorScope:
@@ -227,9 +239,11 @@ def sync(
         last_sync = [scope_of(configured, databases.catalog).fingerprint, done.problems]
         databases.catalog.set_mark(LAST_SYNC, json.dumps(last_sync)).result()
         covered = status(configured, databases.catalog)
-    if key := configured.selection.publish:
+    # Read again: `dpip index remove` may have ended the index during the sync.
+    if key := read(settings.home).selection.publish:
         try:
-            publish_mirror(settings, key)
+            # With `recheck`, a restored mirror may not have asked about any project.
+            publish_mirror(settings, key, is_up_to_date=covered.complete and not limits.recheck)
         except KuboUnavailable as error:
             done.problems.append(error.message)
         except DpipError as error:

@@ -131,10 +131,11 @@ class _Fetch:
         step: dict[CID, CID | None] = {}
         while stack and len(step) < 2 * AT_ONCE:
             cid, old = stack.pop()
+            if cid == old:
+                continue  # All below it is stored already.
             if archive := self._archives.published_as(cid):
                 self._walked += archive.size
-            elif cid not in seen and cid != old:
-                # With the same CID as in `base`, all below it would be stored already.
+            elif cid not in seen:
                 seen.add(cid)
                 step[cid] = old
         return step

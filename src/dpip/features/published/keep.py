@@ -7,8 +7,9 @@ gateway serves the publisher's own root, under the publisher's signature.
 
 The root has a partial pin, `followed NAME`, which keeps these blocks but no archive: the size limit
 applies to archives as before. There is no list of the projects in use. They are those whose
-directory is stored below a pinned root. When a new head arrives, they are fetched below its root,
-and only then is the old one released.
+directory is stored below a pinned root. When a new head arrives, those that differ are fetched
+below its root, and only then is the old one released. Equal CIDs say which parts of the two roots
+need no visit, so an update costs what has changed.
 
 `dpip index use --keep` stores everything, under an ordinary pin, `kept NAME`.
 """
@@ -88,6 +89,8 @@ class Replicator:
         self._public_hash = public_hash
         self.blocks: Blockstore = ObservedBlockstore(source, self._store)
         """Like `source`, but what is read is stored. Not for the content of archives."""
+        self.newly_used: set[str] = set()
+        """Projects whose pages were read since the last `keep_files` of them."""
 
     def keep_way(self, root: CID, name: str) -> CID:
         """Store the way to a project's directory, and return that. Raises NoLink without one."""
@@ -103,9 +106,11 @@ class Replicator:
         # Beside a JSON page, only plain pip needs this one, so the node does without it.
         with contextlib.suppress(IpfsError) if has_json else contextlib.nullcontext():
             html.result()
+        self.newly_used.add(name)
 
     def keep_files(self, root: CID, name: str) -> None:
         """Make a project's stored archives available by their CIDs, with their metadata files."""
+        self.newly_used.discard(name)
         # A new root may lack the project or have an invalid page. Then there is nothing to keep.
         with contextlib.suppress(NoLink, InvalidPath, DpipError):
             # Each archive once: a page can list it any number of times, each with other metadata.
@@ -135,7 +140,7 @@ class Replicator:
         self._keep_file(root, SEED_LIST)
         done: set[str] = set()
         # Clients may begin to use further projects while this runs.
-        while names := self.projects() - done:
+        while names := self._changed_projects(root) - done:
             for name in names:
                 # The earlier roots stay pinned, so the next call still knows the projects.
                 if stop():
@@ -168,10 +173,18 @@ class Replicator:
         """Return the roots below which something is kept."""
         return self._pins.named(PARTIAL + self._label)
 
-    def projects(self) -> set[str]:
-        """Return the projects in use."""
+    def is_in_use(self, root: CID, name: str) -> bool:
+        """Return whether a project's directory is stored below a root. Asks no gateway."""
         store = self._archives.store
-        names = {name for root in self.roots() for name in _stored_entries(store, root)}
+        with contextlib.suppress(IpfsError, DpipError):
+            return store.has(find_project(store, root, name))
+        return False
+
+    def _changed_projects(self, root: CID) -> set[str]:
+        """Return the projects in use below earlier roots that `root` may have in another state."""
+        names: set[str] = set()
+        for old in self.roots():
+            names.update(_changed_entries(self._archives.store, old, self.blocks, root))
         # These are in the root directory beside the projects.
         return names - {PAGE, FILE_LIST, SEED_LIST, CONFIDENTIAL}
 
@@ -247,25 +260,37 @@ def release_ended(
     return bool(names)
 
 
-def _stored_entries(store: Blockstore, root: CID) -> Iterator[str]:
-    """Yield the names in a directory whose first block is stored, reading only stored shards."""
-    stack, seen = [root], set()
+def _changed_entries(store: Blockstore, old: CID, source: Blockstore, new: CID) -> Iterator[str]:
+    """Yield the names in the directory `old` whose first block is stored, unless `new` has it too.
+
+    Of `old` only stored shards are read. Their counterparts in `new` are read from `source`.
+    """
+    stack: list[tuple[CID, CID | None]] = [(old, new)]
+    seen = set()
     while stack:
-        cid = stack.pop()
-        if cid in seen:
+        cid, other = stack.pop()
+        if cid in seen or cid == other:
             continue
         seen.add(cid)
-        with contextlib.suppress(IpfsError):
+        try:
             entry = unixfs.load(store, cid)
-            # A large directory is a tree of shards (HAMT). There, the name of each link begins
-            # with the number of a slot: "3Fflask" is an entry, and "3F" alone a further shard.
-            prefix = unixfs.prefix_length(entry) if entry.kind is Kind.HAMT else 0
-            for link in entry.links:
-                name = link.name[prefix:]
-                if name and store.has(link.cid):
-                    yield name
-                elif prefix and not name:
-                    stack.append(link.cid)
+        except IpfsError:
+            continue
+        counterpart = None if other is None else unixfs.load(source, other)
+        is_alike = counterpart is not None and counterpart.kind is entry.kind
+        now = (
+            {link.name: link.cid for link in counterpart.links} if counterpart and is_alike else {}
+        )
+        # A large directory is a tree of shards (HAMT). There, the name of each link begins with
+        # the number of a slot: "3Fflask" is an entry, and "3F" alone a further shard.
+        prefix = unixfs.prefix_length(entry) if entry.kind is Kind.HAMT else 0
+        for link in entry.links:
+            if now.get(link.name) == link.cid:
+                continue
+            if (name := link.name[prefix:]) and store.has(link.cid):
+                yield name
+            elif prefix and not name:
+                stack.append((link.cid, now.get(link.name)))
 
 
 @contextlib.contextmanager

@@ -26,11 +26,20 @@ from dpip.cache.sharing import UpstreamSharing
 from dpip.features.published.exits import HomeExits, guard_of, withheld_names
 from dpip.features.published.indexes import UNFINISHED, Subscription, ipns_names
 from dpip.features.published.ipfs_content import keys, records
+from dpip.features.published.own_names import names_behind
 from dpip.home import Home
 from dpip.ipc.process import read_record
-from dpip.ipfs import RAW, FailoverBlockstore, check_stopped, inline, stopping_when, unixfs
+from dpip.ipfs import (
+    RAW,
+    FailoverBlockstore,
+    MemoryBlockstore,
+    check_stopped,
+    inline,
+    stopping_when,
+    unixfs,
+)
 from dpip.ipfs.disk import PARTIAL, ArchiveBlockstore
-from dpip.ipfs.errors import InvalidArgument, IpfsError, NotFound
+from dpip.ipfs.errors import InvalidArgument, InvalidRecord, IpfsError, NotFound
 from dpip.ipfs.ipns import SELF, parse_name
 from dpip.ipfs.kubo import Holdings, Kubo, KuboBlockstore, KuboEngine, NameFollower
 from dpip.ipfs.remote import server_url
@@ -109,6 +118,24 @@ def update_daemon(settings: Settings, done: str) -> None:
             )
 
 
+def fetch_own_record(settings: Settings, name: str) -> None:
+    """Store the daemon's record of one of the home's names, if it answers and that is newer."""
+    if settings.kubo:
+        with contextlib.closing(client(settings)) as kubo, contextlib.suppress(IpfsError):
+            _store_newer_records(settings, _engine(settings, kubo, MemoryBlockstore()), name)
+
+
+def _store_newer_records(settings: Settings, engine: KuboEngine, name: str) -> None:
+    for raw in engine.records_of(name):
+        with contextlib.suppress(InvalidRecord):
+            records(settings).put(parse_name(name), raw, None)
+
+
+def _engine(settings: Settings, kubo: Kubo, store: Blockstore) -> KuboEngine:
+    with ipfs_errors():
+        return KuboEngine(kubo, store, owner=keys(settings).get(SELF).name.encode("k")[-12:])
+
+
 class KuboConnection:
     """The connection of a home to the daemon. A node passes its `guard`."""
 
@@ -125,9 +152,7 @@ class KuboConnection:
         self._archives = archives
         self._kubo = client(settings)
         self._sharing = UpstreamSharing(settings)
-        with ipfs_errors():
-            owner = keys(settings).get(SELF).name.encode("k")[-12:]
-        self._engine = KuboEngine(self._kubo, ArchiveBlockstore(archives), owner)
+        self._engine = _engine(settings, self._kubo, ArchiveBlockstore(archives))
         self._follower = NameFollower(self._kubo, records(settings))
         self._syncing = threading.Lock()
         self._is_closed = False
@@ -174,7 +199,10 @@ class KuboConnection:
         return self._state() != self._synced
 
     def _sync(self) -> None:
-        began, state = time.monotonic(), self._state()
+        began = time.monotonic()
+        for name in Home(self._settings.home).published_names():
+            _store_newer_records(self._settings, self._engine, name)
+        state = self._state()
         self._engine.sync(self._holdings())
         self._synced, now = state, time.monotonic()
         self._rest_until = now + min(LONGEST_REST, REST * (now - began))
@@ -238,6 +266,7 @@ class KuboConnection:
             content.parts,
             content.linked,
             *self._records(),
+            ahead={*names_behind(self._settings)} - self._withheld(),
         )
 
 

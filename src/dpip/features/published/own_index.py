@@ -31,6 +31,7 @@ from dpip.cache.exits import Recipient, Restriction, refusal
 from dpip.features.published import ipfs_content, kubo
 from dpip.features.published.exits import SHARE_HINT, HomeExits, NotPublic, publication_restrictions
 from dpip.features.published.indexes import UNFINISHED
+from dpip.features.published.own_names import IndexBehind, describe_behind, newer_record
 from dpip.features.published.publish import Publisher, project_change
 from dpip.home import Home
 from dpip.ipfs import ipns
@@ -86,6 +87,7 @@ def publish(
     *,
     only_changed: bool = False,
     for_strangers: bool = False,
+    replaces_newer: bool = False,
     lifetime: int | None = None,
     progress: ShowProgress = lambda *_: None,
     clock: Callable[[], int] = time.time_ns,
@@ -94,9 +96,17 @@ def publish(
 
     `lifetime` is that of this and later heads, in nanoseconds. Raises KuboUnavailable, and
     AlreadyRunning if another publication of this index is running. `for_strangers` raises NotPublic
-    if nothing says whether upstream is public.
+    if nothing says whether upstream is public. Without `replaces_newer`, raises IndexBehind rather
+    than move followers back (`own_names.py`).
     """
     name, records, now = key.name.encode("k"), ipfs_content.records(settings), clock()
+
+    kubo.fetch_own_record(settings, name)
+    newer = newer_record(settings, name)
+
+    def check(root: CID) -> None:
+        if newer is not None and newer.value != f"/ipfs/{root}" and not replaces_newer:
+            raise IndexBehind(f"nothing is published: {describe_behind(name)}")
 
     def pin(root: CID) -> None:
         archives.pins.add(root, PUBLISHED + name + UNFINISHED)
@@ -121,7 +131,8 @@ def publish(
             if for_strangers:
                 _require_listed(publisher, exits)
 
-        head = publisher.publish(changes(), now, above=known, only_changed=only_changed)
+        keeps_head = only_changed and newer is None
+        head = publisher.publish(changes(), now, above=known, only_changed=keeps_head, check=check)
         # Neither the new root nor the old one may be without this pin while a record names it.
         if is_unlisted := publisher.unlisted_project() is not None:
             pins.add(head.root, PUBLISHED + name + UNLISTED)
@@ -135,6 +146,19 @@ def publish(
         refused = refusal(Recipient.WORLD, publication_restrictions(name, pins, exits.sharing))
     kubo.update_daemon(settings, f"the index {name} is published on this node")
     return Publication(head, publisher.changes_read, refused)
+
+
+def end(settings: Settings, name: str) -> None:
+    """Stop publishing under an IPNS name, and release its pins. Raises as `publish` does."""
+    state = Home(settings.home).published_index(name)
+    with _locked(settings, name), opened(settings.home) as archives:
+        # The record first: a node renews each one for which it has the key.
+        ipfs_content.records(settings).remove(ipns.parse_name(name))
+        for suffix in ("", UNFINISHED, UNLISTED):
+            archives.pins.clear(PUBLISHED + name + suffix)
+        for suffix in ("-wal", "-shm", ""):
+            state.with_name(state.name + suffix).unlink(missing_ok=True)
+    kubo.update_daemon(settings, f"the index {name} has ended on this node")
 
 
 def _require_listed(publisher: Publisher, exits: HomeExits) -> None:
@@ -157,19 +181,26 @@ def _publisher(
     pin: Callable[[CID], object] = lambda _: None,
 ) -> Iterator[Publisher]:
     """Lock and open the state of a key's index. Raises AlreadyRunning."""
-    state = Home(settings.home).published_index(key.name.encode("k"))
+    name = key.name.encode("k")
+    state = Home(settings.home).published_index(name)
+    with _locked(settings, name):
+        is_new = not state.exists()
+        try:
+            with contextlib.closing(Publisher(state, store, key, pin=pin)) as publisher:
+                yield publisher
+        except (NotPublic, IndexBehind):
+            if is_new:
+                state.unlink()  # The home would be listed as a publisher.
+            raise
+
+
+@contextlib.contextmanager
+def _locked(settings: Settings, name: str) -> Iterator[None]:
+    state = Home(settings.home).published_index(name)
     state.parent.mkdir(parents=True, exist_ok=True)
-    lock = FileLock(state.with_suffix(".lock"), timeout=settings.timeouts.publishing_lock)
     try:
-        with lock:
-            is_new = not state.exists()
-            try:
-                with contextlib.closing(Publisher(state, store, key, pin=pin)) as publisher:
-                    yield publisher
-            except NotPublic:
-                if is_new:
-                    state.unlink()  # The home would be listed as a publisher.
-                raise
+        with FileLock(state.with_suffix(".lock"), timeout=settings.timeouts.publishing_lock):
+            yield
     except Timeout:
         raise AlreadyRunning(
             f"the index {state.stem} is already being published", hint="wait until it is done"
@@ -237,7 +268,7 @@ def _renewed(
     return ipns.renew(key, kept, now) if ipns.republish_due(kept, now) else kept
 
 
-def publish_mirror(settings: Settings, key_name: str) -> None:
+def publish_mirror(settings: Settings, key_name: str, *, is_up_to_date: bool) -> None:
     """Publish what a sync has changed. The key is created at the first time."""
     keys = ipfs_content.keys(settings)
     with ipfs_errors():
@@ -247,7 +278,7 @@ def publish_mirror(settings: Settings, key_name: str) -> None:
             if key_name.startswith("k51"):
                 raise
             key = keys.generate(key_name)
-    sys.stderr.write(publish(settings, key, only_changed=True).note)
+    sys.stderr.write(publish(settings, key, only_changed=True, replaces_newer=is_up_to_date).note)
 
 
 def head_status(settings: Settings, key_name: str) -> dict[str, Any] | None:
@@ -260,4 +291,5 @@ def head_status(settings: Settings, key_name: str) -> dict[str, Any] | None:
             return None
     # The sequence is the time of the publication.
     age = max(0, time.time_ns() // 10**6 - head.sequence) // 1000
-    return {"name": name.encode("k"), "root": head.value, "sequence": head.sequence, "age": age}
+    status = {"name": name.encode("k"), "root": head.value, "sequence": head.sequence, "age": age}
+    return status | {"behind": newer_record(settings, name.encode("k")) is not None}

@@ -16,6 +16,7 @@ it: a machine that was left running must not undo a later publication on another
 
 from __future__ import annotations
 
+import contextlib
 import hashlib
 from dataclasses import dataclass
 from itertools import islice
@@ -179,12 +180,14 @@ class Publisher:
         *,
         above: int = 0,
         only_changed: bool = False,
+        check: Callable[[CID], object] = lambda _: None,
     ) -> PublishedHead:
         """Write the changes and sign a head, valid from `now` (nanoseconds since 1970).
 
         Unchanged projects are skipped; without changes the head is only signed again. `above` is
         the highest known sequence: another home with the same key may have published. With
-        `only_changed`, an unchanged head is kept until it is due for renewal.
+        `only_changed`, an unchanged head is kept until it is due for renewal. `check` gets the root
+        before it is signed, and may raise.
         """
         self._blocks = BufferedBlockstore(self._store)
         steps = iter(changes)
@@ -192,7 +195,7 @@ class Publisher:
             self._database.execute("BEGIN IMMEDIATE")
             with self._database:  # commits, or rolls back
                 if not self._step(steps):
-                    return self._finish(now, above, only_changed=only_changed)
+                    return self._finish(now, above, check, only_changed=only_changed)
 
     def renew(self, now: int, above: int = 0) -> PublishedHead | None:
         """Sign the head again if less than half of its lifetime is left, else return None."""
@@ -235,7 +238,9 @@ class Publisher:
         )
         return link
 
-    def _finish(self, now: int, above: int, *, only_changed: bool) -> PublishedHead:
+    def _finish(
+        self, now: int, above: int, check: Callable[[CID], object], *, only_changed: bool
+    ) -> PublishedHead:
         """Add pending projects to the root, and sign it."""
         (raw,) = self._row("SELECT root FROM head")
         pending = self._database.execute("SELECT 1 FROM pending LIMIT 1").fetchone()
@@ -250,6 +255,7 @@ class Publisher:
             self._flush_and_pin(root)
         elif only_changed and (head := self.head()):
             return self.renew(now) or head
+        check(root)
         (sequence,) = self._row("SELECT sequence FROM head")
         return self._sign(root, now, ipns.next_sequence(max(sequence, above), now))
 
@@ -288,6 +294,15 @@ class Publisher:
     def _row(self, query: str) -> tuple[Any, ...]:
         row: tuple[Any, ...] = self._database.execute(query).fetchone()
         return row
+
+
+def stored_head(state: Path) -> tuple[CID | None, int]:
+    """Return the last root and sequence in a publisher's state, without waiting for its lock."""
+    if not state.exists():
+        return None, 0
+    with contextlib.closing(open_database(state, FORMAT)[0]) as database:
+        root, sequence = database.execute("SELECT root, sequence FROM head").fetchone()
+    return root and CID(root), sequence
 
 
 def _slots(name: str) -> bytes:

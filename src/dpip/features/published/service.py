@@ -20,6 +20,7 @@ from dpip.features.published.indexes import ipns_names
 from dpip.features.published.keep import release_ended
 from dpip.features.published.kubo import SYNC_INTERVAL, KuboConnection
 from dpip.features.published.own_index import RENEWAL_INTERVAL, renew
+from dpip.features.published.own_names import IndexBehind, describe_behind, names_behind
 from dpip.home import Home
 from dpip.ipc.admin import RETRY_SKIPPED, WAITS
 from dpip.ipfs.errors import IpfsError, NotFound
@@ -76,7 +77,7 @@ class PublishedService(Service):
             with contextlib.suppress(IpfsError):
                 release_ended(stored.contents, removed, (), keeps_imports=True)
         core.changes.after_reloading(self._follow_team)
-        self._keeping = ReplicatorTasks(self.followed)
+        self._keeping = ReplicatorTasks(self.followed, stored.catalog)
         self.heads = IndexHeads(
             ipfs_content.records(settings),
             lambda: head_names(self.followed.settings, self._withheld_names()),
@@ -176,8 +177,8 @@ class PublishedService(Service):
         supervisor.start("IPNS renewal", self._renew_records, every=RELOAD_INTERVAL)
         supervisor.start("changes of followed indexes", self._apply_changes, every=RELOAD_INTERVAL)
         self.followed.start_search()
-        self._core.downloader.after_storing(self._keeping.note_download)
         supervisor.include(lambda: {"followed indexes": self.followed.problem()}, FOLLOWED_HINT)
+        supervisor.include(self._publishing_problems, IndexBehind.default_hint)
         self._watch_followed_indexes()
         if (kubo := self.kubo) is not None:
             sync = partial(asyncio.to_thread, kubo.sync, if_due=True)
@@ -192,6 +193,10 @@ class PublishedService(Service):
                 lambda: asyncio.wrap_future(in_thread(follow)),
                 every=POLL_INTERVAL,
             )
+
+    def _publishing_problems(self) -> dict[str, str]:
+        behind = names_behind(self._core.settings)
+        return {"published indexes": "; ".join(map(describe_behind, behind))}
 
     async def aclose(self) -> None:
         """Stop keeping indexes, and close all connections."""

@@ -19,7 +19,8 @@ from typing import TYPE_CHECKING
 
 from msgspec import structs
 
-from dpip.ipfs import CID, Block
+from dpip.base.errors import UsageError
+from dpip.ipfs import CID, DAG_PB, Block, unixfs
 from dpip.ipfs.unixfs import Directory, FileHasher, Leaf, Link, hash_name, layout
 from dpip.simple.codecs import encode_html_entry, encode_html_page, encode_json_page
 from dpip.simple.model import ProjectEntry, versions_of
@@ -28,7 +29,7 @@ if TYPE_CHECKING:
     import sqlite3
     from collections.abc import Iterable, Mapping, Sequence
 
-    from dpip.ipfs import WritableBlockstore
+    from dpip.ipfs import Blockstore, WritableBlockstore
     from dpip.simple.model import Project
 
 
@@ -44,6 +45,8 @@ CONFIDENTIAL = "_confidential.txt"
 """In the root of an index whose packages are for readers only; see `confidential.py`."""
 CONFIDENTIAL_TEXT = b"These packages are from a confidential index. Do not make them public.\n"
 MAX_PAGE = 64 * 2**20
+MAX_CARRIED_FILES = 200_000
+"""Of an index in a file. An import holds their list in memory."""
 HEAD = b"""<!DOCTYPE html>
 <html>
   <head>
@@ -113,6 +116,29 @@ def put_file(store: WritableBlockstore, data: bytes) -> Link:
     file = hasher.finish()
     store.put(blocks)
     return Link(file.cid, "", file.tsize)
+
+
+def require_importable(files: int) -> None:
+    """Raise UsageError if an index has too many files to be carried in one file."""
+    if files > MAX_CARRIED_FILES:
+        raise UsageError(
+            f"nothing is written: `dpip snapshot use` imports at most {MAX_CARRIED_FILES:,} files,"
+            " and this index has more",
+            hint="carry several smaller ones, or the whole data directory with `dpip node backup`",
+        )
+
+
+def count_files(store: Blockstore, root: CID) -> int:
+    """Return the number of archives in a published index; 0 for other content."""
+    if root.codec != DAG_PB or (entry := unixfs.load(store, root)).is_file:
+        return 0
+    count = 0
+    for project in unixfs.entries(store, entry):
+        if project.cid.codec == DAG_PB and not (folder := unixfs.load(store, project.cid)).is_file:
+            names = {link.name for link in unixfs.entries(store, folder)}
+            if {PAGE, JSON_PAGE} <= names:
+                count += sum(not name.endswith(".metadata") for name in names) - 2
+    return count
 
 
 def encode_names(names: Iterable[str]) -> bytes:

@@ -26,7 +26,7 @@ from typing import TYPE_CHECKING
 from dpip.base.errors import DiskFull, DpipError
 from dpip.base.git.sources import is_repository_archive
 from dpip.base.system.names import inside
-from dpip.features.published.tree import CONFIDENTIAL, JSON_PAGE, MAX_PAGE, PAGE
+from dpip.features.published.tree import CONFIDENTIAL, JSON_PAGE, MAX_CARRIED_FILES, MAX_PAGE, PAGE
 from dpip.features.snapshots.snapshot import SnapshotFile, root_files, seeds_of
 from dpip.home import disk_errors
 from dpip.ipfs import BudgetedBlockstore, ObservedBlockstore, WalkBudget, car, unixfs
@@ -63,7 +63,6 @@ if TYPE_CHECKING:
     Listed = tuple[SnapshotFile, CID, CID | None]
     """An archive, its CID, and that of its metadata file."""
 
-MAX_FILES = 200_000
 _HEADER = "its header"
 
 
@@ -204,8 +203,9 @@ def _listed(path: Path | CID, blocks: Blockstore, root: CID) -> list[Listed]:
     for name, cid in entries.items():
         if is_valid_name(name) and normalize(name) == name:
             listed += _of_project(path, blocks, name, cid)
-        if len(listed) > MAX_FILES:
-            raise BadSnapshot(f"{path} has more than {MAX_FILES:,} files", hint="")
+        if len(listed) > MAX_CARRIED_FILES:
+            message = f"{path} has more than {MAX_CARRIED_FILES:,} files"
+            raise BadSnapshot(message, hint="carry several smaller ones")
     files = [file for file, *_ in listed]
     with _blaming(path, "the list of seed packages"):
         beside = root_files(files, seeds_of(blocks, root), is_confidential=CONFIDENTIAL in entries)
@@ -250,9 +250,11 @@ def _of_project(
 def _entries(blocks: Blockstore, cid: CID) -> dict[str, CID]:
     """Return the entries of a directory by name; none for a file."""
     entry = unixfs.load(blocks, cid)
-    links = [] if entry.is_file else list(islice(unixfs.entries(blocks, entry), MAX_FILES + 1))
-    if len(links) > MAX_FILES:
-        raise UpstreamInvalid(f"it has more than {MAX_FILES:,} files")
+    links = (
+        [] if entry.is_file else list(islice(unixfs.entries(blocks, entry), MAX_CARRIED_FILES + 1))
+    )
+    if len(links) > MAX_CARRIED_FILES:
+        raise UpstreamInvalid(f"it has more than {MAX_CARRIED_FILES:,} files")
     entries = {link.name: link.cid for link in links}
     if len(entries) < len(links):
         # A gateway might serve the one that was not checked.

@@ -85,6 +85,7 @@ def make_snapshot(
     `seeds` are those public projects that nothing has asked for (`fetching/seeds.py`). Raises the
     errors of the content store.
     """
+    tree.require_importable(max(len(public), len(private)))
     total, done = sum(file.size for file in (*public, *private)), 0
     for file in (*public, *private):
         progress(total, done)

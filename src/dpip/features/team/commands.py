@@ -38,6 +38,7 @@ from dpip.cli.additions import DoctorReport
 from dpip.cli.arguments import add_json
 from dpip.cli.commands import config, setup
 from dpip.cli.output import print_result, print_secret
+from dpip.cli.questions import confirm
 from dpip.client import settings_file
 from dpip.client.node import changes, on_demand, queries
 from dpip.client.node.servers import note_on_member, warn_that_members_ignore_mirror_rules
@@ -431,7 +432,7 @@ def _index_with_id(wanted: str, loaded: Settings) -> str | None:
 
 def _agrees_to_switch(own_index: str, team_index: str) -> bool:
     # Only a person can decide this: a stranger may own the old index's private names on PyPI.
-    return setup.confirm(
+    return confirm(
         f"this machine gets packages from {without_credentials(own_index)}, but the team from"
         f" {team_index}. Keep yours only if it has private packages that the team server lacks.",
         "Switch to the team's index?",

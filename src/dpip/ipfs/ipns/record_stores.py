@@ -71,6 +71,11 @@ class DiskRecords:
                 self._remove_old_guests(visiting)
         return best
 
+    def remove(self, name: CID) -> None:
+        """Forget the record of a name."""
+        for path in self._paths(name):
+            path.unlink(missing_ok=True)
+
     def _paths(self, name: CID) -> tuple[Path, Path]:
         """Return the paths for a regular record and for a guest's record."""
         file = f"{name.encode('k')}.ipns-record"

@@ -10,10 +10,13 @@ else is ever released:
 
     pins named "dpip OWNER"
     /dpip/.held/OWNER/INDEX@ROOT    in MFS, for each root of an index
+    /dpip/.held/OWNER/INDEX@record  in MFS, the owner's last record: Kubo forgets expired ones
     /dpip/INDEX                     in MFS, its current root
 
 Kubo's garbage collection keeps those blocks below MFS that the daemon has, and fetches no others.
 That is how it holds a part of an index.
+
+The roots of an index are released last, and only once the record that replaces them is in place.
 """
 
 from __future__ import annotations
@@ -26,19 +29,28 @@ from typing import TYPE_CHECKING
 
 from .. import car
 from ..blockstore import Block
+from ..cid import CID
 from ..errors import ArchiveUnreadable, IpfsError, NotFound, Unavailable
 from ..unixfs.traverse import difference, walk
 from .http import RpcError, Unauthorized
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
+    from collections.abc import (
+        Callable,
+        Collection,
+        Container,
+        Iterable,
+        Iterator,
+        Mapping,
+        Sequence,
+    )
 
     from ..blockstore import Blockstore
-    from ..cid import CID
     from .rpc import Kubo
 
 MFS_ROOT = "/dpip"
 REMOVED_AT_ONCE = 200
+_RECORD = "record"
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,6 +69,8 @@ class Holdings:
     """IPNS records by name."""
     other_records: Mapping[str, bytes] = field(default_factory=dict)
     """Records of other people's names. The daemon may refuse them, as it may know newer ones."""
+    ahead: Collection[str] = ()
+    """Own indexes of which the daemon may have a newer version than the store. That one stays."""
 
 
 class KuboEngine:
@@ -86,6 +100,15 @@ class KuboEngine:
     def forget(self) -> None:
         """Send parts and records again in the next `sync`: the network forgets records."""
         self._sent.clear()
+
+    def records_of(self, name: str) -> list[bytes]:
+        """Return the unverified records that the daemon has of an own name. Raises IpfsError."""
+        found = []
+        with contextlib.suppress(NotFound, RpcError):
+            found.append(self._kubo.name_get(name, offline=True))
+        if (cid := self._kubo.files_cid(f"{self._held}/{name}@{_RECORD}")) is not None:
+            found.append(self._kubo.block_get(cid, offline=True))
+        return found
 
     def sync(self, wanted: Holdings) -> None:
         """Send what the daemon lacks, and release what is no longer wanted.
@@ -119,22 +142,35 @@ class KuboEngine:
             if root not in has:
                 yield partial(self._pin, root, names.get(root))
         for name, roots in wanted.indexes.items():
-            yield partial(self._mount, name, roots, held)
+            yield partial(self._hold, name, roots, held)
+            if name not in wanted.ahead:
+                yield partial(self._mount, name, roots[0])
         yield partial(self._send_parts, wanted.parts)
-        entries = {f"{name}@{root}" for name, roots in wanted.indexes.items() for root in roots}
-        for entry in held - entries:
-            if (name := entry.partition("@")[0]) not in wanted.indexes:
-                yield partial(self._kubo.files_rm, f"{MFS_ROOT}/{name}")
-            yield partial(self._kubo.files_rm, f"{self._held}/{entry}")
-        for root, pin_name in pinned.items():
-            if pin_name == self._pin_name and root not in pins:
-                yield partial(
-                    self._unpin, root, is_mounted=root in wanted.linked, parts=wanted.parts
-                )
         for name, record in wanted.own_records.items():
-            yield partial(self._put_record, name, record, is_own=True)
+            yield partial(self._put_own_record, name, record)
         for name, record in wanted.other_records.items():
-            yield partial(self._put_record, name, record, is_own=False)
+            yield partial(self._put_other_record, name, record)
+        yield from self._releases(wanted, pinned, held)
+
+    def _releases(
+        self, wanted: Holdings, pinned: Mapping[CID, str], held: Iterable[str]
+    ) -> Iterator[Callable[[], None]]:
+        unsent = {name for name, record in wanted.own_records.items() if record not in self._sent}
+        needed = {cid.to_v1() for cid in wanted.pins}
+        for entry in held:
+            name, _, root = entry.partition("@")
+            if root == _RECORD:
+                if name not in wanted.indexes:
+                    yield partial(self._kubo.files_rm, f"{self._held}/{entry}")
+            elif name in unsent or name in wanted.ahead:
+                needed.add(CID.parse(root).to_v1())
+            elif root not in map(str, wanted.indexes.get(name, ())):
+                if name not in wanted.indexes:
+                    yield partial(self._kubo.files_rm, f"{MFS_ROOT}/{name}")
+                yield partial(self._kubo.files_rm, f"{self._held}/{entry}")
+        for cid, pin_name in pinned.items():
+            if pin_name == self._pin_name and cid not in needed:
+                yield partial(self._unpin, cid, is_mounted=cid in wanted.linked, parts=wanted.parts)
 
     def _pin(self, root: CID, index: str | None) -> None:
         """Pin a DAG. Send nothing, or only the changes of an index, if that is enough."""
@@ -156,13 +192,15 @@ class KuboEngine:
         while some := list(islice(blocks, REMOVED_AT_ONCE)):
             self._kubo.block_rm(some)
 
-    def _mount(self, name: str, roots: Sequence[CID], held: Container[str]) -> None:
+    def _hold(self, name: str, roots: Sequence[CID], held: Container[str]) -> None:
         for root in roots:
             if f"{name}@{root}" not in held:
                 self._send(root, partial(self._blocks, [root]))
                 self._kubo.files_cp(root, f"{self._held}/{name}@{root}")
-        if self._kubo.files_cid(f"{MFS_ROOT}/{name}") != roots[0]:
-            self._kubo.files_replace(roots[0], f"{MFS_ROOT}/{name}")
+
+    def _mount(self, name: str, root: CID) -> None:
+        if self._kubo.files_cid(f"{MFS_ROOT}/{name}") != root:
+            self._kubo.files_replace(root, f"{MFS_ROOT}/{name}")
             self._kubo.files_flush(MFS_ROOT)
 
     def _send_parts(self, parts: Sequence[CID]) -> None:
@@ -171,13 +209,21 @@ class KuboEngine:
         # Parts that are no longer wanted may be collected by the daemon.
         self._sent = set(chain(parts, (one for one in self._sent if isinstance(one, bytes))))
 
-    def _put_record(self, name: str, record: bytes, *, is_own: bool) -> None:
+    def _put_own_record(self, name: str, record: bytes) -> None:
         if record not in self._sent:
             try:
                 self._kubo.name_put(name, record)
             except (RpcError, NotFound) as error:
-                if is_own:
-                    raise RpcError(f"the IPNS record of {name}: {error}") from None
+                raise RpcError(f"the IPNS record of {name}: {error}") from None
+            cid = CID.of(record)
+            self._send(cid, lambda: [Block(cid, record)])
+            self._kubo.files_cp(cid, f"{self._held}/{name}@{_RECORD}")
+            self._sent.add(record)
+
+    def _put_other_record(self, name: str, record: bytes) -> None:
+        if record not in self._sent:
+            with contextlib.suppress(RpcError, NotFound):
+                self._kubo.name_put(name, record)
             self._sent.add(record)
 
     def _blocks(self, cids: Iterable[CID]) -> Iterator[Block]:

@@ -126,9 +126,9 @@ class Kubo(RpcClient):
         # Without `force` it refuses a renewal, which has the same sequence. It keeps the best.
         self.call("name/put", name, force=True, upload=lambda: [record], timeout=TRANSFER_TIMEOUT)
 
-    def name_get(self, name: str) -> bytes:
-        """Return the best signed record that the daemon finds for a name."""
-        return self.read("name/get", name)
+    def name_get(self, name: str, *, offline: bool = False) -> bytes:
+        """Return the best valid record of a name. With `offline`, the daemon asks no peers."""
+        return self.read("name/get", name, offline=offline)
 
     def uses_pubsub_for_names(self) -> bool:
         """Return whether `Pubsub.Enabled` and `Ipns.UsePubsub` are on.

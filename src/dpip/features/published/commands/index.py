@@ -22,9 +22,11 @@ from dpip.base.errors import DpipError, UsageError
 from dpip.base.units import counted, parse_duration
 from dpip.cli.arguments import add_json
 from dpip.cli.output import Progress, Table, print_result
+from dpip.cli.questions import add_yes
 from dpip.cli.streams import print_summary, terminal_of
 from dpip.client.node.servers import note_only_here
 from dpip.features.published.commands import following
+from dpip.features.published.commands.ending import end_if_published
 from dpip.features.published.following import reading
 from dpip.features.published.following import refresh_heads as refresh
 from dpip.features.published.following.refresh_heads import with_key
@@ -55,6 +57,11 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         help="How long newcomers accept the index after your node was last running, such as"
         " '52 weeks'; remembered for the key (default: 48h)",
     )
+    publish.add_argument(
+        "--force",
+        action="store_true",
+        help="Replace a newer version that is published under this name, as after a restore",
+    )
     use = actions.add_parser("use", help="Follow a published index")
     use.add_argument(
         "index",
@@ -65,7 +72,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     following.add_serve(publish, use)
     for action in (publish, use):
         action.add_argument("-q", "--quiet", action="store_true", help="Hide progress")
-    remove = actions.add_parser("remove", help="Stop following a published index")
+    remove = actions.add_parser("remove", help="Stop following an index, or end one of your own")
+    add_yes(remove, "before an index of your own ends")
     remove.add_argument("index", metavar="INDEX", help="k51…, a CID or a domain name")
     refresh = actions.add_parser("refresh", help="Look for updates of the followed indexes")
     refresh.add_argument("--wait", action="store_true", help="Wait for the result")
@@ -97,6 +105,7 @@ def _publish(config: settings.Settings, args: argparse.Namespace) -> tuple[Any, 
             config,
             key,
             for_strangers=args.serve is not None,
+            replaces_newer=args.force,
             lifetime=_lifetime(args.lifetime),
             progress=progress.show,
         )
@@ -144,6 +153,10 @@ def _use(config: settings.Settings, args: argparse.Namespace) -> tuple[Any, list
 def _remove(config: settings.Settings, args: argparse.Namespace) -> tuple[Any, list[str]]:
     gone = Subscription.parse(args.index)
     if not any(map(gone.is_same, following.followed(config))):
+        if end_if_published(config, gone.name, args):
+            if not args.json:
+                print_summary(f"Ended the index {gone.name}; `dpip store gc` frees its space")
+            return list(config.followed_indexes), []
         sys.stderr.write(f"warning: {gone.label} is not followed: see `dpip index list`\n")
     saved = following.unfollow(config, gone)
     if not args.json:
@@ -188,7 +201,9 @@ def _list(config: settings.Settings, *, as_json: bool) -> None:
     lines, cells = [], []
     for row in rows:
         domain = row["domain"] if row["domain"] != row["name"] else None
-        marks = "  ".join(f"({mark})" for mark in ("only", "keep", "expired") if row[mark])
+        marks = "  ".join(
+            f"({mark})" for mark in ("only", "keep", "expired", "behind") if row[mark]
+        )
         facts = list(filter(None, [row["name"], row["root"] or "not fetched yet", domain, marks]))
         refused = [f"  refused: {name}: {why}" for name, why in row.get("refused", {}).items()]
         lines += ["  ".join([f"{row['kind']:<9}", *facts]), *refused]

@@ -19,10 +19,11 @@ from dpip.simple.repository import UpstreamInvalid, UpstreamUnavailable
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from dpip.features.published.following.followed import FollowedIndex
     from dpip.features.published.following.layer import FollowedLayer
     from dpip.features.published.keep import Replicator
     from dpip.ipfs import CID
-    from dpip.store.catalog.file_records import FileRecord
+    from dpip.store.catalog.catalog import Catalog
 
     Stop = Callable[[], bool]
 
@@ -42,30 +43,26 @@ class ReplicatorTasks:
     `Replicator` blocks.
     """
 
-    def __init__(self, followed: FollowedLayer) -> None:
+    def __init__(self, followed: FollowedLayer, catalog: Catalog) -> None:
         self._followed = followed
-        self._downloaded: set[str] = set()
-        """The projects with new archives since the last `keep_used`."""
+        self._catalog = catalog
+        self._failed: dict[Replicator, set[str]] = {}
+        """The projects whose files are kept at the next try."""
         self._done: dict[Replicator, tuple[CID, float]] = {}
-        """The root that was kept last, and when to try again."""
+        """The root that was kept last, and when to try again if that has failed."""
         self._working: dict[bool, Future[None]] = {}
         """The latest thread of `keep_whole` (True) and of `keep_used` (False)."""
         self._is_closed = False
 
-    async def note_download(self, record: FileRecord) -> None:
-        """Take note of a new archive."""
-        # Otherwise nothing is kept yet, and the first round covers all projects anyway.
-        if self._done:
-            self._downloaded.add(record.project)
-
     async def keep_used(self) -> None:
         """Keep the projects that are in use. Failures are logged, and tried again later."""
-        names, self._downloaded = self._downloaded, set()
-        await self._for_each(partial(self._keep_used, names=names), whole=False)
+        await self._for_each(self._keep_used, whole=False)
 
     async def keep_whole(self) -> None:
         """Keep the indexes that are to be stored whole. Raises DpipError."""
-        await self._for_each(keep_whole, whole=True)
+        await self._for_each(
+            lambda index, root, stop: keep_whole(index.replicator, root, stop), whole=True
+        )
 
     def close(self) -> None:
         """Stop, and wait for the current steps unless an unresponsive gateway holds them up."""
@@ -73,7 +70,7 @@ class ReplicatorTasks:
         wait(self._working.values(), STOP_TIMEOUT)
 
     async def _for_each(
-        self, keep: Callable[[Replicator, CID, Stop], None], *, whole: bool
+        self, keep: Callable[[FollowedIndex, CID, Stop], None], *, whole: bool
     ) -> None:
         indexes = self._followed.indexes
 
@@ -90,7 +87,7 @@ class ReplicatorTasks:
                     root = index.root()
                     if whole:
                         index.note_if_confidential(root)
-                    keep(index.replicator, root, stop)
+                    keep(index, root, stop)
                 except (NoHead, UpstreamInvalid):
                     continue  # Without a valid head it has no root yet. A later round finds one.
                 except UpstreamUnavailable as error:
@@ -102,21 +99,39 @@ class ReplicatorTasks:
         self._working[whole] = in_thread(work)
         await asyncio.wrap_future(self._working[whole])
 
-    def _keep_used(self, replicator: Replicator, root: CID, stop: Stop, names: set[str]) -> None:
+    def _keep_used(self, index: FollowedIndex, root: CID, stop: Stop) -> None:
+        replicator = index.replicator
         done, retry_at = self._done.get(replicator, (None, 0.0))
+        with stopping_when(stop):
+            if done != root or time.monotonic() > retry_at:
+                # There is a new head, or a retry is due. No other is needed unless this fails.
+                self._done[replicator] = root, float("inf")
+                replicator.newly_used |= self._failed.pop(replicator, set())
+                self._attempt(replicator, root, stop, partial(replicator.follow, root, stop))
+            # The cursor outlasts the node, so that a start visits only what has changed since.
+            mark = f"kept changes of {index.subscription.label}"
+            changes = self._catalog.changed_since(int(self._catalog.get_mark(mark) or 0))
+            # Downloads also come from upstream, of projects that this index does not have.
+            in_use = {name for _, name in changes if replicator.is_in_use(root, name)}
+            for name in in_use | replicator.newly_used:
+                if stop():
+                    return
+                keep = partial(replicator.keep_files, root, name)
+                if not self._attempt(replicator, root, stop, keep):
+                    self._failed.setdefault(replicator, set()).add(name)
+            if changes and not stop():
+                self._catalog.set_mark(mark, str(changes[-1][0])).result()
+
+    def _attempt(
+        self, replicator: Replicator, root: CID, stop: Stop, keep: Callable[[], None]
+    ) -> bool:
+        """Return whether `keep` succeeds. If not, schedule another try."""
         try:
-            with stopping_when(stop):
-                if done != root or time.monotonic() > retry_at:
-                    # There is a new head, or a retry is due. No other is needed unless this fails.
-                    self._done[replicator] = root, float("inf")
-                    replicator.follow(root, stop)
-                elif names:
-                    # Downloads also come from upstream, of projects that this index does not have.
-                    for name in names & replicator.projects():
-                        replicator.keep_files(root, name)
+            keep()
         except IpfsError as error:
-            if stop():
-                return
-            self._done[replicator] = root, time.monotonic() + RETRY_INTERVAL
-            extra = {"cause": "keeping an index"}
-            log.warning("cannot keep the index at %s yet: %s", root, error, extra=extra)
+            if not stop():
+                self._done[replicator] = root, time.monotonic() + RETRY_INTERVAL
+                extra = {"cause": "keeping an index"}
+                log.warning("cannot keep the index at %s yet: %s", root, error, extra=extra)
+            return False
+        return True

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 from dpip.base.files import output
 from dpip.cli import team_pins
-from dpip.features.published import confidential, ipfs_content, kubo
+from dpip.features.published import confidential, ipfs_content, kubo, tree
 from dpip.features.published.commands.ipfs.output import (
     action,
     group,
@@ -19,7 +19,7 @@ from dpip.features.published.commands.ipfs.output import (
     resolve_path,
 )
 from dpip.features.published.following import reading
-from dpip.ipfs import CID, RAW, car, unixfs
+from dpip.ipfs import CID, RAW, car, inline, unixfs
 from dpip.ipfs.disk import ContentPin
 from dpip.ipfs.errors import InvalidBlock, LimitExceeded, NotFound
 
@@ -43,32 +43,41 @@ def declare(actions: Actions) -> None:
 
 
 def import_(args: argparse.Namespace) -> None:
-    """Store the blocks of CAR files, and pin the roots that the files contain."""
+    """Store the blocks of CAR files, and pin their roots. Together they must be complete."""
     with ipfs_content.opened(home_settings()) as store:
+        roots_of_files = []
         for path in args.files:
             with path.open("rb") as file:
                 reader = car.read(file)
                 store.put(reader)
-            for root in filter(store.has, reader.roots):
-                _require_known_links(store, root)
-                with contextlib.suppress(NotFound):  # A CAR file may have only a part of a DAG.
+            roots_of_files.append(reader.roots)
+        for roots in roots_of_files:
+            for root in roots:
+                # Before it is complete: what is stored of it must not be served to strangers.
+                with contextlib.suppress(NotFound):
                     confidential.accept(home_settings(), store, root)
+        for roots in roots_of_files:
+            for root in roots:
+                _require_complete(store, root)
                 store.archives.pins.add(root)
                 team_pins.share(home_settings().home, [ContentPin(root, "")])
-            roots = [str(root) for root in reader.roots]
-            print_value(args, {"Roots": roots}, "\n".join(roots))
+            print_value(args, {"Roots": [*map(str, roots)]}, "\n".join(map(str, roots)))
     kubo.update_daemon(home_settings(), "imported into this node")
 
 
-def _require_known_links(store: Blockstore, root: CID) -> None:
-    """Raise InvalidBlock unless `dpip store gc` can tell what a pin of `root` has to keep."""
+def _require_complete(store: Blockstore, root: CID) -> None:
+    """Raise IpfsError unless all is stored that a pin of `root` has to keep."""
     stack, seen = [root], set()
     while stack:
         cid = stack.pop()
-        if cid.codec != RAW and cid not in seen and store.has(cid):
-            seen.add(cid)
+        if cid in seen:
+            continue
+        seen.add(cid)
+        if inline(cid) is None and not store.has(cid):
+            raise NotFound(f"{root} is not pinned, because it is incomplete: {cid} is missing")
+        if cid.codec != RAW:
             try:
-                stack += unixfs.children(cid, store.get(cid))
+                stack += unixfs.children(cid, unixfs.get(store, cid))
             except (InvalidBlock, LimitExceeded) as error:
                 raise InvalidBlock(f"cannot pin {root}: {error}") from None
 
@@ -82,6 +91,8 @@ def export(args: argparse.Namespace) -> None:
     with reading.opened_to_carry(home_settings(), args.path) as (store, exits):
         root = resolve_path(store, args.path)
         exits.require_unblocked_below(store, root, last_segment(args.path))
+        with contextlib.suppress(InvalidBlock):  # It is no UnixFS, and so no index.
+            tree.require_importable(tree.count_files(store, root))
         pieces = car.write([root], unixfs.walk(store, root))
         if args.output is None:
             sys.stdout.buffer.writelines(pieces)

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import contextlib
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import UsageError
 from dpip.base.files import output
+from dpip.cli.questions import add_yes
 from dpip.features.published import ipfs_content
+from dpip.features.published.commands.ending import end_if_published
 from dpip.features.published.commands.ipfs.output import (
     action,
     format_value,
@@ -16,6 +19,7 @@ from dpip.features.published.commands.ipfs.output import (
     print_value,
 )
 from dpip.home import Home
+from dpip.ipfs.errors import InvalidKey
 from dpip.ipfs.ipns import PrivateKey
 
 if TYPE_CHECKING:
@@ -40,6 +44,7 @@ def declare(actions: Actions) -> None:
     parser.add_argument("-o", "--output", type=Path)
     parser = action(keys, "rm", remove, "Delete a key permanently")
     parser.add_argument("name")
+    add_yes(parser, "before the index that the key signs ends")
 
 
 def _keys() -> Keystore:
@@ -88,6 +93,8 @@ def export(args: argparse.Namespace) -> None:
 
 
 def remove(args: argparse.Namespace) -> None:
-    """Delete a key."""
+    """Delete a key, and end the index that it signs."""
+    with contextlib.suppress(InvalidKey):  # A damaged key signs nothing.
+        end_if_published(home_settings(), _keys().get(args.name).name.encode("k"), args)
     _keys().remove(args.name)
     print_value(args, {"Name": args.name}, args.name)

@@ -1,0 +1,165 @@
+"""An index over the years: updates, a restore of its publisher, and its end."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import time
+from collections.abc import Iterator
+from pathlib import Path
+from unittest.mock import patch
+
+import pytest
+from tests.features.published.following.commands import ask, follow, get, run, sync
+from tests.features.published.with_kubo import mounted
+from tests.ipfs.kubo import daemon as scratch
+from tests.ipfs.kubo.kubo_client import KuboClient
+from tests.lib import programs
+from tests.lib.fixture_index import FixtureIndex
+from tests.lib.nodes import node
+from tests.lib.waiting import until
+from tests.lib.wheels import wheel
+
+from dpip.features.published import ipfs_content, tree
+from dpip.features.published.own_index import renew
+from dpip.ipfs import CID, MemoryBlockstore, car, ipns
+from dpip.settings import Settings
+
+pytestmark = pytest.mark.process
+
+
+@pytest.fixture
+def upstream(monkeypatch: pytest.MonkeyPatch) -> Iterator[FixtureIndex]:
+    with FixtureIndex() as index:
+        index.add("demo", wheel("demo", "1.0"))
+        monkeypatch.setenv("DPIP_INDEX_URL", index.url)
+        yield index
+
+
+@pytest.fixture
+def home(upstream: FixtureIndex, tmp_path: Path) -> Path:
+    """A mirror that will publish itself."""
+    run(tmp_path / "mirror", "mirror", "init", "--allow", "demo", "--publish", "team")
+    run(tmp_path / "mirror", "config", "set", "share_upstream", "on")
+    return tmp_path / "mirror"
+
+
+@pytest.fixture
+def kubo(home: Path, tmp_path: Path) -> Iterator[scratch.Kubo]:
+    daemon = scratch.create(programs.require("kubo"), tmp_path / "kubo", Gateway={"NoFetch": True})
+    daemon.start()
+    try:
+        run(home, "config", "set", "kubo", daemon.api)
+        yield daemon
+    finally:
+        daemon.stop()
+
+
+def restore(home: Path, backup: Path) -> None:
+    shutil.rmtree(home)
+    run(home, "node", "restore", str(backup))
+
+
+def test_a_restored_mirror_moves_nobody_back(
+    upstream: FixtureIndex, home: Path, kubo: scratch.Kubo, tmp_path: Path
+) -> None:
+    name, locked = sync(home)["published"]["name"], wheel("demo", "1.0")
+    run(home, "node", "backup", str(backup := tmp_path / "backup.tar"))
+    follow(tmp_path / "follower", "--only", f"{name}@{kubo.gateway}")
+    with node(tmp_path / "follower") as follower, KuboClient(kubo.api) as rpc:
+
+        def is_offered(version: str) -> bool:
+            run(follower.home, "index", "refresh", "--wait")
+            follower.run_tasks("changes of indexes")
+            assert get(f"{kubo.gateway}/ipns/{name}/demo/{locked.filename}") == locked.content
+            page = get(f"{follower.simple}demo/").decode()
+            assert locked.sha256 in page
+            return f"demo-{version}-" in page
+
+        for version in (f"1.{number}" for number in range(1, 11)):
+            upstream.add("demo", wheel("demo", version))
+            newest = sync(home)["published"]["root"]
+            assert is_offered(version)
+        restore(home, backup)
+        with node(home) as restored:
+            restored.run_tasks("IPFS daemon")
+            assert f"a newer version of the index {name}" in str(ask(home, "status"))
+        kubo.run("repo", "gc")
+        assert f"/ipfs/{mounted(rpc, name)}" == newest
+        assert b"demo-1.10-" in get(f"{kubo.gateway}{newest}/demo/index.html")
+        assert ask(home, "index", "list")[0]["behind"]
+        run(home, "index", "publish", "--key", "team", code=1)
+        assert is_offered("1.10")
+
+        upstream.add("demo", wheel("demo", "2.0"))
+        assert not sync(home)["published"]["behind"]
+        assert is_offered("2.0")
+        assert not rpc.is_pinned(CID.parse(newest.removeprefix("/ipfs/")))
+
+
+def test_an_expired_record_is_newer_too_until_the_owner_says_otherwise(
+    upstream: FixtureIndex, home: Path, kubo: scratch.Kubo, tmp_path: Path
+) -> None:
+    first = sync(home)["published"]
+    run(home, "node", "backup", str(backup := tmp_path / "backup.tar"))
+    upstream.add("demo", wheel("demo", "2.0"))
+    sync(home)
+    last = ask(home, "index", "publish", "--key", "team", "--lifetime", "3s")
+    until(lambda: time.time_ns() > ipns.parse_time(last["expires"]))
+    restore(home, backup)
+    run(home, "index", "publish", "--key", "team", code=1)
+    forced = ask(home, "index", "publish", "--key", "team", "--force")
+    assert f"/ipfs/{forced['root']}" == first["root"]
+
+
+@pytest.mark.parametrize("by_key", [False, True], ids=["index remove", "key rm"])
+def test_an_index_ends_after_a_question(home: Path, kubo: scratch.Kubo, by_key: bool) -> None:
+    head = sync(home)["published"]
+    command = ["ipfs", "key", "rm", "team"] if by_key else ["index", "remove", head["name"]]
+    run(home, *command, code=2)
+    assert [row["name"] for row in ask(home, "index", "list")] == [head["name"]]
+    run(home, *command, "--yes")
+    assert "published" not in sync(home)
+    assert ask(home, "index", "list") == []
+    assert head["name"] not in run(home, "store", "pins")
+    assert renew(Settings(home=home), MemoryBlockstore(), time.time_ns() * 2) == []
+    with KuboClient(kubo.api) as rpc:
+        assert mounted(rpc, head["name"]) is None
+        assert not rpc.is_pinned(CID.parse(head["root"].removeprefix("/ipfs/")))
+
+
+def test_a_record_from_a_peer_stops_an_incomplete_mirror_from_publishing(
+    home: Path,
+) -> None:
+    head, settings, now = sync(home)["published"], Settings(home=home), time.time_ns()
+    key, expires = ipfs_content.keys(settings).get("team"), now + ipns.DEFAULT_LIFETIME
+    newer = ipns.create(key, "/ipfs/bafkqaaa", sequence=head["sequence"] + 1, expires=expires)
+    ipfs_content.records(settings).put(key.name, newer.raw, now)
+    with patch.dict(os.environ, DPIP_INDEX_URL="http://127.0.0.1:9/simple/"), node(home):
+        assert ask(home, "mirror", "sync", code=1)["published"]["behind"]
+    assert sync(home)["published"]["root"] == head["root"]
+
+
+def test_an_index_that_could_not_be_imported_is_not_exported(
+    upstream: FixtureIndex, home: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(tree, "MAX_CARRIED_FILES", 1)
+    export = ["ipfs", "car", "export", "-o"]
+    run(home, *export, str(tmp_path / "one.car"), sync(home)["published"]["root"])
+    upstream.add("demo", wheel("demo", "2.0"))
+    run(home, *export, str(tmp_path / "two.car"), sync(home)["published"]["root"], code=2)
+    assert not (tmp_path / "two.car").exists()
+
+
+def test_only_all_parts_of_a_car_file_are_pinned(home: Path, tmp_path: Path) -> None:
+    root = sync(home)["published"]["root"].removeprefix("/ipfs/")
+    run(home, "ipfs", "car", "export", root, "-o", str(tmp_path / "all.car"))
+    with (tmp_path / "all.car").open("rb") as file:
+        blocks = list(car.read(file))
+    for name, part in (("a", blocks[:2]), ("b", blocks[2:])):
+        (tmp_path / name).write_bytes(b"".join(car.write([CID.parse(root)], part)))
+    other = tmp_path / "other"
+    run(other, "ipfs", "car", "import", str(tmp_path / "a"), code=1)
+    assert root not in run(other, "store", "pins")
+    run(other, "ipfs", "car", "import", str(tmp_path / "a"), str(tmp_path / "b"))
+    assert root in run(other, "store", "pins")
