@@ -182,8 +182,10 @@ class Case:
             case Source.URL:
                 return (self._url,)
             case Source.LOCAL:
-                # As an argument, `dpip run` would refuse it too. The table has the least.
-                (listed := self._folder / "local.txt").write_text(self._local_file())
+                # Without the marker, `dpip run` would refuse it too. The table has the least.
+                (listed := self._folder / "local.txt").write_text(
+                    f"{self._local_file()} ; python_version >= '3'"
+                )
                 return ("-r", str(listed))
         return (self.name,)
 

@@ -131,7 +131,7 @@ def test_encodings(data: bytes) -> None:
 
 
 def test_unknown_encoding() -> None:
-    with pytest.raises(LookupError):
+    with pytest.raises(ValueError, match="klingon"):
         decode(b"# coding: klingon\na")
 
 

@@ -512,8 +512,8 @@ def test_only_pip_uses_the_mirror_of_pip(tmp_path: Path, monkeypatch: pytest.Mon
     write(tmp_path / "pyproject.toml", APP)
     write(tmp_path / "requirements.txt", "web")
     uv, pip = (task.needs for task in read([tmp_path], ["3.12"]))
-    assert (uv.indexes.extra, uv.indexes.default) == ((), index_root(public_index().url))
-    assert (pip.indexes.extra, pip.indexes.default) == ((), "https://mirror.example/simple/")
+    assert uv.indexes.urls == (index_root(public_index().url),)
+    assert pip.indexes.urls == ("https://mirror.example/simple/",)
 
 
 def test_a_trial_does_not_give_the_sources_of_uv_to_pip(tmp_path: Path) -> None:

@@ -29,6 +29,7 @@ from dpip.client.environments.target_environment import (
     users_path,
 )
 from dpip.projects.files import ProjectFiles, repository_of
+from dpip.projects.lookup import BY_NAME
 from dpip.projects.uv import root_folder, script_of
 from dpip.projects.without_builds import working_directory
 from dpip.resolver.markers.environment import current_target
@@ -116,7 +117,7 @@ class Pythons:
         if self._active or (local and is_its_own):
             return _one_for_each_minor([*local, active])
         named, place = in_version_file(path.parent), _VERSION_FILE
-        if (in_project := projects.read(path).reader.named_python(path.parent)) is not None:
+        if (in_project := BY_NAME[tool.name].named_python(path.parent)) is not None:
             if version := re.match(_VERSION, in_project):
                 named, place = version[1], tool.project_file
             if named:
