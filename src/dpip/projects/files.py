@@ -85,20 +85,13 @@ class ProjectFiles:
         raise UsageError(f"cannot read {name}: {reason}")
 
     def may_read(self, path: Path) -> bool:
-        """Return whether a file is within the limits on its place.
-
-        Args:
-            path: Any path. It need not exist.
-        """
+        """Return whether a file is within the limits on its place."""
         return self._folder_left_by(path) is None
 
     def check_uv_settings(self, folder: Path) -> None:
         """Raise UsageError if a clone's file with settings of uv is a link out of it.
 
         `tools/uv_settings.py` would follow that link, because it has to agree with uv.
-
-        Args:
-            folder: The folder from which uv searches upwards.
         """
         folder = folder.resolve()
         top = self._inside or repository_of(folder, folder)
@@ -140,11 +133,7 @@ class ProjectFiles:
         return text
 
     def document(self, path: Path) -> TomlDocument:
-        """Return a TOML file, which is empty if it does not exist. Raises UsageError.
-
-        Args:
-            path: The file. It is parsed once, and later calls return the same document.
-        """
+        """Return a TOML file, which is empty if it does not exist. Raises UsageError."""
         if path not in self._documents:
             text = self.text(path) if os.path.lexists(path) else ""
             self._documents[path] = TomlDocument(text, _shown(path))
@@ -161,11 +150,7 @@ def _is_stream(location: str) -> bool:
 
 
 def folder_for_includes(location: str) -> Path:
-    """Return the repository of a file, or else the working folder or its own.
-
-    Args:
-        location: A path, or a URL. The file need not exist.
-    """
+    """Return the repository of a file, or else the working folder or its own."""
     working = Path.cwd().resolve()
     folder = working
     if not (is_on_web(location) or _is_stream(location)):

@@ -35,11 +35,12 @@ class _Pipenv(ProjectTool):
     def indexes(self, path: Path, environ: Mapping[str, str]) -> Indexes:
         document = read_toml(path := path.with_name(PIPENV.project_file))
         sources = self.declared(path, document)
+        if sources and table(document, "pipenv").get("install_search_all_sources"):
+            others = (each._replace(is_explicit=False) for each in reversed(sources[1:]))
+            declared = (*others, sources[0]._replace(is_default=True))
+            return PIP_RULE._replace(declared=declared, is_for_locked=True)
         first, *_ = *self.configured(path.parent, environ), *sources, NamedIndex("")
         default = first._replace(is_default=True)
-        if table(document, "pipenv").get("install_search_all_sources"):
-            others = (each._replace(is_explicit=False) for each in reversed(sources[1:]))
-            return PIP_RULE._replace(declared=(*others, default), is_for_locked=True)
         # Builds get their requirements from pip, with its settings.
         return PIP_RULE.adding((*PIP_PROJECTS.configured(path.parent, environ), default))
 

@@ -59,11 +59,7 @@ PROJECT_FILES = (PROJECT_FILE, *SETUPTOOLS_FILES)
 
 
 def is_project(path: str | Path) -> bool:
-    """Return whether a file describes a project, by its name.
-
-    Args:
-        path: Any path. The file is not opened, and need not exist.
-    """
+    """Return whether a file describes a project, by its name."""
     return PurePath(path).name in PROJECT_FILES
 
 
@@ -109,13 +105,7 @@ class ProjectReader:
     def add_requirement(
         self, text: str, *, editable: bool = False, origin: str = "the command line"
     ) -> None:
-        """Add a requirement that is in no file. The settings of a project's folder apply.
-
-        Args:
-            text: A specifier such as "lamp>=2", a URL or a path.
-            editable: Whether it is installed in editable mode, as with `-e`.
-            origin: Where the user wrote it, for messages, such as "requirements.txt, line 3".
-        """
+        """Add a requirement that is in no file. The settings of a project's folder apply."""
         given = requirements_txt.parse_requirement(
             text, origin=origin, working_directory=str(self._directory), editable=editable
         )
@@ -195,12 +185,7 @@ class ProjectReader:
         self._limit_python(path, project.document.get(str, "project", "requires-python"))
 
     def add_group(self, path: str, name: str) -> None:
-        """Add a dependency group of a pyproject.toml.
-
-        Args:
-            path: The pyproject.toml itself, not its folder.
-            name: The name of the dependency group (PEP 735), in any spelling.
-        """
+        """Add a dependency group of a pyproject.toml."""
         self._check_readable(path)
         project = ProjectFolder(Path(path).parent, self.files)
         requirements, included = pyproject.group(project.document, name)
@@ -209,11 +194,7 @@ class ProjectReader:
         used.requirements += requirements
 
     def add_script(self, path: str) -> None:
-        """Add the requirements in the inline metadata of a script.
-
-        Args:
-            path: A Python file with a `# /// script` block (PEP 723).
-        """
+        """Add the requirements in the inline metadata of a script."""
         text, path = self.files.text(path), bare_url(path)
         document = script_metadata(text, path)
         used = self._use(ProjectFolder(Path(path).parent, self.files, script=document))
@@ -287,10 +268,6 @@ class ProjectReader:
         """Add the dependencies of a project that is required, with their sources. No build runs.
 
         Returns the normalized name of the project; "" if only a build can tell it.
-
-        Args:
-            folder: The folder with the project's pyproject.toml or setup.py.
-            extras: The names of the extras to include.
         """
         project, inputs = ProjectFolder(folder, self.files), self.inputs
         # No index may be asked for a local project. Its name is excluded before the next step,
@@ -356,9 +333,6 @@ def dependencies_of(project: ProjectFolder) -> tuple[str, dict[str, list[UserReq
     """Return a project's name, and its requirements by extra, without a build.
 
     Raises DynamicProject, and UsageError for an invalid file.
-
-    Args:
-        project: The folder of the project, with its parsed pyproject.toml.
     """
     if _is_static(project):
         return project.name, pyproject.dependencies(project.document)
@@ -366,11 +340,7 @@ def dependencies_of(project: ProjectFolder) -> tuple[str, dict[str, list[UserReq
 
 
 def folder_of(url: str) -> Path | None:
-    """Return the folder at a URL, or None if it is something else. Raises UnsafePath.
-
-    Args:
-        url: The URL of a requirement, which may name a subdirectory; empty if it has none.
-    """
+    """Return the folder at a URL, or None if it is something else. Raises UnsafePath."""
     if not url.startswith("file:"):
         return None
     path = project_folder(path_of(url), url)
@@ -378,12 +348,7 @@ def folder_of(url: str) -> Path | None:
 
 
 def to_request(inputs: Inputs, target: Target) -> ResolveRequest:
-    """Return the request for one environment.
-
-    Args:
-        inputs: The requirements and options that a reader has collected.
-        target: The Python and the platform to install for.
-    """
+    """Return the request for one environment."""
     request = ResolveRequest(
         tuple(inputs.requirements),
         target,
@@ -403,12 +368,7 @@ def to_request(inputs: Inputs, target: Target) -> ResolveRequest:
 
 
 def request_without(request: ResolveRequest, names: Collection[str]) -> ResolveRequest:
-    """Return a request whose solution lacks some packages, whoever requires them.
-
-    Args:
-        request: The request, which may name them itself.
-        names: The normalized names of the packages.
-    """
+    """Return a request whose solution lacks some packages, whoever requires them."""
 
     def kept(given: Iterable[UserRequirement]) -> tuple[UserRequirement, ...]:
         return tuple(each for each in given if each.requirement.name not in names)

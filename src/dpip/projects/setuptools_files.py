@@ -173,9 +173,6 @@ def setup_calls(tree: ast.Module) -> list[ast.Call]:
 
     Raises ValueError unless each is plainly that of setuptools or distutils. A project's own
     `setup` may add any argument.
-
-    Args:
-        tree: The parsed file.
     """
     meanings: dict[str, set[str]] = {}
     calls = []

@@ -56,11 +56,6 @@ def sources_of_project(
 
     A source for an extra has `extra == …` in its marker. One for a dependency group is left out
     unless that is among `groups`. Raises BadProject.
-
-    Args:
-        project: The folder of the project, with its parsed pyproject.toml.
-        environ: The environment variables of the command.
-        groups: The normalized names of the dependency groups in use.
     """
     root = project.root
     own = [] if project is root else _uv_sources_in(project, project, groups)

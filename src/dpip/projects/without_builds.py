@@ -141,9 +141,6 @@ def working_directory(path: Path) -> Path:
     That is usually its own, or the one above requirements/. But the paths in a requirements file
     start at the working directory, so they show which is meant: `.[docs]` in docs/requirements.txt
     is the project above.
-
-    Args:
-        path: Any file that names packages. It need not exist.
     """
     usual = own = path.absolute().parent
     if own.name.lower() == "requirements":
@@ -180,12 +177,7 @@ def _has_project(folder: Path) -> bool:
 
 
 def not_fetched(url: str, *, is_git: bool = False) -> str:
-    """Return why a package at a URL that is no archive on the web is left out.
-
-    Args:
-        url: Where the package is. A password in it is not shown.
-        is_git: Whether it is a git repository even if the URL does not begin with "git+".
-    """
+    """Return why a package at a URL that is no archive on the web is left out."""
     if is_git or url.startswith("git+"):
         return f"{without_password(url)} is a git repository, and not from an index"
     return f"{without_password(url)} is not from an index"
@@ -195,10 +187,6 @@ def build_requires(text: str, where: str) -> tuple[UserRequirement, ...]:
     """Return what building a project requires, as far as its pyproject.toml tells.
 
     Raises BadMetadata and InvalidRequirement.
-
-    Args:
-        text: The contents of pyproject.toml; empty if the project has none.
-        where: What error messages call the file.
     """
     try:
         system = BuildSystem.of(toml.parse(text), where)
@@ -214,12 +202,7 @@ def build_requires(text: str, where: str) -> tuple[UserRequirement, ...]:
 
 
 def archive_build_requires(path: Path, filename: str) -> tuple[UserRequirement, ...]:
-    """Return what building the source archive at `path` requires. Raises DpipError.
-
-    Args:
-        path: The archive on disk, under any name.
-        filename: Its name on the index, such as "lamp-1.0.tar.gz".
-    """
+    """Return what building the source archive at `path` requires. Raises DpipError."""
     content = read_source(path, (pyproject.PROJECT_FILE,)).get(pyproject.PROJECT_FILE, b"")
     return build_requires(content.decode("utf-8", "replace"), filename)
 

@@ -86,12 +86,8 @@ def order_for_locked(stored: StoredPackages, needs: Needs, locked_to: str) -> In
 def order_for_solving(stored: StoredPackages, needs: Needs) -> IndexOrder:
     """Return where a tool looks for requirements, which include those of builds."""
     indexes, rule = needs.indexes, needs.indexes.rule
-    has_own_order = (
-        indexes.urls[-1:] != (indexes.default,)
-        or rule.supplemental
-        or rule.included
-        or rule.excluded
-    )
+    has_limits = rule.supplemental or rule.included or rule.excluded or indexes.is_for_locked
+    has_own_order = has_limits or indexes.urls[-1:] != (indexes.default,)
     if not (needs.installer is Installer.PROJECT_TOOL and indexes.urls and has_own_order):
         return _default_last(stored, needs, indexes.urls)._replace(rule=rule)
     answering = {url: stored.index_at(url) for url in indexes.urls}
