@@ -5,7 +5,7 @@ import re
 import pytest
 from tests.combinations.everyday import hosts, wheels
 from tests.combinations.states import World, fresh, member, set_up, upload_acme
-from tests.lib.network import PUBLIC_FILES
+from tests.lib.network import PUBLIC, PUBLIC_FILES
 
 pytestmark = [pytest.mark.process, pytest.mark.timeout(900)]
 NO_URL = "dpip knows no URL for acme but that of this machine's node"
@@ -89,7 +89,7 @@ def test_an_upload_has_no_url_unless_the_node_is_named(world, state):
         assert "must not name this index" in user.run(f"dpip {command}", fails=True)
     assert not user.files()
     assert "acme==1.0" in user.run("dpip resolve acme --format requirements")
-    assert hosts(user, user.run("dpip resolve -q lamp --emit-index-url")) == {"pypi.org"}
+    assert hosts(user, user.run("dpip resolve -q lamp --emit-index-url")) == {PUBLIC}
     assert f"{url}/files/" in user.run(f"dpip resolve acme --format pylock -i {url}/simple/")
     user.run("dpip pack acme lamp -m acme -o ~/a.pyz; python -m zipfile -e ~/a.pyz ~/packed")
     assert hosts(user, user.run("cat ~/packed/*.json")) == {PUBLIC_FILES}

@@ -108,7 +108,8 @@ def test_without_the_bucket_a_team_with_a_pin_is_backed_up_to_a_new_file(
         done = dpip_process("node", "backup", str(team.folder / "b.tar"), **variables)
     finally:
         bucket.resume()
-    assert (done.returncode, "lacks a pin" in done.stderr) == (0, True), done.stderr
+    assert (done.returncode, "lacks a pin" in done.stderr) == (1, True), done.stderr
+    assert (team.folder / "b.tar").is_file()
 
 
 def test_a_database_that_hangs_is_waited_for_only_once(

@@ -311,6 +311,8 @@ def test_an_earlier_dump_makes_no_name_public(team: PostgresTeam, kind: str) -> 
     assert is_private(team, server)
     assert is_private(team, server, "corp-tool")
     assert kind == "new" or keeps_the_rules(server)
+    # Only a server that has forgotten something turns away those who lack the rules.
+    assert server.ask("/simple/lamp/").status == (503 if kind == "new" else 200)
     assert team.json(home, "status")["status"] == "waiting"
     shown = team.run(home, "team")
     for loss in ("private name acme", "rule about lamp==2", "revoking the token bob"):

@@ -7,6 +7,7 @@ import shutil
 import subprocess
 import sys
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -176,7 +177,13 @@ def test_a_wrong_hash_does_not_get_into_the_cache_of_uv(
         install("uv", home, tmp_path / "own", f"{stranger.origin}/{forged.filename}")
         claim = f"model @ {forge.model} --hash=sha256:{forged.sha256}\n"
         listed = requirements(tmp_path / "stranger", claim) / "requirements.txt"
-        install("uv", home, tmp_path / "claimed", "--no-deps", "-r", str(listed), cache=cache)
+        claimed = partial(install, "uv", home, tmp_path / "claimed", "--no-deps", "-r", str(listed))
+        with pytest.raises(AssertionError, match="Hash mismatch"):
+            claimed(cache=cache)
+        # Only while the host fails does the hash alone find a file.
+        forge.switches.hangs_up = True
+        claimed(cache=cache)
+        forge.switches.hangs_up = False
         install("uv", home, tmp_path / "later", "--no-deps", forge.model, cache=cache)
     assert (tmp_path / "claimed/forged.py").exists()
     assert not (tmp_path / "later/forged.py").exists()

@@ -71,7 +71,9 @@ def test_a_restored_mirror_moves_nobody_back(
         def is_offered(version: str) -> bool:
             run(follower.home, "index", "refresh", "--wait")
             follower.run_tasks("changes of indexes")
-            assert get(f"{kubo.gateway}/ipns/{name}/demo/{locked.filename}") == locked.content
+            live = rpc.name_resolve(name, cached=False)
+            assert get(f"{kubo.gateway}{live}/demo/{locked.filename}") == locked.content
+            assert get(f"{follower.url}/files/{locked.sha256}/{locked.filename}") == locked.content
             page = get(f"{follower.simple}demo/").decode()
             assert locked.sha256 in page
             return f"demo-{version}-" in page

@@ -50,22 +50,21 @@ from dpip.cache.pages.freshness import (
     FreshnessDecision,
     PageState,
     decide,
-    is_older,
     retry_after,
 )
+from dpip.cache.pages.older_pages import OlderPage, has_older_serial
 from dpip.cache.pages.quarantines import contradicts_quarantine, last_quarantine
 from dpip.cache.pages.storing import store_page
 from dpip.cache.protocols import ONLY_FILES_AT, is_filtering
 from dpip.simple.client import decoded
-from dpip.simple.model import Project, ProjectEntry, with_files
-from dpip.simple.page import Page, PageRequest, PageResponse, StepReason
+from dpip.simple.model import Project, ProjectEntry
+from dpip.simple.page import Page, PageRequest, PageResponse
 from dpip.simple.repository import (
     AccessDenied,
     NodeRefused,
     NoResponse,
     ProjectExcluded,
     ProjectNotFound,
-    UpstreamInvalid,
     UpstreamUnavailable,
 )
 from dpip.simple.routing import DEFAULT_SOURCE
@@ -88,32 +87,6 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 _STORABLE_REFUSALS = frozenset({*NOT_FOUND, 401, 403, *range(301, 400)})
 """The statuses other than 200 that are stored, and are repeated to a tool during an outage."""
-
-
-_NOT_LISTED = StepReason("older page", "the index has sent an older page, which lacks it")
-
-
-class OlderPage(UpstreamInvalid):
-    """An index has sent a page with an older serial than that of the stored one."""
-
-    def __init__(self, name: str, listed: frozenset[str]) -> None:
-        super().__init__(
-            f"the index's page of {name!r} is older than the stored one", retry_after=0
-        )
-        self.listed = listed
-
-    def applied_to(self, stored: Page) -> Page:
-        """Return the stored page without the files that the index has not listed.
-
-        An old copy must not undo a yank. But the index may also have withdrawn a release, and have
-        begun its serials anew, so the stored page adds no file either.
-        """
-
-        def only_listed(project: Project) -> Project:
-            return with_files(project, (x for x in project.files if x.filename in self.listed))
-
-        page = replace(stored, is_stale=True, is_newer_than_index=True)
-        return page.filtered(only_listed, ("older page", self.listed), _NOT_LISTED)
 
 
 class StoredAnswer(NamedTuple):
@@ -622,7 +595,7 @@ class PageCache:
         """Raise OlderPage if a cache in front of the index has sent an old copy of a page."""
         if stored is None or stored.content is None or fetched.project is None:
             return
-        if not _has_older_serial(stored.record, fetched.project):
+        if not has_older_serial(stored.record, fetched.project):
             return
         # A page with new files is accepted in spite of its serial. Serials begin anew if an index
         # stops forwarding a name to PyPI, and hosts a project of that name itself.
@@ -692,7 +665,7 @@ class PageCache:
                 raise UpstreamUnavailable(error.message) from None
         assert fetched.project is not None, "an event contains a page"
         stored = self.last_answer(name, self.client)
-        if stored is not None and _has_older_serial(stored.record, fetched.project):
+        if stored is not None and has_older_serial(stored.record, fetched.project):
             raise UpstreamUnavailable(f"the page of {name!r} is older than the stored one")
         await self._store(name, fetched, at, is_of_tool=False)
         self._expiry.end(name, self._expiry.mark_of(name))
@@ -776,11 +749,6 @@ def _is_definite_refusal(lookup: _Lookup, error: DpipError) -> bool:
 
 def _yanked_filenames(project: Project) -> set[str]:
     return {file.filename for file in project.files if file.yanked is not None}
-
-
-def _has_older_serial(stored: PageRecord, project: Project) -> bool:
-    is_empty = not project.files and project.status != QUARANTINED
-    return is_older(stored.serial, project.last_serial, empty=is_empty)
 
 
 def _replaces_stored_answer(refusal: IndexRefusal, stored: StoredAnswer | None) -> bool:

@@ -93,6 +93,13 @@ class PageWrites:
         if tasks := [task for task, began in self._urgent.items() if began >= since]:
             await asyncio.wait(tasks, timeout=seconds)
 
+    async def settle(self) -> None:
+        """Fetch and store now all that was put off, for a command that reads the catalog."""
+        self._until_tools_pause.end()
+        if tasks := (*self._fetches.values(), *self._urgent):
+            await asyncio.wait(tasks, timeout=self._timeouts.postponed_page)
+        await self.finish_all()
+
     async def finish_fetches(self, seconds: float) -> None:
         """Do what `fetch_later` has put off, and cancel what has not ended after some seconds."""
         self._until_tools_pause.end()

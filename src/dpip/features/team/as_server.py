@@ -95,7 +95,8 @@ class ServerRole:
         )
 
     async def _require_resumed(self) -> None:
-        if await self._issuer.is_waiting():
+        has_forgotten_nothing = self._state.database is not None and self._state.database.is_behind
+        if not has_forgotten_nothing and await self._issuer.is_waiting():
             # Tools show only the message.
             raise ServerWaiting(
                 "this server was restored, and may lack blocks and private names: it serves no"

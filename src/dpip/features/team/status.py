@@ -6,6 +6,7 @@ commands `status` and `doctor` print all of it with `--json`, and else a `team_f
 
 from __future__ import annotations
 
+import contextlib
 import os
 import sys
 from typing import TYPE_CHECKING

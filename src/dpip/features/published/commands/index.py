@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from dpip import settings
-from dpip.base.errors import DpipError, UsageError
+from dpip.base.errors import DpipError, NotRunning, UsageError
 from dpip.base.units import counted, parse_duration
 from dpip.cli.arguments import add_json
 from dpip.cli.output import Progress, Table, print_result
@@ -34,7 +34,7 @@ from dpip.features.published.indexes import Subscription
 from dpip.features.published.ipfs_content import keys
 from dpip.features.published.own_index import publish
 from dpip.home import check_format, prepare
-from dpip.ipc.admin import RETRY_SKIPPED, Admin
+from dpip.ipc.admin import RETRY_SKIPPED, SETTLE_PAGES, Admin
 from dpip.ipfs import ipns
 from dpip.node.access.public_services import is_reachable
 from dpip.store.archives.content_store import ipfs_errors
@@ -101,6 +101,10 @@ def _publish(config: settings.Settings, args: argparse.Namespace) -> tuple[Any, 
     with ipfs_errors():
         key = keys(config).find(args.key)
     with Progress("publishing", quiet=args.quiet) as progress:
+        # An install returns before its pages are stored, and a file without one is not published.
+        with contextlib.suppress(NotRunning):
+            if (admin := Admin.find(config.home)) is not None:
+                admin.post(SETTLE_PAGES)
         done = publish(
             config,
             key,

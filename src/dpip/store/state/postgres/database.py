@@ -135,9 +135,14 @@ class TeamDatabase:
         """Whether the last `update_cache` has failed only after a long wait. Until the next one
         succeeds, changes and notes fail at once."""
 
+    @property
+    def is_behind(self) -> bool:
+        """Whether the database has lost changes that this server's copy still has."""
+        return isinstance(self.failure, DatabaseBehind)
+
     def close(self) -> None:
         """Close the connections. Writers then no longer wait for this process."""
-        is_reachable = self.failure is None or isinstance(self.failure, DatabaseBehind)
+        is_reachable = self.failure is None or self.is_behind
         if self._last_listed is not None and is_reachable:
             # If this fails, the next writer removes the watermark.
             with suppress(DatabaseUnavailable), self._for_watermark() as transaction:
