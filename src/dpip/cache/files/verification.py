@@ -26,7 +26,7 @@ async def verify(
     """
     blake2b = result.blake2b
     if record.required_blake2b:
-        if not blake2b and not is_from_origin:
+        if not blake2b and (record.is_from_ipfs or not is_from_origin):
             # It was left for later, but only the bytes of the URL itself need no such proof.
             with disk_errors(part), part.open("rb") as file:
                 blake2b = await asyncio.to_thread(blake2b_of, file)

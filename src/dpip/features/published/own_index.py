@@ -55,7 +55,7 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 CHANGES_AT_ONCE = 500
 """Number of changes read from the catalog per query."""
-TREE_VERSION = 2
+TREE_VERSION = 3
 """Increase it when the same files give another tree, so that all projects are written again."""
 RENEWAL_INTERVAL = 600.0
 """Seconds between calls of `renew`; records are renewed when half of their lifetime is left."""

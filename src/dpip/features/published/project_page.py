@@ -12,13 +12,14 @@ from __future__ import annotations
 
 from contextlib import suppress
 from dataclasses import replace
-from typing import TYPE_CHECKING
-from urllib.parse import quote, unquote, urlsplit
+from typing import TYPE_CHECKING, Annotated
+from urllib.parse import unquote, urlsplit
 
+import msgspec
 from msgspec import structs
 
 from dpip.base.archive_suffixes import ARCHIVE_SUFFIXES
-from dpip.features.published.tree import FILE_LIST, JSON_PAGE, MAX_PAGE, PAGE
+from dpip.features.published.tree import DIGESTS, FILE_LIST, JSON_PAGE, MAX_PAGE, PAGE
 from dpip.ipfs import unixfs
 from dpip.ipfs.errors import NoLink
 from dpip.ipfs.unixfs import Kind
@@ -26,6 +27,7 @@ from dpip.simple.codecs import decode_html_page, decode_json_page
 from dpip.simple.model import is_valid_name, versions_of
 from dpip.simple.names import normalize
 from dpip.simple.repository import UpstreamInvalid
+from dpip.store.catalog.digest_paths import split_claim, with_claim
 
 if TYPE_CHECKING:
     from dpip.ipfs import CID, Blockstore
@@ -111,12 +113,14 @@ def read_page(store: Blockstore, root: CID, name: str) -> Project:
     folder = find_project(store, root, name)
     filename, cid = next(iter(pages_in(store, folder, name).items()))
     page = decode(store, name, filename, cid)
+    digests = _digests(store, name, cid) if filename == JSON_PAGE else {}
 
     def located(file: File) -> File:
         # Absolute links use the CID of the project's directory, so that they stay valid if
         # a newer head arrives between the requests for the page and the file.
         if filename == JSON_PAGE:
-            return structs.replace(file, url=f"{SCHEME}{folder}/{quote(file.filename)}")
+            url = with_claim(f"{SCHEME}{folder}", digests.get(file.filename, ""), file.filename)
+            return structs.replace(file, url=url)
         path = urlsplit(file.url).path if file.url.startswith(_GATEWAY) else None
         if path is None or path.startswith(("/ipfs/", "/ipns/")):
             # The root's hash does not cover such a file. And without it, installers would silently
@@ -131,9 +135,24 @@ def read_page(store: Blockstore, root: CID, name: str) -> Project:
     return replace(page, files=tuple(map(located, page.files)), last_serial=None)
 
 
+class _Extensions(msgspec.Struct):
+    digests: dict[str, Annotated[str, msgspec.Meta(pattern=r"\A[0-9a-f]{64}\Z")]] = msgspec.field(
+        default={}, name=DIGESTS
+    )
+
+
+def _digests(store: Blockstore, name: str, page: CID) -> dict[str, str]:
+    try:
+        return msgspec.json.decode(b"".join(unixfs.read(store, page)), type=_Extensions).digests
+    except msgspec.ValidationError as error:
+        raise _unreadable(name, f"its {DIGESTS} is invalid: {error}") from None
+    except (msgspec.DecodeError, UnicodeError):
+        return {}  # Only a page that dpip has not written needs the more lenient decoder.
+
+
 def resolve_url(store: Blockstore, url: str) -> CID:
     """Return the CID at a URL that begins with `SCHEME`. Raises IpfsError."""
-    cid, segments = unixfs.split(unquote(url.removeprefix(SCHEME)))
+    cid, segments = unixfs.split(unquote(split_claim(url)[0].removeprefix(SCHEME)))
     return unixfs.resolve(store, cid, segments).cid
 
 

@@ -30,6 +30,7 @@ from dpip.features.published.tree import PAGE, PublishedFile, RootPage, write_pr
 from dpip.ipfs import CID, RAW, BufferedBlockstore, ipns, unixfs
 from dpip.ipfs.unixfs import Directory, named_links
 from dpip.simple.routing import DEFAULT_SOURCE
+from dpip.store.catalog.digest_paths import DigestPath, split_claim
 from dpip.store.catalog.file_records import to_record
 from dpip.store.sqlite import open_database
 
@@ -356,7 +357,10 @@ def _published_files(
                 stored = catalog.metadata(to_record(project.name, file))
                 metadata = _metadata(file, archive, stored, archives)
             cid = archives.standard_cid(archive)
-            files[file.filename] = PublishedFile(cid, tsize(archives, archive, cid), metadata)
+            path = DigestPath.of(file.url)
+            blake2b = path.blake2b if path else split_claim(file.url)[1]
+            size = tsize(archives, archive, cid)
+            files[file.filename] = PublishedFile(cid, size, metadata, blake2b)
     return files
 
 
@@ -398,4 +402,5 @@ def _identity(etag: str, files: dict[str, PublishedFile]) -> str:
     digest = hashlib.sha256(etag.encode())
     for filename, file in sorted(files.items()):
         digest.update(f"\0{filename}\0{file.cid}\0{file.metadata is not None}".encode())
+        digest.update(file.blake2b.encode())
     return digest.hexdigest()[:32]

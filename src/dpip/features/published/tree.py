@@ -35,6 +35,8 @@ if TYPE_CHECKING:
 
 PAGE = "index.html"
 JSON_PAGE = "index.json"
+DIGESTS = "_blake2b"
+"""A key of that page: by file name, the digests from which followers build the public URLs."""
 FILE_LIST = "_snapshot.sha256"
 """The list of files in the root of a snapshot. No project can have this name."""
 SEED_LIST = "_seeds.txt"
@@ -62,12 +64,14 @@ TAIL = b"  </body>\n</html>\n"
 class PublishedFile:
     """A stored file of a project.
 
-    `tsize` is the total size of its blocks; `metadata` its core metadata.
+    `tsize` is the total size of its blocks; `metadata` its core metadata. `blake2b` is the digest
+    in its URL on the public index, if it has come from there.
     """
 
     cid: CID
     tsize: int
     metadata: bytes | None = None
+    blake2b: str = ""
 
 
 def published_page(project: Project, stored: Mapping[str, PublishedFile]) -> Project:
@@ -93,7 +97,9 @@ def write_project(
     page = published_page(project, stored)
     directory = Directory(store)
     add_file(directory, store, PAGE, encode_html_page(page))
-    add_file(directory, store, JSON_PAGE, encode_json_page(page))
+    digests = {name: file.blake2b for name, file in sorted(stored.items()) if file.blake2b}
+    extensions = {DIGESTS: digests} if digests else {}
+    add_file(directory, store, JSON_PAGE, encode_json_page(page, extensions=extensions))
     for file in page.files:
         archive = stored[file.filename]
         directory.set(file.filename, archive.cid, archive.tsize)

@@ -14,7 +14,8 @@ stranger. So only tools that write no lock file see private packages here, and d
 which write down their true source. The same holds for the uploads of an extended project.
 
 A file that only a followed index has gets a URL on the host of its page, below `FOLLOWED_FILES`.
-Unlike one of this node, that works for everybody who follows the index and uses `dpip run`.
+Unlike one of this node, that works for everybody who follows the index and uses `dpip run`. A
+file that the publisher has from the public index gets its URL there, which works for everybody.
 """
 
 from __future__ import annotations
@@ -36,6 +37,7 @@ from dpip.simple.codecs import served_urls
 from dpip.simple.page import LOCKED_FILES, LockedFiles
 from dpip.simple.routing import uploads_of
 from dpip.simple.server import agent_of
+from dpip.store.catalog.digest_paths import split_claim
 
 if TYPE_CHECKING:
     from collections.abc import Container, Iterable
@@ -200,7 +202,11 @@ class HostLinks:
         else:
             urls = of_upstream
             if request.started is None and not request.is_uv_install:  # It may write a lock file.
-                followed = {file.filename for file in project.files if _is_only_followed(file)}
+                followed = {
+                    file.filename
+                    for file in project.files
+                    if _is_only_followed(file) and not _has_public_url(file, canonical)
+                }
         visible = self._without_tokens(request, project.name, urls | canonical)
         may_get_any_source = request.is_own_command or request.agent.keeps_no_lock_file
         has_other_urls = bool(urls.keys() - canonical.keys() - followed)
@@ -292,6 +298,10 @@ def _links(
 
 def _is_only_followed(file: File) -> bool:
     return file.url.startswith("ipfs://")
+
+
+def _has_public_url(file: File, canonical: dict[str, str]) -> bool:
+    return bool(split_claim(file.url)[1]) and is_on_web(canonical.get(file.filename, ""))
 
 
 def _followed_url(base: str, file: File) -> str:

@@ -27,7 +27,7 @@ from dpip.simple.names import version_in
 from dpip.simple.repository import UpstreamInvalid
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import Callable, Mapping, Sequence
 
 MAX_SERIAL_DIGITS = 18
 """Maximum number of digits in a serial, which then fits in a signed 64-bit integer."""
@@ -228,11 +228,17 @@ def absolute(base_url: str, url: str) -> str:
         ) from None
 
 
-def encode_json_page(project: Project, served_at: Sequence[str] | None = None) -> bytes:
+def encode_json_page(
+    project: Project,
+    served_at: Sequence[str] | None = None,
+    *,
+    extensions: Mapping[str, object] | None = None,
+) -> bytes:
     """Encode a project page. The API version depends on whether all sizes are known (PEP 700).
 
     `served_at` are the URLs of the files on a node, in order; None keeps their own. On a node, all
     readable wheels have a metadata file (PEP 658), because the node can read it from the wheel.
+    `extensions` are further keys, which must begin with an underscore (PEP 691).
     """
     rows = list(map(_sent, project.files))
     if served_at is not None:
@@ -257,6 +263,7 @@ def encode_json_page(project: Project, served_at: Sequence[str] | None = None) -
         page["namespaces"] = project.namespaces or None
     if project.dropped:
         page[DROPPED_VERSIONS] = dropped_versions(project.dropped)
+    page.update(extensions or {})
     return _encoder.encode(page)
 
 

@@ -8,6 +8,9 @@ key that is made of its path. That key includes the file's name: nobody gets a f
 Each download from such a URL is hashed both ways, a large one perhaps after the install. Then a
 mark in the catalog leads from the key to the SHA-256. A mark is thus a computed fact, and nobody's
 claim. It says neither that the file is still stored, nor who may read it.
+
+A followed index may say which digest a file has on the public index. The file's `ipfs://` URL then
+ends like its public one. That is only a claim, against which each download is checked.
 """
 
 from __future__ import annotations
@@ -16,11 +19,13 @@ import hashlib
 import re
 from functools import lru_cache
 from typing import BinaryIO, NamedTuple
-from urllib.parse import unquote
+from urllib.parse import quote, unquote
 
 DIGEST_KEY = "blake2b-"
 """The start of the key of such a file."""
-_URL = re.compile(r"https?://[^/]+/packages/([0-9a-f]{2}/[0-9a-f]{2}/[0-9a-f]{60})/([^/?#]+)")
+_PATH = r"/packages/([0-9a-f]{2}/[0-9a-f]{2}/[0-9a-f]{60})/([^/?#]+)"
+_URL = re.compile(rf"https?://[^/]+{_PATH}")
+_CLAIM = re.compile(rf"(ipfs://[^/]+)/\+public{_PATH}")
 
 
 class DigestPath(NamedTuple):
@@ -40,6 +45,18 @@ class DigestPath(NamedTuple):
     def key(self) -> str:
         """The key of the file while its SHA-256 is unknown."""
         return DIGEST_KEY + hashlib.sha256(f"{self.blake2b}/{self.filename}".encode()).hexdigest()
+
+
+def with_claim(folder: str, blake2b: str, filename: str) -> str:
+    """Return the URL of a file in an `ipfs://` folder, with the digest that its index claims."""
+    path = f"+public/packages/{blake2b[:2]}/{blake2b[2:4]}/{blake2b[4:]}/" if blake2b else ""
+    return f"{folder}/{path}{quote(filename)}"
+
+
+def split_claim(url: str) -> tuple[str, str]:
+    """Return a URL without a claimed digest, and that digest or ""."""
+    match = _CLAIM.fullmatch(url)
+    return (f"{match[1]}/{match[3]}", match[2].replace("/", "")) if match else (url, "")
 
 
 def new_blake2b() -> hashlib.blake2b:

@@ -16,7 +16,7 @@ from dpip.base.packages.hashes import is_sha256
 from dpip.simple.codecs import file_key
 from dpip.simple.filenames import are_safe_filenames, is_safe_filename
 from dpip.simple.names import project_from_filename
-from dpip.store.catalog.digest_paths import DIGEST_KEY, DigestPath
+from dpip.store.catalog.digest_paths import DIGEST_KEY, DigestPath, split_claim
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
@@ -86,6 +86,8 @@ class FileRecord(NamedTuple):
         Without a page, the SHA-256 is only a caller's word, and a peer or a bucket may have such a
         file. So the digest in the URL has to be right too, unless that URL sends a large file.
         """
+        if self.is_from_ipfs:
+            return split_claim(self.url)[1]
         path = self.digest_path
         return path.blake2b if path is not None and self.index_url in BY_URL else ""
 

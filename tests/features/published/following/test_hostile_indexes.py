@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import hashlib
 import json
 from typing import Any
 
@@ -101,6 +102,32 @@ async def test_a_followed_index_cannot_link_to_a_private_file(office: Office) ->
     for file, secret in zip(listed, (small, large), strict=True):
         with contextlib.suppress(aiohttp.ClientError):  # the download may have begun
             assert (await stranger.get(file["url"].removeprefix("../..")))[1] != secret.content
+
+
+@in_office()
+async def test_a_file_must_have_the_digest_that_its_publisher_claims(office: Office) -> None:
+    """Or a lock file would name the public index for bytes that it has never had."""
+    true, forged = wheel("demo", "1.0"), wheel("demo", "2.0")
+    digest = hashlib.blake2b(true.content, digest_size=32).hexdigest()
+    files = tuple(File(each.filename, "", {"sha256": each.sha256}) for each in (true, forged))
+    with opened(office.folder / "laptop") as archives:
+        links = {
+            each.filename: tree.PublishedFile(
+                tree.put_file(archives.store, each.content).cid, 1, blake2b=digest
+            )
+            for each in (true, forged)
+        }
+        link = tree.write_project(archives.store, Project("demo", files), links)
+        directory = Directory(archives.store)
+        directory.set("demo", link.cid, link.tsize)
+        root = directory.write().cid
+    node = office.node("laptop", followed_indexes=(f"only:{root}",))
+    user = Member(office, node, await office.listen(node.application))
+    first, second = json.loads((await user.get("/simple/demo/"))[1])["files"]
+    assert (await user.get(first["url"].removeprefix("../..")))[1] == true.content
+    with contextlib.suppress(aiohttp.ClientError):  # the download may have begun
+        assert (await user.get(second["url"].removeprefix("../..")))[1] != forged.content
+    assert not node.stored.catalog.is_stored(forged.sha256)
 
 
 @in_office()
