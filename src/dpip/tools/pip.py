@@ -34,18 +34,10 @@ class _Pip(Tool):
 
     programs = PIP_PROGRAMS
     timeout_variables = ("PIP_TIMEOUT", "PIP_DEFAULT_TIMEOUT")
-    index_variables = ("PIP_INDEX_URL", "PIP_EXTRA_INDEX_URL")
     is_set_up = True
-    runs_as_module = True
-    takes_pip_options = True
     reads_pip_settings = True
 
     agents = ("pip",)
-    prefers_unyanked_in_installs = True
-    # Older versions ask each time by themselves.
-    trusts_cached_pages = True
-    # https://github.com/pypa/pip/blob/main/src/pip/_internal/network/session.py
-    caches_plain_http = False
 
     lock_name = "pylock.toml"
     lock_patterns = (lock_name, "pylock.*.toml")
@@ -64,6 +56,11 @@ class _Pip(Tool):
             locks_all_files=locks,
             skips_placeholders=version >= pip_versions.FIRST_WITH_METADATA_IN_JSON,
             has_pip_cache=bool(own),
+            prefers_unyanked_in_installs=True,
+            # Older versions ask each time by themselves.
+            trusts_cached_pages=True,
+            # https://github.com/pypa/pip/blob/main/src/pip/_internal/network/session.py
+            caches_only_https=True,
         )
 
     def lock_files(self, command: CommandLine) -> list[Path] | None:

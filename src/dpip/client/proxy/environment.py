@@ -44,7 +44,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 
     from dpip.client.proxy.routing import NodeAccess, Routing
-    from dpip.tools import NamedIndex
+    from dpip.projects.model import NamedIndex
 
 OUTSIDE = "DPIP_OUTSIDE"
 """The variable with the former and the new values of the proxy's variables (see `cli/main.py`)."""

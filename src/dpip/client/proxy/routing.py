@@ -42,7 +42,7 @@ if TYPE_CHECKING:
 
     from dpip.base.http.urls import Origin
     from dpip.client.command.tool_settings import ToolSettings
-    from dpip.tools import NamedIndex
+    from dpip.projects.model import NamedIndex
 
 MAX_INDEXES_PER_REQUEST = 32
 """The most indexes that a request to the node names for one project."""

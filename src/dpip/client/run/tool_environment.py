@@ -72,17 +72,18 @@ from dpip.settings import load as load_settings
 from dpip.simple.names import project_from_filename
 from dpip.tools import lock_files_of, package_tool
 from dpip.tools.calls import possible_options
+from dpip.tools.pdm import PDM
 from dpip.tools.pip import PIP, REFRESH_ALL
 from dpip.tools.pip_cache import cache_folders
-from dpip.tools.uv import fewer_downloads
+from dpip.tools.uv import UV, fewer_downloads
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterator, Mapping, Sequence
 
     from dpip.client.proxy.report import ProxyReport
     from dpip.ipc.answers import ProxyPlan
+    from dpip.projects.model import NamedIndex
     from dpip.settings import Settings
-    from dpip.tools import NamedIndex
 
 
 class _NodeFacts(NamedTuple):
@@ -256,8 +257,7 @@ def _note_snapshots(command: ToolCommand, node: _NodeFacts, report: ProxyReport)
     path `FOLLOWED_FILES`. A lock file with such a URL does not work on other machines.
     """
     report.has_snapshots = node.plan["has_snapshots"]
-    # Only uv.lock is checked. `uses_proxy_indexes` is true for uv alone.
-    if report.has_snapshots and command.tool.uses_proxy_indexes and command.uses_project:
+    if report.has_snapshots and command.tool is UV and command.uses_project:
         # `uv sync` may have written the lock file outside of dpip, where the node could not warn.
         report.has_made_up_urls = FOLLOWED_FILES in command.uv_lock().text
 
@@ -407,7 +407,7 @@ def _node_access(command: ToolCommand, node: _NodeFacts, settings: Settings) -> 
     # often the command's builds ask for it. That suits only `pip install` and `pip download`: any
     # other command may run for hours, or upload a release and then install it.
     started = None
-    if command.tool.takes_pip_options and command.call.subcommand in INSTALLS:
+    if command.tool is PIP and command.call.subcommand in INSTALLS:
         started = time.time()
     link, plan = node.link, node.plan
     is_offline = plan["is_offline"]
@@ -518,7 +518,7 @@ def _add_tool_variables(
     # REQUESTS_CA_BUNDLE makes pdm forget its client certificates. So if it has some, the variable
     # is removed again, unless the user had set it.
     has_user_bundle = bool(user_environ.get("REQUESTS_CA_BUNDLE"))
-    loses_certificates = command.tool.loses_certificates_with_ca_bundle and not has_user_bundle
+    loses_certificates = command.tool is PDM and not has_user_bundle
     if loses_certificates and has_own_certificates(command):
         del environ["REQUESTS_CA_BUNDLE"]
 

@@ -12,8 +12,10 @@ import time
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from dpip.base.errors import UsageError
+from dpip.base.files.text import text_of
 from dpip.base.system.children import run
-from dpip.client.command.command_files import ToolCommand, read_text
+from dpip.client.command.command_files import ToolCommand
 from dpip.client.proxy.blocked_pypi import mirror_hint
 from dpip.client.proxy.report import ProxyReport
 from dpip.client.run.failure import (
@@ -26,6 +28,7 @@ from dpip.client.run.node_session import NodeSession, NodeUse
 from dpip.client.run.tool_environment import open_node_session
 from dpip.tools import TOOLS, CommandLine, lock_files_of
 from dpip.tools.pip import without_cert_option
+from dpip.tools.poetry import POETRY
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
@@ -61,6 +64,13 @@ def run_through_node(
         node_use: How much `launch` depends on the node.
     """
     parsed = ToolCommand(command, Path.cwd(), os.environ)
+    for tool in TOOLS:
+        for path in tool.foreign_files(parsed):
+            raise UsageError(
+                f"{tool.name} would obey {path}, which another user has put into a folder that all"
+                " can write",
+                hint=f"move the project out of {path.parent}, or have that file removed",
+            )
     tool_variables = parsed.tool.variables  # The tool gets these with and without the node.
     # With `--cert`, pip would not trust the proxy. So the option becomes a variable.
     arguments, cert_variables = without_cert_option(command)
@@ -120,7 +130,8 @@ def _may_have_written_urls(
         return False
     # A lock file without the URLs of files still names each package's index. A snapshot answers for
     # any index, so that may be wrong.
-    return command.tool.lock_has_urls or report.has_snapshots
+    # poetry.lock has no URLs of files.
+    return command.tool is not POETRY or report.has_snapshots
 
 
 def _print_missing_commits(command: ToolCommand, report: ProxyReport) -> None:
@@ -141,4 +152,4 @@ def _run_behind_proxy(argv: Sequence[str], session: NodeSession) -> int:
 def _lock_texts(command: CommandLine) -> list[str] | None:
     """Return the contents of all files into which a command may write URLs; None if unknown."""
     paths = lock_files_of(command)
-    return None if paths is None else [*map(read_text, paths)]
+    return None if paths is None else [*map(text_of, paths)]

@@ -18,6 +18,7 @@ from filelock import FileLock, Timeout
 from dpip.base.errors import AlreadyRunning, DpipError, HomeNotWritable, NotRunning, UsageError
 from dpip.base.files import toml
 from dpip.base.files.output import OutputFile
+from dpip.base.files.text import read_text
 from dpip.features.mirror.answers import SYNC, WITHHELD_FILES
 from dpip.features.mirror.dependency_closure import find_closure
 from dpip.features.mirror.required import MirrorInputs, read_inputs
@@ -76,7 +77,7 @@ def read(home: Path) -> ConfiguredMirror:
     """Return the configuration of a home. Raises NoMirror, and UsageError naming the key."""
     path = Home(home).mirror_config
     try:
-        whole = toml.parse(path.read_text("utf-8"))
+        whole = toml.parse(read_text(path))
     except FileNotFoundError:
         raise NoMirror(f"no mirror configured in {home}") from None
     except (OSError, ValueError) as error:
@@ -84,10 +85,11 @@ def read(home: Path) -> ConfiguredMirror:
     table = whole.get("mirror")
     if not isinstance(table, dict) or len(whole) != 1:
         raise UsageError(f"{path}: it must have one table, [mirror]")
-    return _configured(home, table)
+    return parse(home, table)
 
 
-def _configured(home: Path, table: dict[str, Any]) -> ConfiguredMirror:
+def parse(home: Path, table: dict[str, Any]) -> ConfiguredMirror:
+    """Return a configuration with what its files ask for. Raises UsageError."""
     inputs = read_inputs(home / name for name in requirements_files(table))
     return ConfiguredMirror(parse_config(table, inputs.required), table, inputs)
 
@@ -98,7 +100,7 @@ def write(home: Path, table: dict[str, Any]) -> Path:
     A different previous one is kept as a backup. Raises UsageError for an invalid table, and
     HomeNotWritable.
     """
-    _configured(home, table)
+    parse(home, table)
     path = Home(home).mirror_config
     text = _edited(path, table)
     prepare(home)

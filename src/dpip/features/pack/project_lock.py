@@ -16,21 +16,23 @@ from msgspec.structs import replace
 from dpip.base.git.sources import LOCKED_COMMIT, GitSource, requirement_url
 from dpip.base.http.urls import index_root, local_path
 from dpip.features.pack.errors import CannotPack
+from dpip.projects.files import locked_packages
+from dpip.projects.reader import is_project
+from dpip.projects.uv import is_script
+from dpip.projects.without_builds import read_lock
+from dpip.projects.workspace import ProjectFolder
 from dpip.resolver import UserRequirement
-from dpip.resolver.inputs import PROJECT_FILE, ProjectFolder, is_project, is_script, sources_of
-from dpip.resolver.project_files import locked_packages
+from dpip.resolver.inputs import sources_of
 from dpip.resolver.search.facts import PackageSource, Requirement
-from dpip.resolver.without_builds import read_lock
 from dpip.tools import TOOLS
-from dpip.tools.files import read_toml
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
     from dpip.features.resolve.inputs import CommandInputs
+    from dpip.projects.without_builds import LockedPackage
     from dpip.resolver import IndexConfig, Pin, ResolveRequest
     from dpip.resolver.markers.environment import Target
-    from dpip.resolver.without_builds import LockedPackage
 
 
 class _Entry(NamedTuple):
@@ -55,7 +57,7 @@ class ProjectLock:
     def __init__(self, path: Path, given: CommandInputs) -> None:
         self.name = path.name
         self._text = given.files.text(path)
-        self._project = read_toml(path.with_name(PROJECT_FILE))
+        self._project = ProjectFolder(path.parent, given.files).document.data
         self._config = given.index_config
         self._overridden = given.overridden
         self.packages = locked_packages(path.name, self._text)

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
 
     from dpip.base.pip.options import PipSetting
-    from dpip.resolver.project.files import ProjectFiles
+    from dpip.projects.files import ProjectFiles
 
 _Choice = tuple[str, str]
 
@@ -128,6 +128,7 @@ def with_pip_settings(own: Inputs, pip: Inputs, of_command: Sequence[_Choice] = 
         no_build_isolation=own.no_build_isolation or pip.no_build_isolation,
         config_settings=pip.config_settings + own.config_settings,
         warnings=own.warnings + pip.warnings,
+        ignored=list(own.ignored),
     )
 
 

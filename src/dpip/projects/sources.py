@@ -7,10 +7,9 @@ The default index may have a stranger's package of the same name. So every entry
 from __future__ import annotations
 
 import os
-import re
+import threading
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
-from urllib.parse import quote, unquote
 
 from msgspec.structs import replace
 
@@ -19,22 +18,24 @@ from dpip.base.git.sources import requirement_url
 from dpip.base.packages.requires_python import RequiresPython
 from dpip.base.secrets.url_secrets import expand_variables
 from dpip.base.system.names import subdirectory_parts
+from dpip.projects.files import ProjectFiles
+from dpip.projects.pdm import PDM_PROJECTS
+from dpip.projects.poetry import POETRY_PROJECTS
+from dpip.projects.uv import UV_PROJECTS
+from dpip.projects.workspace import UV, ProjectFolder
+from dpip.resolver.config import SourceTree
 from dpip.resolver.formats import requirement
-from dpip.resolver.formats.pyproject import all_of
-from dpip.resolver.locations import check_fragment, file_url, relative_path
+from dpip.resolver.formats.pyproject import all_of, local_source
+from dpip.resolver.locations import check_fragment
 from dpip.resolver.names import normalize
-from dpip.resolver.project.indexes import declared_indexes
-from dpip.resolver.project.workspace import UV, ProjectFolder
 from dpip.resolver.search.facts import PackageSource
-from dpip.tools import uv
-from dpip.tools.pdm import PDM
-from dpip.tools.poetry import POETRY
+from dpip.tools.files import PROJECT_FILE
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 
+    from dpip.projects.model import NamedIndex
     from dpip.resolver.formats.toml_document import Keys, TomlDocument
-    from dpip.resolver.project.indexes import DeclaredIndex
 
 _SOURCES = (*UV, "sources")
 _POETRY = ("tool", "poetry")
@@ -46,8 +47,6 @@ UV_SOURCE_KEYS = {
     "workspace": {"editable"},
 }
 """The kinds of uv's sources, with the keys that they may have besides marker, extra and group."""
-_PROJECT_ROOT = re.compile(r"(?:\{root:uri\}|(?:file:/*)?\$\{PROJECT_ROOT\})/*(.*)")
-"""How hatch, and pdm and uv, write a path in the project as a URL."""
 
 
 def sources_of_project(
@@ -57,48 +56,50 @@ def sources_of_project(
 
     A source for an extra has `extra == …` in its marker. One for a dependency group is left out
     unless that is among `groups`. Raises BadProject.
-
-    Args:
-        project: The folder of the project, with its parsed pyproject.toml.
-        environ: The environment variables of the command.
-        groups: The normalized names of the dependency groups in use.
     """
     root = project.root
-    sources: list[PackageSource] = []
-    taken: set[str] = set()
-    for owner in dict.fromkeys((project, root)):
-        table = owner.document.get(dict, *_SOURCES)
-        for name in table:
-            if normalize(name) not in taken:
-                sources += _uv_sources(owner, name, project, groups)
-        taken.update(map(normalize, table))
-    origin = root.document.origin((*UV, "workspace")) if root.members else ""
-    members = (_member(each, origin) for name, each in root.members.items() if name not in taken)
-    return [*sources, *members, *_poetry_sources(project), *_pdm_sources(project.document, environ)]
+    own = [] if project is root else _uv_sources_in(project, project, groups)
+    # The root's sources are the same for all members, except one that declares indexes itself.
+    key = project.folder if project.document.find(*UV, "index") else root.folder, frozenset(groups)
+    if key not in root.inherited_sources:
+        inherited = _uv_sources_in(root, project, groups)
+        taken = set(map(normalize, root.document.get(dict, *_SOURCES)))
+        origin = root.document.origin((*UV, "workspace")) if root.members else ""
+        inherited += (_member(x, origin) for name, x in root.members.items() if name not in taken)
+        root.inherited_sources[key] = inherited
+    hidden = (
+        set() if project is root else set(map(normalize, project.document.get(dict, *_SOURCES)))
+    )
+    inherited = [each for each in root.inherited_sources[key] if each.name not in hidden]
+    return [*own, *inherited, *_poetry_sources(project), *_pdm_sources(project, environ)]
 
 
-def local_source(source: PackageSource, folder: Path, path: str) -> PackageSource:
-    """Return a source with the URL of a path, which is relative to a folder."""
-    if path.startswith("file:"):
-        return replace(source, url=path, written=path)
-    absolute = folder / path
-    written = path if Path(path).is_absolute() else relative_path(absolute, Path.cwd())
-    return replace(source, url=file_url(absolute), written=written)
+def _uv_sources_in(
+    owner: ProjectFolder, project: ProjectFolder, groups: Collection[str]
+) -> list[PackageSource]:
+    names = owner.document.get(dict, *_SOURCES)
+    return [source for name in names for source in _uv_sources(owner, name, project, groups)]
 
 
-def located(source: PackageSource, folder: Path, environ: Mapping[str, str]) -> PackageSource:
-    """Return a source with its real URL: one of a project may be relative, or have variables."""
-    location, mark, fragment = source.url.partition("#")
-    if match := _PROJECT_ROOT.fullmatch(location):
-        location = match[1]
-    elif re.match(r"[\w+.-]+:/|\$", location):
-        return replace(source, url=expand_variables(source.url, environ), written=source.url)
-    local = local_source(source, folder, unquote(location.removeprefix("file:")))
-    if not fragment:
-        return local
-    # Only a URL can have a fragment.
-    written = local.url if Path(local.written).is_absolute() else f"file:{quote(local.written)}"
-    return replace(local, url=local.url + mark + fragment, written=written + mark + fragment)
+class TreeReader:
+    """`IndexConfig.read_tree` for one resolution, in which each workspace is read once."""
+
+    def __init__(self) -> None:
+        self._files: dict[Path | None, ProjectFiles] = {}
+        # Otherwise the threads of the members would all begin to read the workspace.
+        self._lock = threading.Lock()
+
+    def __call__(self, tree: SourceTree, inside: Path | None) -> SourceTree:
+        """Return a tree with its name, version and sources. Raises UsageError."""
+
+        def sources(environ: Mapping[str, str]) -> list[PackageSource]:
+            with self._lock:
+                return sources_of_project(project, environ)
+
+        with self._lock:
+            files = self._files.setdefault(inside, ProjectFiles(inside=inside))
+            project = ProjectFolder(tree.folder, files, top=tree.top)
+        return SourceTree(project.folder, tree.top, project.name, project.version, sources)
 
 
 def _member(project: ProjectFolder, origin: str) -> PackageSource:
@@ -158,11 +159,11 @@ def _uv_source(
             member_source, marker=source.marker, editable=entry.get("editable") is not False
         )
     if kind == "index":
-        own_file = project.files.document(project.root.folder / "uv.toml")
+        own_file = project.root.folder / "uv.toml"
         declared = [
-            *declared_indexes(project.document, tools=[uv.UV]),
-            *declared_indexes(project.root.document, tools=[uv.UV]),
-            *declared_indexes(own_file, "uv.toml"),
+            *UV_PROJECTS.declared(Path(PROJECT_FILE), project.document.data),
+            *UV_PROJECTS.declared(Path(PROJECT_FILE), project.root.document.data),
+            *UV_PROJECTS.declared(own_file, project.files.document(own_file).data),
         ]
         return _on_index(source, document.get(str, *keys, kind), declared)
     return _direct(source, owner, keys)
@@ -197,7 +198,7 @@ def _direct(source: PackageSource, owner: ProjectFolder, keys: Keys) -> PackageS
     )
 
 
-def _on_index(source: PackageSource, name: str, declared: Iterable[DeclaredIndex]) -> PackageSource:
+def _on_index(source: PackageSource, name: str, declared: Iterable[NamedIndex]) -> PackageSource:
     named = (each for each in declared if each.name.lower() == name.lower())
     index = next(named, None)
     if index is None:
@@ -244,14 +245,18 @@ def _poetry_source(project: ProjectFolder, name: str, keys: Keys) -> PackageSour
     source = replace(source, marker=_checked_marker(document, keys, *markers))
     if is_direct:
         return _direct(source, project, keys)
-    return _on_index(source, index, declared_indexes(document, tools=[POETRY]))
+    return _on_index(source, index, POETRY_PROJECTS.declared(Path(PROJECT_FILE), document.data))
 
 
-def _pdm_sources(document: TomlDocument, environ: Mapping[str, str]) -> Iterator[PackageSource]:
-    for index in declared_indexes(document, tools=[PDM]):
-        for keys, pattern in document.items(str, *index.keys, "include_packages"):
+def _pdm_sources(project: ProjectFolder, environ: Mapping[str, str]) -> Iterator[PackageSource]:
+    document, path = project.document, project.folder / PROJECT_FILE
+    for row, _ in document.items(dict, *PDM_PROJECTS.index_tables[PROJECT_FILE]):
+        declared = PDM_PROJECTS.declared(path, document.data)
+        if not (project.top or document.find(*row, "url")):
+            declared = list(PDM_PROJECTS.indexes(path, environ or os.environ).declared)
+        for keys, pattern in document.items(str, *row, "include_packages"):
             source = PackageSource(normalize(pattern), document.origin(keys))
-            source = _on_index(source, index.name, [index])
+            source = _on_index(source, document.get(str, *row, "name"), declared)
             yield replace(
                 source, index=expand_variables(source.index, environ), written=source.index
             )
