@@ -85,6 +85,7 @@ class Home:
 
     config = _SharedEntry("config.toml")
     mirror_config = _SharedEntry("mirror.toml")
+    mirror_inputs = _SharedEntry("mirror-inputs")
     owner_key = _SharedEntry("owner.key")
     sign_in = _SharedEntry("sign-in")
     """A person's refresh token, see `dpip.features.identity.client.stored`."""

@@ -349,7 +349,8 @@ class Settings(NamedTuple):
     """Maximum size of a wheel, a source distribution or a page. Pages never exceed 256MiB."""
     deduplicate: Deduplication = ""
     """Store new packages as chunks that releases share, which takes processor time: on, off, or how
-    much of them to keep as complete files too (on means 2GiB). Default: on only for a mirror."""
+    much of them to keep as complete files too (on means 2GiB). By default only a mirror does it,
+    and only with the packages beyond those 2GiB."""
     store_size: OptionalSize = None
     """Maximum disk space for all packages, such as 50GB; 0 means no limit. Default: a tenth of the
     disk, but at least 10GB; on a server, until four fifths of the disk are full."""

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from functools import partial
 from pathlib import Path
 
 from tests.lib.fixture_index import FixtureIndex
@@ -15,7 +14,9 @@ from dpip.features.mirror.dependency_closure import find_closure
 from dpip.features.mirror.sync.queue import Coverage
 from dpip.features.mirror.sync.sync import SyncLimits, SyncRound
 
-closure_without_rules = partial(find_closure, withheld=lambda _name, _files: ())
+
+def closure_without_rules(*arguments):
+    return find_closure(*arguments, withheld=lambda _name, _files: ())[:2]
 
 
 def sync(home: Path, index: FixtureIndex) -> tuple[SyncRound, Coverage]:

@@ -86,7 +86,7 @@ def test_an_archive_can_stay_whole(tmp_path: Path) -> None:
         ("", False, 2**31, True),
         ("on", False, 2**31, False),
         ("0B", False, 0, False),
-        ("", True, 2**31, False),
+        ("", True, 2**31, True),
         ("500MB", True, 500 * 10**6, False),
         ("off", True, 2**31, True),
     ],
@@ -99,6 +99,7 @@ def test_mirrors_split_archives_and_others_if_set(
     settings = Settings(home=tmp_path, deduplicate=setting)
     assert arguments(settings, 0)[1] == str(hot_size)
     assert ("whole" in arguments(settings, 0)) is whole
+    assert ("split-cold" in arguments(settings, 0)) is (not whole or (is_mirror and not setting))
 
 
 def several(home: Path, count: int) -> dict[str, bytes]:

@@ -28,16 +28,21 @@ from dpip.cli import setting_conflicts
 from dpip.cli.arguments import add_json, seconds, size
 from dpip.cli.commands.config import apply
 from dpip.cli.output import Progress, print_result
+from dpip.cli.questions import add_yes, require_consent
 from dpip.cli.streams import print_summary
 from dpip.client.node.options import index_url_and_offline
 from dpip.client.node.own_urls import own_urls
 from dpip.client.node.servers import note_only_here, warn_that_members_ignore_mirror_rules
 from dpip.client.settings_file import change
-from dpip.features.mirror import mirror
+from dpip.client.setup.record import SetupRecord
+from dpip.features.mirror import input_copies, mirror
+from dpip.features.mirror.rules.config import requirements_files
 from dpip.features.mirror.sync import queue
 from dpip.features.mirror.sync.sync import SyncLimits
 from dpip.features.mirror.sync_node import node_for_sync
 from dpip.features.published.own_index import head_status
+from dpip.home import Home
+from dpip.store.catalog.tombstones import Reason
 from dpip.store.databases import Databases
 
 if TYPE_CHECKING:
@@ -126,6 +131,7 @@ def _init_arguments(init: argparse.ArgumentParser) -> None:
     init.add_argument(
         "--latest", type=int, metavar="N", help="Include only the newest N releases of a project"
     )
+    add_yes(init, "before a data directory that serves installs becomes a mirror")
     init.add_argument("--no-prereleases", action="store_true", help="Exclude pre-releases")
     init.add_argument("--no-sdists", action="store_true", help="Exclude source distributions")
     init.add_argument(
@@ -171,7 +177,16 @@ def _init(config: Settings, args: argparse.Namespace) -> int:
         setting_conflicts.check(config.home, "index_url", args.index_url)
     configured = mirror.parse(config.home, given)
     _refuse_other_indexes(configured, config)
+    if (args.allow or args.requirements) and _serves_installs(Home(config.home)):
+        require_consent(
+            args,
+            f"{config.home} serves your installs. As a mirror, it refuses all packages that its"
+            " rules do not allow, and has no size limit, until you delete its mirror.toml. To keep"
+            " the two apart, add --home DIR",
+            "Make it a mirror?",
+        )
     path = mirror.write(config.home, given)
+    input_copies.save(Home(config.home), configured.inputs.texts)
     if args.index_url:
         apply(config.home, "index_url", change(config.home, "index_url", args.index_url))
     for line in configured.inputs.warnings:
@@ -185,6 +200,18 @@ def _init(config: Settings, args: argparse.Namespace) -> int:
     sys.stdout.write(f"{path}\n")
     print_summary("Wrote the rules of the mirror; `dpip mirror sync` fills it")
     return 0
+
+
+def _serves_installs(home: Home) -> bool:
+    """Return whether a home that is no mirror has been set up, or has packages."""
+    if home.mirror_config.exists():
+        return False
+    if SetupRecord.of(home.root).files:
+        return True
+    if not home.catalog.exists():
+        return False
+    with Databases(home.root) as databases:
+        return databases.catalog.totals()["archives"] > 0
 
 
 def _refuse_other_indexes(configured: mirror.ConfiguredMirror, config: Settings) -> None:
@@ -252,7 +279,11 @@ def _one_round(config: Settings, limits: SyncLimits, args: argparse.Namespace) -
         done, covered = mirror.sync(config, node, limits=limits, progress=show)
     for problem in done.problems:
         sys.stderr.write(f"warning: {problem}\n")
-    for pattern in mirror.read(config.home).selection.patterns_without_dependencies:
+    configured = mirror.read(config.home)
+    for name in requirements_files(configured.table):
+        if not (config.home / name).exists():
+            sys.stderr.write(f"warning: {name} is gone, so its copy from an earlier sync counts\n")
+    for pattern in configured.selection.patterns_without_dependencies:
         sys.stderr.write(
             f"warning: the dependencies of the projects that {pattern!r} selects are not mirrored;"
             " name those projects\n"
@@ -264,10 +295,14 @@ def _one_round(config: Settings, limits: SyncLimits, args: argparse.Namespace) -
     answer = {"round": asdict(done), "unknown_projects": unknown, **_answer(covered)}
     files = f"{counted(done.files, 'file')} ({format_size(done.bytes)})"
     downloaded = files if done.files else "nothing"
-    updated = f"Updated {counted(done.done, 'project')}, downloaded {downloaded}"
-    lines = [updated if done.done or done.files else "Nothing has changed", *_lines(covered)]
+    updated = f"Updated {counted(done.changed, 'project')}, downloaded {downloaded}"
     if done.from_peers:
-        lines[0] += f"; {done.from_peers} from peers, {format_size(done.bytes_saved)} saved"
+        updated += f"; {done.from_peers} from peers, {format_size(done.bytes_saved)} saved"
+    lines = [updated if done.changed or done.files else "Nothing has changed"]
+    lines += (f"  {change}" for change in done.changes)
+    if (more := done.changed - len(done.changes)) > 0:
+        lines.append(f"  and {more:,} more")
+    lines += _lines(covered)
     _add_head(config, answer, lines)
     print_result(answer, *lines, as_json=args.json, is_prose=True)
     return 0 if covered.complete and not done.problems else 1
@@ -329,7 +364,10 @@ def _answer(covered: Coverage) -> dict[str, Any]:
 
 def _lines(covered: Coverage) -> list[str]:
     missing = covered.files - covered.stored
-    gone = ", ".join(f"{count} {reason}" for reason, count in covered.gone.items())
+    gone = ", ".join(
+        f"{count:,} {'outside the rules' if reason == Reason.FILTERED else reason}"
+        for reason, count in covered.gone.items()
+    )
     health = "complete" if covered.complete else "incomplete"
     projects = counted(covered.projects, "project")
     if covered.late or covered.failing:
@@ -341,4 +379,4 @@ def _lines(covered: Coverage) -> list[str]:
             f", {missing:,} missing (at least {format_size(covered.size - covered.stored_size)})"
         )
     lines = [f"{health}: {projects}", files]
-    return [*lines, f"gone: {gone}"] if gone else lines
+    return [*lines, f"no longer listed: {gone} (see `dpip store gc`)"] if gone else lines

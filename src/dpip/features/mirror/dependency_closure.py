@@ -4,6 +4,9 @@ The projects of a mirror need not be compatible with each other, so each one is 
 for every Python and platform. If the mirror keeps the newest N releases, each of them is resolved.
 Where there is no wheel, the requirements of the build are dependencies too.
 
+uv and poetry lock for all platforms, so they also need what only another platform requires, such as
+colorama. That is mirrored too if it is pure Python. Anything else may have gigabytes, and is named.
+
 The resolver may build source archives, so it never sees a file that is denied, blocked or in
 cooldown.
 """
@@ -14,7 +17,7 @@ import contextlib
 import time
 from itertools import product
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from msgspec import structs
 
@@ -45,7 +48,7 @@ if TYPE_CHECKING:
 
     from dpip.features.mirror.rules.config import MirrorConfig
     from dpip.features.mirror.rules.scope import Closure
-    from dpip.resolver import Pin
+    from dpip.resolver import Pin, Solution
     from dpip.resolver.markers.environment import Target
     from dpip.resolver.search.facts import Requirement
     from dpip.settings import Settings
@@ -54,14 +57,24 @@ if TYPE_CHECKING:
     """The name, the SHA-256 and the upload time of each file of a project."""
 
 
+class Dependencies(NamedTuple):
+    """What `find_closure` has found."""
+
+    closure: Closure
+    problems: list[str]
+    """A message for each project that cannot be resolved."""
+    elsewhere: dict[str, str]
+    """The projects that only another platform needs and that are left out, with that platform."""
+
+
 def find_closure(
     settings: Settings,
     config: MirrorConfig,
     installs: Sequence[Inputs] = (),
     *,
     withheld: Callable[[str, Files], Collection[str]],
-) -> tuple[Closure, list[str]]:
-    """Return the dependencies of a mirror, and a message for each that cannot be resolved.
+) -> Dependencies:
+    """Return the dependencies of a mirror, by upstream's present pages.
 
     It resolves on the upstream of a home, with a cache in the home, which may take minutes.
     Projects with other sources are never requested from upstream, not even by a build.
@@ -86,18 +99,49 @@ def find_closure(
     engine = Resolver(places, ResolveCache(directory / FILE_NAME), directory, time.time())
     engine.transport.patience = Patience()
     with contextlib.closing(engine):
-        closure, problems = _find(engine, config, installs, routes)
-        if problems and engine.confirm_pages():
-            return _find(engine, config, installs, routes)
-        return closure, problems
+        found = _find(engine, config, installs, routes)
+        # The sync asks for each page, and would get a release that a cached one lacks.
+        return _find(engine, config, installs, routes) if engine.confirm_pages() else found
 
 
 def _find(
     engine: Resolver, config: MirrorConfig, installs: Sequence[Inputs], routes: Routes
-) -> tuple[Closure, list[str]]:
-    targets = list(_targets(config.filters.pythons, config.filters.platforms))
-    releases = config.filters.latest or 1
+) -> Dependencies:
+    pythons, platforms = config.filters.pythons, config.filters.platforms
+    pins, problems = _resolve(engine, config, installs, routes, [*_targets(pythons, platforms)])
     chosen: dict[str, set[str]] = {}
+    for pin in pins:
+        chosen.setdefault(pin.name, set()).add(pin.file.filename)
+    needed_here, elsewhere = set(chosen), {}
+    for platform in (name for name in PLATFORM_FAMILIES if name not in (platforms or ())):
+        targets = [*_targets(pythons, [platform])]
+        # Where a project has no solution, no tool locks anything for it.
+        for pin in _resolve(engine, config, installs, routes, targets, with_builds=False)[0]:
+            if pin.name in needed_here:
+                continue
+            if pin.file.filename.endswith("-none-any.whl"):
+                chosen.setdefault(pin.name, set()).add(pin.file.filename)
+            else:
+                elsewhere.setdefault(pin.name, platform)
+    return Dependencies(
+        {name: frozenset(files) for name, files in chosen.items()},
+        problems,
+        {name: platform for name, platform in elsewhere.items() if name not in chosen},
+    )
+
+
+def _resolve(
+    engine: Resolver,
+    config: MirrorConfig,
+    installs: Sequence[Inputs],
+    routes: Routes,
+    targets: Sequence[tuple[str, Target]],
+    *,
+    with_builds: bool = True,
+) -> tuple[list[Pin], list[str]]:
+    """Return all pins for some environments, and why some projects have none."""
+    releases = config.filters.latest or 1
+    chosen: list[Pin] = []
     problems: list[str] = []
     built: set[tuple[str, str]] = set()
     # Upstream may have a stranger's package under the name of a local project.
@@ -106,8 +150,8 @@ def _find(
     def add(pins: Iterable[Pin], name: str, environment: Target) -> None:
         for pin in (pin for pin in pins if not pin.url):
             filename = pin.file.filename
-            chosen.setdefault(pin.name, set()).add(filename)
-            if pin.file.kind != "wheel" and (filename, name) not in built:
+            chosen.append(pin)
+            if with_builds and pin.file.kind != "wheel" and (filename, name) not in built:
                 built.add((filename, name))
                 if (needed := _build_pins(engine, pin, environment, excluded)) is None:
                     problems.append(f"no solution for the build of {filename} on {name}")
@@ -135,14 +179,16 @@ def _find(
         for name, environment in targets:
             if not environment.matches(given.requirement.marker):
                 continue
-            answers = list(
-                _answers(engine, within_versions(given), environment, releases, excluded)
-            )
-            if not answers:
-                problems.append(f"no solution for {root} on {name}")
-            for pins in answers:
-                add(pins, name, environment)
-    return {name: frozenset(files) for name, files in chosen.items()}, problems
+            wanted = within_versions(given)
+            for number, outcome in enumerate(
+                _outcomes(engine, wanted, environment, releases, excluded)
+            ):
+                if not isinstance(outcome, Impossible):
+                    add(outcome.pins, name, environment)
+                elif number == 0:
+                    why = " ".join(outcome.explanation.lines)
+                    problems.append(f"no solution for {root} on {name}: {why}")
+    return chosen, problems
 
 
 def _build_pins(
@@ -159,17 +205,17 @@ def _build_pins(
     return None if isinstance(outcome, Impossible) else outcome.pins
 
 
-def _answers(
+def _outcomes(
     engine: Resolver, root: UserRequirement, environment: Target, releases: int, excluded: Set[str]
-) -> Iterator[tuple[Pin, ...]]:
-    """Yield the dependencies of a project's newest releases."""
+) -> Iterator[Solution | Impossible]:
+    """Yield the dependencies of a project's newest releases, until there are no more."""
     wanted = root
     for _ in range(releases):
         alone = Inputs([wanted], excluded=sorted(excluded - {root.requirement.name}))
         outcome = engine.solve(to_request(alone, environment))
+        yield outcome
         if isinstance(outcome, Impossible):
             return
-        yield outcome.pins
         [version] = [pin.version for pin in outcome.pins if pin.name == root.requirement.name]
         # A version with a local part, such as 2.0+cpu, is invalid after "<".
         public, has_local, _ = version.partition("+")

@@ -7,7 +7,9 @@ from __future__ import annotations
 
 import contextlib
 import json
+import math
 import sys
+import time
 from dataclasses import dataclass, replace
 from fnmatch import fnmatchcase
 from functools import partial
@@ -19,6 +21,7 @@ from dpip.base.errors import AlreadyRunning, DpipError, HomeNotWritable, NotRunn
 from dpip.base.files import toml
 from dpip.base.files.output import OutputFile
 from dpip.base.files.text import read_text
+from dpip.features.mirror import input_copies, leaving
 from dpip.features.mirror.answers import SYNC, WITHHELD_FILES
 from dpip.features.mirror.dependency_closure import find_closure
 from dpip.features.mirror.required import MirrorInputs, read_inputs
@@ -38,11 +41,12 @@ from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store.databases import Databases
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Iterator
+    from collections.abc import Callable, Collection, Iterator, Mapping
     from pathlib import Path
 
     from dpip.features.mirror.dependency_closure import Files
     from dpip.features.mirror.rules.config import MirrorConfig
+    from dpip.features.mirror.rules.scope import Closure
     from dpip.features.mirror.sync.queue import Coverage
     from dpip.ipc.admin import Admin
     from dpip.settings import Settings
@@ -52,6 +56,8 @@ BEFORE = ".toml.before"
 """Suffix of the previous configuration after `dpip mirror init`."""
 CLOSURE = "closure"
 """Key of the last resolved dependencies in the catalog."""
+CLOSURE_RULES = "rules of the closure"
+"""Key of the fingerprint of the rules for which they were resolved."""
 LAST_SYNC = "last sync"
 """Key in the catalog of the fingerprint of the rules at the last sync, with its problems."""
 
@@ -90,7 +96,9 @@ def read(home: Path) -> ConfiguredMirror:
 
 def parse(home: Path, table: dict[str, Any]) -> ConfiguredMirror:
     """Return a configuration with what its files ask for. Raises UsageError."""
-    inputs = read_inputs(home / name for name in requirements_files(table))
+    inputs = read_inputs(
+        input_copies.located(Home(home), name) for name in requirements_files(table)
+    )
     return ConfiguredMirror(parse_config(table, inputs.required), table, inputs)
 
 
@@ -145,9 +153,12 @@ def scope_of(configured: ConfiguredMirror, catalog: Catalog) -> MirrorScope:
     """Return the scope of the mirror, with the last resolved dependencies."""
     mark = catalog.get_mark(CLOSURE) if configured.selection.with_dependencies else None
     closure = decode_closure(mark) if mark else {}
+    return MirrorScope(configured.selection, closure, _fingerprint(configured, closure))
+
+
+def _fingerprint(configured: ConfiguredMirror, closure: Closure) -> str:
     table = {key: value for key, value in configured.table.items() if key != "publish"}
-    rules = fingerprint(table, list(configured.inputs.texts.values()), closure)
-    return MirrorScope(configured.selection, closure, rules)
+    return fingerprint(table, list(configured.inputs.texts.values()), closure)
 
 
 class LiveScope:
@@ -233,9 +244,11 @@ def sync(
     down.
     """
     configured = read(settings.home)
+    input_copies.save(Home(settings.home), configured.inputs.texts)
     with Databases(settings.home) as databases:
-        problems = _store_closure(settings, node, configured, databases.catalog)
+        problems, notes = _store_closure(settings, node, configured, databases.catalog)
         done = _sync_in_node(node, limits, progress)
+        sys.stderr.writelines(f"note: {note}\n" for note in notes)
         problems += _without_usable_release(node, configured.selection, databases.catalog)
         done.problems += problems
         last_sync = [scope_of(configured, databases.catalog).fingerprint, done.problems]
@@ -306,27 +319,35 @@ def _without_usable_release(node: Admin, selection: MirrorConfig, catalog: Catal
 
 def _store_closure(
     settings: Settings, node: Admin, configured: ConfiguredMirror, catalog: Catalog
-) -> list[str]:
-    """Resolve and store the dependencies of a mirror's projects; return error messages.
+) -> tuple[list[str], list[str]]:
+    """Resolve and store the dependencies of a mirror's projects; return error messages and notes.
 
     If resolving fails, even for one project, the last resolved dependencies stay.
     """
     if not configured.selection.with_dependencies:
-        return []
+        return [], []
     try:
-        closure, problems = find_closure(
+        closure, problems, elsewhere = find_closure(
             settings,
             configured.selection,
             configured.inputs.installs,
             withheld=partial(_withheld, node),
         )
     except DpipError as error:
-        return [f"dependencies: {error.message}"]
-    if problems:
-        before = scope_of(configured, catalog).closure
-        closure = {
-            **before,
-            **{name: files.union(before.get(name, ())) for name, files in closure.items()},
-        }
-    catalog.set_mark(CLOSURE, encode_closure(closure)).result()
-    return problems
+        return [f"dependencies: {error.message}"], []
+    before, rules = scope_of(configured, catalog).closure, _fingerprint(configured, {})
+    # What the owner's own change has dropped goes at once.
+    keep = configured.selection.keep if catalog.get_mark(CLOSURE_RULES) == rules else 0.0
+    keep = math.inf if problems else keep
+    closure = leaving.with_leavers(catalog, before, closure, time.time(), keep)
+    catalog.set_mark(CLOSURE, encode_closure(closure))
+    catalog.set_mark(CLOSURE_RULES, rules).result()
+    return problems, [_about_other_platforms(elsewhere)] if elsewhere else []
+
+
+def _about_other_platforms(elsewhere: Mapping[str, str]) -> str:
+    names, platforms = ", ".join(sorted(elsewhere)), ", ".join(sorted({*elsewhere.values()}))
+    return (
+        f"uv and poetry lock for all platforms, and will lack {names}; to mirror those, add"
+        f" {platforms} to `platforms` in mirror.toml"
+    )

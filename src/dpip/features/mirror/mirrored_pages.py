@@ -7,11 +7,14 @@ the rules have changed, upstream is asked for the whole page again.
 
 from __future__ import annotations
 
+import asyncio
 import logging
+import time
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
+from dpip.features.mirror import leaving
 from dpip.simple.model import ProjectEntry
 from dpip.simple.page import PageStep, StepReason
 from dpip.simple.repository import ProjectDenied, ProjectExcluded
@@ -54,11 +57,11 @@ class MirroredPages:
             # A page that other rules have filtered is requested whole, even if none exist now.
             rules, etag = _split(known.etag)
             known = replace(known, etag=etag) if rules == _fingerprint(scope) else None
-        return _filtered(scope, name, await self._upstream.fetch(name, known))
+        return await self._filtered(scope, name, await self._upstream.fetch(name, known))
 
     async def filter_page(self, name: str, fetched: Fetched) -> Fetched:
         """Apply the rules to a page from another source, such as a peer."""
-        return _filtered(self._scope_with(name), name, fetched)
+        return await self._filtered(self._scope_with(name), name, fetched)
 
     def is_current(self, etag: str | None) -> bool:
         """Return whether a page was stored with the current rules, or without rules."""
@@ -85,6 +88,22 @@ class MirroredPages:
         for entry in stored_projects(self._catalog):
             yield entry
 
+    async def _filtered(self, scope: MirrorScope | None, name: str, fetched: Fetched) -> Fetched:
+        if scope is None:
+            return fetched
+        if scope.fingerprint:
+            etag = f"{_MARK}{scope.fingerprint} {fetched.validators.etag or ''}"
+            fetched = replace(fetched, validators=replace(fetched.validators, etag=etag))
+        if (whole := fetched.project) is None:
+            return fetched
+        page = replace(whole, name=name)
+        staying = await asyncio.to_thread(leaving.on_page, self._catalog, scope, page, time.time())
+        project, left_out = scope.filter_page(page, staying)
+        step = PageStep(
+            whole, project, lambda _, file: StepReason("mirror", left_out[file], RULES_HINT)
+        )
+        return replace(fetched.after(step), left_out=left_out)
+
     def _scope_with(self, name: str) -> MirrorScope | None:
         """Return the current rules. Raises ProjectExcluded if they exclude a project."""
         scope = self._scope()
@@ -102,21 +121,6 @@ def stored_projects(catalog: Catalog) -> Iterator[ProjectEntry]:
             if source == DEFAULT_SOURCE:
                 yield ProjectEntry(name, serial)
         last = rows[-1][0]
-
-
-def _filtered(scope: MirrorScope | None, name: str, fetched: Fetched) -> Fetched:
-    if scope is None:
-        return fetched
-    if scope.fingerprint:
-        etag = f"{_MARK}{scope.fingerprint} {fetched.validators.etag or ''}"
-        fetched = replace(fetched, validators=replace(fetched.validators, etag=etag))
-    if fetched.project is None:
-        return fetched
-    project, left_out = scope.filter_page(replace(fetched.project, name=name))
-    step = PageStep(
-        fetched.project, project, lambda _, file: StepReason("mirror", left_out[file], RULES_HINT)
-    )
-    return replace(fetched.after(step), left_out=left_out)
 
 
 def _fingerprint(scope: MirrorScope | None) -> str:

@@ -36,7 +36,7 @@ from dpip.features.published.publish import Publisher, project_change
 from dpip.home import Home
 from dpip.ipfs import ipns
 from dpip.ipfs.errors import NotFound
-from dpip.store.archives.content_store import ipfs_errors, opened
+from dpip.store.archives.content_store import ipfs_errors, opened, splits_archives
 from dpip.store.archives.pin_names import PUBLISHED, UNLISTED
 from dpip.store.databases import Databases
 
@@ -124,7 +124,7 @@ def publish(
         exits = HomeExits(settings, databases, archives)
 
         def changes() -> Iterator[ProjectChange]:
-            split = settings.deduplicate != "off"
+            split = splits_archives(settings)
             yield from _changes(databases, archives, exits, publisher, progress, split=split)
             # Last, because the node may have stored other files meanwhile. Nothing is signed yet.
             publisher.is_confidential = exits.sharing.is_restricted()

@@ -13,7 +13,7 @@ It gets them in this order:
 
 1. A download puts the complete file into `files`. The block store does not know it yet (`new`).
 2. `add` makes the UnixFS file and the recipe, and pins them. An archive that cannot be split
-   gets no recipe, and stays complete.
+   gets no recipe, and stays complete. The recipe may also be left to `split`.
 3. When space is short, `size_limit.trim` verifies the recipe and deletes the complete file.
 4. `open` rebuilds the complete file when somebody wants it.
 5. `remove` forgets the archive, and the next garbage collection deletes its blocks.
@@ -264,16 +264,36 @@ class Archives:
         file = self.files.find(sha256)
         if file is None:
             raise NotFound(f"no archive {sha256}")
-        # Chunks would bring the content of a remote store back to the local disk.
-        split = split and not isinstance(self.files, SharedArchiveStore)
-        # Beside a file that is never deleted, they would only take more space.
-        split = split and not file.is_permanent
-        split = split and not self._is_secret(sha256)
         try:
-            return self._import(file, search, split=split, pins=True)
+            return self._import(file, search, split=split and self._may_split(file), pins=True)
         except FileNotFoundError as error:
             # It was deleted after `find`, or a remote store finds out only now that it is gone.
             raise NotFound(f"{file.filename} is gone: {error.strerror}") from None
+
+    def split(self, archive: Archive, search: Search | None = None) -> Archive:
+        """Give an archive its recipe, if it can have one; return its new record."""
+        whole, proved = self.whole(archive), Proved(self.store.index)
+        if whole is None or not self._may_split(whole):
+            return archive
+        try:
+            with whole.as_file() as path, Batch(self.store) as batch:
+                recipe = take_apart(view(path), batch.add, search=search, proved=proved)
+        except (InvalidArchive, FileNotFoundError):
+            return archive
+        with self.store.index.write() as db:
+            if self.find(archive.sha256) is not None:
+                proved.write(db)
+                cids = str(archive.root), str(archive.profile), str(recipe)
+                line = Added(archive.sha256, archive.filename, archive.size, *cids)
+                self.store.journal.write(line)
+                record(db, line, archive.used)
+        return self.find(archive.sha256) or archive
+
+    def _may_split(self, file: StoredArchive) -> bool:
+        # Chunks would bring the content of a remote store back to the local disk. And beside a
+        # file that is never deleted, they would only take more space.
+        is_kept_anyway = isinstance(self.files, SharedArchiveStore) or file.is_permanent
+        return not (is_kept_anyway or self._is_secret(file.sha256))
 
     def open(self, sha256: str) -> StoredArchive:
         """Return the complete file, rebuilt if necessary. Raises NotFound for an unknown archive.

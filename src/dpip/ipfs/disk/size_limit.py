@@ -23,6 +23,8 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
+from ..errors import Unwritable
+from ..recipes import Search
 from .archives import PIN
 from .compaction import compact
 from .garbage import GRACE, ReachableBlocks, collect, remove_unpinned
@@ -58,6 +60,7 @@ def trim(
     limit: int,
     *,
     keep: float = KEEP,
+    split: bool = False,
     stop: Callable[[], bool] = lambda: False,
 ) -> TrimResult:
     """Delete complete files that recipes can rebuild, the least recently used first.
@@ -67,19 +70,26 @@ def trim(
     Args:
         limit: Bytes that the remaining complete files may take. With 0, as many as possible go.
         keep: Seconds for which an archive stays after its last use.
+        split: Whether an archive without a recipe gets one when it is its turn to go.
         stop: Called between archives; returns True to end early.
     """
     present = sorted(archives.present(), key=lambda one: one.used)
     size = sum(one.size for one in present)
     dropped = freed = refused = 0
-    now = archives.store.clock()
-    for archive in present:
+    now, search = archives.store.clock(), Search()
+    for found in present:
         if size - freed <= limit or stop():
             break
+        if found.used > now - keep:
+            continue  # `Archives.open` has just returned it to somebody
+        archive = found
+        if archive.recipe is None and split:
+            try:
+                archive = archives.split(archive, search)
+            except Unwritable:
+                split = False  # On a full disk, those that have a recipe must still go.
         if archive.recipe is None:
             continue  # the complete file is the only copy
-        if archive.used > now - keep:
-            continue  # `Archives.open` has just returned it to somebody
         # A recipe needs a compressor that gives the same bytes as the one that made the archive. An
         # update of the system can change that, for example from zlib to zlib-ng.
         if not can_rebuild(archives.store, archive.sha256, archive.recipe):

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 from dpip.base.errors import DpipError
 from dpip.home import Home, disk_errors
 from dpip.node.maintenance.default_limit import limit_in_force, note_size
-from dpip.store.archives.content_store import hot_size_of, splits_archives
+from dpip.store.archives.content_store import hot_size_of, splits_archives, splits_cold_archives
 from dpip.store.archives.install_cache import InstallCache
 from dpip.store.archives.partial_files import size_of_partial_files
 from dpip.store.catalog.absences import MAX_ABSENCES
@@ -138,7 +138,8 @@ class StoreMaintenance:
 def arguments(settings: Settings, limit: int) -> list[str]:
     """Return the arguments of the worker."""
     sizes = [str(hot_size_of(settings)), str(limit)]
-    return [str(settings.home), *sizes, *([] if splits_archives(settings) else ["whole"])]
+    flags = {"whole": not splits_archives(settings), "split-cold": splits_cold_archives(settings)}
+    return [str(settings.home), *sizes, *(flag for flag, is_set in flags.items() if is_set)]
 
 
 async def _end(process: asyncio.subprocess.Process) -> None:

@@ -30,7 +30,9 @@ from dpip.store.catalog.absences import MAX_ABSENCES
 from dpip.store.databases import Databases
 
 
-def main(home: Path, hot_size: int, store_size: int, *, split: bool = True) -> int:
+def main(
+    home: Path, hot_size: int, store_size: int, *, split: bool = True, split_cold: bool = False
+) -> int:
     """Maintain the store of a home, and print the result as JSON; returns the exit code."""
     lower_priority()
     stopping: list[int] = []
@@ -55,6 +57,7 @@ def main(home: Path, hot_size: int, store_size: int, *, split: bool = True) -> i
                 hot_size,
                 limit=limit,
                 split=split,
+                split_cold=split_cold,
                 stop=lambda: bool(stopping),
             )
     except DpipError as error:
@@ -67,4 +70,5 @@ def main(home: Path, hot_size: int, store_size: int, *, split: bool = True) -> i
 
 if __name__ == "__main__":
     _, folder, *sizes = sys.argv[:4]
-    sys.exit(main(Path(folder), *map(int, sizes), split="whole" not in sys.argv[4:]))
+    at_once, if_cold = "whole" not in sys.argv[4:], "split-cold" in sys.argv[4:]
+    sys.exit(main(Path(folder), *map(int, sizes), split=at_once, split_cold=if_cold))

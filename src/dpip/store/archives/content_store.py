@@ -297,10 +297,14 @@ def owners_pins(archives: Archives) -> list[ContentPin]:
 
 
 def splits_archives(config: settings.Settings) -> bool:
-    """Return whether new archives are split into chunks: only mirrors do that by default."""
-    if config.deduplicate:
-        return config.deduplicate != "off"
-    return Home(config.home).mirror_config.is_file()
+    """Return whether new archives are split at once, so that peers can ask for chunks."""
+    return config.deduplicate not in {"", "off"}
+
+
+def splits_cold_archives(config: settings.Settings) -> bool:
+    """Return whether those beyond `hot_size_of` are split. Only mirrors do that by default."""
+    is_default_of_mirror = not config.deduplicate and Home(config.home).mirror_config.is_file()
+    return is_default_of_mirror or splits_archives(config)
 
 
 def hot_size_of(config: settings.Settings) -> int:
@@ -418,12 +422,13 @@ def maintain(
     *,
     limit: Limit | None = None,
     split: bool = True,
+    split_cold: bool = False,
     stop: Callable[[], bool] = lambda: False,
 ) -> MaintenanceResult:
     """Add new archives, keep at most `hot_size` bytes of complete files, and compact the packs.
 
     If the store exceeds `limit`, the least recently used archives are deleted. With `split=False`,
-    new archives stay complete, whatever `hot_size` is.
+    new archives stay complete: with `split_cold` until they exceed `hot_size`, or else for good.
 
     `stop` is checked between archives. This may take long, so run it in the background.
     """
@@ -433,7 +438,7 @@ def maintain(
         if isinstance(archives.files, SharedArchiveStore):
             # Uploads and deletions that an outage of the bucket has left undone.
             archives.files.catch_up(stop)
-        trimmed = disk.trim(archives, hot_size, stop=stop)
+        trimmed = disk.trim(archives, hot_size, split=split_cold, stop=stop)
         # Trimming loses nothing, because those files can be rebuilt. So it goes before the limit.
         freed = trimmed.freed
         if limit is not None and 0 < limit.size < disk.store_size(archives) and not stop():

@@ -9,6 +9,7 @@ from tests.cache.homes import Mirror
 from tests.features.mirror.follower import Follower
 
 from dpip.base.errors import DiskFull
+from dpip.features.mirror.sync.due import DISTRUST_AFTER
 from dpip.features.mirror.sync.queue import coverage
 from dpip.simple.model import Project
 from dpip.simple.repository import ProjectNotFound, UpstreamInvalid, UpstreamUnavailable
@@ -32,6 +33,25 @@ def test_second_sync_requests_nothing(follower: Follower) -> None:
     follower.sync()
     asked["/"] += 1
     assert follower.mirror.index.asked == asked
+
+
+@pytest.mark.parametrize("names", ["a", "ab"])
+def test_a_serial_that_never_changes_hides_no_release(follower: Follower, names: str) -> None:
+    """Pulp has the same one for all projects."""
+    for version in ("1.0", "2.0"):
+        for name in names:
+            follower.release(name, version, 10**9)
+        assert follower.sync().files == len(names)
+
+
+def test_a_release_that_the_list_has_missed_comes_within_a_week(follower: Follower) -> None:
+    follower.release("a", "1.0", 1)
+    follower.release("b", "1.0", 2)
+    follower.sync()
+    follower.release("b", "2.0", 2)
+    assert follower.sync().files == 0
+    follower.mirror.clock.time += DISTRUST_AFTER
+    assert follower.sync().changes == ["b: added 2.0"]
 
 
 def test_file_that_was_stored_just_before_a_kill_is_recorded(follower: Follower) -> None:
@@ -158,8 +178,8 @@ def test_empty_page_without_serial_is_refused(follower: Follower) -> None:
 
 
 def test_unstable_project_does_not_stop_the_sync(follower: Follower) -> None:
-    for name in "abcdef":
-        follower.release(name, "1.0", 1)
+    for serial, name in enumerate("abcdef", start=1):
+        follower.release(name, "1.0", serial)
     index = follower.mirror.index
     original = index.fetch
 

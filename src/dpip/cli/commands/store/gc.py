@@ -22,7 +22,13 @@ from dpip.ipfs import disk
 from dpip.ipfs.disk import GRACE, PIN, collect, compact
 from dpip.store import disk_reserve
 from dpip.store.archives import partial_and_metadata
-from dpip.store.archives.content_store import Limit, hot_size_of, left_for_archives, opened
+from dpip.store.archives.content_store import (
+    Limit,
+    hot_size_of,
+    left_for_archives,
+    opened,
+    splits_cold_archives,
+)
 from dpip.store.archives.install_cache import CacheSize, InstallCache
 from dpip.store.catalog import cached_metadata
 from dpip.store.catalog.tombstones import Reason
@@ -97,8 +103,7 @@ def run(args: argparse.Namespace) -> int:
     answer = asdict(result.unpinned) | {"dry_run": args.dry_run, "freed": result.freed}
     answer |= {"over_limit": [x.filename for x in result.over_limit], "size": result.store_size}
     answer["absences"] = result.absences
-    verb = "Would remove" if args.dry_run else "Removed"
-    print_result(answer, *_lines(result, verb), as_json=args.json)
+    print_result(answer, *_lines(result, is_dry_run=args.dry_run), as_json=args.json)
     return 0
 
 
@@ -110,28 +115,33 @@ def _collect(config: settings.Settings, args: argparse.Namespace) -> _Result:
         opened(config.home) as archives,
     ):
         size_limit = _size_limit(config)
-        kept, cleared = _trim_install_cache(config, args, size_limit, disk.store_size(archives))
+        before = disk.store_size(archives)
+        kept, cleared = _trim_install_cache(config, args, size_limit, before)
         unpinned, too_recent = _remove_unpinned(databases, archives, args, progress)
-        of_copies = _trim_copies(config, archives, args)
+        _trim_copies(config, archives, args)
         # After the archives, because the metadata of a project stays as long as any of its files.
         dropped, metadata = _trim_partial_and_metadata(
             databases, archives, args, size_limit, sum(kept) + sum(cleared)
         )
         limit = Limit(databases, left_for_archives(size_limit, kept.bytecode, metadata))
-        over, of_limit = _keep_limit(limit, archives, args, progress)
-        freed = 0 if args.dry_run else of_copies + sum(dropped) + of_limit + _compact(archives)
+        over = _keep_limit(limit, archives, args, progress)
+        if not args.dry_run:
+            _compact(archives)
         # Last, because on a full disk the catalog cannot change until there is room.
         absences = partial_and_metadata.trim_absences(databases, keep=0, dry_run=args.dry_run)
         if not args.dry_run:
             with contextlib.suppress(DiskFull):
                 cached_metadata.shrink(databases.catalog)
-        size = disk.store_size(archives) + sum(kept) + sum(partial_and_metadata.measure(databases))
+        after = disk.store_size(archives)
+        size = after + sum(kept) + sum(partial_and_metadata.measure(databases))
+    # Measured, because files share chunks: the sum of their sizes would be too large.
+    freed = 0 if args.dry_run else max(0, before - after) + sum(dropped) + sum(cleared)
     return _Result(unpinned, too_recent, over, cleared, dropped, absences, freed, size)
 
 
-def _compact(archives: Archives) -> int:
+def _compact(archives: Archives) -> None:
     with Progress("compacting", unit="B") as progress:
-        return compact(archives.store, progress=progress.show).freed
+        compact(archives.store, progress=progress.show)
 
 
 def _remove_unpinned(
@@ -168,27 +178,27 @@ def _remove_unpinned(
     return done, too_recent
 
 
-def _trim_copies(config: settings.Settings, archives: Archives, args: argparse.Namespace) -> int:
-    """Delete what can be made again from the store; return the bytes that were counted."""
+def _trim_copies(config: settings.Settings, archives: Archives, args: argparse.Namespace) -> None:
+    """Delete what can be made again from the store."""
     if args.dry_run:
-        return 0
+        return
     if args.cache:
         shutil.rmtree(Home(config.home).repositories, ignore_errors=True)
         _drop_cached_copies_of_uploads(archives)
-    return disk.trim(archives, hot_size_of(config)).freed
+    disk.trim(archives, hot_size_of(config), split=splits_cold_archives(config))
 
 
 def _keep_limit(
     limit: Limit, archives: Archives, args: argparse.Namespace, progress: Progress
-) -> tuple[list[Archive], int]:
-    """Delete the files that exceed the limit; return them, and the bytes that were freed."""
+) -> list[Archive]:
+    """Delete the files that exceed the limit, and return them."""
     keep = min(args.grace, disk.KEEP)
     spared = limit.spared(archives) if limit.size else set()
     over = disk.plan_removal(archives, limit.size, spared=spared, keep=keep).archives
     if args.dry_run:
-        return over, 0
+        return over
     # Files that are newer than `grace` stay, even if the store exceeds its limit then.
-    removed = disk.enforce_limit(
+    disk.enforce_limit(
         archives,
         limit.size,
         spared=spared,
@@ -198,7 +208,7 @@ def _keep_limit(
         grace=args.grace,
         progress=progress.show,
     )
-    return over, removed.freed
+    return over
 
 
 def _remove_from_bucket(config: settings.Settings) -> int:
@@ -238,8 +248,9 @@ def _trim_partial_and_metadata(
     return dropped, metadata - dropped.metadata if args.dry_run else metadata
 
 
-def _lines(result: _Result, verb: str) -> list[str]:
+def _lines(result: _Result, *, is_dry_run: bool) -> list[str]:
     """Return what is removed, and as the last line the sum and the size of the store."""
+    verb = "Would remove" if is_dry_run else "Removed"
     done, over, lines = result.unpinned, result.over_limit, []
     if result.too_recent:
         files = counted(result.too_recent, "file")
@@ -249,7 +260,7 @@ def _lines(result: _Result, verb: str) -> list[str]:
         lines.append(f"Too recent to remove: {counted(done.young, 'block')}; see --grace")
     counts, parts = ((done.archives, "file"), (done.blocks, "block")), []
     if what := " and ".join(counted(count, noun) for count, noun in counts if count):
-        parts.append(f"{what} ({format_size(done.size)})")
+        parts.append(f"{what} (at most {format_size(done.size)})" if is_dry_run else what)
     if over:
         parts.append(f"{counted(len(over), 'file')} over the limit")
     sizes = {
@@ -262,6 +273,8 @@ def _lines(result: _Result, verb: str) -> list[str]:
     if result.absences:
         parts.append(counted(result.absences, "cached 404 answer"))
     total = f"{verb} {', and '.join(parts)}" if parts else "Nothing to remove"
+    if parts and result.freed:
+        total += f"; freed {format_size(result.freed)}"
     return [*lines, f"{total}; the store has {format_size(result.store_size)}"]
 
 

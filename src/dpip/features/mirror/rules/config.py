@@ -6,6 +6,7 @@ requirements = ["requirements.txt"]
 with-dependencies = true          # all dependencies for `pythons` and `platforms`
 versions = { django = ">=4.2" }
 latest = 2
+keep = "30 days"                  # how long a release stays once `latest` has dropped it
 prereleases = false
 sdists = true
 platforms = ["linux", "win_amd64"]
@@ -25,7 +26,7 @@ from packaging.specifiers import InvalidSpecifier, SpecifierSet
 
 from dpip.base.errors import UsageError
 from dpip.base.packages.python_versions import NamedPython
-from dpip.base.units import parse_size
+from dpip.base.units import parse_duration, parse_size
 from dpip.features.mirror.rules.filters import PLATFORM_FAMILIES, Filters
 from dpip.simple.names import normalize
 
@@ -44,6 +45,7 @@ KINDS: dict[str, type | tuple[type, ...]] = {
     "with-dependencies": bool,
     "versions": dict,
     "latest": int,
+    "keep": str,
     "prereleases": bool,
     "sdists": bool,
     "platforms": list,
@@ -58,7 +60,8 @@ class MirrorConfig:
     """Configuration of a mirror.
 
     `allow` and `deny` contain normalized names and shell patterns; an empty `allow` means all. With
-    `with_dependencies`, the dependencies of the requirements `roots` are mirrored too.
+    `with_dependencies`, the dependencies of the requirements `roots` are mirrored too. `keep`
+    is in seconds, see `leaving.py`.
     """
 
     allow: frozenset[str]
@@ -67,6 +70,7 @@ class MirrorConfig:
     roots: tuple[str, ...]
     with_dependencies: bool
     publish: str
+    keep: float
 
     @property
     def patterns_without_dependencies(self) -> list[str]:
@@ -124,6 +128,7 @@ def parse_config(table: Mapping[str, Any], required: Sequence[Required] = ()) ->
         roots=(*roots, *(each.root for each in required if each.root)),
         with_dependencies=table.get("with-dependencies", False),
         publish=table.get("publish", ""),
+        keep=_duration(table.get("keep", "30 days")),
     )
 
 
@@ -174,6 +179,13 @@ def _number(table: Mapping[str, Any], key: str) -> int | None:
     if number is not None and number < 1:
         raise UsageError(f"mirror: {key} must be at least 1")
     return number
+
+
+def _duration(text: str) -> float:
+    try:
+        return parse_duration(text)
+    except UsageError as error:
+        raise UsageError(f"mirror: keep: {error.message}", hint=error.hint) from None
 
 
 def _check_item(key: str, item: object) -> None:

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import hashlib
 import json
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING
 
 from dpip.features.mirror.rules.config import is_pattern
+from dpip.simple.filenames import release_of
 
 if TYPE_CHECKING:
     from dpip.features.mirror.rules.config import MirrorConfig
@@ -48,15 +49,38 @@ class MirrorScope:
             return None
         return allow | self.closure.keys()
 
-    def filter_page(self, project: Project) -> tuple[Project, Excluded]:
-        """Return the filtered page of a mirrored project, and the excluded files."""
-        chosen = self.closure.get(project.name, frozenset())
-        excluded = self.config.filters.excludes(project)
+    def filter_page(
+        self, project: Project, staying: Iterable[str] = ()
+    ) -> tuple[Project, Excluded]:
+        """Return a project's filtered page, which keeps `staying`, and the excluded files."""
+        chosen = self.closure.get(project.name, frozenset()).union(staying)
+        excluded = self._unresolved(project) | self.config.filters.excludes(project)
         left_out = {name: why for name, why in excluded.items() if name not in chosen}
         if not left_out:
             return project, left_out
         kept = tuple(file for file in project.files if file.filename not in left_out)
         return replace(project, files=kept), left_out
+
+    def _unresolved(self, project: Project) -> Excluded:
+        """Return the releases of a named project that are newer than all with their dependencies.
+
+        Installers would choose them, and fail. They may have come since the resolver ran, or have
+        no solution.
+        """
+        required = self.config.filters.required.get(project.name, ())
+        is_locked = any(not each.root for each in required)
+        if is_locked or project.name not in self.config.allow:
+            return {}
+        resolved = [x[1] for name in self.closure.get(project.name, ()) if (x := release_of(name))]
+        newest = max(resolved, default=None)
+        return {
+            file.filename: "its dependencies are not mirrored"
+            for file in project.files
+            if newest
+            and (x := release_of(file.filename))
+            and x[1] > newest
+            and not x[1].is_prerelease
+        }
 
 
 def fingerprint(table: Mapping[str, object], texts: Sequence[str], closure: Closure) -> str:

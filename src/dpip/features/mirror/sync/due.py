@@ -25,6 +25,10 @@ if TYPE_CHECKING:
 MAX_RETRY_DELAY = 3600.0
 MIN_CONFIRMATIONS = 3
 """Number of identical responses before a contradictory one is accepted."""
+DISTRUST_AFTER = 7 * 86400.0
+"""Seconds after which a page is requested although its serial has not changed."""
+MAX_DISTRUSTED = 1000
+"""Such pages in one sync, so that they hold up no new release."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,7 +67,11 @@ class PageSummary:
 
 
 def compare(
-    known: Iterable[FollowedProject], listed: Iterable[ProjectEntry], *, recheck_before: float
+    known: Iterable[FollowedProject],
+    listed: Iterable[ProjectEntry],
+    *,
+    recheck_before: float,
+    now: float = 0.0,
 ) -> Iterator[SyncItem]:
     """Yield the projects that upstream's project list makes due; both inputs are sorted.
 
@@ -74,6 +82,7 @@ def compare(
     # Of several spellings of one name, the first counts.
     ours, theirs = iter(known), (next(same) for _, same in groupby(listed, attrgetter("key")))
     have, entry = next(ours, None), next(theirs, None)
+    distrusted = 0
     while have is not None or entry is not None:
         if entry is not None and (have is None or entry.key < have.name):
             yield SyncItem(entry.key, entry.last_serial)
@@ -85,6 +94,9 @@ def compare(
         elif have is not None and entry is not None:
             if is_due(have, entry.last_serial, recheck_before=recheck_before):
                 yield SyncItem(entry.key, entry.last_serial)
+            elif distrusted < MAX_DISTRUSTED and _is_unconfirmed(have, now):
+                distrusted += 1
+                yield SyncItem(entry.key, entry.last_serial)
             have, entry = next(ours, None), next(theirs, None)
 
 
@@ -94,7 +106,14 @@ def is_due(have: FollowedProject, serial: int | None, *, recheck_before: float) 
         return True
     if serial is None:
         return have.due_at is None and have.checked_at <= recheck_before
-    return have.serial is None or serial > have.serial
+    # A serial that was too high has made the project fail, and would hide all later ones.
+    return (
+        have.serial is None or serial > have.serial or (have.failures > 0 and serial < have.serial)
+    )
+
+
+def _is_unconfirmed(have: FollowedProject, now: float) -> bool:
+    return have.due_at is None and have.checked_at <= now - DISTRUST_AFTER
 
 
 @dataclass(frozen=True, slots=True)

@@ -3,17 +3,22 @@
 Those of upstream show in the serials of its project list. A mirror of projects that are all named
 needs no list. It asks for each page whether it has changed, as does a mirror of an index whose list
 has no serials.
+
+The list is only a hint. A serial that several projects share, as on Pulp, counts as none, and so
+does that of a single project. Each page is also asked for now and then, whatever its serial says.
 """
 
 from __future__ import annotations
 
 import asyncio
 import sqlite3
+import time
 from concurrent.futures import ThreadPoolExecutor
 from itertools import islice, starmap
 from typing import TYPE_CHECKING
 
 from dpip.cache.pages.storing import store_page
+from dpip.features.mirror import leaving
 from dpip.features.mirror.mirrored_pages import stored_projects
 from dpip.features.mirror.sync.due import compare
 from dpip.features.mirror.sync.queue import CHUNK, SERIAL, SyncQueue
@@ -35,6 +40,10 @@ RULES = "rules"
 """Key of the fingerprint of the applied rules in the catalog."""
 UPSTREAM = "upstream"
 """Key of the URL of the index whose serials the queue has."""
+_FORGET_USELESS_SERIALS = """
+UPDATE listed SET serial=NULL WHERE (SELECT count(*) FROM listed)=1
+  OR serial IN (SELECT serial FROM listed GROUP BY serial HAVING count(*)>1)
+"""
 
 
 async def apply_changed_upstream(catalog: Catalog, url: str, now: float) -> None:
@@ -50,6 +59,8 @@ async def apply_changed_rules(catalog: Catalog, scope: MirrorScope, now: float) 
     Newly excluded files disappear at once, without upstream. Newly allowed ones are not on the
     stored pages, so every project becomes due.
     """
+    for name in list(leaving.expired_pages(catalog, scope.config.keep, time.time())):
+        await _filter_again(catalog, scope, name, now)
     if catalog.get_mark(RULES) == scope.fingerprint:
         return
     for entry in stored_projects(catalog):
@@ -70,7 +81,8 @@ async def _filter_again(catalog: Catalog, scope: MirrorScope, name: str, now: fl
     record, page = catalog.page_record(name), catalog.project(name)
     if record is None or page is None:
         return
-    project, left_out = scope.filter_page(page)
+    staying = await asyncio.to_thread(leaving.on_page, catalog, scope, page, time.time())
+    project, left_out = scope.filter_page(page, staying)
     if left_out:
         fetched = Fetched(project, Validators(sender=record.sender), left_out, stale=True)
         await store_page(catalog, name, fetched, now=now)
@@ -120,7 +132,7 @@ async def queue_changes(
         if is_from_upstream and not count and next(queue.all(), None):
             raise UpstreamInvalid("upstream's project list has no project of this mirror")
 
-        due = compare(queue.all(), listed.in_order(), recheck_before=now - recheck)
+        due = compare(queue.all(), listed.in_order(), recheck_before=now - recheck, now=now)
         while batch := await loop.run_in_executor(thread, lambda: list(islice(due, CHUNK))):
             await asyncio.wrap_future(queue.add(batch, now))
     finally:
@@ -147,6 +159,7 @@ class _ListedProjects:
         return count, newest
 
     def in_order(self) -> Iterator[ProjectEntry]:
+        self._database.execute(_FORGET_USELESS_SERIALS)
         rows = self._database.execute("SELECT * FROM listed ORDER BY name")
         yield from starmap(ProjectEntry, rows)
 

@@ -29,6 +29,7 @@ from dpip.base.errors import DpipError
 from dpip.base.http.pauses import Patience
 from dpip.cache.pages.storing import store_page
 from dpip.features.mirror.mirrored_pages import MirroredPages
+from dpip.features.mirror.sync.changes import describe_change
 from dpip.features.mirror.sync.due import PageSummary, is_absence_confirmed, judge_page, retry_delay
 from dpip.features.mirror.sync.plan import (
     apply_changed_rules,
@@ -45,7 +46,7 @@ from dpip.store.catalog.tombstones import QUARANTINED
 from dpip.store.checks.soundness import hash_archive
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Container
+    from collections.abc import Callable, Container, Sequence
 
     from dpip.archives import ArchiveStore
     from dpip.cache.configured import ConfiguredIndex
@@ -53,8 +54,11 @@ if TYPE_CHECKING:
     from dpip.cache.protocols import PageFetcher
     from dpip.features.mirror.rules.scope import MirrorScope
     from dpip.features.mirror.sync.due import FollowedProject
+    from dpip.simple.model import File
     from dpip.store.catalog.catalog import Catalog
     from dpip.store.catalog.file_records import FileRecord
+
+NAMED_CHANGES = 20
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,6 +91,10 @@ class SyncRound:
     bytes_saved: int = 0
     problems: list[str] = field(default_factory=list)
     """Errors other than those of projects, such as unresolvable dependencies."""
+    changed: int = 0
+    """Projects whose files differ now."""
+    changes: list[str] = field(default_factory=list)
+    """What has happened to the first of these, such as "lamp: added 2.0, removed 1.0"."""
 
 
 class Sync:
@@ -239,6 +247,7 @@ class Sync:
                 listed=one.listed, existed=known_to_exist, failures=one.failures
             ):
                 return "upstream lists the project, but its page is missing"
+            self._note_change(one.name, ())
             absent = PageRecord(one.name, self._now(), absent=True)
             await asyncio.wrap_future(self._catalog.put_absence(absent))
             return ""
@@ -255,8 +264,16 @@ class Sync:
         answer = PageSummary(page.last_serial, empty=blank)
         judgement = judge_page(before, answer, one.serial, one.failures)
         if judgement.accept:
+            self._note_change(one.name, page.files)
             await store_page(self._catalog, one.name, fetched, now=now)
         return judgement.problem
+
+    def _note_change(self, name: str, files: Sequence[File]) -> None:
+        stored = self._catalog.project(name)
+        if change := describe_change(name, stored.files if stored else (), files):
+            self.round.changed += 1
+            if len(self.round.changes) < NAMED_CHANGES:
+                self.round.changes.append(change)
 
     def _page_of_upstream(self, name: str) -> PageRecord | None:
         """Return a stored page that can be compared with upstream's, by ETag and serial."""

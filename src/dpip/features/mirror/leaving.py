@@ -1,0 +1,83 @@
+"""Releases that stay on a mirror for a while after its rules have dropped them.
+
+Lock files name a release long after `latest` has pushed it out, or it has been yanked. So such a
+file stays for the time `keep`, counted from the sync that saw it leave. That holds only if upstream
+has caused it: what the owner excludes goes at once, and so does what upstream deletes.
+
+A file leaves in one of two ways, and each has a mark in the catalog with the times. The rules may
+exclude it from its project's new page, or the resolver may no longer choose it as a dependency.
+"""
+
+from __future__ import annotations
+
+import json
+from dataclasses import replace
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator, Mapping
+
+    from dpip.features.mirror.rules.scope import Closure, MirrorScope
+    from dpip.simple.model import Project
+    from dpip.store.catalog.catalog import Catalog
+
+    Since = dict[str, float]
+    """By file name, when it has left, in seconds since the epoch."""
+
+_OF_PAGE = "leaving the page of "
+_OF_CLOSURE = "leaving the closure"
+
+
+def staying(before: Mapping[str, float], left: Iterable[str], now: float, keep: float) -> Since:
+    """Return those of the files that have `left` whose time is not over; it begins `now` if new."""
+    since = {name: before.get(name, now) for name in left}
+    return {name: at for name, at in since.items() if now - at < keep}
+
+
+def on_page(catalog: Catalog, scope: MirrorScope, page: Project, now: float) -> Since:
+    """Return the files that stay on a new page although the rules exclude them. Blocks."""
+    if (filters := scope.config.filters).latest is None:
+        return {}  # No other rule changes its answer with the page.
+    before = _read(catalog, _OF_PAGE + page.name)
+    stored = catalog.project(page.name)
+    was_allowed = {file.filename for file in scope.filter_page(stored)[0].files} if stored else ()
+    pushed_out = scope.filter_page(page)[1].keys() - replace(filters, latest=None).excludes(page)
+    left = (name for name in pushed_out if name in was_allowed or name in before)
+    return _saved(
+        catalog, _OF_PAGE + page.name, before, staying(before, left, now, scope.config.keep)
+    )
+
+
+def expired_pages(catalog: Catalog, keep: float, now: float) -> Iterator[str]:
+    """Yield the projects with a file whose time is over."""
+    for key, value in catalog.read("SELECT key, value FROM marks WHERE key GLOB ?", f"{_OF_PAGE}*"):
+        if now - min(json.loads(value).values()) >= keep:
+            yield key.removeprefix(_OF_PAGE)
+
+
+def with_leavers(
+    catalog: Catalog, before: Closure, closure: Closure, now: float, keep: float
+) -> Closure:
+    """Return a new closure with those files of the one `before` that stay. Blocks."""
+    left = (
+        f"{name}/{file}"
+        for name, files in before.items()
+        for file in files - closure.get(name, set())
+    )
+    since = _read(catalog, _OF_CLOSURE)
+    whole = dict(closure)
+    for entry in _saved(catalog, _OF_CLOSURE, since, staying(since, left, now, keep)):
+        name, _, file = entry.partition("/")
+        whole[name] = whole.get(name, frozenset()) | {file}
+    return whole
+
+
+def _read(catalog: Catalog, key: str) -> Since:
+    since: Since = json.loads(catalog.get_mark(key) or "{}")
+    return since
+
+
+def _saved(catalog: Catalog, key: str, before: Since, since: Since) -> Since:
+    if since != before:
+        (catalog.set_mark(key, json.dumps(since)) if since else catalog.delete_mark(key)).result()
+    return since
