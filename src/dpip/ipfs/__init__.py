@@ -23,7 +23,7 @@ Send it elsewhere as a CAR file. The reader checks each block against its CID:
     True
 
 This module has CIDs, blocks, wrappers that add a feature to a block store, and the budget that
-limits each walk over blocks (`budget.py`). The rest of the interface is in eleven modules. All
+limits each walk over blocks (`budget.py`). The rest of the interface is in nine modules. All
 others are private, which an import contract enforces.
 
     errors        the exceptions, all derived from `IpfsError`
@@ -31,8 +31,6 @@ others are private, which an import contract enforces.
     car           CAR files
     ipns          names that can point to new content: keys, signed records, DNSLink
     disk          the block store on disk, with pins, garbage collection and size limits
-    archive       archives as files: stores of them by SHA-256, and a reader of tar
-    archive.zips  a strict reader of zip
     recipes       archives in blocks: shared content, and how to make the archive of it again
     gateway       the HTTP servers: a gateway, and delegated routing
     remote        the client for other gateways

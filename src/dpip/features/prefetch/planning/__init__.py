@@ -29,8 +29,8 @@ from the result, and solve again, until nothing changes. From the outermost to t
    none after `MAX_SEARCHES`, it starts over with only final releases of the refused packages.
 7. `ToolSolver._without_git` keeps from the resolver the names that any metadata requires from git.
    It ends when the search reads no further such name.
-8. `NodeView.solve` in `fetching/node_view.py`, for poetry only, asks the supplemental sources for
-   the names that the other indexes cannot provide. It ends when there is no further such name.
+8. The resolver (`resolver/resolve.py`), for poetry and pdm, asks the supplemental sources for the
+   names that the other indexes cannot provide. It ends when there is no further such name.
 
 In a usual project, each loop ends after one or two rounds. Repeating is cheap too, because
 `ToolSolver` remembers the result of each request. If a solution for pip has a pre-release, loops 3

@@ -67,7 +67,7 @@ KINDS = (
     ),
     FileKind("pixi", f"{_CONDA} pixi-pack", {"pixi.lock": "", "pixi.toml": ""}),
     FileKind("conda-lock", f"{_CONDA} conda-pack", {"conda-lock.yml": ""}),
-    # Its `pip:` section is read (`conda.py`).
+    # Its `pip:` section is read (`projects/conda.py`).
     FileKind(
         "",
         f"{_CONDA} conda-pack or from a mirror; it reads only the `pip:` section",
