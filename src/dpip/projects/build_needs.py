@@ -15,10 +15,11 @@ from typing import TYPE_CHECKING, NamedTuple
 from dpip.archives import InvalidArchive
 from dpip.base.files import toml
 from dpip.projects.setuptools_files import setup_calls
-from dpip.projects.without_builds import BuildSystem, build_requires
+from dpip.projects.without_builds import build_requires
 from dpip.resolver.errors import BadMetadata
 from dpip.resolver.formats import requirements_txt
 from dpip.resolver.inputs import PROJECT_FILE
+from dpip.resolver.metadata.isolated_build import BuildSystem
 from dpip.simple.archive_metadata import read_source
 from dpip.simple.names import normalize
 from dpip.tools.files import table

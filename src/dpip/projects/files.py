@@ -56,10 +56,9 @@ class ProjectFiles:
         self._documents: dict[Path, TomlDocument] = {}
 
     def text(self, location: str | Path) -> str:
-        """Return the text of a path or a URL. Raises UsageError.
+        """Return the text of a path or a `file:` URL. Raises UsageError.
 
-        Args:
-            location: A path or a `file:` URL. Other URLs, pipes and "-" need `read_other`.
+        Other URLs need `read_url` or `read_other`; pipes and "-" need `read_other`.
         """
         name = str(location)
         try:
@@ -164,11 +163,8 @@ def folder_for_includes(location: str) -> Path:
 def with_workspace(limit: Path, project: Path) -> Path:
     """Return `limit`, or the root of a workspace above it that lists a project as its member.
 
-    The user may have named only the member, which needs the other members too.
-
-    Args:
-        limit: The folder in which the project's files have to be otherwise.
-        project: The folder of a file that the user has named. It need not have a project.
+    The user may have named only the member, which needs the other members too. The folder `project`
+    need not have a project.
     """
     has_project = os.path.isfile(project / PROJECT_FILE)  # noqa: PTH113 - it raises no error
     root = workspace_root(project.resolve()) if has_project else None
@@ -184,12 +180,7 @@ def _shown(path: Path) -> str:
 
 
 def repository_of(folder: Path, default: Path) -> Path:
-    """Return the root of the repository that has a folder. The user's home counts as none.
-
-    Args:
-        folder: Where the search for `.git` or `.hg` begins; it continues upwards.
-        default: What to return if there is no repository.
-    """
+    """Return the root of a folder's repository, or `default`. The user's home counts as none."""
     marker = next(upwards(folder.resolve(), ".git", ".hg"), None)
     if marker is None or Path.home().resolve().is_relative_to(marker.parent):
         return default

@@ -66,15 +66,10 @@ def is_project(path: str | Path) -> bool:
 class ProjectReader:
     """Adds requirements and files to `inputs`. Call `finish` at the end.
 
-    The methods raise UsageError with file and line.
-
-    Args:
-        files: Opens the files, within its limits on their size and place.
-        directory: The folder at which relative paths in requirements files start.
-        environ: The environment variables, for references such as `${TOKEN}`.
-        keep_going: Whether errors in lines of requirements files are added to `inputs.problems`, so
-            that the other lines are still read.
-        for_uv_pip: Whether uv's settings are read as by `uv pip compile`, or else as by `uv sync`.
+    The methods raise UsageError with file and line. With `keep_going`, errors in lines of
+    requirements files go to `inputs.problems` instead. Relative paths in those files start at
+    `directory`. uv's settings are read as by `uv pip compile`, or else (`for_uv_pip=False`) as by
+    `uv sync`.
     """
 
     def __init__(
@@ -116,9 +111,7 @@ class ProjectReader:
     def add_requirements_file(self, location: str, *, constraints: bool = False) -> None:
         """Add a file in pip's format. If it requires the project here, its settings apply.
 
-        Args:
-            location: A path or a URL. The lock file of another tool is refused.
-            constraints: Whether its lines only limit versions, as with `-c`.
+        `location` is a path or a URL. A lock file is refused. `constraints` is for a file of `-c`.
         """
         name = PurePath(location).name
         # Read as requirements, these would fail with an error about the syntax of some line.
@@ -145,13 +138,10 @@ class ProjectReader:
     def add_project(
         self, path: str, extras: Collection[str] | None = (), *, may_build: bool = True
     ) -> None:
-        """Add the dependencies of a project, given by one of its files. `extras` of None: all.
+        """Add the dependencies of a project, given by its pyproject.toml, setup.cfg or setup.py.
 
-        Args:
-            path: Its pyproject.toml, setup.cfg or setup.py.
-            extras: The names of the extras to include.
-            may_build: Whether the resolver may build the project if pyproject.toml does not list
-                its dependencies.
+        `extras` of None means all. With `may_build`, the resolver may build the project if
+        pyproject.toml does not list its dependencies.
         """
         self._check_readable(path)
         project = ProjectFolder(Path(path).parent, self.files)

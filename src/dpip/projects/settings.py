@@ -130,11 +130,8 @@ def apply_settings(
 ) -> None:
     """Add the settings of a project's workspace to `inputs`. Raises BadProject.
 
-    Args:
-        project: Any member of the workspace, or a project without one.
-        inputs: The options so far, which are changed in place.
-        environ: The environment variables, which may have credentials for indexes.
-        for_uv_pip: Whether to read uv's settings as `uv pip compile` does, or else as `uv sync`.
+    uv's are read as by `uv pip compile`, or else as by `uv sync`. `environ` is for the credentials
+    of indexes.
     """
     root = project.root
     own = of_uv = _File(root.folder / pyproject.PROJECT_FILE, root.document, inputs)

@@ -5,8 +5,7 @@ dependencies, and its name is excluded. No URL is opened: an archive on the web 
 requirements if the caller wants it, and git repositories are listed apart. Variables may be
 secrets, so they are not expanded.
 
-Such commands also find here `read_lock`, for the lock
-files of other tools, and `BuildSystem`, for what a pyproject.toml says about its build.
+Such commands also find here `read_lock` and its types, for the lock files of other tools.
 """
 
 from __future__ import annotations
@@ -57,7 +56,6 @@ if TYPE_CHECKING:
     from dpip.resolver.markers.environment import Target
 
 __all__ = [
-    "BuildSystem",
     "Lock",
     "LockedPackage",
     "LockedRepository",
@@ -98,7 +96,6 @@ def read_everything(
 
     Args:
         path: A requirements file, a script, or a project file such as pyproject.toml.
-        files: Opens the files, within its limits on their size and place.
         target: The Python and the platform to install for; None for all environments.
         with_archives: Whether requirements on the URLs of archives are kept, and those on git
             repositories are put into `Inputs.repositories`.

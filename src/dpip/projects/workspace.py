@@ -30,13 +30,8 @@ MAX_MATCHES = 100_000
 class ProjectFolder:
     """A folder with its pyproject.toml, which may be missing, or with the metadata of a script.
 
-    All methods raise UsageError for invalid files.
-
-    Args:
-        folder: An absolute path, or one relative to the working directory.
-        files: Opens the files, within its limits on their size and place.
-        top: The highest folder in which a workspace is looked for; None for no limit.
-        script: The result of `script_metadata`, which is read in place of pyproject.toml.
+    All methods raise UsageError for invalid files. No workspace is looked for above `top`.
+    `script` is the result of `script_metadata`.
     """
 
     def __init__(

@@ -78,13 +78,10 @@ class UvSetting(NamedTuple):
 
 
 class UvSettings:
-    """The settings of one subcommand of uv.
+    """The settings of one subcommand of uv; `is_for_pip` if it is one of `uv pip`.
 
-    Args:
-        files: The tables with settings by their files, those first that have priority.
-        environ: The environment variables.
-        is_for_pip: Whether the subcommand is one of `uv pip`.
-        root: The pyproject.toml of the workspace's root, if any, with its `[tool.uv]`.
+    `files` has the tables with settings, by priority. `root` has the pyproject.toml of the
+    workspace's root, if any, with its `[tool.uv]`.
     """
 
     def __init__(

@@ -20,10 +20,8 @@ def workspace_root(
 ) -> Path | None:
     """Return the root of the workspace that a folder is in. A single project is its own root.
 
-    Args:
-        folder: An absolute path. It may have `..`, which the result has not.
-        top: The highest folder that may be the root; None for no limit.
-        read: Returns the contents of a pyproject.toml. It may raise an error for an invalid one.
+    `folder` is absolute, and may have `..`, which the result has not. No folder above `top` is the
+    root. `read` may raise an error for an invalid pyproject.toml.
     """
     found = filter(os.path.isfile, upwards(Path(os.path.normpath(folder)), PROJECT_FILE))
     if (path := next(found, None)) is None:

@@ -113,7 +113,6 @@ class Routing:
     vouches for a file.
 
     Args:
-        node: The node, and how to connect to it.
         origin_urls: The origins of the node's own indexes, and of the files that the command names,
             such as "https://index.example".
         settings: The proxy and certificates with which each tool would connect without dpip.

@@ -55,9 +55,7 @@ def run_through_node(
     matching distribution" in any case. For errors see `open_node_session`.
 
     Args:
-        command: The program and its arguments.
         fallback_message: The end of the warning that is printed if the command runs without a node.
-        additions: What features add to the run.
         launch: Runs the command in place of `children.run`, and returns its exit code.
         variables: Additional environment variables for a command that uses the node.
         report: Receives the notes about the node's answers, for a caller that needs them.
