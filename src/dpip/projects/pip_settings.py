@@ -34,10 +34,8 @@ def read_pip_settings(
     Those that are not obeyed are named in `warnings`. The main index and the connections are left
     out: a node needs them too, so `base/pip/` has functions for them.
 
-    Args:
-        settings: The result of `install_settings` in `base/pip/config.py`.
-        files: Opens the constraints files that they name, which may be anywhere.
-        environ: The environment variables, for references such as `${TOKEN}` in those files.
+    `settings` is the result of `install_settings` in `base/pip/config.py`. The constraints files
+    that they name may be anywhere, and `environ` expands references such as `${TOKEN}` in those.
     """
     inputs = Inputs()
     # pip reads files after all its settings, so the options in a constraints file come last.
@@ -99,10 +97,8 @@ def _add_links(value: str, inputs: Inputs) -> None:
 def with_pip_settings(own: Inputs, pip: Inputs, of_command: Sequence[_Choice] = ()) -> Inputs:
     """Return inputs that also have pip's settings. Where the two disagree, `own` wins.
 
-    Args:
-        own: What a `ProjectReader` has read.
-        pip: The result of `read_pip_settings`.
-        of_command: The options of the command line on formats and pre-releases, with their values.
+    `own` is from a `ProjectReader`, and `pip` from `read_pip_settings`. `of_command` has the
+    options of the command line on formats and pre-releases, with their values.
     """
     choices = _choices(own, pip, of_command)
     exclude_newer = own.exclude_newer

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from dpip.base.pip.indexes import is_public_index
 from dpip.projects.model import (
     Indexes,
     NamedIndex,
@@ -39,7 +40,10 @@ class _Pipenv(ProjectTool):
             others = (each._replace(is_explicit=False) for each in reversed(sources[1:]))
             declared = (*others, sources[0]._replace(is_default=True))
             return PIP_RULE._replace(declared=declared, is_for_locked=True)
-        first, *_ = *self.configured(path.parent, environ), *sources, NamedIndex("")
+        first, *_ = *sources, NamedIndex("")
+        if not first.url or is_public_index(first.url):
+            # The mirror stands in for PyPI alone, and must not hear of a private source's names.
+            first, *_ = *self.configured(path.parent, environ), first
         default = first._replace(is_default=True)
         # Builds get their requirements from pip, with its settings.
         return PIP_RULE.adding((*PIP_PROJECTS.configured(path.parent, environ), default))

@@ -8,6 +8,7 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING
 
+from dpip.base.errors import UsageError
 from dpip.base.http.urls import index_root
 from dpip.projects.model import (
     Indexes,
@@ -61,6 +62,9 @@ class _Poetry(ProjectTool):
         settings = table(document, "tool", "poetry")
         priorities = [str(row.get("priority", "primary")) for row in rows(settings, "source")]
         sources = self.declared(path, document)
+        for each in sources:
+            if not each.url and each.name.lower() != "pypi":
+                raise UsageError(f"{path}: the source {each.name!r} has no url")
         if all(each.url for each in sources):
             priorities.append("explicit" if {"default", "primary"} & {*priorities} else "primary")
             sources.append(self.with_role(NamedIndex(""), {"priority": priorities[-1]}))

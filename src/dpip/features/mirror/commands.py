@@ -191,6 +191,8 @@ def _init(config: Settings, args: argparse.Namespace) -> int:
         apply(config.home, "index_url", change(config.home, "index_url", args.index_url))
     for line in configured.inputs.warnings:
         sys.stderr.write(f"warning: {line}, so it is not mirrored\n")
+    for line in configured.inputs.ignored:
+        sys.stderr.write(f"warning: {line}, so the mirror may lack packages\n")
     if not (args.allow or args.requirements):
         sys.stderr.write(
             "warning: this mirrors every project, which is many terabytes for PyPI;"

@@ -33,6 +33,8 @@ class MirrorInputs:
     """All files that were read."""
     warnings: list[str] = field(default_factory=list)
     """What the mirror will lack."""
+    ignored: list[str] = field(default_factory=list)
+    """The settings with which a tool may choose other packages than the mirror has."""
     indexes: dict[str, Path] = field(default_factory=dict)
     """The indexes that they name, each with a file."""
 
@@ -45,6 +47,7 @@ def read_inputs(paths: Iterable[Path]) -> MirrorInputs:
         if project.lock is not None:
             _add_lock(path, project.lock, mirror_inputs)
         else:
+            mirror_inputs.ignored += project.not_understood.deciding
             for inputs, _ in project.requirements:
                 if inputs.problems:
                     raise UsageError(f"mirror: {inputs.problems[0]}")
