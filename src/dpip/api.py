@@ -11,10 +11,13 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Literal
 
+from msgspec.structs import asdict
+
 from dpip import settings
 from dpip.base.errors import DpipError, UsageError
 from dpip.base.http.urls import without_credentials
 from dpip.client.node import users
+from dpip.features.resolve import ignored_settings
 from dpip.features.resolve.indexes import default_index
 from dpip.features.resolve.inputs import make_request, read_inputs
 from dpip.features.resolve.options import ResolveOptions
@@ -106,6 +109,7 @@ def resolve(
     prefer: Literal["highest", "lowest", "lowest-direct"] | None = None,
     exclude_newer: str | None = None,
     offline: bool = False,
+    no_config: bool = False,
 ) -> Resolution:
     """Pin requirements and all their dependencies, from metadata alone, as `dpip resolve` does.
 
@@ -128,11 +132,13 @@ def resolve(
         exclude_newer: Ignore files uploaded after a date or time (ISO 8601), or within an age
             such as "7 days".
         offline: Use only what is cached or stored in the home.
+        no_config: Go on without the settings of pip and uv that dpip cannot obey.
 
     Raises:
         ResolutionImpossible: There is no solution. `message` explains why, and `hint` says what to
             change.
-        DpipError: An argument or a file is invalid, an index fails, or a build does.
+        DpipError: An argument or a file is invalid, an index fails, or a build does; or a setting
+            of pip or uv would change the result, and dpip cannot obey it.
     """
     if prefer not in {None, *RESOLUTIONS}:
         raise UsageError(f"prefer must be highest, lowest or lowest-direct, not {prefer!r}")
@@ -154,9 +160,13 @@ def resolve(
         exclude_newer=None if exclude_newer is None else parse_date(exclude_newer),
         offline=offline or settings.load().offline,
     )
+    as_given = asdict(options) | {"no_config": no_config}
     options = with_default_python(options)
     with users.unregistering(settings.find_home().absolute()):
         given = read_inputs(options, default_index(options))
+        ignored_settings.check(
+            given, as_given, irrelevant=ignored_settings.OF_OUTPUT, way_out="no_config=True"
+        )
         with open_resolver(given) as resolver:
             # Making the request takes time, in which the first pages can arrive.
             resolver.facts.prefetch(given.names())

@@ -85,7 +85,7 @@ class FaultyIndex(FixtureIndex):
         With `chance`, any request fails with that probability, in one of these ways. Faults that
         were asked for earlier come first.
         """
-        assert set(kinds) <= set(KINDS), kinds
+        assert all(kind in KINDS or kind.isdigit() for kind in kinds), kinds
         dice = None if chance is None else random.Random(seed)
         with self._lock:
             self._rules.append(_Rule(kinds, under, dice, chance or 0.0))

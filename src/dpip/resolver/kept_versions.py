@@ -26,14 +26,14 @@ if TYPE_CHECKING:
 
     from dpip.resolver.formats.earlier_lock import EarlierLock, EarlierPin
     from dpip.resolver.search.request import ResolveRequest
-    from dpip.resolver.search.result import Impossible, Pin
+    from dpip.resolver.search.result import Pin
 
 
 def with_kept_versions(
     solution: Solution,
     earlier: EarlierLock,
     request: ResolveRequest,
-    solve: Callable[[ResolveRequest], Solution | Impossible],
+    solve: Callable[[ResolveRequest], Solution | None],
 ) -> Solution:
     """Return a solution with all earlier versions that are still needed, or with those that fit.
 
@@ -41,14 +41,14 @@ def with_kept_versions(
         solution: The solution of `request`.
         earlier: The pins that the output file had before this run, without those to upgrade.
         request: The request, whose `preferences` are those pins.
-        solve: Solves a changed request.
+        solve: Returns the solution of a changed request, if it finds one.
     """
     moved = moved_pins(solution, earlier, request)
     if not moved:
         return solution
     constraints = _as_constraints(earlier, solution)
 
-    def solve_without(free: Collection[EarlierPin]) -> Solution | Impossible:
+    def solve_without(free: Collection[EarlierPin]) -> Solution | None:
         held = [constraint for old, constraint in constraints.items() if old not in free]
         return solve(replace(request, constraints=(*request.constraints, *held)))
 
@@ -82,7 +82,7 @@ def about_held_upgrades(
     upgraded: Collection[str],
     earlier: EarlierLock,
     request: ResolveRequest,
-    solve: Callable[[ResolveRequest], Solution | Impossible],
+    solve: Callable[[ResolveRequest], Solution | None],
 ) -> Iterator[str]:
     """Yield a warning for each upgrade that would go further if other pins were upgraded too.
 
@@ -91,7 +91,7 @@ def about_held_upgrades(
         upgraded: The normalized names of the projects that the user upgrades.
         earlier: The pins that the output file had before this run, without those to upgrade.
         request: The request, whose `preferences` are those pins.
-        solve: Solves a changed request.
+        solve: Returns the solution of a changed request, if it finds one.
     """
     if not (upgraded and earlier.pins) or request.resolution != "highest":
         return

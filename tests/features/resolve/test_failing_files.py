@@ -45,12 +45,39 @@ def test_a_changed_source_archive_ends_the_run(resolve: Resolve, tmp_path: Path)
 
 
 @pytest.mark.process
-def test_a_release_whose_build_fails_is_skipped_with_a_warning(resolve: Resolve) -> None:
+@pytest.mark.parametrize("command", ["resolve", "pack"])
+def test_a_build_that_fails_ends_the_run(resolve: Resolve, command: str) -> None:
     resolve.index.add("lamp", OLD, built_sdist(NEW, Path("/no/such/folder/log")))
-    printed = resolve("lamp")
-    assert printed.pins == {"lamp": "1.0"}
-    assert "lamp 2.0 was skipped" in printed.err
-    assert "build failed" in printed.err
+    resolve.index.add("desk", wheel("desk", "1.0", requires=["lamp"]))
+    options = "-o out" + (" -m desk:__version__" if command == "pack" else "")
+    said = resolve(f"desk {options}", code=1, command=command).err
+    assert "build failed" in said
+    assert "needed by desk (the command line) > desk 1.0\n" in said
+    assert not Path("out").exists()
+    for way_out in ("'lamp!=2.0'", "--only-binary lamp"):
+        assert way_out in said
+        resolve(f"desk {way_out} {options}", command=command)
+
+
+@pytest.mark.process
+def test_a_build_that_fails_in_a_trial_does_not_end_the_run(resolve: Resolve) -> None:
+    """To keep the pin of bulb, dpip tries the older lamp."""
+    new = wheel("lamp", "2.0", requires=["bulb>1"])
+    resolve.index.add("lamp", built_sdist(OLD, Path("/no/such/folder/log")), new)
+    resolve.index.add("bulb", wheel("bulb", "1.0"), wheel("bulb", "2.0"))
+    Path("out.txt").write_text("bulb==1.0\n")
+    assert "bulb moves from 1.0 to 2.0" in resolve("lamp -o out.txt").err
+
+
+@pytest.mark.parametrize("status", [403, 404, 410])
+def test_a_dead_link_of_the_chosen_release_ends_the_run(resolve: Resolve, status: int) -> None:
+    with FaultyIndex(retry_after=0) as index:
+        index.add("lamp", OLD, NEW)
+        index.fail(str(status), under="/packages/lamp-2.0", chance=1.0)
+        said = resolve(f"lamp -i {index.url}", code=1).err
+        assert f"{NEW.filename} responded with status {status}" in said
+        assert "'lamp!=2.0'" in said
+        assert resolve(f"'lamp!=2.0' -i {index.url}").pins == {"lamp": "1.0"}
 
 
 @pytest.mark.parametrize(

@@ -1,4 +1,4 @@
-"""`dpip resolve` says which of uv's settings it ignores, and stops at an index that it lacks."""
+"""`dpip resolve` stops at the settings of uv that it would ignore, and names their options."""
 
 from __future__ import annotations
 
@@ -16,14 +16,16 @@ from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import node
 from tests.lib.wheels import wheel
 
+import dpip
 from dpip import settings
+from dpip.base.errors import DpipError
 from dpip.base.pip.indexes import public_index_url
 from dpip.client.setup import setup
 from dpip.tools.uv_merge import VARIABLES
 
 pytestmark = pytest.mark.process
 
-IGNORED = "warning: uv's settings are ignored: "
+IGNORED = "dpip does not obey settings that would change the result: "
 LOWEST = 'resolution = "lowest"'
 USER_FILE = "../user/uv/uv.toml"
 PROJECT = '[project]\nname = "app"\nversion = "1"\ndependencies = ["lamp"]\n'
@@ -79,12 +81,11 @@ def test_a_new_file_is_named_although_the_result_is_cached(
     resolve.index.switches.max_age = 600
     assert resolve("r.in").err == ""
     write(path, text)
-    first = resolve("r.in")
+    first = resolve("r.in", code=2)
     shown = os.path.abspath(path) if path.startswith("..") else path  # noqa: PTH100
-    assert first.pins == {"lamp": "9.0"}
-    assert first.err.count("\n") == 1
+    assert not first.out
     assert f"resolution in {shown} (add `--resolution lowest`)" in first.err
-    assert resolve("r.in") == first
+    assert resolve("r.in", code=2) == first
     assert resolve("r.in --no-config").err == ""
 
 
@@ -96,14 +97,14 @@ def test_a_cached_result_follows_variables_and_the_folder(
     assert resolve("lamp").err == ""
     with monkeypatch.context() as changed:
         changed.setenv("UV_RESOLUTION", "lowest")
-        assert "the variable UV_RESOLUTION" in resolve("lamp").err
+        assert "the variable UV_RESOLUTION" in resolve("lamp", code=2).err
     assert resolve("lamp").err == ""
     with monkeypatch.context() as changed:
         changed.setenv("UV_CONFIG_FILE", "other/uv.toml")
-        assert IGNORED in resolve("lamp").err
+        assert IGNORED in resolve("lamp", code=2).err
     assert resolve("lamp").err == ""
     monkeypatch.chdir("other")
-    assert IGNORED in resolve("lamp").err
+    assert IGNORED in resolve("lamp", code=2).err
 
 
 @pytest.mark.parametrize(
@@ -117,7 +118,6 @@ def test_a_cached_result_follows_variables_and_the_folder(
         ('no-binary-package = ["a", "b"]', "--no-binary a --no-binary b"),
         ('exclude-dependencies = ["a"]', "--exclude a"),
         ('find-links = ["wheels"]', "--find-links wheels"),
-        ('config-settings = {a = "b"}', "--config-settings a=b"),
         ("[pip]\nuniversal = true\nno-deps = true", "--universal --no-deps"),
         ('[pip]\npython-version = "3.9"', "--python-version 3.9"),
         ('[pip]\npython-platform = "windows"', "--python-platform windows"),
@@ -128,19 +128,47 @@ def test_a_cached_result_follows_variables_and_the_folder(
         ("UV_PYTHON=python3.9", "--python-version 3.9"),
     ],
 )
-def test_the_advice_ends_the_warning(
+def test_the_advice_ends_the_error(
     resolve: Resolve, monkeypatch: pytest.MonkeyPatch, text: str, options: str
 ) -> None:
     write("c.txt", "desk\n")
     Path("wheels").mkdir()
     configure(text, monkeypatch)
-    assert advised_options(resolve("r.in").err) == options
+    assert advised_options(resolve("r.in", code=2).err) == options
     assert IGNORED not in resolve(f"r.in {options}").err
+
+
+@pytest.mark.parametrize(
+    ("text", "options"),
+    [
+        ('config-settings = {a = "b"}', "--config-settings a=b"),
+        ("UV_INSECURE_HOST=index.example", "--trusted-host index.example"),
+    ],
+)
+def test_settings_for_builds_and_connections_only_warn(
+    resolve: Resolve, monkeypatch: pytest.MonkeyPatch, text: str, options: str
+) -> None:
+    resolve.index.switches.max_age = 600
+    configure(text, monkeypatch)
+    first = resolve("r.in")
+    assert advised_options(first.err) == options
+    assert resolve("r.in") == first
+    assert resolve(f"r.in {options}").err == ""
+
+
+def test_the_api_stops_too(resolve: Resolve) -> None:
+    write("uv.toml", f"{LOWEST}\n[pip]\ngenerate-hashes = true")
+    with pytest.raises(DpipError, match=r"resolution in uv\.toml") as stopped:
+        dpip.resolve("lamp")
+    assert "no_config=True" in stopped.value.hint
+    assert not resolve.index.requests
+    assert [*map(str, dpip.resolve("lamp", no_config=True))] == ["lamp==9.0"]
+    assert [*map(str, dpip.resolve("lamp", prefer="lowest"))] == ["lamp==2.0"]
 
 
 def test_overrides_are_named_although_there_is_no_solution(resolve: Resolve) -> None:
     write("pyproject.toml", '[tool.uv]\noverride-dependencies = ["lamp == 2.0"]')
-    said = resolve("'lamp>9'", code=1).err
+    said = resolve("'lamp>9'", code=2).err
     assert "override-dependencies in pyproject.toml (write them to a file, and add" in said
     write("o.txt", "lamp==2.0\n")
     assert resolve("'lamp>9' --override o.txt --no-annotate") == ("lamp==2.0\n", "")
@@ -152,9 +180,13 @@ def test_each_key_of_the_reference_that_changes_a_result_is_named(resolve: Resol
     keys = {key for row in rows[3:-1] for key in re.findall(r"`([\w-]+)`", row.split("|")[1])}
     keys = (keys | set(VARIABLES.values())) - {"pip", "index", "index-url", "extra-index-url"}
     write("uv.toml", "".join(f'{key} = "x"\n' for key in keys - {"universal"}))
-    said = resolve("r.in --universal").err
+    said = resolve("r.in --universal", code=2).err
     assert said.count(IGNORED) == 1
-    assert set(re.findall(r"([\w-]+) in uv.toml", said)) == keys - {"universal"}
+    serious = set(re.findall(r"([\w-]+) in uv.toml", said))
+    others = keys - serious - {"universal"}
+    assert all(re.search("build|config-settings|proxy|host|offline", key) for key in others)
+    write("uv.toml", "".join(f'{key} = "x"\n' for key in others))
+    assert set(re.findall(r"([\w-]+) in uv.toml", resolve("r.in").err)) == others
 
 
 @pytest.mark.parametrize(
@@ -189,8 +221,8 @@ def test_what_setup_has_written_is_harmless(
 
 def test_a_file_that_cannot_be_read_is_named(resolve: Resolve) -> None:
     write("uv.toml", "resolution =")
-    assert "uv.toml may name an index, but cannot be read" in resolve("r.in", code=2).err
-    assert "uv.toml (cannot be read)" in resolve(f"r.in --index-url {resolve.index.url}").err
+    for options in ("", f"--index-url {resolve.index.url}"):
+        assert "uv.toml (cannot be read" in resolve(f"r.in {options}", code=2).err
 
 
 def test_the_settings_of_a_named_project_count(resolve: Resolve) -> None:
@@ -198,7 +230,7 @@ def test_the_settings_of_a_named_project_count(resolve: Resolve) -> None:
     write(USER_FILE, 'resolution = "lowest-direct"')
     assert resolve("pyproject.toml --no-annotate") == ("lamp==2.0\n", "")
     write(USER_FILE, "no-build = true")
-    assert "ignored: no-build in " in resolve("pyproject.toml").err
+    assert "result: no-build in " in resolve("pyproject.toml", code=2).err
     assert resolve("pyproject.toml --no-annotate --no-config") == ("lamp==2.0\n", "")
 
 
@@ -304,7 +336,7 @@ def test_an_index_in_a_folder_is_not_replaced_in_silence(resolve: Resolve) -> No
 
     write("uv.toml", '[[index]]\nurl = "wheels"\nformat = "flat"')
     assert advised_options(resolve("r.in", code=2).err) == "--find-links wheels"
-    assert "a newer version on an index wins" in resolve("r.in -f wheels").err
+    assert "a newer version on an index then wins" in resolve("r.in -f wheels", code=2).err
 
     write("uv.toml", '[[index]]\nurl = "wheels"\nformat = "flat"\ndefault = true')
     options = advised_options(resolve("r.in", code=2).err)
@@ -323,7 +355,7 @@ def test_an_index_in_a_folder_is_not_replaced_in_silence(resolve: Resolve) -> No
 )
 def test_settings_that_no_option_can_replace(resolve: Resolve, text: str, advice: str) -> None:
     write("uv.toml", text.replace("URL", resolve.index.url))
-    assert advice in resolve("r.in").err
+    assert advice in resolve("r.in", code=2).err
 
 
 def test_an_option_may_override_a_setting(resolve: Resolve) -> None:
@@ -339,11 +371,14 @@ def test_a_variable_may_name_an_explicit_index(
     assert f"--extra-index-url {company.url}" in resolve("r.in", code=2).err
 
 
-def test_a_command_that_names_an_index_only_warns(resolve: Resolve, company: FixtureIndex) -> None:
+def test_a_command_that_names_another_index_stops(resolve: Resolve, company: FixtureIndex) -> None:
     write("uv.toml", f'[[index]]\nurl = "{company.url}"')
+    write("extra.in", f"--extra-index-url {resolve.index.url}\nlamp\n")
     write("named.in", f"--index-url {resolve.index.url}\nlamp\n")
-    for arguments in (f"r.in -i {resolve.index.url}", "named.in"):
-        assert f"index in uv.toml (add `--extra-index-url {company.url}`)" in resolve(arguments).err
+    for arguments in (f"r.in -i {resolve.index.url}", "named.in", "extra.in"):
+        said = resolve(arguments, code=2).err
+        assert f"index in uv.toml (add `--extra-index-url {company.url}`)" in said
+    assert not resolve.index.requests
     # For uv too, the option replaces the default index.
     write("uv.toml", f'index-url = "{company.url}"')
     assert resolve(f"r.in -i {resolve.index.url}").err == ""
@@ -359,11 +394,11 @@ def test_known_indexes_do_not_stop_the_command(
     assert resolve("r.in").err == ""
     # uv would take another package of the same name, because it asks them in the other order.
     monkeypatch.setenv("UV_INDEX", " ".join(reversed(of_pip)))
-    said = resolve("r.in").err
+    said = resolve("r.in", code=2).err
     assert IGNORED in said
     assert resolve(f"r.in {advised_options(said)} --no-annotate") == ("lamp==9.0\n", "")
     monkeypatch.setenv("UV_INDEX", "http://node.example:4747/simple/")
-    assert IGNORED in resolve("r.in").err
+    assert IGNORED in resolve("r.in", code=2).err
 
 
 def test_credentials_are_neither_shown_nor_cached(
@@ -371,9 +406,10 @@ def test_credentials_are_neither_shown_nor_cached(
 ) -> None:
     resolve.index.switches.max_age = 600
     monkeypatch.setenv("UV_INDEX", "https://ann:hunter2@company.example/simple/")
-    said = resolve("r.in", code=2).err + resolve(f"r.in -i {resolve.index.url}").err
+    said = resolve("r.in", code=2).err + resolve(f"r.in -i {resolve.index.url}", code=2).err
     assert said.count("https://company.example/simple/`, with the credentials") == 2
     assert "hunter2" not in said
+    resolve("r.in --no-config")
     cached = (path.read_bytes() for path in (tmp_path / "cache").rglob("*") if path.is_file())
     assert not any(b"hunter2" in each for each in cached)
 

@@ -49,10 +49,10 @@ def company(resolve: Resolve) -> Iterator[FixtureIndex]:
         yield index
 
 
-def resolved(resolve: Resolve, company: FixtureIndex, settings: str) -> Printed:
+def resolved(resolve: Resolve, company: FixtureIndex, settings: str, code: int = 0) -> Printed:
     text = settings.replace("OWN", repr(company.url)).replace("PUBLIC", repr(resolve.index.url))
     Path("pyproject.toml").write_text(PROJECT.format("app") + text.replace("; ", "\n"))
-    return resolve("pyproject.toml")
+    return resolve("pyproject.toml", code=code)
 
 
 @pytest.mark.parametrize(
@@ -94,7 +94,7 @@ def test_what_dpip_cannot_follow_is_named(
         if variable:
             # uv would ask the public index, for which the fixture stands in.
             patch.setenv(*variable.replace("PUBLIC", public_index_url()).split("="))
-        assert warning in resolved(resolve, company, settings).err
+        assert warning in resolved(resolve, company, settings, 2 if variable else 0).err
 
 
 @pytest.mark.parametrize(
@@ -114,7 +114,7 @@ def test_what_the_users_file_takes_away_is_named(
     with pytest.MonkeyPatch.context() as patch:
         for name in ("XDG_CONFIG_HOME", "APPDATA"):
             patch.setenv(name, str(Path.cwd()))
-        assert warning in resolved(resolve, company, settings).err
+        assert warning in resolved(resolve, company, settings, 2).err
 
 
 def test_an_empty_uv_toml_hides_the_table_of_uv(resolve: Resolve, company: FixtureIndex) -> None:

@@ -52,7 +52,7 @@ def test_the_table_has_each_option_of_the_real_pip() -> None:
 
 def test_the_reference_has_the_same_table() -> None:
     text = (ROOT / "docs/reference/resolver.md").read_text("utf-8")
-    rows = re.findall(r"(?m)^\| (obeyed|warning|no effect) \| (.*) \|$", text)
+    rows = re.findall(r"(?m)^\| (obeyed|error|warning|no effect) \| (.*) \|$", text)
     assert {key: effect for effect, row in rows for key in re.findall("`(.*?)`", row)} == EFFECTS
 
 
@@ -159,7 +159,7 @@ def test_settings_hold_for_the_requirements_of_builds(
 @pytest.mark.parametrize(
     ("settings", "code", "message"),
     [
-        ("no-deps = yes", 0, "warning: pip's setting no-deps is ignored"),
+        ("require-hashes = yes", 0, "warning: pip's setting require-hashes is ignored"),
         ("find-links = gone", 0, "names gone, which does not exist"),
         ("no-index = perhaps", 2, "pip's setting no-index: 'perhaps' is neither yes nor no"),
         ("constraint = gone.txt", 2, "pip's setting constraint: cannot read gone.txt"),
@@ -171,6 +171,26 @@ def test_no_setting_is_passed_over_in_silence(
 ) -> None:
     configure(settings)
     assert message in resolve("lamp", code=code).err
+
+
+@pytest.mark.process
+@pytest.mark.parametrize(
+    ("settings", "options"),
+    [
+        ("no-deps = yes", "--no-deps"),
+        ("requirement = c.txt", "--requirement c.txt"),
+        ("python-version = 3.9", "--python-version 3.9"),
+        ("platform = win_amd64", "--platform win_amd64"),
+    ],
+)
+def test_a_setting_that_is_not_obeyed_stops_the_command(
+    resolve: Resolve, index: FixtureIndex, settings: str, options: str
+) -> None:
+    configure(settings)
+    assert f"(add `{options}`)" in resolve("lamp", code=2).err
+    assert not index.requests
+    assert resolve(f"lamp {options}").pins
+    assert resolve("lamp --no-config").pins == {"lamp": "3.0"}
 
 
 @pytest.mark.process

@@ -17,7 +17,7 @@ from dpip.base.pip.option_table import options_of_installs
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
 
-Effect = Literal["obeyed", "no effect", "warning"]
+Effect = Literal["obeyed", "no effect", "warning", "error"]
 
 _OBEYED = (
     "index-url", "extra-index-url", "no-index", "find-links",
@@ -26,15 +26,19 @@ _OBEYED = (
     "build-constraint", "no-build-isolation", "config-settings",
     "trusted-host", "proxy", "cert", "client-cert",
 )  # fmt: skip
-_WARNING = (
+_ERROR = (
     # What one install is to contain. A lock file must follow from its inputs instead.
     "requirement", "editable", "group", "requirements-from-script", "no-deps", "only-deps",
-    # Obeying it would reject the very requirements from which the hashes are to be made.
-    "require-hashes",
     # Another target than this machine, which a command has to name itself.
     "python", "python-version", "platform", "implementation", "abi",
+    # An old name of `index-url`.
+    "pypi-url",
+)  # fmt: skip
+_WARNING = (
+    # Obeying it would reject the very requirements from which the hashes are to be made.
+    "require-hashes",
     # Ways that pip has given up, or keeps only for old setups.
-    "use-deprecated", "no-use-pep517", "global-option", "install-option", "pypi-url",
+    "use-deprecated", "no-use-pep517", "global-option", "install-option",
 )  # fmt: skip
 _NO_EFFECT = (
     # Where and how files are installed, and what happens to those that are there.
@@ -51,6 +55,7 @@ _NO_EFFECT = (
 )  # fmt: skip
 EFFECTS: Mapping[str, Effect] = {
     **dict.fromkeys(_OBEYED, "obeyed"),
+    **dict.fromkeys(_ERROR, "error"),
     **dict.fromkeys(_WARNING, "warning"),
     **dict.fromkeys(_NO_EFFECT, "no effect"),
 }

@@ -26,7 +26,7 @@ from dpip.features.pack.errors import CannotPack
 from dpip.features.pack.program import find_program
 from dpip.installer.compatibility import PlatformTag
 from dpip.resolver import Solution
-from dpip.resolver.errors import BuildFailed
+from dpip.resolver.errors import BuildFailed, BuildsTurnedOff
 from dpip.resolver.markers.environment import current_target, with_python
 from dpip.resolver.packing import VOLATILE, PythonVersion, SolutionScope, dotted
 from dpip.simple.names import wheel_name
@@ -254,7 +254,13 @@ class PackPlanner:
         if reason := self._why_unsupported(python):
             raise CannotPack(reason)
         request = replace(self._request_for(dotted(python), platform), all_files=True)
-        solution = self._resolver.solve(request, with_hints=False)
+        try:
+            solution = self._resolver.solve(request, with_hints=False)
+        except BuildFailed as failure:
+            # What only another Python or platform needs often cannot be built here.
+            if isinstance(failure, BuildsTurnedOff) or self._is_here(request.target):
+                raise
+            raise CannotPack(failure.message, hint=failure.hint, **failure.context) from None
         if not isinstance(solution, Solution):
             error = CannotPack("the requirements have no solution")
             error.unsolved = request
@@ -292,6 +298,12 @@ class PackPlanner:
             f"{first_pin.name} {first_pin.version}" if first_pin else "",
         )  # fmt: skip
 
+    def _is_here(self, target: Target) -> bool:
+        return all(
+            target.variables[name] == self._here.variables[name]
+            for name in ("python_version", "sys_platform", "platform_machine")
+        )
+
     def _why_unsupported(self, python: PythonVersion) -> str:
         for path, bounds in self._requires_python.items():
             if not RequiresPython.parse(bounds).admits(dotted(python)):
@@ -319,15 +331,11 @@ class PackPlanner:
         self, pins: Sequence[Pin], target: Target
     ) -> tuple[list[PackedWheel], tuple[str, ...]]:
         """Return the wheels of a solution and the tags that they need. Raises CannotPack."""
-        is_here = all(
-            target.variables[name] == self._here.variables[name]
-            for name in ("python_version", "sys_platform", "platform_machine")
-        )
         for pin in pins:
             # Its other wheels show that it has compiled code, so a long build would be in vain.
             others = [file.filename for file in pin.files if file.kind == "wheel"]
             is_compiled = others and not any(name.endswith("-any.whl") for name in others)
-            if pin.file.kind == "sdist" and is_compiled and not is_here:
+            if pin.file.kind == "sdist" and is_compiled and not self._is_here(target):
                 raise _needs_build(pin)
         try:
             wheels = self._wheels.read(pins)

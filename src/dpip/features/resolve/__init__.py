@@ -14,5 +14,5 @@
    in the file that it replaces.
 
 `aliases.py` and `input_files.py` are for the command lines of pip-compile and `uv pip compile`.
-`ignored_uv_settings.py` reports the settings that uv would obey and dpip does not.
+`ignored_settings.py` stops at the settings that pip or uv would obey and dpip does not.
 """

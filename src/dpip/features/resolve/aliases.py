@@ -53,7 +53,6 @@ _FLAGS = {
     "--allow-unsafe": ("allow_unsafe", True),
     "--no-allow-unsafe": ("allow_unsafe", False),
     "--no-header": ("no_header", True),
-    "--no-config": ("no_config", True),
     "--no-emit-index-url": ("emit_index_url", False),
     "--no-emit-find-links": ("emit_find_links", False),
     "--emit-trusted-host": ("emit_trusted_host", True),

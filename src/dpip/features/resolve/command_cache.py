@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 FOLDER = "commands"
 FILES = 4096
 """Maximum number of files; a newer command line replaces an older one."""
-_FORMAT = "8"
+_FORMAT = "9"
 _NAMED = frozenset(
     {"HOME", "USERPROFILE", "VIRTUAL_ENV", "CONDA_PREFIX", "XDG_CONFIG_HOME", "XDG_CONFIG_DIRS"}
     | {"CONDA_DEFAULT_ENV", "XDG_DATA_HOME", "LOCALAPPDATA", "APPDATA"}

@@ -32,7 +32,7 @@ from dpip.cli.streams import print_summary
 from dpip.features.resolve import (
     aliases,
     command_cache,
-    ignored_uv_settings,
+    ignored_settings,
     input_files,
     output_file,
 )
@@ -53,6 +53,7 @@ from dpip.features.resolve.run_resolver import (
 )
 from dpip.features.resolve.shared_urls import with_shared_urls, with_true_indexes
 from dpip.resolver import Impossible, UserRequirement
+from dpip.resolver.errors import BuildFailed
 from dpip.resolver.inputs import (
     ALL,
     INDEX_STRATEGIES,
@@ -149,6 +150,7 @@ def add_resolve_options(parser: argparse.ArgumentParser, *, several_targets: boo
     many("--requirements-from-script", "FILE", "Script with inline metadata (PEP 723)")
     many("-e --editable", "PATH", "Local project in editable mode")
     flag("--no-sources", "Ignore where projects say that packages come from, as pip does")
+    flag("--no-config", "Go on without the settings of pip, uv and pip-tools that dpip cannot obey")
     flag("--no-deps", "Ignore dependencies")
     many("--build-constraint", "FILE", "Limit the versions of build requirements")
     flag("--no-build-isolation", "Build with the packages that are installed")
@@ -239,7 +241,7 @@ def run(args: argparse.Namespace) -> int:
     header = "" if args.no_header else output_file.read_header(args.output, args.format)
     use_one_heap()
     given = _read_inputs(options, default, args.output, before)
-    ignored = _warn_of_uv_settings(given, args)
+    ignored = ignored_settings.check(given, vars(args))
     states = _with_folders(states, given)
     given = replace(given, index_config=replace(given.index_config, commits=earlier.commits()))
     progress = Progress("resolving", quiet=args.quiet, style=args.progress_bar)
@@ -283,7 +285,7 @@ def run(args: argparse.Namespace) -> int:
             texts={str(path): text for path, text in given.files.texts.items()}, states=states,
             variables={name: os.environ.get(name, "") for name in _UV_VARIABLES},
             expires_at=engine.indexes.fresh_until,
-            warnings=ignored + warnings, body=body, summary=summary,
+            warnings=(ignored and f"warning: {ignored}\n") + warnings, body=body, summary=summary,
             kept_pins=bool(earlier.pins or header),
         )  # fmt: skip
     return 0
@@ -332,15 +334,6 @@ def _read_inputs(
     return given
 
 
-def _warn_of_uv_settings(given: CommandInputs, args: argparse.Namespace) -> str:
-    """Print and return the warning, if any. Raises UsageError for an index that is not asked."""
-    if args.no_config or not (line := ignored_uv_settings.check(given, args, os.environ)):
-        return ""
-    # At once: an ignored setting, such as an override, may be the reason why there is no solution.
-    _warn(args, line)
-    return f"warning: {line}\n"
-
-
 def _solve(
     request: ResolveRequest, earlier: EarlierLock, engine: Resolver, args: argparse.Namespace
 ) -> Solution | Impossible:
@@ -349,7 +342,7 @@ def _solve(
     outcome = engine.solve(request, confirms_failure=True, on_conflict=on_conflict)
     if isinstance(outcome, Impossible):
         return outcome
-    solve = partial(engine.solve, with_hints=False)
+    solve = partial(_try, engine)
     solution = with_kept_versions(outcome, earlier, request, solve)
     # The output file may be from another machine, which has seen newer pages.
     if loses_unlisted(solution, earlier, request, engine.indexes.seen()) and engine.confirm_pages():
@@ -357,6 +350,15 @@ def _solve(
     upgraded = {parse_dependency(each).name for each in args.upgrade_package}
     warnings = about_held_upgrades(solution, upgraded, earlier, request, solve)
     return replace(solution, warnings=(*solution.warnings, *warnings))
+
+
+def _try(engine: Resolver, request: ResolveRequest) -> Solution | None:
+    """Return the solution of a trial, if there is one. The command has a solution without it."""
+    try:
+        outcome = engine.solve(request, with_hints=False)
+    except BuildFailed:
+        return None
+    return None if isinstance(outcome, Impossible) else outcome
 
 
 def _about_command(

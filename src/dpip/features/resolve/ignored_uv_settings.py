@@ -1,11 +1,8 @@
-"""Reports the settings that `uv pip compile` would obey, and `dpip resolve` does not.
+"""Finds the settings that `uv pip compile` would obey, and `dpip resolve` does not.
 
 dpip obeys uv's settings only for a project among its inputs: users of pip-compile would not expect
-more. So the others get a warning, with the options that have their effect. A setting is passed over
-if the command has that effect already, so following the advice ends the warning.
-
-An index is an error instead, because dpip would look for its private names on the public index.
-docs/reference/project-files.md has the rules for users.
+more. `ignored_settings.py` decides what follows for the others, and docs/reference/project-files.md
+has the rules for users.
 """
 
 from __future__ import annotations
@@ -15,17 +12,14 @@ import re
 import shlex
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
-from urllib.parse import urlsplit
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from dpip import settings
 from dpip.base.errors import UsageError
-from dpip.base.http.own_urls import SETUP_PREFIX
 from dpip.base.http.urls import index_root, is_on_web, local_path
 from dpip.base.pip.indexes import is_public_index
 from dpip.base.secrets.url_secrets import HIDDEN, bare_url, hide_secrets
 from dpip.base.system.places import environment_of
-from dpip.cli.text import printable
 from dpip.client.environments.target_environment import NoEnvironment, target_python
 from dpip.client.node.own_urls import own_urls
 from dpip.resolver.inputs import ALL, parse_dependency
@@ -36,7 +30,6 @@ from dpip.tools.uv_merge import UvSettings
 from dpip.tools.uv_settings import settings_of_uv
 
 if TYPE_CHECKING:
-    import argparse
     from collections.abc import Collection, Iterable, Iterator, Mapping
 
     from dpip.features.resolve.inputs import CommandInputs
@@ -66,41 +59,39 @@ _DEFAULTS = {
 _NO_OPTION = "dpip has no option for this"
 
 
-def check(given: CommandInputs, args: argparse.Namespace, environ: Mapping[str, str]) -> str:
-    """Return one warning for all settings of uv that are ignored; "" if there are none.
+class Ignored(NamedTuple):
+    """A setting, where it is written, and how to get its effect."""
 
-    Raises UsageError if they name an index that dpip would not ask. No index gets a request.
-    """
+    key: str
+    place: str
+    advice: str
+
+
+def find(
+    given: CommandInputs, args: Mapping[str, Any], irrelevant: Collection[str]
+) -> Iterator[Ignored]:
+    """Yield the settings whose effect the command lacks, except for the `irrelevant` keys."""
     if given.options.no_build:
         given.files.check_uv_settings(Path.cwd())
-    merged = settings_of_uv((), Path.cwd(), environ).for_pip()
+    merged = settings_of_uv((), Path.cwd(), os.environ).for_pip()
     files, obeyed = merged.files, set(map(os.path.realpath, given.inputs.uv_settings_files))
     own = {path: each for path, each in files.items() if os.path.realpath(path) in obeyed}
-
-    def is_ignored(setting: UvSetting) -> bool:
-        return setting.file not in own
+    for path in files:
+        if reason := why_not_understood(path):
+            yield Ignored("", _short_path(path), f"cannot be read: {reason}")
 
     indexes = _indexes(merged, given)
-    ignored = [each for each in indexes if is_ignored(each.setting)]
+    ignored = [each for each in indexes if each.setting.file not in own]
     lacking = [each for each in ignored if not _is_asked(each, given)]
-    if not _names_index(given):
-        _refuse_unreadable(files)
-        _refuse([each for each in lacking if not _is_expected(each.url, given)], indexes, given)
-    advice = []
     if lacking or (ignored and not _has_same_order(indexes, given)):
         places = dict.fromkeys(_place(each.setting) for each in lacking or ignored)
-        advice.append((", ".join(places), _how_to_add(indexes, given)))
-    advice += [
-        (_place(each), _advice(each, given, args)) for each in filter(is_ignored, merged.in_force)
-    ]
-    replacing = _replacing(merged, UvSettings(own, {}, is_for_pip=True), given)
-    advice += [(_place(each), text) for each, text in replacing if is_ignored(each)]
-    advice += [(_short_path(path), "cannot be read") for path in files if why_not_understood(path)]
-    parts = [f"{place} ({text})" for place, text in advice if text]
-    if not parts:
-        return ""
-    listed = "; ".join(dict.fromkeys(parts))
-    return printable(f"uv's settings are ignored: {listed}; --no-config ends this warning")
+        yield Ignored("index", ", ".join(places), _how_to_add(indexes, given))
+    replacing = list(_replacing(merged, UvSettings(own, {}, is_for_pip=True), given))
+    for setting in merged.in_force:
+        if setting.file not in own and setting.key not in irrelevant:
+            advice = next((text for each, text in replacing if each == setting), "")
+            if advice := _advice(setting, given, args) or advice:
+                yield Ignored(setting.key, _place(setting), advice)
 
 
 def _replacing(
@@ -219,54 +210,13 @@ def _has_same_order(indexes: list[UvIndex], given: CommandInputs) -> bool:
     return list(dict.fromkeys(asked))[: len(preferred)] == preferred
 
 
-def _is_expected(url: str, given: CommandInputs) -> bool:
-    """Return whether an index is in pip's settings or is another node, and so causes no error."""
-    if not index_root(url):
-        return False
-    of_pip = (each.value for each in given.pip_settings if each.name.endswith("index-url"))
-    if index_root(url) in map(index_root, of_pip):
-        return True
-    # Only a request would tell for certain.
-    parts = urlsplit(url)
-    return parts.port == settings.DEFAULT_PORT or parts.path.startswith(f"{SETUP_PREFIX}/")
-
-
-def _names_index(given: CommandInputs) -> bool:
-    """Return whether the command line or an input has chosen the indexes."""
-    options, own = given.options, given.own_inputs
-    if options.index_url or options.extra_index_url:
-        return True
-    if own.index_url or own.extra_index_urls or any(source.index for source in own.sources):
-        return True
-    return not given.index_config.indexes
-
-
-def _refuse_unreadable(files: Iterable[Path]) -> None:
-    for path in files:
-        if reason := why_not_understood(path):
-            raise UsageError(
-                printable(f"{_short_path(path)} may name an index, but cannot be read: {reason}"),
-                hint="correct that file; to resolve without it, add --no-config",
-            )
-
-
-def _refuse(lacking: list[UvIndex], indexes: list[UvIndex], given: CommandInputs) -> None:
-    if not lacking:
-        return
-    named = (f"{each.url} ({_place(each.setting)})" for each in lacking)
-    raise UsageError(
-        printable(f"uv's settings name an index that dpip would not ask: {', '.join(named)}"),
-        hint=printable(f"{_how_to_add(indexes, given)}; to resolve without it, add --no-config"),
-    )
-
-
 def _how_to_add(indexes: list[UvIndex], given: CommandInputs) -> str:
     """Return the options for all of uv's indexes: adding only some would change their order."""
     if any(not (each.is_flat or is_on_web(each.url)) for each in indexes):
         return "dpip reads no index in a folder, so serve it over HTTP, and add its URL"
     if all(each.is_flat for each in indexes) and indexes[-1].is_default:
         return f"add `--no-index {_as_arguments((_option(each), each.url) for each in indexes)}`"
-    advice = _add((_option(each), each.url) for each in indexes)
+    advice = add_options((_option(each), each.url) for each in indexes)
     if given.options.extra_index_url:
         advice += " in place of your other --extra-index-url, or before them"
     if any(bare_url(each.url) != each.url for each in indexes):
@@ -274,7 +224,7 @@ def _how_to_add(indexes: list[UvIndex], given: CommandInputs) -> str:
     elif HIDDEN in advice:
         advice += f", with the real text in place of {HIDDEN}"
     if any(each.is_flat for each in indexes):
-        advice += ", but a newer version on an index wins over the files of --find-links"
+        advice += " and --no-config, but a newer version on an index then wins over those files"
     return advice
 
 
@@ -290,31 +240,31 @@ def _normal_location(location: str) -> str:
 # -- other settings
 
 
-def _advice(setting: UvSetting, given: CommandInputs, args: argparse.Namespace) -> str:
+def _advice(setting: UvSetting, given: CommandInputs, args: Mapping[str, Any]) -> str:
     """Return how to get the effect of a setting; "" if it has none, or the command has it."""
-    key = setting.key
+    key, options = setting.key, given.options
     if _is_neutral(setting):
         return ""
     if key in _WITHOUT_OPTION:
         return _NO_OPTION
     if key in _FLAGS:
-        is_given = getattr(given.options, _attribute(key), False) or vars(args)[_attribute(key)]
         # For uv too, an option such as --no-generate-hashes overrides the setting.
         opposite = key.removeprefix("no-") if key.startswith("no-") else f"no-{key}"
-        return "" if is_given or f"--{opposite}" in args.argv else f"add `--{key}`"
+        is_given = getattr(options, _attribute(key), False) or args[_attribute(key)]
+        return "" if is_given or f"--{opposite}" in args.get("argv", ()) else f"add `--{key}`"
     if key == "index":
         return _advice_for_rows(setting, given)
     if key in _WITH_ONE_VALUE:
         return _advice_for_value(setting, given, args)
     if key == "environments":
-        return "only a project among the inputs can set this" if args.universal else ""
+        return "only a project among the inputs can set this" if options.universal else ""
     inputs = given.inputs
     requirements = {
-        "constraint-dependencies": ("--constraint", args.constraint, inputs.constraints),
-        "override-dependencies": ("--override", args.override, inputs.overrides),
+        "constraint-dependencies": ("--constraint", options.constraint, inputs.constraints),
+        "override-dependencies": ("--override", options.override, inputs.overrides),
         "build-constraint-dependencies": (
             "--build-constraint",
-            args.build_constraint,
+            options.build_constraint,
             inputs.build_constraints,
         ),
     }
@@ -331,7 +281,7 @@ def _advice(setting: UvSetting, given: CommandInputs, args: argparse.Namespace) 
 def _advice_for_rows(setting: UvSetting, given: CommandInputs) -> str:
     """As `_advice`, for what the rows of `[[index]]` say besides where an index is."""
     for row in map(table, _items(setting)):
-        if row.get("explicit") and row.get("default") and not _names_index(given):
+        if row.get("explicit") and row.get("default") and not given.options.index_url:
             return "it turns the public index off; name your indexes with `--index-url`"
         keys = [key for key in ("exclude-newer", "ignore-error-codes") if row.get(key)]
         if keys and not row.get("explicit"):
@@ -339,45 +289,49 @@ def _advice_for_rows(setting: UvSetting, given: CommandInputs) -> str:
     return ""
 
 
-def _advice_for_value(setting: UvSetting, given: CommandInputs, args: argparse.Namespace) -> str:
+def _advice_for_value(setting: UvSetting, given: CommandInputs, args: Mapping[str, Any]) -> str:
     """As `_advice`, for a single value. An option replaces it, for uv as well."""
-    key, value = setting.key, _text(setting.value)
+    key, value, options = setting.key, _text(setting.value), given.options
     match key:
         case "resolution" if value == given.inputs.resolution:
             return ""
         case "index-strategy" if value == (given.inputs.index_strategy or "first-index"):
             return ""
         case "prerelease":
-            if args.pre or any(
-                option.endswith(("releases", "final")) for option, _ in args.choices
+            if options.pre or any(
+                name.endswith(("releases", "final")) for name, _ in options.choices
             ):
                 return ""
-            return _add([("--prerelease", value)]) if value != "explicit" else _NO_OPTION
+            return add_options([("--prerelease", value)]) if value != "explicit" else _NO_OPTION
         case "python" | "python-version":
-            return "" if args.python_version else _advice_for_python(value, given)
-        case "python-platform" if args.python_platform is None:
+            return "" if args["python_version"] else advice_for_python(value, given)
+        case "python-platform" if args["python_platform"] is None:
             try:
                 target(None, value)
             except UsageError:
                 return "dpip does not know that platform"
         case "output-file":
-            return "" if args.output else _add([("--output-file", _location(setting, value))])
+            return (
+                ""
+                if args["output"]
+                else add_options([("--output-file", _location(setting, value))])
+            )
         case "http-proxy" | "https-proxy":
-            return "" if args.proxy else "add `--proxy URL`"
+            return "" if options.proxy else "add `--proxy URL`"
         case "torch-backend":
-            if args.index_url or args.extra_index_url:
+            if options.index_url or options.extra_index_url:
                 return ""
             return "add `--extra-index-url` with that index of PyTorch"
-    return _add([(f"--{key}", value)]) if vars(args)[_attribute(key)] is None else ""
+    return add_options([(f"--{key}", value)]) if args[_attribute(key)] is None else ""
 
 
-def _advice_for_python(wanted: str, given: CommandInputs) -> str:
-    """As `_advice`, for a version of Python or the path of one."""
+def advice_for_python(wanted: str, given: CommandInputs) -> str:
+    """Return how to resolve for a version of Python or the path of one; "" if the command does."""
     if version := re.fullmatch(r"(?:c?python[@-]?)?(3[\d.]*)", wanted):
         actual = target(given.options.python_version, None).python
         if f"{actual}.".startswith(f"{version[1]}."):
             return ""
-        return _add([("--python-version", version[1])])
+        return add_options([("--python-version", version[1])])
     with suppress(NoEnvironment, OSError):
         python = target_python(os.environ)
         if python and (python.samefile(wanted) or environment_of(python).samefile(wanted)):
@@ -385,9 +339,9 @@ def _advice_for_python(wanted: str, given: CommandInputs) -> str:
     return "add `--python-version` with its version"
 
 
-def _advice_for_list(setting: UvSetting, given: CommandInputs, args: argparse.Namespace) -> str:
+def _advice_for_list(setting: UvSetting, given: CommandInputs, args: Mapping[str, Any]) -> str:
     """As `_advice`, for a list or a table. Returns "" for a key that changes no result."""
-    inputs = given.inputs
+    inputs, options = given.inputs, given.options
     # `true` stands for all packages, as in `no-binary = true`.
     items = [ALL] if setting.value is True else _items(setting)
     if ":none:" in items:
@@ -396,27 +350,32 @@ def _advice_for_list(setting: UvSetting, given: CommandInputs, args: argparse.Na
     if setting.key == "find-links":
         present = set(map(_normal_location, given.index_config.find_links))
         places = (_location(setting, _text(each)) for each in items)
-        return _add(("--find-links", x) for x in places if _normal_location(x) not in present)
+        return add_options(
+            ("--find-links", x) for x in places if _normal_location(x) not in present
+        )
     if setting.key == "exclude-dependencies" and setting.file is None:
-        return _add_missing("--excludes", items, args.excludes)
-    if setting.key == "required-environments" and not args.universal:
+        return _add_missing("--excludes", items, options.excludes)
+    if setting.key == "required-environments" and not options.universal:
         return ""
     lists: dict[str, tuple[str, Collection[str]]] = {
-        "allow-insecure-host": ("--trusted-host", [*args.trusted_host, *inputs.trusted_hosts]),
-        "config-settings": ("--config-settings", [*args.config_settings, *inputs.config_settings]),
+        "allow-insecure-host": ("--trusted-host", [*options.trusted_host, *inputs.trusted_hosts]),
+        "config-settings": (
+            "--config-settings",
+            [*options.config_settings, *inputs.config_settings],
+        ),
         "exclude-dependencies": ("--exclude", inputs.excluded),
-        "exclude-newer-package": ("--exclude-newer-package", dict(args.exclude_newer_package)),
-        "extra": ("--extra", args.extra),
-        "group": ("--group", args.group),
+        "exclude-newer-package": ("--exclude-newer-package", dict(options.exclude_newer_package)),
+        "extra": ("--extra", options.extra),
+        "group": ("--group", options.group),
         "no-binary": ("--no-binary", inputs.no_binary),
         "no-binary-package": ("--no-binary", inputs.no_binary),
         "no-build-package": ("--only-binary", inputs.only_binary),
-        "no-emit-package": ("--no-emit-package", args.no_emit_package),
+        "no-emit-package": ("--no-emit-package", args.get("no_emit_package", ())),
         "no-sources-package": ("--no-sources-package", inputs.no_sources),
         "only-binary": ("--only-binary", inputs.only_binary),
         "prerelease-package": ("--prerelease-package", [*inputs.all_releases, *inputs.only_final]),
-        "required-environments": ("--required-environment", args.required_environment),
-        "upgrade-package": ("--upgrade-package", args.upgrade_package),
+        "required-environments": ("--required-environment", options.required_environment),
+        "upgrade-package": ("--upgrade-package", args.get("upgrade_package", ())),
     }
     if setting.key not in lists:
         return ""
@@ -434,7 +393,7 @@ def _add_missing(option: str, items: Iterable[Any], present: Collection[str]) ->
         # For `NAME=VALUE`, an option with the same name replaces the setting.
         return known.isdisjoint(map(normalize, (text, text.partition("=")[0])))
 
-    return _add((option, text) for text in map(_text, items) if is_missing(text))
+    return add_options((option, text) for text in map(_text, items) if is_missing(text))
 
 
 def _has_requirement(present: Iterable[UserRequirement], item: Any) -> bool:
@@ -445,7 +404,7 @@ def _has_requirement(present: Iterable[UserRequirement], item: Any) -> bool:
     return any(each.requirement == wanted for each in present)
 
 
-def _add(options: Iterable[tuple[str, str]]) -> str:
+def add_options(options: Iterable[tuple[str, str]]) -> str:
     """Return the advice to add options with their values; "" if there are none."""
     arguments = _as_arguments(options)
     return f"add `{arguments}`" if arguments else ""

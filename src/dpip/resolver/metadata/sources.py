@@ -11,17 +11,18 @@ Whoever controls the network can make a source fail, so no source is checked les
 before it: if the page gives a hash for the metadata, what is read by ranges must have that hash.
 `cache_keys.py` says who is served from the cache afterwards.
 
-A file that is itself unusable does not end the resolve. The result is an `UnavailableFact`, and the
-solver goes on to another file, or with a warning to another version. Its cause says whether another
-attempt could help:
+For a file that is itself unusable, the result is an `UnavailableFact`, and the solver goes on to
+another file of the release. Its cause says whether another attempt could help:
 
     invalid         no: the metadata has an error
     build-failed    perhaps: the build may lack a compiler, or what it requires
     broken          perhaps: the link is dead, or the file is no archive of this release
     offline         yes, with a network
 
-All other errors are raised: an outage, or bytes with the wrong hash, must not make the solver
-choose an older version.
+After the last file, the solver goes on with a warning to another version. But a failed build or a
+dead link says nothing against the release, and ends the resolve, as with pip and uv. All other
+errors are raised at once: an outage, or bytes with the wrong hash, must not make the solver choose
+an older version either.
 """
 
 from __future__ import annotations
@@ -54,6 +55,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
     from pathlib import Path
 
+    from dpip.base.errors import DpipError
     from dpip.base.http.transport import Transport
     from dpip.resolver.config import IndexConfig
     from dpip.resolver.fetch.cache import ResolveCache
@@ -61,7 +63,7 @@ if TYPE_CHECKING:
     from dpip.resolver.metadata.cache_keys import CacheKeys
     from dpip.resolver.metadata.core_metadata import CoreMetadata
     from dpip.resolver.metadata.sdist import SdistReader
-    from dpip.resolver.search.facts import CandidateFile
+    from dpip.resolver.search.facts import CandidateFile, Cause
 
 DISTRUSTED = -1_000_000
 """A balance of metadata files that the correct files of one run cannot make up for."""
@@ -144,11 +146,11 @@ class MetadataReader:
             if self._config.why_no_builds:
                 # The release may be fine, so an older one must not take its place without a word.
                 raise
-            return UnavailableFact("build-failed", error.message)
+            return self._unavailable("build-failed", error)
         except HttpFailure as error:
             if error.status not in DEAD_LINK:
                 raise
-            return UnavailableFact("broken", error.message)
+            return self._unavailable("broken", error)
         except BadMetadata as error:
             return UnavailableFact("broken", error.message)
         # So far, BadMetadata has meant that the wrong bytes have arrived. From here on they are the
@@ -160,6 +162,13 @@ class MetadataReader:
         if key in self._usable_keys(file):
             self._cache.put_metadata(key, msgspec.msgpack.encode(dependencies))
         return dependencies
+
+    def _unavailable(self, cause: Cause, error: DpipError) -> UnavailableFact:
+        # A caller that never builds only predicts what an installer will do. One with routes is a
+        # mirror, which has to go on with its other projects.
+        config = self._config
+        is_final = (config.may_build or config.why_no_builds) and config.routes is None
+        return UnavailableFact(cause, error.message, error=error if is_final else None)
 
     def _sdist(self, file: CandidateFile) -> tuple[CoreMetadata, str]:
         """Return the metadata of a source archive, and its key in the cache."""

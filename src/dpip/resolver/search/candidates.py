@@ -24,6 +24,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from msgspec.structs import replace
 from packaging.specifiers import InvalidSpecifier
 
+from dpip.resolver.errors import BuildFailed
 from dpip.resolver.search.environment import Forked
 from dpip.resolver.search.facts import (
     Dependencies,
@@ -34,12 +35,14 @@ from dpip.resolver.search.facts import (
 )
 from dpip.resolver.search.reasons import Unusable
 from dpip.resolver.search.request import NEVER
+from dpip.resolver.search.requirement_chain import PROJECT_KEY
 from dpip.resolver.solver.version_set import Universe
 from dpip.simple.names import wheel_name
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
 
+    from dpip.base.errors import DpipError
     from dpip.resolver.search.environment import Environment
     from dpip.resolver.search.facts import CandidateFile
     from dpip.resolver.search.request import ResolveRequest, UserRequirement
@@ -304,7 +307,10 @@ class Candidates:
         return preferred
 
     def find_obstacle(self, number: int, read: ReadMetadata) -> Unusable | None:
-        """Return the reason why a version is unusable, or None. Reads its metadata."""
+        """Return the reason why a version is unusable, or None. Reads its metadata.
+
+        Raises DpipError if its build fails or its link is dead.
+        """
         files = self.files(number)
         if isinstance(files, Unusable):
             return files
@@ -322,11 +328,24 @@ class Candidates:
                 self.broken[file.url] = metadata
             if metadata.cause in {"invalid", "build-failed"}:
                 break  # Other files of the release have the same error.
+        for failure in failures:
+            if failure.error is not None:
+                raise self._with_way_out(failure.error, number)
         # The error of the best file is reported: the others were only tried in its place.
         self.skipped[number] = failures[0]
         reason = Unusable(self.name, "metadata", failures[0].detail or failures[0].cause)
         self._usable[number] = reason
         return reason
+
+    def _with_way_out(self, error: DpipError, number: int) -> DpipError:
+        """Return a copy of an error: the fact that has it may serve several searches."""
+        error = error.with_headers({})
+        error.context = error.context | {PROJECT_KEY: self.name}
+        excluded = f"{self.name}!={self.universe.text(number)}"
+        error.hint = f"to go on with another release, add the requirement '{excluded}'"
+        if isinstance(error, BuildFailed):
+            error.hint += f", or `--only-binary {self.name}`"
+        return error
 
     def _accept(self, number: int, record: Dependencies, file: CandidateFile) -> Unusable | None:
         """Store a version's metadata if its Requires-Python admits the target."""

@@ -21,6 +21,7 @@ from dpip.base.packages.hashes import ALL_DIGITS, checked_digest
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
+    from dpip.base.errors import DpipError
     from dpip.simple.model import DroppedFile
 
 FileKind = Literal["wheel", "sdist"]
@@ -218,7 +219,7 @@ Cause = Literal[
 
 
 class UnavailableFact(msgspec.Struct, frozen=True):
-    """A fact that cannot be fetched in this run. The solver continues without it."""
+    """A fact that cannot be fetched in this run. Without an `error`, the solver goes on."""
 
     cause: Cause
     """The kind of failure, by which an explanation chooses its words."""
@@ -226,6 +227,8 @@ class UnavailableFact(msgspec.Struct, frozen=True):
     """One line for the error message, such as the error of the last source that was tried."""
     is_forbidden: bool = False
     """Whether an index has responded with status 403."""
+    error: DpipError | None = None
+    """Ends the search if it needs this release, and can read no other file of it."""
 
 
 NOT_ON_INDEX = UnavailableFact("refused", "the index that is its source does not have it")
