@@ -139,9 +139,17 @@ def moved_pins(
     moved = {}
     for old in filter(_is_from_index, earlier.pins):
         for pin in by_name.get(old.name, ()):
-            if version(pin.version) != version(old.version) and _overlap(old, pin, request):
+            if not _is_same_release(old, pin, request) and _overlap(old, pin, request):
                 moved[old] = pin
     return moved
+
+
+def _is_same_release(old: EarlierPin, pin: Pin, request: ResolveRequest) -> bool:
+    before, after = version(old.version), version(pin.version)
+    if request.universal and not old.is_exact and not (before.local and after.local):
+        # Whether an environment gets 2.3 or 2.3+cpu follows from their files.
+        return version(before.public) == version(after.public)
+    return before == after
 
 
 def _is_from_index(old: EarlierPin) -> bool:
@@ -170,7 +178,8 @@ def _as_constraints(earlier: EarlierLock, solution: Solution) -> dict[EarlierPin
         if markers_now == [marker]:
             # It is needed nowhere else, and each marker would split a universal search once more.
             marker = ""
-        wanted = Requirement(old.name, f"=={old.version}", marker=marker)
+        operator = "===" if old.is_exact else "=="
+        wanted = Requirement(old.name, operator + old.version, marker=marker)
         constraints[old] = UserRequirement(wanted, "the output file")
     return constraints
 

@@ -127,6 +127,10 @@ class ForkingProject:
                     yield f"{computer} is in none of the environments, but has {chosen}"
             elif fault := Judge(self.scenario(), environment(*computer)).fault(chosen):
                 yield f"on {computer}, {fault}"
+            for name, version in chosen.items():
+                has_base = self._has_file(computer, name, version.partition("+")[0])
+                if has_base and not self._has_file(computer, name, version):
+                    yield f"{computer} has {name} {version}, but a file only of its base version"
         for marker, name in itertools.product(self.required + self.environments, NAMES):
             # As in uv, a file for one computer of such an environment is enough.
             required = [each for each in inside if each.is_in(marker)]
@@ -174,6 +178,18 @@ def random_forking_project(chance: random.Random) -> ForkingProject:
     dependencies = _requirements(chance, NAMES, divisions, chance.randint(2, 3))
     resolution = chance.choices(["highest", "lowest", "lowest-direct"], [7, 2, 1])[0]
     return ForkingProject(dependencies, environments, required, resolution, packages, is_simple)
+
+
+def add_local_versions(project: ForkingProject, chance: random.Random) -> None:
+    """Give some projects a package like PyTorch, with `+cpu` releases for some platforms."""
+    if chance.random() < 0.7:
+        return
+    releases = project.packages[chance.choice(NAMES)]["versions"]
+    platforms = [f"py3-none-{each}" for each in chance.sample(PLATFORM_TAGS, 3)]
+    for version in chance.sample(VERSIONS, chance.randint(1, 3)):
+        base = releases[version] | {"sdist": False}
+        releases[version] = base | {"wheel_tags": platforms[: chance.randint(1, 3)]}
+        releases[f"{version}+cpu"] = base | {"wheel_tags": platforms[chance.randint(1, 2) :]}
 
 
 def _requirements(

@@ -50,7 +50,13 @@ from subprocess import CompletedProcess
 
 from packaging.markers import Marker
 from tests.features.install.sides import Sides
-from tests.features.resolve.uv_forks import PYTHONS, Versions, evaluate, random_forking_project
+from tests.features.resolve.uv_forks import (
+    PYTHONS,
+    Versions,
+    add_local_versions,
+    evaluate,
+    random_forking_project,
+)
 from tests.features.resolve.uv_projects import RELIC, VARIABLES, Setting, publish, random_project
 from tests.lib import programs, warm_start
 from tests.lib.fixture_index import FixtureIndex
@@ -184,6 +190,7 @@ class ForkTrial:
     def __init__(self, seed: int, folder: Path, index: ScenarioIndex) -> None:
         self.chance = random.Random(f"forks {seed}")
         self.project = random_forking_project(self.chance)
+        add_local_versions(self.project, random.Random(f"local {seed}"))
         self.uv = programs.require("uv")
         self.machine = Machine.create(folder, DPIP_TIMEOUTS="all=3600", UV_HTTP_RETRIES="0")
         index.serve(self.project.scenario())

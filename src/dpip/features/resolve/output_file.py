@@ -200,7 +200,8 @@ def about_losses(
         if name not in pinned:
             yield f"{path} loses its line for {name}; to keep it, add it to an input file"
     staying = [pin for pin in before.pins if pin.name in pinned]
-    if any(pin.marker for pin in staying) and not any(pin.marker for pin in after.pins):
+    keeps_markers = args.universal or any(pin.marker for pin in after.pins)
+    if any(pin.marker for pin in staying) and not keeps_markers:
         yield f"{path} loses its markers; --no-strip-markers or --universal keeps them"
     if any(pin.has_hashes for pin in staying) and not any(pin.has_hashes for pin in after.pins):
         yield f"{path} loses its hashes; --generate-hashes keeps them"

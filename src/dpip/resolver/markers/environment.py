@@ -116,6 +116,10 @@ class Target(msgspec.Struct, frozen=True):
         """Return (): `rank` has already excluded incompatible files."""
         return ()
 
+    def local_forks(self, _local: Sequence[object], _base: Sequence[object]) -> tuple[()]:
+        """Return (): `rank` has already excluded incompatible files."""
+        return ()
+
     def matches(self, marker: str, extra: str = "") -> bool:
         """Return whether a marker is true, with the given extra or none.
 

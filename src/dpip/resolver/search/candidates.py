@@ -183,7 +183,8 @@ class Candidates:
         `read` returns a file's metadata, or raises MissingFacts. Raises Forked.
         """
         excluded: UnusableVersions | None = None
-        for number in self.in_preference_order(allowed):
+        for preferred in self.in_preference_order(allowed):
+            number = self._local_or_base(preferred, allowed)
             reason = self.find_obstacle(number, read)
             if reason is None:
                 return 1 << number
@@ -199,6 +200,21 @@ class Candidates:
                 excluded = UnusableVersions(excluded.versions | 1 << number, reason)
         assert excluded is not None
         return excluded
+
+    def _local_or_base(self, number: int, allowed: Versions) -> int:
+        """Return a version, or 2.3 for a 2.3+cpu that has no file here. Raises Forked."""
+        public, is_local, _ = self.universe.text(number).partition("+")
+        if not is_local or isinstance(self.files(number), Unusable):
+            return number
+        for base in self.universe.members(allowed & self.universe.matching(f"=={public}")):
+            if "+" not in self.universe.text(base) and not isinstance(self.files(base), Unusable):
+                parts = self.environment.local_forks(
+                    self.installable(number), self.installable(base)
+                )
+                if parts is None:
+                    return base
+                self._fork(parts)
+        return number
 
     def exclude_by_page(self, allowed: Versions) -> list[UnusableVersions]:
         """Return the reasons against all allowed versions, or [] if the page leaves one usable."""
@@ -300,10 +316,12 @@ class Candidates:
 
     def _preferences(self) -> Versions:
         """Return the versions in an earlier lock file, or in the parts that are solved already."""
+        # With `==`, a preference for 2.0 is also one for the local version 2.0+cpu. A universal
+        # search needs that: the 2.0 of macOS may have no file for the other systems.
+        operator = "==" if self.request.universal else "==="
         preferred = 0
         for version in self.request.preferences.get(self.name, ()):
-            # With `==`, a preference for 2.0 would also be one for the local version 2.0+cpu.
-            preferred |= self.matching(Requirement(self.name, f"==={version}"))
+            preferred |= self.matching(Requirement(self.name, operator + version))
         return preferred
 
     def find_obstacle(self, number: int, read: ReadMetadata) -> Unusable | None:

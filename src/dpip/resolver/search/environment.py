@@ -42,6 +42,12 @@ class Environment(Protocol):
         """Return the parts to solve separately because of missing wheels; None if unusable."""
         ...
 
+    def local_forks(
+        self, local: Sequence[CandidateFile], base: Sequence[CandidateFile]
+    ) -> tuple[Environment, ...] | None:
+        """Return the parts for a local version and for its base; None if only the base suits."""
+        ...
+
 
 class Forked(Exception):
     """The environment must be split into parts, which are solved separately."""

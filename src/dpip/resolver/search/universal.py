@@ -8,7 +8,8 @@ impossible the set is split ("forked"), and the parts are solved one after the o
 * a URL or a source is for some environments only;
 * a requirement applies to newer Pythons only, and may lead to packages that need them;
 * a version needs a newer Python than the oldest of the set, and the set has newer ones;
-* a version has no file for one of the required environments.
+* a version has no file for one of the required environments;
+* a local version such as 2.3+cpu has no file for some environments, and 2.3 has one.
 
 A split is noticed in the middle of a search, which raises `Forked`. That search is dropped, and
 each part starts from the beginning; the facts that were fetched stay. For example, `a` is required
@@ -199,10 +200,7 @@ class EnvironmentSet:
         # As in uv, wheels that are too old still count: no release has any for future Pythons.
         if algebra.is_disjoint(self.marker, algebra.between(PYTHON, lowest, None)):
             return None
-        covered = algebra.any_of(
-            and_(wheel_tags.platforms(each), wheel_tags.pythons(each)) if each else TRUE
-            for each in wheels
-        )
+        covered = _covered(files)
         for listed in self.target.listed:
             # Not for each part of an entry: a split for a future Python must not fail the whole.
             if algebra.is_disjoint(covered, listed) and not algebra.is_disjoint(
@@ -222,9 +220,38 @@ class EnvironmentSet:
                 return self._parts([outside, inside])
         return ()
 
+    def local_forks(
+        self, local: Sequence[CandidateFile], base: Sequence[CandidateFile]
+    ) -> tuple[EnvironmentSet, ...] | None:
+        """Split off the environments that have a file of 2.3, but none of 2.3+cpu.
+
+        Returns () if this set has none of them, and None if it has no file of the local version.
+        """
+        covered = _covered(local)
+        rest = and_not(_covered(base), covered)
+        if algebra.is_disjoint(self.marker, rest):
+            return ()
+        if algebra.is_disjoint(self.marker, covered):
+            return None
+        # As in uv, a system on which only the base runs gets it for all machines: a short marker.
+        for name in ("darwin", "linux", "win32"):
+            system = algebra.from_text(f"sys_platform == '{name}'")
+            if algebra.is_disjoint(covered, system) and not algebra.is_disjoint(rest, system):
+                rest = or_(rest, system)
+        return self._parts(_cut(self.marker, rest))
+
     def _parts(self, parts: Sequence[Marker]) -> tuple[EnvironmentSet, ...]:
         """Return the sets for the parts of a split; () if a single part is the set itself."""
         return tuple(EnvironmentSet(self.target, part) for part in parts) if len(parts) > 1 else ()
+
+
+def _covered(files: Sequence[CandidateFile]) -> Marker:
+    """Return the environments that can install one of some files."""
+    wheels = (wheel_name(file.filename) for file in files)
+    return algebra.any_of(
+        and_(wheel_tags.platforms(each), wheel_tags.pythons(each)) if each else TRUE
+        for each in wheels
+    )
 
 
 @lru_cache(maxsize=4096)
