@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Literal
 
-from msgspec.structs import asdict
+from msgspec.structs import asdict, replace
 
 from dpip import settings
 from dpip.base.errors import DpipError, UsageError
@@ -26,8 +26,10 @@ from dpip.features.resolve.run_resolver import (
     reason_of_node,
     with_default_python,
 )
+from dpip.features.resolve.shared_urls import with_shared_urls, with_true_indexes
 from dpip.resolver import Impossible
 from dpip.resolver.inputs import ALL, RESOLUTIONS, parse_date
+from dpip.resolver.locking import as_json, portable, with_hashes
 from dpip.simple.names import normalize
 
 if TYPE_CHECKING:
@@ -86,6 +88,26 @@ class Resolution:
 
     def __repr__(self) -> str:
         return f"<Resolution {' '.join(map(str, self))}>"
+
+    def to_json(self) -> str:
+        """Return the text that `dpip resolve --format json` prints.
+
+        A file whose index gives no SHA-256 is downloaded to compute it.
+
+        Raises:
+            DpipError: Such a download fails, or only this machine's node has a URL for a file.
+        """
+        solution, given = self._source
+        pins = tuple(replace(pin, files=(pin.file,)) for pin in solution.pins)
+        solution = replace(solution, pins=pins)
+        if any(pin.has_file and not pin.file.sha256 for pin in pins):
+            with (
+                users.unregistering(settings.find_home().absolute()),
+                open_resolver(given) as resolver,
+            ):
+                solution = with_hashes(solution, resolver.downloads, lambda _file: True)
+        solution = with_shared_urls(with_true_indexes(solution, given), given)
+        return as_json(portable(solution, given.own_inputs, os.environ, None))
 
 
 class ResolutionImpossible(DpipError):

@@ -14,5 +14,6 @@
    in the file that it replaces.
 
 `aliases.py` and `input_files.py` are for the command lines of pip-compile and `uv pip compile`.
+`isolation.py` hides all settings for `--isolated`.
 `ignored_settings.py` stops at the settings that pip or uv would obey and dpip does not.
 """

@@ -64,7 +64,7 @@ _FLAGS = {
 }
 """With the attribute that each sets, and its value."""
 _MISSING = {
-    "--dry-run": "resolve into a copy of the output file",
+    "--dry-run": "`--check` lists the changes, and writes nothing",
     "--header": "dpip writes no header, but keeps the one that the output file has",
     "--pip-args": "give pip's options directly, or as variables such as PIP_ONLY_BINARY",
     "--config": "give its settings as options",
@@ -76,6 +76,23 @@ _MISSING = {
 """With what to do instead. The option with the most similar name would be a misleading hint."""
 _UNSAFE = ("pip", "setuptools", "distribute")
 """What pip-compile leaves out, unless it is told otherwise."""
+
+
+class OneTarget(argparse.Action):
+    """Stores a Python or a platform, and refuses another one: the first would be lost."""
+
+    def __call__(
+        self,
+        parser: object,
+        namespace: object,
+        values: object,
+        option_string: object = None,  # noqa: ARG002
+    ) -> None:
+        """Store the value."""
+        if getattr(namespace, self.dest) not in (None, values):
+            hint = "run the command once for each, or use --universal"
+            raise argparse.ArgumentError(self, f"a result is for one target\nhint: {hint}")
+        setattr(namespace, self.dest, values)
 
 
 def add_aliases(parser: argparse.ArgumentParser) -> None:
@@ -93,7 +110,7 @@ def add_aliases(parser: argparse.ArgumentParser) -> None:
     add("--client-cert")
     add("--default-index", dest="index_url", type=_without_name)
     add("--index", action="append", dest="extra_index_url", type=_index_of_uv)
-    add("--python", dest="python_version", type=_python_version)
+    add("--python", dest="python_version", type=_python_version, action=OneTarget)
     add("--prerelease", "--prerelease-package", action="extend", dest="choices", type=_prerelease)
 
 

@@ -34,6 +34,7 @@ from dpip.features.resolve import (
     command_cache,
     ignored_settings,
     input_files,
+    isolation,
     output_file,
 )
 from dpip.features.resolve.indexes import default_index, local_files, watched_files
@@ -102,6 +103,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     flag("--no-build", "Run no code of any package or project, whatever the input files say")
     text = "Write to FILE instead of standard output (-), and keep what it pins"
     add("-o --output --output-file", "FILE", text)
+    flag("--check", "Write nothing, and exit with 1 if FILE would change")
     flag("-U --upgrade", "Do not keep the versions, commits and hashes in the output file")
     text = "Do not keep the pin of one package, or change it to VERSION"
     many("-P --upgrade-package", "NAME[==VERSION]", text)
@@ -126,7 +128,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     many("--no-emit-package", "NAME", "Omit a package from the output, but not its dependencies")
     flag("--only-deps", "Omit the required packages themselves, but not their dependencies")
     add("-d --dest --download", "DIR", "Also download all files to DIR", dest="download")
-    text = "Say which indexes are asked, and which file is chosen for each package"
+    flag("--isolated", "Read no settings or variables of pip, uv or dpip, and start no node")
+    text = "Say which indexes are asked, which files are chosen, and what holds a package back"
     text += "; -vv writes a debug log"
     parser.add_argument("-v", "--verbose", action="count", default=0, help=text)
     flag("--json", "Print errors as JSON")
@@ -186,7 +189,7 @@ def _add_choice(parser: argparse.ArgumentParser, *, several_targets: bool) -> No
     def choice(option: str, text: str) -> None:
         many(option, "NAMES", text, dest="choices", type=lambda names: (option, names))
 
-    target = many if several_targets else add
+    target = many if several_targets else partial(add, action=aliases.OneTarget)
     text = "Resolve for this Python version, such as 3.12"
     target("--python-version", "VERSION", text, type=arguments.python_versions)
     target("--python-platform", "NAME", "Resolve for linux, macos, windows, or a target triple")
@@ -230,8 +233,17 @@ def _adders(parser: argparse.ArgumentParser) -> tuple[Callable[..., None], ...]:
 
 def run(args: argparse.Namespace) -> int:
     """Print the solution; returns 1 with an explanation if there is none."""
-    began = time.monotonic()
     _complete(args)
+    if not args.isolated:
+        return _resolve(args)
+    isolation.refuse_rules()
+    configured = [] if args.index_url or args.no_index else isolation.configured_indexes()
+    with isolation.without_settings():
+        return _resolve(args, configured)
+
+
+def _resolve(args: argparse.Namespace, hidden_indexes: Iterable[str] = ()) -> int:
+    began = time.monotonic()
     options = with_default_python(options_of(args))
     default = default_index(options)
     # Before the inputs are read, so that a change in between makes the cached result invalid.
@@ -241,6 +253,7 @@ def run(args: argparse.Namespace) -> int:
     header = "" if args.no_header else output_file.read_header(args.output, args.format)
     use_one_heap()
     given = _read_inputs(options, default, args.output, before)
+    isolation.require_index(hidden_indexes, given)
     ignored = ignored_settings.check(given, vars(args))
     states = _with_folders(states, given)
     given = replace(given, index_config=replace(given.index_config, commits=earlier.commits()))
@@ -260,8 +273,7 @@ def run(args: argparse.Namespace) -> int:
         if args.download:
             _download(outcome, engine, args)
     solution = with_true_indexes(outcome, given)
-    # The debug log names the same files, and without the secrets that their URLs may have.
-    if args.verbose and not debug_log.is_on():
+    if args.verbose:
         _print_details(solution, given)
     body, lines = rendered(solution, request, given, earlier, args)
     body = header + body
@@ -270,6 +282,8 @@ def run(args: argparse.Namespace) -> int:
     moves = output_file.about_moved_pins(solution, earlier, request)
     # These are not cached: the next run changes nothing.
     changes = _checked_changes(before, body, moves, given, args)
+    if args.check:
+        return _report_check(body, [*warnings.splitlines(), *changes], args)
     command_cache.print_result(body, warnings, args.output, quiet=args.quiet)
     summary = f"Resolved {counted(len({pin.name for pin in solution.pins}), 'package')}"
     if not args.quiet:
@@ -291,6 +305,15 @@ def run(args: argparse.Namespace) -> int:
     return 0
 
 
+def _report_check(body: str, lines: Iterable[str], args: argparse.Namespace) -> int:
+    if not args.quiet:
+        sys.stderr.writelines(f"{line}\n" for line in lines)
+    if output_file.has_text(args.output, body):
+        return 0
+    sys.stderr.write(f"error: {args.output} would change\nhint: run the command without --check\n")
+    return 1
+
+
 def _complete(args: argparse.Namespace) -> None:
     """Fill in what follows from other arguments. Raises OutputNotWritable and UsageError."""
     files = list(filter(input_files.is_input_file, args.requirement))
@@ -302,16 +325,19 @@ def _complete(args: argparse.Namespace) -> None:
             "--only-deps does not apply to files of requirements, groups or scripts",
             hint="leave it out, or name a project by its directory",
         )
+    if args.check and (args.output in {None, "-"} or is_stream(args.output) or args.download):
+        raise UsageError("--check needs a file to compare with -o, and excludes --download")
+    args.no_config |= args.isolated
     args.files_without_output = []
     if args.no_build:
         for path in filter(None, (args.output, args.download)):
             output_file.refuse_links(path)
     if args.output == "-":
         args.output = None
-    elif args.output:
-        output.check(args.output)
-    else:
+    elif not args.output:
         args.files_without_output = files
+    elif not args.check:
+        output.check(args.output)
     args.format = args.format or _format_of(args.output)
     args.refresh |= args.upgrade or bool(args.upgrade_package or args.refresh_package)
     if args.no_build:
@@ -338,8 +364,7 @@ def _solve(
     request: ResolveRequest, earlier: EarlierLock, engine: Resolver, args: argparse.Namespace
 ) -> Solution | Impossible:
     """Return the solution that keeps the most of the `earlier` pins, or why there is none."""
-    on_conflict = partial(_print_conflict, args)
-    outcome = engine.solve(request, confirms_failure=True, on_conflict=on_conflict)
+    outcome = engine.solve(request, confirms_failure=True, on_conflict=_print_conflict)
     if isinstance(outcome, Impossible):
         return outcome
     solve = partial(_try, engine)
@@ -414,6 +439,8 @@ def _watched_states(args: argparse.Namespace) -> dict[str, str] | None:
     """Return the states of the configuration files; None if nothing must be cached."""
     if args.no_cache or args.download or args.verbose or debug_log.is_on():
         return None
+    if args.isolated:
+        return None  # The real home may get rules.
     if args.no_build and args.output:
         return None  # A cached result is written without the check for links.
     # Projects and scripts depend on files that may not exist yet.
@@ -466,12 +493,18 @@ def _request(
         preferences=earlier.versions(),
         all_files=args.generate_hashes or args.universal or args.format == "pylock",
         keeps_markers=args.no_strip_markers,
+        explains_pins=bool(args.verbose),
     )
 
 
 def _print_details(solution: Solution, given: CommandInputs) -> None:
-    lines = [f"index: {without_credentials(url)}" for url in given.index_config.indexes]
-    lines += [f"{pin.name}: {without_credentials(pin.file.url)}" for pin in solution.pins]
+    lines = []
+    # The debug log names the same files, and without the secrets that their URLs may have.
+    if not debug_log.is_on():
+        lines += [f"index: {without_credentials(url)}" for url in given.index_config.indexes]
+        lines += [f"{pin.name}: {without_credentials(pin.file.url)}" for pin in solution.pins]
+    held = (pin for pin in solution.pins if pin.held_back)
+    lines += [f"{pin.name} {pin.version}: {pin.held_back}" for pin in held]
     sys.stderr.writelines(f"{line}\n" for line in lines)
 
 
@@ -543,7 +576,8 @@ def rendered(
         return as_json(solution, all_files=request.all_files), warnings
     if args.format == "pylock":
         python = request.target.variables["python_version"]
-        body = as_pylock(solution, requires_python=request.requires_python or f">={python}")
+        pythons = request.requires_python or f">={python}"
+        body = as_pylock(solution, requires_python=pythons, platform=_platform_of(request))
         if "${" in body:
             warnings.append(
                 "pylock.toml has variables, which pip expands only in requirements files"
@@ -565,6 +599,13 @@ def rendered(
         exact=exact,
     )
     return options_text(solution, given, args) + header + body, warnings
+
+
+def _platform_of(request: ResolveRequest) -> str:
+    """Return the marker of the platform that is resolved for; "" for all."""
+    names = () if request.universal else ("sys_platform", "platform_machine")
+    variables = request.target.variables
+    return " and ".join(f"{name} == '{variables[name]}'" for name in names if variables[name])
 
 
 def _exact_versions(
@@ -610,15 +651,10 @@ def _format_of(output: str | None) -> str:
     return {".toml": "pylock", ".json": "json"}.get(suffix, "requirements")
 
 
-def _wants_json(args: argparse.Namespace) -> bool:
-    return bool(args.json or args.format == "json")
-
-
-def _print_conflict(args: argparse.Namespace, first: Explanation) -> None:
+def _print_conflict(first: Explanation) -> None:
     """Print the first conflict, before hints and further conflicts are looked for."""
-    if not _wants_json(args):
-        sys.stderr.write(first.first_conflict())
-        sys.stderr.flush()
+    sys.stderr.write(first.first_conflict())
+    sys.stderr.flush()
 
 
 def _naming_pip_settings(explanation: Explanation, given: CommandInputs) -> Explanation:
@@ -633,7 +669,6 @@ def _naming_pip_settings(explanation: Explanation, given: CommandInputs) -> Expl
 
 def _explain(explanation: Explanation, args: argparse.Namespace) -> None:
     """Print what `_print_conflict` has not."""
-    if _wants_json(args):
+    sys.stderr.write(explanation.advice())
+    if args.json or args.format == "json":
         sys.stdout.write(json.dumps(explanation.as_dict(), indent=2) + "\n")
-    else:
-        sys.stderr.write(explanation.advice())

@@ -148,6 +148,12 @@ def _location(setting: UvSetting, written: str) -> str:
 # -- indexes
 
 
+def configured_indexes() -> list[str]:
+    """Return the URLs and paths of the indexes that uv would ask for any package."""
+    merged = settings_of_uv((), Path.cwd(), os.environ).for_pip()
+    return [_location(each.setting, each.url) for each in merged.indexes]
+
+
 def _indexes(merged: UvSettings, given: CommandInputs) -> list[UvIndex]:
     """Return the indexes that uv would ask with this command line, in its order."""
     if given.options.no_index:
@@ -158,7 +164,7 @@ def _indexes(merged: UvSettings, given: CommandInputs) -> list[UvIndex]:
         if not (each.is_default and given.options.index_url)
     ]
     # In the last place, such an index changes nothing. Before another one, it hides packages.
-    while found and _stands_for_default(found[-1].url):
+    while found and stands_for_default(found[-1].url):
         found.pop()
     return found
 
@@ -170,7 +176,7 @@ def _option(index: UvIndex) -> str:
     return "--index-url" if index.is_default else "--extra-index-url"
 
 
-def _stands_for_default(url: str) -> bool:
+def stands_for_default(url: str) -> bool:
     """Return whether an index offers the packages that the command gets without any option."""
     return is_public_index(url) or own_urls(settings.load()).find(url) is not None
 
@@ -179,9 +185,9 @@ def _is_asked(index: UvIndex, given: CommandInputs) -> bool:
     """Return whether the command gets the packages of an index, or those of its own mirror."""
     config = given.index_config
     places = config.find_links if index.is_flat else config.indexes
-    if _normal_location(index.url) in map(_normal_location, places):
+    if normal_location(index.url) in map(normal_location, places):
         return True
-    if _stands_for_default(index.url):
+    if stands_for_default(index.url):
         return True
     if given.node is None:
         return False
@@ -228,7 +234,7 @@ def _how_to_add(indexes: list[UvIndex], given: CommandInputs) -> str:
     return advice
 
 
-def _normal_location(location: str) -> str:
+def normal_location(location: str) -> str:
     """Return a URL without credentials and with a final slash, or an absolute path."""
     if is_on_web(location):
         return index_root(location) or location
@@ -348,11 +354,9 @@ def _advice_for_list(setting: UvSetting, given: CommandInputs, args: Mapping[str
         # It empties the list so far.
         items = items[items.index(":none:") + 1 :]
     if setting.key == "find-links":
-        present = set(map(_normal_location, given.index_config.find_links))
+        present = set(map(normal_location, given.index_config.find_links))
         places = (_location(setting, _text(each)) for each in items)
-        return add_options(
-            ("--find-links", x) for x in places if _normal_location(x) not in present
-        )
+        return add_options(("--find-links", x) for x in places if normal_location(x) not in present)
     if setting.key == "exclude-dependencies" and setting.file is None:
         return _add_missing("--excludes", items, options.excludes)
     if setting.key == "required-environments" and not options.universal:

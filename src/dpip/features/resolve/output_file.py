@@ -77,6 +77,14 @@ def read_header(path: str | None, form: str) -> str:
     return header if header.strip() else ""
 
 
+def has_text(path: str, text: str) -> bool:
+    """Return whether writing a text would leave the output file as it is."""
+    try:
+        return Path(path).read_bytes().replace(b"\r\n", b"\n") == text.encode()
+    except OSError:
+        return False
+
+
 def check_is_no_input(path: str, before: EarlierLock | None, given: CommandInputs) -> None:
     """Raise UsageError if the output would replace an input, unless that is a lock file."""
     if Path(path).is_file() and _must_stay(path, before, given):

@@ -67,7 +67,7 @@ def _database_in(directory: Path) -> Path | None:
     # The cache reports a directory that cannot be written.
     with suppress(OSError):
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
-    if machines.other_primary(directory) is None:
+    if not os.access(directory, os.W_OK) or machines.other_primary(directory) is None:
         return directory / FILE_NAME
     with suppress(OSError):
         return machines.make_local_folder(directory) / FILE_NAME

@@ -7,11 +7,12 @@ replaced, and a failed write does not fail the command. Two tables:
     metadata  dependency records, which never expire; for their keys see `metadata/cache_keys.py`
 
 Write-ahead logging lets several processes read while one writes, and makes a transaction for each
-row cheap.
+row cheap. A cache that cannot be written, as in a sandbox, is still read.
 """
 
 from __future__ import annotations
 
+import os
 import sqlite3
 import sys
 import threading
@@ -65,7 +66,7 @@ class ResolveCache:
         self._path = path
         self._warn = warn
         self._lock = threading.Lock()
-        self._is_writable = True
+        self._is_writable = path is None or not is_read_only(path)
         self._connection = self._open()
 
     def close(self) -> None:
@@ -141,6 +142,8 @@ class ResolveCache:
         """Connect to the file, or else to memory. After `damage`, the file is renamed first."""
         if self._path is not None:
             try:
+                if damage is None and is_read_only(self._path):
+                    return _connect_for_reading(self._path)
                 if damage is not None:
                     aside = _set_aside(self._path)
                     self._warn(f"the cache was damaged ({damage}); renamed to {aside}")
@@ -153,6 +156,17 @@ class ResolveCache:
                 if damage is None:
                     return self._open(damage=error)
         return _connect(":memory:")
+
+
+def is_read_only(path: Path) -> bool:
+    """Return whether the file of a cache exists, but SQLite cannot write it or its log."""
+    return os.access(path, os.R_OK) and not all(os.access(x, os.W_OK) for x in (path, path.parent))
+
+
+def _connect_for_reading(path: Path) -> sqlite3.Connection:
+    # SQLite would create a missing log even to read. Without one, nobody has the file open.
+    mode = "mode=ro" if path.with_name(f"{path.name}-wal").exists() else "immutable=1"
+    return sqlite3.connect(f"{path.absolute().as_uri()}?{mode}", uri=True, check_same_thread=False)
 
 
 def _set_aside(path: Path) -> Path:

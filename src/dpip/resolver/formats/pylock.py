@@ -25,16 +25,17 @@ if TYPE_CHECKING:
 CREATED_BY = "dpip"
 
 
-def render(solution: Solution, *, requires_python: str = "") -> str:
+def render(solution: Solution, *, requires_python: str = "", platform: str = "") -> str:
     """Return a `portable` solution, whose files all have a SHA-256, as the text of pylock.toml.
 
     Args:
         solution: The pins to write, each as one `[[packages]]` table.
         requires_python: The supported Python versions, such as ">=3.9".
+        platform: The marker of the one platform that the solution is for, unless it is universal.
     """
     header = {
         "lock-version": "1.0",
-        "environments": list(solution.environments),
+        "environments": [platform] if platform else list(solution.environments),
         "requires-python": requires_python,
         "created-by": CREATED_BY,
     }

@@ -298,13 +298,13 @@ class Candidates:
         # Not `sorted`: that would parse the files of every version, and the first usually does.
         yanked = []
         for number in numbers:
-            if self._is_yanked(number):
+            if self.is_yanked(number):
                 yanked.append(number)
             else:
                 yield number
         yield from yanked
 
-    def _is_yanked(self, number: int) -> bool:
+    def is_yanked(self, number: int) -> bool:
         """Return whether all files of a version are yanked."""
         files = self._page.files[len(self.universe) - number]
         return all(file.yanked is not None for file in files)
@@ -312,7 +312,7 @@ class Candidates:
     def _allows_yanked_files(self, number: int) -> bool:
         if self.pinned >> number & 1:
             return True
-        return self.request.tries_yanked and self._is_yanked(number)
+        return self.request.tries_yanked and self.is_yanked(number)
 
     def _preferences(self) -> Versions:
         """Return the versions in an earlier lock file, or in the parts that are solved already."""

@@ -127,6 +127,8 @@ class ResolveRequest(msgspec.Struct, frozen=True):
     """Pins need all files of their version, also those for other environments."""
     keeps_markers: bool = False
     """Pins get markers even without `universal`: those of the requirements that lead to them."""
+    explains_pins: bool = False
+    """Pins below the newest release say what holds them back."""
     preferences: Mapping[str, tuple[str, ...]] = msgspec.field(default_factory=dict)
     """Versions to try first, by project name."""
     universal: bool = False

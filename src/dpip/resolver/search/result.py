@@ -46,6 +46,8 @@ class Pin(msgspec.Struct, frozen=True):
     """Those in an earlier requirements file. They stay even if the index lacks their files now."""
     has_foreign_index: bool = False
     """Whether the index in `written` was named by a git dependency, and not by the user."""
+    held_back: str = ""
+    """With `explains_pins`: why the newest release is not taken, unless this is it."""
 
     @property
     def has_file(self) -> bool:

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from dpip.base.packages.requires_python import RequiresPython
 from dpip.resolver.search import direct_requirements, report
 from dpip.resolver.search.facts import FactRequest, Requirement
+from dpip.resolver.search.held_back import why_held_back
 from dpip.resolver.search.prefetch import predict_requests
 from dpip.resolver.search.provider import (
     CandidateFinder,
@@ -104,6 +105,7 @@ class EnvironmentSearch:
 def pins(provider: IndexProvider, decided: Mapping[Package, Versions]) -> Iterator[Pin]:
     """Yield the pins of a solution, sorted by name."""
     chosen = {provider.keys[package]: version for package, version in decided.items() if package}
+    explains = provider.finder.request.explains_pins
     requires, required_by = defaultdict(set), defaultdict(set)
     for package, version in decided.items():
         parent = provider.keys[package].name
@@ -118,6 +120,7 @@ def pins(provider: IndexProvider, decided: Mapping[Package, Versions]) -> Iterat
             extras=tuple(sorted(extras)),
             requires=tuple(sorted(requires[name] - {name})),
             wanted_by=tuple(sorted(required_by[name])),
+            held_back=why_held_back(provider, decided, name) if explains else "",
         )
 
 
