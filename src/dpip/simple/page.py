@@ -391,6 +391,8 @@ class Page:
     """The followed indexes that could not be read for this page, which may lack their files."""
     cookies: tuple[str, ...] = ()
     """The Set-Cookie headers with which the index has just answered."""
+    fresh_for: float = 0.0
+    """Seconds for which a tool would get this same page, unless a rule changes."""
 
     async def decode(self) -> Project:
         """Return the project, which is decoded in a thread. Raises UpstreamInvalid."""

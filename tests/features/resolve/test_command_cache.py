@@ -7,10 +7,13 @@ import os
 import subprocess
 import sys
 import time
+from collections.abc import Iterator
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 from tests.lib.fixture_index import FixtureIndex, Switches
+from tests.lib.nodes import node
 from tests.lib.wheels import wheel
 
 from dpip.__main__ import main
@@ -335,3 +338,55 @@ def test_a_cached_result_needs_few_imports(index: FixtureIndex, tmp_path: Path) 
     loaded = set(done.stdout.split())
     assert "dpip.features.resolve.command_cache" in loaded
     assert heavy & loaded == set()
+
+
+@pytest.fixture
+def with_node(index: FixtureIndex, monkeypatch: pytest.MonkeyPatch) -> Iterator[FixtureIndex]:
+    with index, node(Path(os.environ["DPIP_HOME"]), "--index-url", index.url):
+        monkeypatch.setenv("PIP_INDEX_URL", index.url)
+        yield index
+
+
+def test_a_result_through_a_node_lasts_until_a_rule_changes(
+    with_node: FixtureIndex, capsys: pytest.CaptureFixture[str]
+) -> None:
+    with_node.add("lib", wheel("lib", "2.0"), wheel("lib", "3.0"))
+    for version in ("3.0", "2.0"):
+        assert asks(with_node, "app")
+        first = capsys.readouterr()
+        assert f"lib=={version}" in first.out
+        assert not asks(with_node, "app")
+        assert capsys.readouterr() == first
+        assert main(["block", f"lib=={version}", "--why", "bad"]) == 0
+        capsys.readouterr()
+    assert asks(with_node, "app")
+    assert "lib==1.0" in capsys.readouterr().out
+
+
+def test_a_result_through_a_node_ends_with_its_pages(
+    with_node: FixtureIndex, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with_node.switches.max_age = 60
+    assert asks(with_node, "lib")
+    assert not asks(with_node, "lib")
+    with_node.switches.max_age = 0
+    assert asks(with_node, "app")
+    assert asks(with_node, "app")
+    now = time.time()
+    monkeypatch.setattr(time, "time", lambda: now + 61)
+    assert asks(with_node, "lib")
+
+
+def test_a_result_through_a_node_ends_with_a_cooldown(
+    index: FixtureIndex, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    now = time.time()
+    uploaded = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(now - 86400 + 120))
+    index.add("lib", replace(wheel("lib", "2.0"), upload_time=uploaded))
+    monkeypatch.setenv("DPIP_COOLDOWN", "1d")
+    with index, node(Path(os.environ["DPIP_HOME"]), "--index-url", index.url):
+        monkeypatch.setenv("PIP_INDEX_URL", index.url)
+        assert asks(index, "lib")
+        assert not asks(index, "lib")
+        monkeypatch.setattr(time, "time", lambda: now + 150)
+        assert asks(index, "lib")

@@ -102,3 +102,23 @@ def test_pinned_source_archives_are_built_in_one_round() -> None:
         world.release(name, "1", tags=())
     world.solve(ResolveRequest(given("a==1", "b==1", "c==1"), LINUX))
     assert world.rounds == 2
+
+
+def test_kept_source_archives_are_built_in_one_round() -> None:
+    world = LazyIndex()
+    for name in "abc":
+        world.release(name, "1", tags=())
+        world.release(name, "2", tags=())
+    world.solve(ResolveRequest(given(*"abc"), LINUX, preferences=dict.fromkeys("abc", ("1",))))
+    assert world.rounds == 2
+
+
+def test_a_kept_source_archive_that_is_only_predicted_is_not_built() -> None:
+    world = LazyIndex()
+    world.release("desk", "1", ["sofa<2"])
+    world.release("sofa", "1")
+    world.release("sofa", "2", ["lamp"])
+    world.release("lamp", "1", tags=())
+    kept = {"sofa": ("2",), "lamp": ("1",)}
+    world.solve(ResolveRequest(given("desk", "sofa"), LINUX, preferences=kept))
+    assert "lamp-1.tar.gz" not in world.asked

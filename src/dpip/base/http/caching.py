@@ -8,6 +8,9 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
+FRESH_FOR = "dpip-fresh-for"
+"""Header of a node's page for its own commands: the seconds for which the node would answer the
+same, unless a rule changes. No HTTP cache may keep such a page, because none would notice that."""
 _MAX_AGE = re.compile(r'(?<![\w-])max-age="?([0-9]{1,9})')
 _AGE = re.compile(r"[0-9]{1,18}")
 

@@ -10,7 +10,6 @@ from __future__ import annotations
 import io
 import threading
 import time
-import zlib
 from contextlib import ExitStack, suppress
 from functools import partial
 from typing import TYPE_CHECKING, Protocol
@@ -399,6 +398,9 @@ class Response:
 
 def _inflated(url: str, read: Callable[[], bytes]) -> Iterator[bytes]:
     """Decompress gzip or zlib (`wbits=47` detects which) in chunks of limited size."""
+    # It takes a third of the time of Python's zlib, and index pages have megabytes.
+    from zlib_ng import zlib_ng as zlib  # noqa: PLC0415 - most commands get no such response
+
     inflate = zlib.decompressobj(wbits=47)
     try:
         while raw := read():

@@ -243,7 +243,9 @@ class PageCache:
         state = self._state(lookup)
         match decide(request, state, self._now(), client.policy):
             case FreshnessDecision.FRESH:
-                return self._stored_page(lookup.stored)
+                left = min(client.policy.max_age, state.index_max_age)
+                left -= self._now() - (state.confirmed_at or 0.0)
+                return replace(self._stored_page(lookup.stored), fresh_for=left)
             case FreshnessDecision.ABSENT:
                 raise ProjectNotFound(f"the index has no project {name!r}", project=name)
             case FreshnessDecision.ASK:
@@ -524,7 +526,14 @@ class PageCache:
         store = self._store_answer if answer.is_modified else self._confirm
         page = await store(lookup, answer)
         cookies = answer.response.cookies if answer.response else ()
-        return replace(page, is_stale=answer.stale, is_outage=answer.is_outage, cookies=cookies)
+        allowed = answer.response.max_age if answer.response and not answer.stale else 0
+        return replace(
+            page,
+            is_stale=answer.stale,
+            is_outage=answer.is_outage,
+            cookies=cookies,
+            fresh_for=min(lookup.client.policy.max_age, allowed),
+        )
 
     async def _confirm(self, lookup: _Lookup, fetched: Fetched) -> Page:
         """Record that the index has answered "304 Not Modified", and return the stored page."""

@@ -10,7 +10,7 @@ import os
 import re
 import sys
 import time
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -22,8 +22,9 @@ from dpip.base.errors import UsageError
 from dpip.base.files import output
 from dpip.base.files.cache_directory import state
 from dpip.base.files.output import is_stream
-from dpip.base.http.urls import without_credentials
+from dpip.base.http.urls import index_root, without_credentials
 from dpip.base.packages.requirement_lines import format_line
+from dpip.base.pip.indexes import is_public_index
 from dpip.base.system.allocator import use_one_heap
 from dpip.base.units import counted, format_duration
 from dpip.cli import arguments
@@ -50,9 +51,11 @@ from dpip.features.resolve.run_resolver import (
     cache_directory,
     open_resolver,
     reason_of_node,
+    warnings_of_node,
     with_default_python,
 )
 from dpip.features.resolve.shared_urls import with_shared_urls, with_true_indexes
+from dpip.home import Home
 from dpip.resolver import Impossible, UserRequirement
 from dpip.resolver.errors import BuildFailed
 from dpip.resolver.inputs import (
@@ -262,7 +265,7 @@ def _resolve(args: argparse.Namespace, hidden_indexes: Iterable[str] = ()) -> in
         with progress:
             # Making the request takes time, in which the first pages can arrive.
             engine.facts.prefetch(given.names())
-            request = _request(given, earlier, args)
+            request = _request(given, earlier, before or EarlierLock(), args)
             outcome = _solve(request, earlier, engine, args)
         if isinstance(outcome, Impossible):
             _explain(_naming_pip_settings(outcome.explanation, given), args)
@@ -294,12 +297,14 @@ def _resolve(args: argparse.Namespace, hidden_indexes: Iterable[str] = ()) -> in
     if args.refresh and not args.no_cache:
         command_cache.clear(str(directory))
     elif states is not None and _depends_on_texts_only(given):
+        said = filter(None, [ignored, *warnings_of_node(engine)])
         command_cache.store(
             args.argv, str(directory), output=args.output, quiet=args.quiet,
             texts={str(path): text for path, text in given.files.texts.items()}, states=states,
             variables={name: os.environ.get(name, "") for name in _UV_VARIABLES},
             expires_at=engine.indexes.fresh_until,
-            warnings=(ignored and f"warning: {ignored}\n") + warnings, body=body, summary=summary,
+            warnings="".join(f"warning: {line}\n" for line in said) + warnings,
+            body=body, summary=summary,
             kept_pins=bool(earlier.pins or header),
         )  # fmt: skip
     return 0
@@ -449,6 +454,8 @@ def _watched_states(args: argparse.Namespace) -> dict[str, str] | None:
         return None
     # A requirement means something else once a file has its name.
     paths = [*watched_files(), *args.requirement, *input_files.pip_tools_files(args.requirements)]
+    # A running node writes new rules to the log of that database.
+    paths += [f"{path}-wal" for path in paths if Path(path).name == Home.state.name]
     paths += map(input_files.usual_output, args.files_without_output)
     paths += uv_settings.searched_files(Path.cwd(), os.environ)
     return {str(path): state(str(path)) for path in paths}
@@ -461,6 +468,9 @@ def _with_folders(states: dict[str, str] | None, given: CommandInputs) -> dict[s
     paths = local_files(given.index_config.find_links)
     if paths is None:
         return None
+    if given.node is not None:
+        # The catalog only tells whether there is a node to use, and that node keeps writing to it.
+        states = {x: states[x] for x in states if not Path(x).name.startswith(Home.catalog.name)}
     return states | {path: state(path) for path in paths}
 
 
@@ -481,9 +491,12 @@ def _lock_folder(args: argparse.Namespace) -> Path:
 
 
 def _request(
-    given: CommandInputs, earlier: EarlierLock, args: argparse.Namespace
+    given: CommandInputs, earlier: EarlierLock, before: EarlierLock, args: argparse.Namespace
 ) -> ResolveRequest:
-    """Return the request, with what the output needs and what the output file already pins."""
+    """Return the request, with what the output needs and what the output file already pins.
+
+    `earlier` has the pins to keep, and `before` also those to upgrade.
+    """
     request = make_request(given)
     upgrades = map(parse_dependency, args.upgrade_package)
     limits = [UserRequirement(each, "--upgrade-package") for each in upgrades if each.specifier]
@@ -491,10 +504,17 @@ def _request(
         request,
         constraints=(*request.constraints, *limits),
         preferences=earlier.versions(),
+        expected=before.expected(cache(partial(_may_be_asked_again, given))),
         all_files=args.generate_hashes or args.universal or args.format == "pylock",
         keeps_markers=args.no_strip_markers,
         explains_pins=bool(args.verbose),
     )
+
+
+def _may_be_asked_again(given: CommandInputs, index: str) -> bool:
+    """Return whether names from an index may be requested even if they are no longer needed."""
+    asked = set(map(index_root, given.index_config.indexes))
+    return asked == {index_root(index)} or is_public_index(index)
 
 
 def _print_details(solution: Solution, given: CommandInputs) -> None:

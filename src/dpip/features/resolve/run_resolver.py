@@ -12,7 +12,7 @@ import time
 from contextlib import ExitStack, closing, contextmanager, suppress
 from functools import lru_cache, partial
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, cast
 
 from msgspec.structs import replace
 
@@ -35,6 +35,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
 
     from dpip.base.git.sources import GitSource
+    from dpip.client.proxy.own_commands import OwnRelay
     from dpip.features.resolve.inputs import CommandInputs
     from dpip.features.resolve.options import ResolveOptions
     from dpip.resolver import Explanation
@@ -125,8 +126,14 @@ def open_resolver(
 
                 error.hint = failure_reason(began) or error.hint
             raise
-        for line in relay.warnings(offline=config.offline) if relay else ():
+        for line in warnings_of_node(resolver):
             options.warn(line)
+
+
+def warnings_of_node(resolver: Resolver) -> list[str]:
+    """Return how the pages of the node, if one was used, have differed from the indexes'."""
+    relay = cast("OwnRelay | None", resolver.config.relay)
+    return relay.warnings(offline=resolver.config.offline) if relay else []
 
 
 def _stored_repository(given: CommandInputs, source: GitSource) -> Path | None:

@@ -15,6 +15,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 from urllib.parse import unquote, urljoin, urlsplit
 
+from dpip.base.http.caching import FRESH_FOR
 from dpip.base.http.urls import DENIES_UNKNOWN_NAMES, NOT_FOUND, REDIRECTS, index_root
 from dpip.cache.pages.clients import IndexFailure, IndexRefusal, PageClient
 from dpip.cache.pages.freshness import FreshnessPolicy
@@ -238,7 +239,13 @@ class RelayedPages:
             response = await self._pages.workers.run(
                 request.http, page, partial(encoded, request, page)
             )
-        return relayed_page(request, page, response)
+        answer = relayed_page(request, page, response)
+        # The rules of a team, of a feed or of other servers may be due at any moment.
+        settings = self._settings
+        has_own_rules_only = not (settings.team or settings.osv_feeds or settings.database_url)
+        if request.context.is_own_command and has_own_rules_only and not page.is_stale:
+            answer.headers[FRESH_FOR] = str(max(0, int(page.fresh_for)))
+        return answer
 
     async def filtered(
         self, request: ToolRequest, address: PageAddress, *, takes_turns: bool = False

@@ -23,7 +23,7 @@ from msgspec.structs import replace
 from dpip.base import debug_log
 from dpip.base.errors import UsageError
 from dpip.base.files.cache_directory import MAX_LIFETIME, is_fresh
-from dpip.base.http.caching import max_age
+from dpip.base.http.caching import FRESH_FOR, max_age
 from dpip.base.http.credentials import HOW_TO_AUTHENTICATE
 from dpip.base.http.errors import HttpFailure, NotOffline
 from dpip.base.http.transport import Request
@@ -269,13 +269,14 @@ class ProjectPages:
 
     def _from_relay(self, index: str, name: str) -> Answer:
         """Return a page as the relay has it now: what it withholds may change at any moment."""
-        self.fresh_until = 0.0
         # The relay's page may differ from that of the index, so a run without it must not get it.
         key = f"proxy {self._cache_key(index, name)}"
         try:
             answer = self._request(index, name, key, self._cache.page(key))
         except NotOffline:
             answer = _NEVER_ASKED
+        if self._config.offline or isinstance(answer, UnavailableFact):
+            self._expire_at(0.0)
         has_none = answer in (_NEVER_ASKED, _WITHOUT_FILES, _NOT_LISTED)
         if has_none and self._config.offline and self._config.relay_kind is RelayKind.CACHE:
             # An earlier run may have read the index without the relay.
@@ -293,7 +294,7 @@ class ProjectPages:
             if without_credentials(response.url) != bare:
                 self._refuse_public_index(name, index, response.url)
             debug_log.cache_lookup("page", name, is_hit=response.status == 304)
-            until = self._now + min(max_age(response.headers), MAX_LIFETIME)
+            until = self._now + min(self._lifetime(response), MAX_LIFETIME)
             if response.status == 304 and cached is not None:
                 if not cached.digest.startswith(_digest_of_place(response)):
                     # The page has moved, and the files with it.
@@ -321,6 +322,16 @@ class ProjectPages:
         self._cache.put_page(key, fresh)
         return self._use(fresh)
 
+    def _lifetime(self, response: Response) -> int:
+        if self._config.relay_kind is RelayKind.NONE:
+            return max_age(response.headers)
+        seconds = response.headers.get(FRESH_FOR, "")
+        return int(seconds) if seconds.isdecimal() and len(seconds) < 10 else 0
+
+    def _expire_at(self, moment: float) -> None:
+        with self._lock:
+            self.fresh_until = min(self.fresh_until, moment)
+
     def _note_seen(
         self, key: str, page: ProjectPage | UnavailableFact
     ) -> ProjectPage | UnavailableFact:
@@ -329,8 +340,7 @@ class ProjectPages:
 
     def _use(self, cached: CachedPage) -> Answer:
         """Return the answer in a page of the cache, and note when that expires."""
-        with self._lock:
-            self.fresh_until = min(self.fresh_until, cached.fresh_until)
+        self._expire_at(cached.fresh_until)
         return _NOT_LISTED if cached.record == NOT_FOUND else cached.record
 
 

@@ -7,6 +7,7 @@ so that none is lost in silence.
 from __future__ import annotations
 
 import json
+import re
 from contextlib import suppress
 from itertools import pairwise
 from typing import TYPE_CHECKING, Any
@@ -29,9 +30,11 @@ from dpip.resolver.formats.requirements_txt import (
 )
 from dpip.resolver.locations import split_revision
 from dpip.resolver.markers.parser import InvalidMarker, check_strings
+from dpip.resolver.search.facts import Requirement
+from dpip.resolver.search.request import ExpectedPin
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterator, Mapping
+    from collections.abc import Callable, Collection, Iterator, Mapping
 
 
 class EarlierPin(msgspec.Struct, frozen=True):
@@ -49,6 +52,9 @@ class EarlierPin(msgspec.Struct, frozen=True):
     """Whether it has any, also of another algorithm."""
     is_exact: bool = False
     """Whether it has `===`, which unlike `==` admits no local version such as 2.0+cpu."""
+    index: str = ""
+    required_by: tuple[str, ...] = ()
+    """The names of other pins."""
 
 
 class EarlierLock(msgspec.Struct, frozen=True):
@@ -87,6 +93,20 @@ class EarlierLock(msgspec.Struct, frozen=True):
             if pin.version:
                 versions[pin.name] = (*versions.get(pin.name, ()), pin.version)
         return versions
+
+    def expected(self, is_known_index: Callable[[str], bool]) -> dict[str, ExpectedPin]:
+        """Return the pins from indexes, each with those that it has required.
+
+        The pins that have a known index are under the empty name as well.
+        """
+        listed = [pin for pin in self.pins if pin.version and not pin.url]
+        children: dict[str, list[Requirement]] = {"": []}
+        for pin in listed:
+            at_once = ("",) if pin.index and is_known_index(pin.index) else ()
+            for parent in (*pin.required_by, *at_once):
+                children.setdefault(parent, []).append(Requirement(pin.name, marker=pin.marker))
+        versions = EarlierLock(tuple(listed)).versions() | {"": ()}
+        return {x: ExpectedPin(versions[x], tuple(children.get(x, ()))) for x in versions}
 
     def commits(self) -> tuple[tuple[str, str], ...]:
         """Return the URL and the commit of each package from a repository."""
@@ -164,9 +184,10 @@ def _of_requirements(text: str, environ: Mapping[str, str]) -> Iterator[EarlierP
         pin = EarlierPin(
             wanted.name, marker=wanted.marker, files=files, has_hashes=bool(given.hashes)
         )
+        # Comments below the requirement say what requires it, and which revision was asked for.
+        block = "\n".join(lines[number - 1 : following - 1])
+        pin = replace(pin, required_by=_required_by(block))
         if wanted.url:
-            # The revision that was asked for is in a comment below the requirement.
-            block = "\n".join(lines[number - 1 : following - 1])
             revision = block.partition(REVISION_COMMENT)[2].partition("\n")[0].strip()
             yield _with_commit(replace(pin, url=expand_variables(given.written, environ)), revision)
         elif wanted.specifier.startswith("=="):
@@ -174,6 +195,11 @@ def _of_requirements(text: str, environ: Mapping[str, str]) -> Iterator[EarlierP
             yield replace(pin, version=version, is_exact=wanted.specifier.startswith("==="))
         else:
             yield pin
+
+
+def _required_by(block: str) -> tuple[str, ...]:
+    """Return the projects in `# via a`, or in the lines `#   a` below `# via`."""
+    return tuple(map(names.normalize, re.findall(r"(?m)#(?: via |   )([\w.-]+)$", block)))
 
 
 def _of_json(package: Any, environ: Mapping[str, str]) -> EarlierPin:
@@ -188,6 +214,8 @@ def _of_json(package: Any, environ: Mapping[str, str]) -> EarlierPin:
         marker=str(package.get("marker", "")),
         files=files,
         url=url,
+        index=str(package.get("index", "")),
+        required_by=tuple(map(str, package.get("wanted_by", ()))),
     )
     return _with_commit(pin, "")
 
@@ -201,7 +229,7 @@ def _pylock_packages(text: str) -> list[PylockPackage]:
 
 
 def _of_pylock(package: PylockPackage, environ: Mapping[str, str]) -> EarlierPin:
-    pin = EarlierPin(package.name, package.version, package.marker)
+    pin = EarlierPin(package.name, package.version, package.marker, index=package.index)
     if vcs := package.vcs:
         repository = split_revision(expand_variables(vcs.url or vcs.path, environ))[0]
         inside = f"#subdirectory={vcs.subdirectory}" if vcs.subdirectory else ""

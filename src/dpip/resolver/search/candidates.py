@@ -80,8 +80,8 @@ class Candidates:
         self.missing = page if isinstance(page, UnavailableFact) else None
         self._page = page if isinstance(page, ProjectPage) else ProjectPage(name, (), ())
         self.universe = Universe(self._page.versions)
-        self._preferred = self._preferences()
-        self.pinned = self._pinned(given) | self._preferred
+        self.preferred = self._preferences()
+        self.pinned = self._pinned(given) | self.preferred
         """Versions pinned with `==`, a URL or by an earlier lock. These may be yanked."""
         self.hashes = self._allowed_hashes(given)
         """Those that the user allows, which excludes other files. None if the user gave none."""
@@ -251,7 +251,7 @@ class Candidates:
         allows pre-releases.
         """
         # What a lock file has comes first, even a pre-release: a second run must not change it.
-        preferred = self._preferred & allowed
+        preferred = self.preferred & allowed
         rest = allowed & ~preferred
         last_resort = 0 if self._prereleases_allowed else rest & self.universe.prereleases
         parts = [preferred]

@@ -5,6 +5,10 @@ simulated on the known facts: each undecided package takes its best candidate, a
 requirements contradict the decisions is skipped, and requirements of known candidates are
 followed. All facts missing on the way are fetched in the same round. A wrong prediction costs a
 request, but never changes what the solver decides.
+
+An earlier lock file predicts whole trees of dependencies, so that their pages are requested
+together. Its names may be private, and the command may have lost their index since. So a tree is
+requested only when its root is needed, and an index has listed the root's locked version.
 """
 
 from __future__ import annotations
@@ -60,6 +64,7 @@ class _Prediction:
                 each for key, allowed in level.items() for each in self._follow(key, allowed)
             ]
             level = self._add(requirements)
+        self._expect()
         ahead = [file for url, file in self.ahead.items() if url not in self.metadata]
         follow_up = FollowUpPredictor(self.finder, reversed(self.new))
         metadata = tuple(self.metadata.values())
@@ -68,6 +73,38 @@ class _Prediction:
         return FactRequest(
             pages, metadata, ahead=tuple(ahead), follow_up=follow_up, guesses=guesses
         )
+
+    def _expect(self) -> None:
+        """Request the pages that the earlier lock has below the projects that are needed."""
+        finder, expected = self.finder, self.finder.request.expected
+        if not expected or finder.request.no_dependencies:
+            return
+        names = dict.fromkeys(key.name for key in (*self.provider.keys, *self.bounds))
+        queue = [name for name in names if not name or self._has_expected_version(name)]
+        seen = set(queue)
+        for parent in queue:
+            for child in expected[parent].requires:
+                name = child.name
+                # What is excluded or has a source must not be sent to an index, nor its tree.
+                is_special = name in finder.overrides or not self._is_from_usual_indexes(name)
+                if name in seen or is_special or not finder.environment.matches(child.marker):
+                    continue
+                seen.add(name)
+                queue.append(name)
+                if finder.candidates(name) is None:
+                    self.projects[name] = None
+                    self.new.append(child)
+
+    def _is_from_usual_indexes(self, name: str) -> bool:
+        return name not in self.finder.direct_references and self.finder.page_keys([name]) == (
+            name,
+        )
+
+    def _has_expected_version(self, name: str) -> bool:
+        pin, candidates = self.finder.request.expected.get(name), self.finder.candidates(name)
+        if pin is None or candidates is None or not self._is_from_usual_indexes(name):
+            return False
+        return any(each in candidates.universe.newest_first for each in pin.versions)
 
     def _add(self, requirements: Iterable[Requirement]) -> dict[PackageKey, Versions]:
         """Return the packages that are new, each with the versions that all requirements allow."""
@@ -93,10 +130,25 @@ class _Prediction:
         number = self.provider.number(key)
         return number is not None and not self.solver.partial.remaining[number] & ABSENT
 
-    def _is_only_choice(self, name: str, version: int) -> bool:
-        """Return whether the solver needs a project, and has only this version of it left."""
-        number = self.provider.number(PackageKey(name))
-        return number is not None and self.solver.partial.remaining[number] == 1 << version
+    def _will_be_tried(self, candidates: Candidates, version: int) -> bool:
+        """Return whether the solver needs a project, and has this version left alone or to keep."""
+        key = PackageKey(candidates.name)
+        number = self.provider.number(key)
+        if number is None or not self._is_known(key):
+            return False
+        if self.solver.partial.remaining[number] == 1 << version:
+            return True
+        if not candidates.preferred >> version & 1:
+            return False
+        # A package that was only tried may be given up, and its dependencies with it.
+        return key.name in self.finder.given or all(
+            package == ROOT or self._is_kept(self.provider.keys[package].name, decided)
+            for package, decided in self.solver.partial.decided.items()
+        )
+
+    def _is_kept(self, name: str, version: Versions) -> bool:
+        candidates = self.finder.candidates(name)
+        return candidates is not None and bool(candidates.preferred & version)
 
     def _follow(self, key: PackageKey, allowed: Versions) -> list[Requirement]:
         """Return the requirements of the version that will probably be chosen."""
@@ -143,7 +195,7 @@ class _Prediction:
             files = candidates.files(number)
             if isinstance(files, Unusable):
                 continue
-            if files[0].kind == "sdist" and not self._is_only_choice(candidates.name, number):
+            if files[0].kind == "sdist" and not self._will_be_tried(candidates, number):
                 return  # A build runs a stranger's code, so none is made on a guess.
             if self.finder.dependencies(candidates.name, files[0]) is None:
                 requested[files[0].url] = files[0]

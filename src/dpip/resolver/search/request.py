@@ -45,6 +45,13 @@ class UserRequirement(msgspec.Struct, frozen=True):
         return [each.removeprefix("sha256:") for each in self.hashes if each.startswith("sha256:")]
 
 
+class ExpectedPin(msgspec.Struct, frozen=True):
+    """The versions of a project in an earlier lock file, and the projects that it has required."""
+
+    versions: tuple[str, ...]
+    requires: tuple[Requirement, ...]
+
+
 class FormatControl(msgspec.Struct, frozen=True):
     """Allowed file kinds: pip's `--only-binary` and `--no-binary`."""
 
@@ -131,6 +138,8 @@ class ResolveRequest(msgspec.Struct, frozen=True):
     """Pins below the newest release say what holds them back."""
     preferences: Mapping[str, tuple[str, ...]] = msgspec.field(default_factory=dict)
     """Versions to try first, by project name."""
+    expected: Mapping[str, ExpectedPin] = msgspec.field(default_factory=dict)
+    """By project name, and "" for the user. It decides what is requested early, and no result."""
     universal: bool = False
     """Resolve for all platforms, and for the target's Python version and later ones."""
     requires_python: str = ""

@@ -82,7 +82,10 @@ class WithheldFiles:
                     self._decisions[page.content.version] = known
         withheld = known.withheld
         page = replace(
-            page, withheld=_for_user(page.name, withheld), withheld_releases=withheld.releases
+            page,
+            withheld=_for_user(page.name, withheld),
+            withheld_releases=withheld.releases,
+            fresh_for=min(page.fresh_for, known.until - time.time()),
         )
         if not (withheld.removed or withheld.pinned_only):
             # A decoded page in quarantine has no files, but the index's response may list them.
