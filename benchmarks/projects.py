@@ -35,6 +35,8 @@ APPLICATIONS = {
     "httpie": "httpie",
 }
 """Requirements that need no clone, and no compiler."""
+FOR_LOCKS = {"fastapi": "fastapi[standard]", "source-archives": "docopt wget sgmllib3k crcmod"}
+"""Further requirements, for `situations.py`."""
 PLAIN = "requirements.txt"
 _OPENSTACK = PublicProject("openstack/requirements", "upper-constraints.txt")
 _AIRFLOW = "DannySalcedopol/Pipeline-ETL-Corporacion-Favorita"

@@ -1,12 +1,14 @@
 """A distant company mirror: TLS, a delay, no metadata files, no validators for pages.
 
-    python -m benchmarks.recorded_index FOLDER CERTIFICATE RTT_MS MBIT MAX_AGE
+    python -m benchmarks.recorded_index FOLDER CERTIFICATE RTT_MS MBIT MAX_AGE [KIND]
 
 Pages and files are replayed from FOLDER. What is missing there is recorded first, from the index
 that pip is configured with. A response takes one round trip, the first on a connection three (TCP
 and TLS). All responses share a line of MBIT Mbit/s; 0 is no limit. Unless MAX_AGE is 0, caches
 may use pages for that many seconds, as PyPI allows. The server prints its URL, and stops when its
 standard input is closed.
+
+The KIND "pypi" has metadata files and validators, and the KIND "slow" takes 300 ms for each page.
 """
 
 from __future__ import annotations
@@ -20,12 +22,14 @@ import sys
 import time
 import weakref
 from collections import defaultdict
+from functools import cache
 from pathlib import Path
 
 from aiohttp import web
 from msgspec.structs import replace
 
 from dpip.base.pip.indexes import pip_indexes
+from dpip.resolver.metadata.local_archives import wheel_metadata
 from dpip.settings import load
 from dpip.simple.client import IndexClient
 from dpip.simple.codecs.json_codec import decode_json_page, encode_json_page
@@ -33,6 +37,8 @@ from dpip.simple.codecs.rendering import compress
 from dpip.simple.repository import ProjectNotFound
 
 PIECE = 2**16
+SLOW_PAGE = 0.3
+ETAG = '"recorded"'
 TIMER_DELAY = 0.002
 PAGE_HEADERS = {"Content-Type": "application/vnd.pypi.simple.v1+json", "Content-Encoding": "gzip"}
 FILE_HEADERS = {"Content-Type": "application/octet-stream", "Cache-Control": "max-age=31536000"}
@@ -40,11 +46,12 @@ FILE_HEADERS = {"Content-Type": "application/octet-stream", "Cache-Control": "ma
 
 class RecordedIndex:
     def __init__(
-        self, folder: Path, url: str, round_trip: float, rate: float, max_age: int
+        self, folder: Path, url: str, round_trip: float, rate: float, *, max_age: int, kind: str
     ) -> None:
         configured = pip_indexes(load().url)
         self._upstream = IndexClient(configured.index_url, configured.connection)
         self._folder = folder
+        self._kind = kind
         self._url = url
         self._round_trip = round_trip
         self._rate = rate
@@ -61,21 +68,30 @@ class RecordedIndex:
     async def page(self, request: web.Request) -> web.Response:
         name = request.match_info["name"]
         await self._delay(request)
+        await asyncio.sleep(SLOW_PAGE * (self._kind == "slow"))
+        is_pypi = self._kind == "pypi"
+        if is_pypi and request.headers.get("If-None-Match") == ETAG:
+            return web.Response(status=304)
         if name not in self._pages:
             project = decode_json_page(await self._recorded_page(name))
             self._origins |= {file.filename: file.url for file in project.files}
             files = tuple(
-                replace(file, url=f"{self._url}/files/{file.filename}", core_metadata=None)
+                replace(
+                    file,
+                    url=f"{self._url}/files/{file.filename}",
+                    core_metadata={} if is_pypi and file.is_wheel else None,
+                )
                 for file in project.files
             )
             self._pages[name] = compress(
                 encode_json_page(dataclasses.replace(project, files=files))
             )
         await self._transmit(len(self._pages[name]))
-        return web.Response(body=self._pages[name], headers=self._page_headers)
+        headers = self._page_headers | ({"ETag": ETAG} if is_pypi else {})
+        return web.Response(body=self._pages[name], headers=headers)
 
     async def file(self, request: web.Request) -> web.StreamResponse:
-        name = request.match_info["name"]
+        name = request.match_info["name"].removesuffix(".metadata")
         await self._delay(request)
         if name not in self._origins:
             raise web.HTTPNotFound
@@ -83,6 +99,8 @@ class RecordedIndex:
         async with self._recording[path]:
             if not path.exists():
                 _save(path, await self._upstream.read(self._origins[name], 2**31))
+        if request.path.endswith(".metadata"):
+            return web.Response(body=_metadata_of(path), headers=FILE_HEADERS)
         size = path.stat().st_size
         if not self._rate or request.method == "HEAD" or "Range" in request.headers:
             await self._transmit(len(range(size)[request.http_range]) * (request.method == "GET"))
@@ -122,6 +140,11 @@ class RecordedIndex:
         await asyncio.sleep(trips * self._round_trip)
 
 
+@cache
+def _metadata_of(path: Path) -> bytes:
+    return wheel_metadata(path, path.name)
+
+
 def _save(path: Path, data: bytes) -> None:
     partial = path.with_name(f".{path.name}")
     partial.parent.mkdir(parents=True, exist_ok=True)
@@ -129,11 +152,17 @@ def _save(path: Path, data: bytes) -> None:
     partial.replace(path)
 
 
-async def serve(folder: str, certificate: str, rtt_ms: str, mbit: str, max_age: str = "0") -> None:
+async def serve(folder: str, certificate: str, rtt_ms: str, mbit: str, *more: str) -> None:
+    max_age, kind = (*more, *("0", "")[len(more) :])
     listener = socket.create_server(("127.0.0.1", 0))
     url = f"https://localhost:{listener.getsockname()[1]}"
     index = RecordedIndex(
-        Path(folder), url, float(rtt_ms) / 1000, float(mbit) * 125_000, int(max_age)
+        Path(folder),
+        url,
+        float(rtt_ms) / 1000,
+        float(mbit) * 125_000,
+        max_age=int(max_age),
+        kind=kind,
     )
     application = web.Application()
     application.router.add_get("/simple/{name:[a-z0-9-]+}/", index.page)

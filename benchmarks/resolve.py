@@ -2,6 +2,7 @@
 
     python -m benchmarks.resolve [--cases poetry,FILE] [--parts resolve,compile,page]
                                  [--rounds 3] [--rtt-ms 50] [--live-cases poetry]
+    python -m benchmarks.resolve --situations [fastapi,…] [--baseline OTHER/.venv/bin/dpip]
 
 The first run records the projects (`projects.py`) and the index (`recorded_index.py`) into
 `--recording`. Tables of ratios go to standard output, single runs to standard error. At the end,
@@ -23,6 +24,7 @@ from typing import TYPE_CHECKING
 from benchmarks.projects import PROJECTS
 from benchmarks.report import Row, print_rows
 from benchmarks.runs import RECORDING, Bench, Usage, live, recorded
+from benchmarks.situations import print_shares
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -146,7 +148,13 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--rtt-ms", default="50")
     parser.add_argument("--recording", type=Path, default=RECORDING)
+    cases = "fastapi,wagtail,mkdocs-material,airflow,jupyter,source-archives"
+    parser.add_argument("--situations", nargs="?", const=cases, help="see situations.py")
+    parser.add_argument("--baseline", help="the dpip of another commit, for --situations")
     args = parser.parse_args()
+    if args.situations:
+        print_shares(args.recording, args.situations.split(","), args.rounds, args.baseline)
+        return
     parts = args.parts.split(",")
     with recorded(args.recording, args.rtt_ms) as bench:
         print(f"Recorded index, {args.rtt_ms} ms away:\n")

@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from benchmarks import servers
-from benchmarks.projects import APPLICATIONS, PROJECTS, write_requirements
+from benchmarks.projects import APPLICATIONS, FOR_LOCKS, PROJECTS, write_requirements
 from benchmarks.solver import PEERS
 from tests.features.install.sides import whole_python
 
@@ -112,8 +112,8 @@ class Bench:
         for case in filter(None, cases.split(",")):
             path = self._folder / f"{case}.in"
             try:
-                if case in APPLICATIONS:
-                    path.write_text("\n".join(APPLICATIONS[case].split()))
+                if listed := (APPLICATIONS | FOR_LOCKS).get(case):
+                    path.write_text("\n".join(listed.split()))
                 elif case in PROJECTS:
                     write_requirements(PROJECTS[case], self._clones, path)
             except subprocess.SubprocessError:
@@ -287,9 +287,10 @@ class Bench:
                 yield StartedNode(url, made, int((root / "nginx" / "nginx.pid").read_text()))
 
     @contextlib.contextmanager
-    def node(self) -> Iterator[StartedNode]:
+    def node(self, program: str = DPIP) -> Iterator[StartedNode]:
         with tempfile.TemporaryDirectory(dir=self._folder) as home:
-            argv = [DPIP, "node", "run", "--port", "0", "--home", home, "--index-url", self.index]
+            argv = [program, "node", "run", "--port", "0", "--home", home]
+            argv += ["--index-url", self.index]
             environ = self.environ | {"DPIP_LOG_LEVEL": "error"}
             with subprocess.Popen(
                 argv, stdout=subprocess.PIPE, text=True, env=environ, process_group=0
@@ -303,7 +304,9 @@ class Bench:
 
 
 @contextlib.contextmanager
-def recorded(recording: Path, rtt_ms: str, mbit: str = "0", max_age: str = "0") -> Iterator[Bench]:
+def recorded(
+    recording: Path, rtt_ms: str, mbit: str = "0", max_age: str = "0", kind: str = ""
+) -> Iterator[Bench]:
     """Yield a bench for a distant index (`recorded_index.py`)."""
     with tempfile.TemporaryDirectory(prefix="dpip-bench-") as made:
         folder = Path(made)
@@ -311,7 +314,7 @@ def recorded(recording: Path, rtt_ms: str, mbit: str = "0", max_age: str = "0") 
         certificate, bundle = _certificates(folder)
         argv = [sys.executable, "-m", "benchmarks.recorded_index", str(recording / "index")]
         with subprocess.Popen(
-            [*argv, certificate, rtt_ms, mbit, max_age],
+            [*argv, certificate, rtt_ms, mbit, max_age, kind],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
         ) as server:

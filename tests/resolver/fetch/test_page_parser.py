@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 from dpip.base.http.errors import BadAnswer
 from dpip.resolver.fetch import page_parser
 from dpip.resolver.search.facts import CandidateFile
+from dpip.simple.codecs import decode_files, decode_plain_files
 
 JSON = "application/vnd.pypi.simple.v1+json"
 URL = "https://index.example/simple/demo/"
@@ -144,3 +145,30 @@ def test_any_bytes_are_a_page_or_a_bad_answer(body: bytes) -> None:
     for kind in (JSON, "text/html"):
         with contextlib.suppress(BadAnswer):
             page_parser.parse(body, kind, "demo", URL, INDEX)
+
+
+@pytest.mark.parametrize(
+    ("change", "is_plain"),
+    [
+        ({}, True),
+        ({"yanked": True, "core-metadata": True, "size": 3, "requires-python": ">=3"}, True),
+        ({"yanked": "why", "core-metadata": {"sha256": "b" * 64}, "upload-time": "2020"}, True),
+        ({"yanked": "", "core-metadata": False, "dist-info-metadata": True}, True),
+        ({"hashes": {}}, False),
+        ({"hashes": {"sha256": "A" * 64}}, False),
+        ({"hashes": {"sha256": "é" * 64}}, False),
+        ({"hashes": {"sha256": "a" * 64, "md5": "a" * 32}}, False),
+        ({"core-metadata": {"sha256": "b"}}, False),
+        ({"data-dist-info-metadata": True}, False),
+        ({"url": "a#sha256=" + "c" * 64}, False),
+        ({"filename": "../lamp-1.0.tar.gz"}, False),
+        ({"size": -1}, False),
+    ],
+)
+def test_the_quick_way_gives_the_same_rows(change, is_plain) -> None:
+    row = {"filename": "lamp-1.0.tar.gz", "url": "a", "hashes": {"sha256": "a" * 64}}
+    body = json.dumps({"name": "lamp", "files": [row, row | change]}).encode()
+    assert (decode_plain_files(body) is not None) == is_plain
+    files, dropped, _ = decode_files(body)
+    listed = page_parser.read_rows(body, "https://index.example/", is_json=True)
+    assert (listed.rows, listed.dropped) == ([*map(page_parser.row_of, files)], dropped)

@@ -17,7 +17,7 @@ from dpip.base.http.errors import BadAnswer
 from dpip.base.times import parse_time
 from dpip.resolver import names
 from dpip.resolver.search.facts import CandidateFile, ProjectPage
-from dpip.simple.codecs import decode_files, join_url
+from dpip.simple.codecs import decode_files, decode_plain_files, join_url
 from dpip.simple.filenames import release_of
 from dpip.simple.model import DroppedFile  # noqa: TC001 - msgspec reads the annotation
 from dpip.simple.repository import UpstreamInvalid
@@ -27,6 +27,7 @@ if TYPE_CHECKING:
 
     from packaging.version import Version
 
+    from dpip.simple.codecs import PlainFile
     from dpip.simple.model import File
 
 
@@ -113,6 +114,8 @@ def parse(body: bytes, content_type: str, name: str, url: str, index: str) -> Pa
 def read_rows(body: bytes, url: str, *, is_json: bool) -> ListedFiles:
     """Return the files of the page at `url`. Raises BadAnswer."""
     try:
+        if is_json and (plain := decode_plain_files(body)):
+            return ListedFiles(_plain_rows(plain[0]), [], url, plain[1])
         if is_json:
             files, dropped, status = decode_files(body)
             return ListedFiles([row_of(file) for file in files], dropped, url, status)
@@ -123,6 +126,23 @@ def read_rows(body: bytes, url: str, *, is_json: bool) -> ListedFiles:
         raise BadAnswer(f"{url}: {error.message}") from None
     base = absolute_url(url, page.base or "")
     return ListedFiles([row_of(file) for file in page.files], page.dropped, base, page.status)
+
+
+def _plain_rows(files: list[PlainFile]) -> list[FileRow]:
+    """Return the same as `row_of`, without a call for each of a page's thousands of files."""
+    return [
+        FileRow(
+            file.filename,
+            file.url,
+            file.hashes.sha256 if file.hashes else None,
+            file.size,
+            file.requires_python or "",
+            "" if file.yanked is True else file.yanked or None,
+            file.upload_time,
+            "" if (known := file.core_metadata) is True else known.sha256 if known else None,
+        )
+        for file in files
+    ]
 
 
 def row_of(file: File) -> FileRow:

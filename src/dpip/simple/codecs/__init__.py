@@ -19,9 +19,11 @@ if TYPE_CHECKING:
         encode_html_page,
     )
     from dpip.simple.codecs.json_codec import (
+        PlainFile,
         decode_file,
         decode_files,
         decode_json_page,
+        decode_plain_files,
         encode_file,
         encode_json_page,
     )
@@ -38,11 +40,13 @@ else:
 __all__ = [
     "HtmlListReader",
     "HtmlPage",
+    "PlainFile",
     "RenderedPage",
     "decode_file",
     "decode_files",
     "decode_html_page",
     "decode_json_page",
+    "decode_plain_files",
     "encode_file",
     "encode_html_entry",
     "encode_html_page",

@@ -98,7 +98,25 @@ class _Project(msgspec.Struct):
     dropped_versions: list[str] = msgspec.field(name=DROPPED_VERSIONS, default_factory=list)
 
 
+class OnlySha256(msgspec.Struct, forbid_unknown_fields=True, gc=False):
+    """The hashes of a `PlainFile`."""
+
+    sha256: str
+
+
+class PlainFile(_File, rename="kebab", gc=False):
+    """A file as nearly all are: with a SHA-256 alone. Such a file needs no dictionaries."""
+
+    hashes: OnlySha256 | None = None  # type: ignore[assignment]
+    core_metadata: bool | OnlySha256 | None = None  # type: ignore[assignment]
+
+
+class _PlainProject(_Project):
+    files: list[PlainFile] = []  # type: ignore[assignment]
+
+
 _decoder = msgspec.json.Decoder(_Project)
+_plain_decoder = msgspec.json.Decoder(_PlainProject)
 _encoder = msgspec.json.Encoder()
 
 
@@ -141,6 +159,37 @@ def decode_files(raw: bytes) -> tuple[list[File], list[DroppedFile], str]:
     if page.files is msgspec.UNSET:
         raise UpstreamInvalid("the project page has no field `files`")
     return *_to_files(_usable(page.files), page), page.status.status
+
+
+def decode_plain_files(raw: bytes) -> tuple[list[PlainFile], str] | None:
+    """Return the files and the status that `decode_files` would, in half of its time.
+
+    The files are checked all at once. Returns None if any is invalid or unusual.
+    """
+    try:
+        page = _plain_decoder.decode(raw)
+    except (msgspec.MsgspecError, UnicodeDecodeError):
+        return None
+    check_version(page.meta.api_version)
+    files = page.files
+    digests = [each.hashes.sha256 if each.hashes else "" for each in files]
+    digests += [x.core_metadata.sha256 for x in files if isinstance(x.core_metadata, OnlySha256)]
+    is_plain = (
+        set(map(len, digests)) == {64}
+        and not "".join(digests).encode(errors="replace").translate(None, b"0123456789abcdef")
+        and are_valid_filenames([each.filename for each in files])
+        and not page.dropped_versions
+        and not any(
+            "#" in x.url
+            or (x.size or 0) < 0
+            or (
+                x.core_metadata is None
+                and (x.dist_info_metadata, x.data_dist_info_metadata) != (None, None)
+            )
+            for x in files
+        )
+    )
+    return (files, page.status.status) if is_plain else None
 
 
 def _decode(raw: bytes) -> _Project:
