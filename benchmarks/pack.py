@@ -4,7 +4,8 @@
 
 Each program is packed three ways: by `dpip pack` with its defaults, by `dpip pack --include`, and
 by pex; the last two for this Python and one other. Each file is then started on both Pythons, in an
-empty home, and three more times. A start that fails is an error.
+empty home, and three more times. Then a second version, which differs in a small wheel of its own
+code, is started in the same home. A start that fails is an error.
 
 A tool keeps its cache from program to program, as on a developer's machine. With `--work`, caches
 and results stay in that directory, so that several runs with a few programs each give one table.
@@ -24,6 +25,8 @@ import tempfile
 import time
 from pathlib import Path
 from typing import Any
+
+from tests.lib.wheels import wheel
 
 ROOT = Path(__file__).parent.parent
 PEX = Path(os.environ.get("DPIP_PEERS") or ROOT / ".peers", "pex", "bin", "pex")
@@ -51,7 +54,7 @@ PROGRAMS = {
 }
 """The command to run, by project."""
 TOOLS = ("dpip", "dpip --include", "pex")
-STEPS = ("packing", "first start", "second start")
+STEPS = ("packing", "first start", "second start", "first start of a second version")
 _NETWORK = ("_proxy", "ssl_cert_file", "ssl_cert_dir", "pip_cert")
 
 
@@ -68,17 +71,20 @@ def timed(command: list[str], environ: dict[str, str], folder: Path) -> tuple[fl
 
 
 def pack(
-    tool: str, project: str, script: str, pythons: dict[str, str], work: Path
+    tool: str, project: str, script: str, pythons: dict[str, str], work: Path, *, version: str = "1"
 ) -> tuple[float, float]:
+    own = wheel("own-code", version)
+    (work / own.filename).write_bytes(own.content)
+    wanted = project, f"./{own.filename}"
     cache = str(work / tool.replace(" ", ""))
     if tool == "pex":
-        command = [str(PEX), project, "-c", script, *(f"--python={p}" for p in pythons.values())]
+        command = [str(PEX), *wanted, "-c", script, *(f"--python={p}" for p in pythons.values())]
     else:
-        command = [sys.executable, "-m", "dpip", "pack", project, "--script", script]
+        command = [sys.executable, "-m", "dpip", "pack", *wanted, "--script", script]
     if tool == "dpip --include":
-        command += ["--include", *(f"--python-version={version}" for version in pythons)]
+        command += ["--include", *(f"--python-version={each}" for each in pythons)]
     places = {"PEX_ROOT": cache, "DPIP_CACHE_DIR": cache, "DPIP_HOME": str(work / "home")}
-    return timed([*command, "-o", "app.pyz"], os.environ | places, work)
+    return timed([*command, "-o", f"app-{version}.pyz"], os.environ | places, work)
 
 
 def measure(tool: str, project: str, pythons: dict[str, str], work: Path) -> dict[str, Any]:
@@ -86,17 +92,20 @@ def measure(tool: str, project: str, pythons: dict[str, str], work: Path) -> dic
     script, *arguments = PROGRAMS[project].split()
     times = {step: list[tuple[float, float]]() for step in STEPS}
     times["packing"].append(pack(tool, project, script, pythons, work))
+    pack(tool, project, script, pythons, work, version="2")
     network = {name: value for name, value in os.environ.items() if name.lower().endswith(_NETWORK)}
     for python in pythons.values():
         with tempfile.TemporaryDirectory(dir=work) as home:
             # No node: the wheels come from the index.
             clean = network | {"HOME": home, "PATH": os.defpath, "DPIP_NODE": "http://127.0.0.1:9"}
-            command = [python, str(work / "app.pyz"), *arguments]
+            command = [python, str(work / "app-1.pyz"), *arguments]
             first, *later = (timed(command, clean, Path(home)) for _ in range(4))
+            command[1] = str(work / "app-2.pyz")
+            times[STEPS[-1]].append(timed(command, clean, Path(home)))
         times["first start"].append(first)
         times["second start"] += later
     medians = {s: list(map(statistics.median, zip(*t, strict=True))) for s, t in times.items()}
-    return {"size": (work / "app.pyz").stat().st_size, "load": os.getloadavg()[0], **medians}
+    return {"size": (work / "app-1.pyz").stat().st_size, "load": os.getloadavg()[0], **medians}
 
 
 def print_tables(results: dict[str, dict[str, dict[str, Any]]]) -> None:
@@ -109,7 +118,7 @@ def print_tables(results: dict[str, dict[str, dict[str, Any]]]) -> None:
             cells = (statistics.median(each[step][kind] for each in column) for column in columns)
             print(f"| {step}, {unit} | {' | '.join(f'{cell:.2f}' for cell in cells)} |")
     print(f"\nEach cell: {' / '.join(TOOLS)}. Times are seconds of processor time.\n")
-    print(f"| program | size, kB | {' | '.join(STEPS)} |\n|---|---|---|---|---|")
+    print(f"| program | size, kB | {' | '.join(STEPS)} |\n|---|---|---|---|---|---|")
     for project, row in sorted(results.items()):
         parts = [[f"{row[tool]['size'] / 1000:,.0f}" for tool in TOOLS]]
         parts += [[f"{row[tool][step][1]:.2f}" for tool in TOOLS] for step in STEPS]

@@ -2,20 +2,23 @@
 
 A wheel comes from the archive, dpip's cache, a node on this machine, or the URL in the lock, in
 this order. Its hash is always verified. A wheel that the node has blocked is not installed,
-wherever it is.
+wherever it is. Downloads are kept in the cache, for other programs and later versions.
 """
 
 from __future__ import annotations
 
+import base64
 import contextlib
 import hashlib
 import http.client
 import json
+import netrc
 import os
 import ssl
 import threading
 import time
 import urllib.error
+import urllib.parse
 import urllib.request
 import zipfile
 from pathlib import Path
@@ -47,21 +50,22 @@ class CannotStart(Exception):
 
 
 class AnonymousClient:
-    """Opens URLs without credentials, with the proxies of the environment. Thread-safe."""
+    """Opens URLs with the proxies of the environment, and no credentials unasked. Thread-safe."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
         self._context: ssl.SSLContext | None = None
 
-    def open(self, url: str, timeout: float, headers: dict[str, str] | None = None) -> IO[bytes]:
+    def open(
+        self, url: str, timeout: float, headers: dict[str, str] | None = None, login: str = ""
+    ) -> IO[bytes]:
         """Return the body of a successful response. Raises one of NETWORK_ERRORS.
 
-        Args:
-            url: The absolute URL, without credentials.
-            timeout: Seconds to wait for the connection, and for each read.
-            headers: Additional request headers, such as Range.
+        `login` is the value of the header Authorization, which no redirect gets.
         """
         request = urllib.request.Request(url, None, {"User-Agent": "dpip", **(headers or {})})
+        if login:
+            request.add_unredirected_header("Authorization", login)
         context = self._tls_context() if url.startswith("https:") else None
         opener = urllib.request.build_opener(_TlsHandler(context))
         try:
@@ -140,6 +144,15 @@ class WheelSources:
             raise errors[0]
         return list(targets.values())
 
+    def keep(self, digest: str, entry: dict[str, Any], wheel: Path) -> None:
+        """Move a result of `fetch_all` into the cache, unless the archive has it."""
+        if "url" in entry:
+            # Renaming is atomic, and all who do it at once bring the same verified bytes.
+            with contextlib.suppress(OSError):
+                (self._cache / digest).mkdir(parents=True, exist_ok=True)
+                wheel.replace(self._cache / digest / entry["filename"])
+        wheel.unlink(missing_ok=True)
+
     def _fetch(self, digest: str, entry: dict[str, Any], target: Path) -> None:
         filename = entry["filename"]
         on_node = f"{self._node}/files/{digest}/{filename}"
@@ -149,7 +162,7 @@ class WheelSources:
             if "url" not in entry:
                 self._extract(digest, filename, wheel)
             elif not (self._from_cache(digest, filename, wheel) or self._from_node(on_node, wheel)):
-                self._download(entry["url"], filename, wheel)
+                self._download(entry, wheel)
 
     def _extract(self, digest: str, filename: str, wheel: _Copy) -> None:
         with contextlib.suppress(zipfile.BadZipFile), zipfile.ZipFile(self._archive) as packed:
@@ -172,13 +185,17 @@ class WheelSources:
         except NETWORK_ERRORS:
             return False
 
-    def _download(self, url: str, filename: str, wheel: _Copy) -> None:
-        reason = ""
+    def _download(self, entry: dict[str, Any], wheel: _Copy) -> None:
+        url, reason = entry["url"], ""
+        login, needed = "", "the index, unless the file was packed with --include"
+        if entry.get("needs_login"):
+            login = _login_for(url)
+            needed = f"a login for {urllib.parse.urlsplit(url).hostname} in .netrc"
         for attempt in range(ATTEMPTS):
             if attempt:
                 time.sleep(0.5 * attempt)
             try:
-                if wheel.read_from(self._client.open(url, TIMEOUT)):
+                if wheel.read_from(self._client.open(url, TIMEOUT, login=login)):
                     return
             except NETWORK_ERRORS as error:
                 reason = str(error)
@@ -187,8 +204,8 @@ class WheelSources:
             else:
                 reason = "its bytes do not match the hash in the lock"
         raise CannotStart(
-            f"cannot fetch {filename} from {url}: {reason}",
-            "the first start needs the index, unless the file was packed with --include",
+            f"cannot fetch {entry['filename']} from {url}: {reason}",
+            f"the first start needs {needed}",
         )
 
     def _check_not_blocked(self, url: str) -> None:
@@ -209,6 +226,18 @@ class WheelSources:
             # Windows takes seconds to refuse a connection, so it is not tried for each wheel.
             if isinstance(getattr(error, "reason", None), ConnectionRefusedError):
                 self._has_node = False
+
+
+def _login_for(url: str) -> str:
+    """Return the Authorization from the entry of .netrc for exactly the host of an https URL."""
+    parts, named = urllib.parse.urlsplit(url), os.environ.get("NETRC")
+    for path in [named] if named else ["~/.netrc", "~/_netrc"]:
+        with contextlib.suppress(OSError, RuntimeError, ValueError, netrc.NetrcParseError):
+            # Not `authenticators`, which falls back to the entry `default`.
+            entry = netrc.netrc(Path(path).expanduser()).hosts.get(parts.hostname or "")
+            if entry and parts.scheme == "https" and parts.hostname != "default":
+                return "Basic " + base64.b64encode(f"{entry[0]}:{entry[2]}".encode()).decode()
+    return ""
 
 
 def _node_of_home() -> str | None:

@@ -25,6 +25,8 @@ from . import compatibility, places, wheel_install
 from .download import CannotStart, WheelSources, cannot_write
 
 LOCK = "lock.json"
+MAIN = "dpip-main"
+"""Directory of the script that runs the program. A packed script is there in the archive too."""
 DAY = 86400.0
 _UNFINISHED = ".new-"
 _RENAME_ATTEMPTS = 10
@@ -83,12 +85,15 @@ def _install(archive: str, lock: dict[str, Any], entry: dict[str, Any], environm
         if lock["system_packages"]:
             _show_own_packages(tree / layout.site)
         writer, scripts = wheel_install.ScriptWriter(str(environment / python)), []
-        for wheel, file in zip(sources.fetch_all(files, temporary), files.values()):  # noqa: B905
+        for wheel, (digest, file) in zip(sources.fetch_all(files, temporary), files.items()):  # noqa: B905
             try:
                 scripts += wheel_install.install(str(wheel), str(tree), writer, layout)
             except wheel_install.BadWheel as error:
                 raise CannotStart(f"cannot install {file['filename']}: {error}") from None
-            wheel.unlink()
+            sources.keep(digest, file, wheel)
+        if entry["program"]["file"]:
+            with zipfile.ZipFile(archive) as packed:
+                packed.extract(f"{MAIN}/{entry['program']['file']}", tree)
         command = _command(entry["program"], tree, layout, python, scripts)
         (tree / places.COMMAND).write_text("\n".join(command), "utf-8")
         _publish(tree, environment)
@@ -137,9 +142,11 @@ def _command(
     python_scripts: list[Path],
 ) -> list[str]:
     """Return the command that runs a program, as paths relative to the environment."""
+    if program["file"]:
+        return [python, str(Path(MAIN, program["file"]))]
     if program["module"]:
         # Not `python -m`, which would import from the current directory.
-        script = Path("dpip-main", program["module"].partition(".")[0])
+        script = Path(MAIN, program["module"].partition(".")[0])
         (tree / script.parent).mkdir(exist_ok=True)
         source = wheel_install.script_source(program["module"], program["function"])
         (tree / script).write_text(source, "utf-8")

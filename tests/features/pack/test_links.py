@@ -55,5 +55,8 @@ def test_which_wheels_get_a_link(
     pin = Pin("lamp", "1", file, (file,), Dependencies("lamp", "1"), file)
     with closing(ResolveCache(None)) as cache:
         resolver = Resolver(IndexConfig(()), cache, tmp_path, now=0)
-        reader = WheelReader(resolver, PublicHosts([]), include=False)
+        reader = WheelReader(resolver, PublicHosts([]), include=None)
         assert reader._link(pin) == ("" if change else PUBLIC.url)
+        # `--no-include` adds only what needs a login, and no URL with a token.
+        reader = WheelReader(resolver, PublicHosts([]), include=False)
+        assert bool(reader._link(pin)) == (not change or file.url.endswith("login"))

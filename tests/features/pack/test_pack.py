@@ -91,7 +91,7 @@ def test_only_the_first_start_downloads(index: FixtureIndex, tmp_path: Path) -> 
     archive = pack(tmp_path, index, "app")
     with zipfile.ZipFile(archive) as packed:
         assert not [name for name in packed.namelist() if name.endswith(".whl")]
-    assert archive.stat().st_size < 22_000, "the launcher, and nothing else"
+    assert archive.stat().st_size < 23_000, "the launcher, and nothing else"
     index.requests.clear()
     assert start(archive, "a", "b") == (7, "app with lib 2.0 ['a', 'b']", "")
     assert start(archive) == STARTED
@@ -103,6 +103,31 @@ def test_only_the_first_start_downloads(index: FixtureIndex, tmp_path: Path) -> 
     assert {name for name, _, _ in installed(environment)} == {"app", "lib"}, (
         "for `dpip rules who-has`"
     )
+
+
+def test_a_second_version_of_a_script_downloads_nothing(
+    index: FixtureIndex, tmp_path: Path
+) -> None:
+    script = tmp_path / "tool.py"
+    for word, downloads in (("first", 1), ("second", 0)):
+        metadata = "# /// script\n# dependencies = ['lib']\n# ///\n"
+        script.write_text(f"{metadata}import lib, sys\nprint('{word}', lib.__name__, sys.argv[1])")
+        archive = pack(tmp_path, index, str(script))
+        script.unlink()
+        index.requests.clear()
+        assert start(archive, "a") == (0, f"{word} lib a", "")
+        assert len(index.requests) == downloads
+
+
+def test_a_damaged_shared_wheel_is_replaced(index: FixtureIndex, tmp_path: Path) -> None:
+    archive = pack(tmp_path, index, "app")
+    start(archive)
+    (kept,) = tmp_path.glob("target/files/*/lib-*.whl")
+    whole = kept.read_bytes()
+    kept.write_bytes(whole[:-1])
+    shutil.rmtree(tmp_path / "target/packs")
+    assert start(archive) == STARTED
+    assert kept.read_bytes() == whole
 
 
 def test_included_wheels_need_no_network(index: FixtureIndex, tmp_path: Path) -> None:

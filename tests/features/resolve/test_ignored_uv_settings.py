@@ -156,6 +156,17 @@ def test_settings_for_builds_and_connections_only_warn(
     assert resolve(f"r.in {options}").err == ""
 
 
+def test_pack_stops_too(resolve: Resolve) -> None:
+    arguments = "lamp -m lamp:__version__ -o a.pyz"
+    write("uv.toml", LOWEST)
+    assert "resolution in uv.toml" in resolve(arguments, command="pack", code=2).err
+    assert not resolve.index.requests
+    resolve(f"{arguments} --no-config", command="pack")
+    # It chooses its own targets, and writes no lock file.
+    write("uv.toml", '[pip]\npython-version = "3.9"\ngenerate-hashes = true')
+    resolve(arguments, command="pack")
+
+
 def test_the_api_stops_too(resolve: Resolve) -> None:
     write("uv.toml", f"{LOWEST}\n[pip]\ngenerate-hashes = true")
     with pytest.raises(DpipError, match=r"resolution in uv\.toml") as stopped:

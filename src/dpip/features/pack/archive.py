@@ -4,7 +4,8 @@ The same plan gives the same bytes. The lock, `lock.json`, is read only by the l
 
     environments    in order of preference: Python versions, marker variables, hashes and
                     tags of the wheels, program
-    files           name, size and, unless it is included, URL of each wheel, by hash
+    files           name, size and, unless it is included, URL of each wheel, by hash; and
+                    whether that URL needs a login
     supported       where the archive runs, in words
     system_packages whether the program also sees the packages of the Python that starts it
 """
@@ -21,7 +22,7 @@ from typing import TYPE_CHECKING, Any
 from dpip.features.pack.errors import CannotPack
 from dpip.installer import compatibility, download, install, launcher, places, wheel_install
 from dpip.installer.download import WHEELS
-from dpip.installer.install import LOCK
+from dpip.installer.install import LOCK, MAIN
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -56,11 +57,13 @@ def is_packed(path: Path) -> bool:
         return False
 
 
-def pack(plan: PackPlan, *, system_packages: bool = False) -> bytes:
-    """Return the archive for a plan. Raises CannotPack and OSError."""
+def pack(plan: PackPlan, *, system_packages: bool = False, script: Path | None = None) -> bytes:
+    """Return the archive for a plan, with the user's `script`. Raises CannotPack and OSError."""
     members = {f"{PACKAGE}/__init__.py": b""}
     for name, source in launcher_sources().items():
         members[f"{PACKAGE}/{name}.py"] = source.encode()
+    if script is not None:
+        members[f"{MAIN}/{script.name}"] = script.read_bytes()
     lock = _lock(plan) | {"system_packages": system_packages}
     members[LOCK] = json.dumps(lock, indent=1, sort_keys=True).encode()
     key = sha256(b"".join(members.values())).hexdigest()[:24]
@@ -93,6 +96,7 @@ def _lock(plan: PackPlan) -> dict[str, Any]:
     files = {
         wheel.sha256: {"filename": wheel.filename, "size": wheel.size}
         | ({"url": wheel.url} if wheel.url else {})
+        | ({"needs_login": True} if wheel.needs_login else {})
         for environment in plan.environments
         for wheel in environment.wheels
     }

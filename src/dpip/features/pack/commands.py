@@ -13,7 +13,7 @@ from dpip import settings
 from dpip.base.errors import UsageError
 from dpip.base.files import output
 from dpip.base.http.public_hosts import PublicHosts
-from dpip.base.packages.file_arguments import refuse_file
+from dpip.base.packages.file_arguments import names_file, refuse_file
 from dpip.base.units import format_size
 from dpip.cli.output import Progress
 from dpip.features.pack import archive
@@ -23,6 +23,7 @@ from dpip.features.pack.program import OWN_CODE, PackedProgram
 from dpip.features.pack.project_lock import ProjectLock
 from dpip.features.pack.wheels import WheelReader
 from dpip.features.resolve import commands as resolve
+from dpip.features.resolve import ignored_settings
 from dpip.features.resolve.indexes import default_index
 from dpip.features.resolve.inputs import make_request, read_inputs
 from dpip.features.resolve.output_file import check_is_no_input
@@ -47,27 +48,35 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "requirement",
         metavar="REQ",
         nargs="*",
-        help="Requirement such as flask>=3, or a URL or path",
+        help="Requirement such as flask>=3, a URL or path, or a script with inline metadata",
     )
     add("-o", "--output", metavar="FILE", required=True, help="File to create, such as app.pyz")
     add("-m", "--entry-point", metavar="MODULE[:FUNCTION]", help="Module or function to run")
     add("--script", metavar="NAME", help="Script to run (default: that of the first REQ)")
-    add("--include", action="store_true", help="Include the wheels, so that no download is needed")
+    text = "Include the wheels, so that no download is needed"
+    add("--include", action="store_true", default=None, help=text)
+    text = "Also leave out wheels that need a login; the first start takes it from .netrc"
+    add("--no-include", action="store_false", default=None, dest="include", help=text)
     add("--no-lock", action="store_true", help="Ignore the project's lock file")
 
 
 def run(args: argparse.Namespace) -> int:
     """Write the file. Raises CannotPack if the application would not start."""
+    script = _take_script(args)
     _check_options(args)
     pythons = [packable_python(text) for text in args.python_version]
-    program = PackedProgram(args.script or "")
+    program = PackedProgram(args.script or "", file=script.name if script else "")
     if args.entry_point:
         program = PackedProgram.from_reference(args.entry_point)
     platforms = args.python_platform or (COMMON_PLATFORMS if args.universal else [None])
     output.check(args.output)
     options = resolve.options_of(args)
+    if args.include is False and options.offline:
+        raise UsageError("--no-include has to try the links, which it cannot do offline")
     default = default_index(options)
     given = read_inputs(_for_target(options, f"3.{LAST_MINOR}", None), default)
+    irrelevant = ignored_settings.OF_OUTPUT | ignored_settings.OF_TARGET
+    ignored_settings.check(given, vars(args), irrelevant=irrelevant)
     lock = None if args.no_lock else ProjectLock.find(given)
     _check_may_replace(args.output, given)
     if lock is not None:
@@ -97,7 +106,7 @@ def run(args: argparse.Namespace) -> int:
                 if not engine.confirm_pages():
                     raise
                 plan = make_plan()
-            body = archive.pack(plan, system_packages=bool(options.exclude))
+            body = archive.pack(plan, system_packages=bool(options.exclude), script=script)
     except CannotPack as error:
         if lock is not None and not error.hint:
             error.hint = f"the versions are those in {lock.name}: update it, or use --no-lock"
@@ -110,12 +119,22 @@ def run(args: argparse.Namespace) -> int:
     return 0
 
 
+def _take_script(args: argparse.Namespace) -> Path | None:
+    """Return the Python file among the requirements, and make it an input. Raises UsageError."""
+    scripts = [text for text in args.requirement if is_script(text) and names_file(text)]
+    if not scripts:
+        return None
+    if len(scripts) > 1 or args.script or args.entry_point:
+        raise UsageError(f"{scripts[0]} is the program, so no other can be named", hint=OWN_CODE)
+    args.requirement = [text for text in args.requirement if text not in scripts]
+    args.requirements_from_script = [*scripts, *args.requirements_from_script]
+    return Path(scripts[0])
+
+
 def _check_options(args: argparse.Namespace) -> None:
     for text in args.requirement:
         if is_project(text):
             refuse_file(text, "pack a project by its directory, as in `dpip pack .`")
-        elif is_script(text):
-            refuse_file(text, OWN_CODE)
     if args.script and args.entry_point:
         raise UsageError("--script and -m exclude each other")
     if args.required_environment:

@@ -274,7 +274,7 @@ class PackPlanner:
             raise CannotPack(too_new, hint="name it with --python-version to pack for it anyway")
         wheels, tags = self._wheels_for(solution.pins, request.target)
         variables = _variables(scope, wheels, request.target)
-        first_pin = _first_pin(request, solution)
+        first_pin = None if self._program.file else _first_pin(request, solution)
         local = (
             pin.name for pin in solution.pins if pin.url.startswith("file:") and not pin.has_file
         )

@@ -21,17 +21,20 @@ _SCRIPTS = f"{wheel_install.FLAT.scripts}/"
 _MAX_LISTED = 12
 _CHOOSE = "choose what to run with --script NAME or -m MODULE[:FUNCTION]"
 OWN_CODE = (
-    "to pack your own code, give it a pyproject.toml that lists its modules, such as with"
+    "pack one file of your own with `dpip pack FILE.py`; give several a pyproject.toml that lists"
+    " them, such as with"
     " `py-modules` in [tool.setuptools], and run `dpip pack . -m MODULE`"
 )
 
 
 class PackedProgram(NamedTuple):
-    """A script, a module, or a function of a module. Empty: the script of the first package."""
+    """A script, a module, a function or a file. Empty: the script of the first package."""
 
     script: str = ""
     module: str = ""
     function: str = ""
+    file: str = ""
+    """The name of the user's own Python file, which is packed beside the wheels."""
 
     @classmethod
     def from_reference(cls, text: str) -> PackedProgram:
@@ -50,6 +53,8 @@ def find_program(
     `project` is the first one that the user named, or "". `local_project` is one that was built
     from a directory, or "".
     """
+    if wanted.file:
+        return wanted
     if wanted.module:
         _check_reference(wanted.module, wanted.function, wheels, local_project)
         return wanted

@@ -4,6 +4,8 @@ A wheel is only linked if the first start will be able to download it: it comes 
 a hash, from a URL without a secret, and is sent to a client without credentials. The last is found
 out by trying, with the client that the first start uses. Linked wheels are not downloaded; range
 requests read their lists of files.
+
+With `--no-include`, a wheel that needs a login is linked too, and one that cannot be is an error.
 """
 
 from __future__ import annotations
@@ -18,6 +20,8 @@ from typing import TYPE_CHECKING
 from urllib.error import HTTPError
 from urllib.parse import urlsplit
 
+from dpip.base.errors import UsageError
+from dpip.base.http.urls import is_on_web
 from dpip.base.secrets.url_secrets import may_hold_token
 from dpip.base.threads.workers import in_parallel
 from dpip.features.pack.errors import CannotPack
@@ -55,11 +59,13 @@ class PackedWheel:
     against_windows: str
     """Why it cannot be installed on Windows, or ""."""
     open: Callable[[], AbstractContextManager[zipfile.ZipFile]]
+    needs_login: bool = False
 
 
 class WheelReader:
-    """Downloads, builds or looks into wheels, each once. With `include`, none is linked.
+    """Downloads, builds or looks into wheels, each once.
 
+    If `include` is true, none is linked; if it is false, all from indexes must be.
     `node` is the one through which the indexes are read. The URLs below `public_hosts` are known
     to have no secret.
     """
@@ -69,13 +75,14 @@ class WheelReader:
         resolver: Resolver,
         public_hosts: PublicHosts,
         *,
-        include: bool,
+        include: bool | None,
         node: HomeNode | None = None,
     ) -> None:
         self._resolver = resolver
         self._public_hosts = public_hosts
         self._node = node
         self._include = include or resolver.config.offline
+        self._must_link = include is False
         self._client = AnonymousClient()
         self._remote = RemoteWheels(resolver)
         self._is_public: dict[tuple[str, str], bool] = {}
@@ -94,6 +101,17 @@ class WheelReader:
     def _add(self, pin: Pin) -> None:
         file, path = pin.file, None
         url = self._link(pin)
+        if (
+            self._must_link
+            and not (url or pin.url)
+            and file.kind == "wheel"
+            and is_on_web(file.url)
+        ):
+            raise UsageError(
+                f"{file.filename} cannot be left out: it has no hash, or no URL that works"
+                " elsewhere without a token, or it needs a login over http",
+                hint="move the token to .netrc and use https, or leave out --no-include",
+            )
         if url and file.sha256:
             filename, digest = file.filename, file.sha256
             cached = self._resolver.downloads.cached(digest, filename)
@@ -114,6 +132,7 @@ class WheelReader:
         self._read[pin.name, file] = PackedWheel(
             pin.name, filename, digest, size, url, path, members, scripts,
             _against_windows(names, text), opened,
+            needs_login=bool(url) and not self._is_public[urlsplit(url).netloc, pin.name],
         )  # fmt: skip
 
     def _local_wheel(self, pin: Pin) -> Path:
@@ -126,7 +145,7 @@ class WheelReader:
         raise self._failed[pin.name, pin.file]
 
     def _link(self, pin: Pin) -> str:
-        """Return the URL from which anybody can download a pin's wheel, or ""."""
+        """Return the URL from which the first start can download a pin's wheel, or ""."""
         file = pin.file
         if self._include or pin.url or file.kind != "wheel" or not (file.sha256 and file.index):
             return ""
@@ -147,7 +166,8 @@ class WheelReader:
         key = parts.netloc, pin.name
         if key not in self._is_public:
             self._is_public[key] = self._can_download(url, parts.netloc)
-        return url if self._is_public[key] else ""
+        may_log_in = self._must_link and parts.scheme == "https"
+        return url if self._is_public[key] or may_log_in else ""
 
     def _can_download(self, url: str, host: str) -> bool:
         if host in self._unreachable:
