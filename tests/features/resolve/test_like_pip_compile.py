@@ -65,7 +65,7 @@ def test_a_lock_file_may_be_its_own_input(resolve: Resolve) -> None:
         ("resolve", "missing.in"),
         ("resolve", "pyproject.toml[dev]"),
         ("resolve", "run.sh"),
-        ("pack", "report.py -o a.pyz"),
+        ("pack", "run.sh -o a.pyz"),
         ("pack", "r.in -o a.pyz"),
         ("rules", "explain report.py"),
     ],

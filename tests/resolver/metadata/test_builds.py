@@ -67,7 +67,8 @@ def test_wheel_breaks_a_build_cycle(
 ) -> None:
     index.add("hen", source("hen", ["egg"]))
     index.add("egg", source("egg", ["hen"]), wheel("egg", "0.9"))
-    assert resolve(index, "hen") == 0
+    assert resolve(index, "hen") == 1
+    assert resolve(index, "hen", "--only-binary", "egg") == 0
     assert "hen==1.0" in capsys.readouterr().out
 
 

@@ -410,7 +410,7 @@ def _inflated(url: str, read: Callable[[], bytes]) -> Iterator[bytes]:
                 yield inflate.decompress(raw, CHUNK)
                 raw = inflate.unused_data if inflate.eof else inflate.unconsumed_tail
         yield inflate.flush()
-    except zlib.error as error:
+    except zlib.error as error:  # type: ignore[misc]  # Its stub is wrong.
         raise BadAnswer(f"{url}: broken compression: {error}") from None
     if not inflate.eof:
         raise BadAnswer(f"{url}: the compressed response is truncated")

@@ -10,7 +10,7 @@ from __future__ import annotations
 import argparse
 import re
 from functools import partial
-from typing import NoReturn
+from typing import Any, NoReturn
 
 from dpip.cli import arguments
 from dpip.features.resolve.options import IndexOfUv
@@ -81,13 +81,7 @@ _UNSAFE = ("pip", "setuptools", "distribute")
 class OneTarget(argparse.Action):
     """Stores a Python or a platform, and refuses another one: the first would be lost."""
 
-    def __call__(
-        self,
-        parser: object,
-        namespace: object,
-        values: object,
-        option_string: object = None,  # noqa: ARG002
-    ) -> None:
+    def __call__(self, _parser: Any, namespace: Any, values: Any, _option: Any = None) -> None:
         """Store the value."""
         if getattr(namespace, self.dest) not in (None, values):
             hint = "run the command once for each, or use --universal"
