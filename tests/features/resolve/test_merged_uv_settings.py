@@ -96,7 +96,8 @@ def test_what_dpip_cannot_follow_is_named(
         if variable:
             # uv would ask the public index, for which the fixture stands in.
             patch.setenv(*variable.replace("PUBLIC", public_index_url()).split("="))
-        assert warning in resolved(resolve, company, settings, 2 if variable else 0).err
+        code = 2 if variable or warning.endswith("is ignored") else 0
+        assert warning in resolved(resolve, company, settings, code).err
 
 
 @pytest.mark.parametrize(

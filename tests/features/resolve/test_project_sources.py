@@ -18,7 +18,7 @@ from tests.lib.systems import needs_symlinks
 from tests.lib.wheels import wheel
 
 from dpip.base.pip.option_table import options_of_files
-from dpip.resolver.project import settings, sources
+from dpip.projects import settings, sources
 
 WORKSPACE = '[tool.uv.workspace]\nmembers = ["packages/*"]\n'
 OWN = '[[tool.uv.index]]\nname = "own"\nurl = "OWN_INDEX"\nexplicit = true\n'
@@ -297,15 +297,18 @@ def test_an_index_that_is_no_setting_of_uv_is_only_for_sources(
     assert "is used only for the sources that name it" in checkout.stderr
 
 
-def test_other_settings_are_named_in_warnings(checkout: Checkout) -> None:
+def test_other_settings_stop_the_command_or_are_named_in_warnings(checkout: Checkout) -> None:
     tables = '[tool.uv]\nlink-mode = "copy"\nfork-strategy = "fewest"\nfuture = 1\n'
     tables += '[tool.pdm.resolution]\nexcludes = ["lamp"]'
     checkout.write({"pyproject.toml": project("app", "lamp", more=tables)})
-    checkout.pins("-r pyproject.toml")
+    error = checkout.error("-r pyproject.toml")
+    assert "excludes is ignored" in error
+    assert "future" not in error
+    checkout.pins("-r pyproject.toml --no-config")
     assert checkout.stderr.splitlines() == [
         "warning: pyproject.toml, line 7: tool.uv.fork-strategy is ignored",
-        "warning: pyproject.toml, line 8: tool.uv.future is ignored",
         "warning: pyproject.toml, line 10: tool.pdm.resolution.excludes is ignored",
+        "warning: pyproject.toml, line 8: tool.uv.future is ignored",
     ]
 
 
@@ -328,7 +331,7 @@ def test_the_reference_names_every_key_and_option() -> None:
     cases = ast.walk(ast.parse(inspect.getsource(settings)))
     obeyed = {ast.literal_eval(each.value) for each in cases if isinstance(each, ast.MatchValue)}
     assert "constraint-dependencies" in obeyed
-    known = {*obeyed, *settings.READ_ELSEWHERE, *settings.WITHOUT_EFFECT}
+    known = {*obeyed, *settings.READ_ELSEWHERE, *settings.WITHOUT_EFFECT, *settings.DECIDING}
     known |= settings.INDEX_KEYS.union(sources.UV_SOURCE_KEYS, *sources.UV_SOURCE_KEYS.values())
     known |= {f"--{name}" for name in options_of_files().names.values()}
     assert not known - set(re.findall(r"`([\w-]+)`", page))
@@ -343,7 +346,7 @@ def test_a_member_may_be_in_a_hidden_folder(checkout: Checkout) -> None:
 def test_too_many_folders_are_an_error_and_lose_no_member(
     checkout: Checkout, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("dpip.resolver.project.workspace.MAX_MATCHES", 4)
+    monkeypatch.setattr("dpip.projects.workspace.MAX_MATCHES", 4)
     root = project("app", "inhouse", more=WORKSPACE.replace("*", "**"))
     checkout.write({"pyproject.toml": root, **MEMBER})
     checkout.write({f"packages/{name}.txt": "" for name in "abcd"})
@@ -355,7 +358,7 @@ def test_too_many_folders_are_an_error_and_lose_no_member(
 def test_patterns_that_search_the_same_tree_count_it_once(
     checkout: Checkout, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("dpip.resolver.project.workspace.MAX_MATCHES", 50)
+    monkeypatch.setattr("dpip.projects.workspace.MAX_MATCHES", 50)
     checkout.write({**MEMBER, **{f"node_modules/m{n}/index.js": "" for n in range(30)}})
 
     def write_root(others: int) -> None:
@@ -383,7 +386,7 @@ def test_a_pattern_matches_what_it_does_for_uv(checkout: Checkout, pattern: str)
 def test_a_search_through_links_ends_even_if_nothing_matches(
     checkout: Checkout, monkeypatch: pytest.MonkeyPatch, pattern: str
 ) -> None:
-    monkeypatch.setattr("dpip.resolver.project.workspace.MAX_MATCHES", 100)
+    monkeypatch.setattr("dpip.projects.workspace.MAX_MATCHES", 100)
     root = project("app", more=WORKSPACE.replace("packages/*", pattern))
     checkout.write({"pyproject.toml": root})
     for name in "ab":

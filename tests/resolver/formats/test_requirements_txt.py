@@ -4,6 +4,7 @@ from pathlib import Path
 
 import pytest
 
+from dpip.base.files.text import decode
 from dpip.resolver.formats.requirement import InvalidRequirement
 from dpip.resolver.formats.requirements_txt import (
     BadLine,
@@ -11,7 +12,6 @@ from dpip.resolver.formats.requirements_txt import (
     RequirementsReader,
     parse_requirement,
 )
-from dpip.resolver.project.files import decode
 
 TOP = Path("/").absolute().as_uri()
 """The URL of the root directory, which on Windows has a drive."""
@@ -131,7 +131,7 @@ def test_encodings(data: bytes) -> None:
 
 
 def test_unknown_encoding() -> None:
-    with pytest.raises(LookupError):
+    with pytest.raises(ValueError, match="klingon"):
         decode(b"# coding: klingon\na")
 
 

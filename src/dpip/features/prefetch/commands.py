@@ -50,7 +50,7 @@ from dpip.features.prefetch.stored.packages import offline_packages, team_snapsh
 from dpip.features.prefetch.verdict import InstallFrom, Status, Verdict, verdict_on
 from dpip.features.team.status import TEAM_STATUS, ensure_current
 from dpip.home import Home
-from dpip.resolver.without_builds import working_directory
+from dpip.projects.without_builds import working_directory
 
 if TYPE_CHECKING:
     import argparse
@@ -203,7 +203,7 @@ def _build(
 ) -> FetchedPlans:
     """Record a trial install of each project; return what was fetched beforehand."""
     # A file that has tasks for both pip and uv needs only one trial.
-    tasks = [task for task in tasks if task.needs.indexes.installer is not Installer.UV_PIP_TOO]
+    tasks = [task for task in tasks if task.needs.installer is not Installer.UV_PIP_TOO]
     # An earlier trial would hide which builds are in question.
     tasks = [replace(task, recordings=()) for task in tasks if not task.project.is_additions]
     fetched = fetch(tasks, loaded, quiet=quiet, for_this_home=True)
@@ -301,7 +301,7 @@ def _with_team(
         team = queries.admin(loaded.home).get(TEAM_STATUS)
         if team and team["problem"]:
             return local, [not_asked.format(printable(team["problem"]["message"]))]
-        plans = plan_without_wheels(tasks, loaded, quiet=args.quiet)
+        plans = [plan_without_wheels(task, loaded, quiet=args.quiet) for task in tasks]
     except DpipError as error:
         return local, [not_asked.format(printable(error.message))]
     answers = []

@@ -57,13 +57,13 @@ from dpip.features.resolve.run_resolver import (
 )
 from dpip.features.resolve.shared_urls import with_shared_urls, with_true_indexes
 from dpip.home import Home
+from dpip.projects.reader import is_project
+from dpip.projects.uv import is_script
 from dpip.resolver import Impossible, UserRequirement
 from dpip.resolver.errors import BuildFailed
 from dpip.resolver.inputs import (
     ALL,
     INDEX_STRATEGIES,
-    is_project,
-    is_script,
     parse_date,
     parse_dependency,
     parse_package_date,

@@ -16,6 +16,7 @@ from dpip.cache.upstream_index import UNVERIFIED_HINT, is_trusted_by_uv, why_unv
 from dpip.node.access.decoys import decoy_for
 from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.simple.server import agent_of
+from dpip.tools.uv import UV
 
 if TYPE_CHECKING:
     from starlette.requests import Request
@@ -33,7 +34,9 @@ async def require_verified(
     `context` is None if no proxy has sent the request.
     """
     tool = agent_of(http).tool
-    if not tool.is_known or tool.reads_pip_settings:
+    # dpip's own commands connect as the tool would for which they work.
+    is_own_command = context is not None and context.is_own_command
+    if tool.reads_pip_settings or not (tool.is_known or is_own_command):
         return
     if not is_reader and index.is_private(name):
         name = decoy_for(name)  # The answer to a stranger must not show that a name is private.
@@ -48,10 +51,12 @@ async def require_verified(
         return  # Nobody is asked, and the page is from before, or from a snapshot.
     if context is not None:
         would_verify = not context.connection.is_trusted(source.url)
-    elif tool.reads_uv_settings:
+    elif tool is UV:
         would_verify = not await asyncio.to_thread(is_trusted_by_uv, source.url)
     else:
         would_verify = True
     if would_verify:
         # uv shows only the message, so that has the remedy too.
-        raise UnverifiedIndex(f"{why_unverified(source.url, tool.name)}; {UNVERIFIED_HINT}")
+        raise UnverifiedIndex(
+            f"{why_unverified(source.url, tool.name or 'the tool')}; {UNVERIFIED_HINT}"
+        )

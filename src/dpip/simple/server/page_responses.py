@@ -47,7 +47,7 @@ if TYPE_CHECKING:
     from dpip.simple.model import ProjectEntry
     from dpip.simple.page import Page, PageSource, RunInThread
     from dpip.simple.server.page_workers import PageWorkers
-    from dpip.tools import Tool
+    from dpip.tools import UserAgent
 
 _REFRESH = frozenset({"max-age=0", "no-cache"})
 PAGE_MAX_AGE = 10
@@ -88,7 +88,9 @@ class RenderedPages:
         async with self._workers.turn(request, page) as run:
             return await self._get_in_turn(page, None, run)
 
-    async def _get_in_turn(self, page: Page, tool: Tool | None, run: RunInThread) -> RenderedPage:
+    async def _get_in_turn(
+        self, page: Page, tool: UserAgent | None, run: RunInThread
+    ) -> RenderedPage:
         # Another request may have rendered the page while this one waited for its turn.
         key = page.content.version, tool
         if (rendered := self._pages.get(key)) is None:
@@ -128,7 +130,7 @@ class RenderedPages:
             return await page_response(request, rendered, run, is_stale=page.is_stale)
 
 
-def _render(page: Page, tool: Tool | None) -> RenderedPage:
+def _render(page: Page, tool: UserAgent | None) -> RenderedPage:
     return render_with_placeholders(page, tool) if tool else render(page.content.project)
 
 
@@ -158,7 +160,7 @@ async def page_response(
     if gzipped:
         etag = f'{etag[:-1]}-gz"'
     # With a page and a file from its cache, pip would install a release that is blocked by now.
-    must_ask = agent_of(request).tool.trusts_cached_pages
+    must_ask = agent_of(request).trusts_cached_pages
     caching = "no-cache" if is_stale else f"max-age={0 if must_ask else max_age}"
     headers = {"etag": etag, "cache-control": caching} | _VARY
     if page.last_serial is not None:
@@ -221,14 +223,14 @@ def page_request(request: Request, name: str, confirmed_since: float | None = No
     agent = agent_of(request)
     purpose = Purpose.LOCK if agent.locks_all_files else Purpose.INSTALL
     locked = request.get(LOCKED_FILES) or LockedFiles()
-    in_install = confirmed_since is not None and agent.tool.prefers_unyanked_in_installs
+    in_install = confirmed_since is not None and agent.prefers_unyanked_in_installs
     return PageRequest(
         name,
         freshness_of(request),
         purpose,
         confirmed_since,
         locked,
-        prefers_unyanked=agent.tool.prefers_unyanked or in_install,
+        prefers_unyanked=agent.prefers_unyanked or in_install,
     )
 
 

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from dpip.base.http.urls import index_root
 from dpip.features.prefetch.stored.index import OWN, not_stored
+from dpip.projects.without_builds import not_fetched
 from dpip.resolver.inputs import IndexRule
 from dpip.resolver.search.facts import (
     CandidateFile,
@@ -21,7 +22,6 @@ from dpip.resolver.stored import (
     is_file_of,
     linked_project,
 )
-from dpip.resolver.without_builds import not_fetched
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
@@ -42,6 +42,8 @@ class IndexOrder(NamedTuple):
     has_only_links: bool = False
     """Whether no index is asked after all, as with --no-index."""
     rule: IndexRule = IndexRule()
+    is_certain: bool = False
+    """False for a file of pip, for which `uv pip` has an order of its own."""
 
     def searching_all(self, names: Iterable[str]) -> IndexOrder:
         """Return the same order, in which the supplemental indexes are asked for more names."""

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-import codecs
 import os
 import re
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import UsageError
+from dpip.base.files.text import MAX_SIZE, decode, read_text
+from dpip.base.files.upwards import upwards
 from dpip.base.http.urls import is_on_web, path_of
 from dpip.resolver.formats.toml_document import TomlDocument
 from dpip.tools.files import PROJECT_FILE
@@ -17,20 +18,11 @@ from dpip.tools.uv_workspace import workspace_root
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-MAX_SIZE = 16 * 2**20
-"""Maximum size of a file with those that it includes. Real ones have at most a few megabytes."""
+    from dpip.resolver.formats.lock_parser import LockedPackage
+
 INCLUDE_COST = 2**14
 """What each included file counts besides its size: few small ones can include each other so often
 that reading them never ends."""
-_CODING = rb"coding[:=]\s*([-\w.]+)"
-_MARKS = (
-    (codecs.BOM_UTF8, "utf-8"),
-    (codecs.BOM_UTF32_LE, "utf-32-le"),
-    (codecs.BOM_UTF32_BE, "utf-32-be"),
-    (codecs.BOM_UTF16_LE, "utf-16-le"),
-    (codecs.BOM_UTF16_BE, "utf-16-be"),
-)
-"""Byte order marks, longer ones first, because that of UTF-16 is a prefix of that of UTF-32."""
 
 
 class ProjectFiles:
@@ -80,11 +72,7 @@ class ProjectFiles:
             if is_path and (folder := self._folder_left_by(path)):
                 raise UsageError(f"{name} is not read: it is outside of {folder}")
             if is_path and path.is_file() and path.stat().st_size <= MAX_SIZE:
-                data = path.read_bytes()
-                # TOML is always UTF-8, whatever a comment at its top seems to say.
-                self.texts[path] = (
-                    data.decode("utf-8-sig") if path.suffix == ".toml" else decode(data)
-                )
+                self.texts[path] = read_text(path)
                 return self.texts[path]
             if self._read_other is not None:
                 self.has_read_other = True
@@ -92,34 +80,26 @@ class ProjectFiles:
             if "://" not in name:
                 path.stat()
             reason = "no regular file, or too large"
-        except (OSError, ValueError, LookupError) as error:
+        except (OSError, ValueError) as error:
             reason = getattr(error, "strerror", None) or str(error)
         raise UsageError(f"cannot read {name}: {reason}")
 
     def may_read(self, path: Path) -> bool:
-        """Return whether a file is within the limits on its place.
-
-        Args:
-            path: Any path. It need not exist.
-        """
+        """Return whether a file is within the limits on its place."""
         return self._folder_left_by(path) is None
 
     def check_uv_settings(self, folder: Path) -> None:
         """Raise UsageError if a clone's file with settings of uv is a link out of it.
 
         `tools/uv_settings.py` would follow that link, because it has to agree with uv.
-
-        Args:
-            folder: The folder from which uv searches upwards.
         """
         folder = folder.resolve()
         top = self._inside or repository_of(folder, folder)
-        for each in (folder, *folder.parents):
-            if not each.is_relative_to(top):
-                top = repository_of(each, top)  # A clone can have a file `.hg` in any folder.
-            for path in (each / "uv.toml", each / PROJECT_FILE):
-                if each.is_relative_to(top) and not _is_inside(path, top):
-                    raise UsageError(f"{path} is not read: it is outside of {top}")
+        for path in upwards(folder, "uv.toml", PROJECT_FILE):
+            if not path.is_relative_to(top):
+                top = repository_of(path.parent, top)  # A clone can have `.hg` in any folder.
+            if path.is_relative_to(top) and not _is_inside(path, top):
+                raise UsageError(f"{path} is not read: it is outside of {top}")
 
     def _folder_left_by(self, path: Path) -> Path | None:
         """Return the folder in which a file has to be, if it is not in there."""
@@ -153,11 +133,7 @@ class ProjectFiles:
         return text
 
     def document(self, path: Path) -> TomlDocument:
-        """Return a TOML file, which is empty if it does not exist. Raises UsageError.
-
-        Args:
-            path: The file. It is parsed once, and later calls return the same document.
-        """
+        """Return a TOML file, which is empty if it does not exist. Raises UsageError."""
         if path not in self._documents:
             text = self.text(path) if os.path.lexists(path) else ""
             self._documents[path] = TomlDocument(text, _shown(path))
@@ -174,11 +150,7 @@ def _is_stream(location: str) -> bool:
 
 
 def folder_for_includes(location: str) -> Path:
-    """Return the repository of a file, or else the working folder or its own.
-
-    Args:
-        location: A path, or a URL. The file need not exist.
-    """
+    """Return the repository of a file, or else the working folder or its own."""
     working = Path.cwd().resolve()
     folder = working
     if not (is_on_web(location) or _is_stream(location)):
@@ -203,23 +175,6 @@ def with_workspace(limit: Path, project: Path) -> Path:
     return root if root is not None and limit.resolve().is_relative_to(root) else limit
 
 
-def decode(data: bytes) -> str:
-    """Decode a requirements file by its byte order mark or coding line; the default is UTF-8.
-
-    Raises UnicodeDecodeError, or LookupError for an unknown encoding.
-
-    Args:
-        data: The whole contents of the file.
-    """
-    for mark, encoding in _MARKS:
-        if data.startswith(mark):
-            return data[len(mark) :].decode(encoding)
-    for line in data.split(b"\n", 2)[:2]:
-        if line.startswith(b"#") and (match := re.search(_CODING, line)):
-            return data.decode(match[1].decode("ascii"))
-    return data.decode("utf-8")
-
-
 def _shown(path: Path) -> str:
     """Return a path for messages and comments: from the working directory, if that is shorter."""
     try:
@@ -235,10 +190,15 @@ def repository_of(folder: Path, default: Path) -> Path:
         folder: Where the search for `.git` or `.hg` begins; it continues upwards.
         default: What to return if there is no repository.
     """
-    folder, home = folder.resolve(), Path.home().resolve()
-    for each in (folder, *folder.parents):
-        if home.is_relative_to(each):
-            break
-        if os.path.lexists(each / ".git") or os.path.lexists(each / ".hg"):
-            return each
-    return default
+    marker = next(upwards(folder.resolve(), ".git", ".hg"), None)
+    if marker is None or Path.home().resolve().is_relative_to(marker.parent):
+        return default
+    return marker.parent
+
+
+def locked_packages(filename: str, text: str) -> list[LockedPackage]:
+    """Return every package of a lock file, for all environments. Raises BadLockFile."""
+    # A command that has cached the result does not wait for this import.
+    from dpip.resolver.formats.lock_parser import parse  # noqa: PLC0415
+
+    return [package.locked() for package in parse(filename, text).packages]

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
-    from dpip.resolver.project.workspace import ProjectFolder
+    from dpip.projects.workspace import ProjectFolder
 
     Lines = dict[str, list[str]]
     """Requirements as text: under "" the dependencies, then each extra."""
@@ -173,9 +173,6 @@ def setup_calls(tree: ast.Module) -> list[ast.Call]:
 
     Raises ValueError unless each is plainly that of setuptools or distutils. A project's own
     `setup` may add any argument.
-
-    Args:
-        tree: The parsed file.
     """
     meanings: dict[str, set[str]] = {}
     calls = []

@@ -5,7 +5,7 @@ dependencies, and its name is excluded. No URL is opened: an archive on the web 
 requirements if the caller wants it, and git repositories are listed apart. Variables may be
 secrets, so they are not expanded.
 
-This is part of the resolver's interface. Such commands also find here `read_lock`, for the lock
+Such commands also find here `read_lock`, for the lock
 files of other tools, and `BuildSystem`, for what a pyproject.toml says about its build.
 """
 
@@ -24,6 +24,18 @@ from dpip.base.errors import DpipError, UsageError
 from dpip.base.files import toml
 from dpip.base.http.urls import path_of
 from dpip.base.secrets.url_secrets import without_password
+from dpip.projects.files import ProjectFiles, repository_of
+from dpip.projects.pip_settings import with_pip_settings
+from dpip.projects.reader import (
+    PROJECT_FILES,
+    ProjectReader,
+    dependencies_of,
+    folder_of,
+    is_project,
+)
+from dpip.projects.setuptools_files import DynamicProject
+from dpip.projects.uv import is_script
+from dpip.projects.workspace import ProjectFolder
 from dpip.resolver.formats import pyproject, requirements_txt
 from dpip.resolver.formats.lock_parser import LockedPackage, LockedRepository
 from dpip.resolver.formats.read_locks import Lock
@@ -33,18 +45,6 @@ from dpip.resolver.markers import algebra, wheel_tags
 from dpip.resolver.metadata import records
 from dpip.resolver.metadata.isolated_build import BuildSystem
 from dpip.resolver.metadata.local_archives import wheel_metadata
-from dpip.resolver.project.files import ProjectFiles, repository_of
-from dpip.resolver.project.pip_settings import with_pip_settings
-from dpip.resolver.project.reader import (
-    PROJECT_FILES,
-    ProjectReader,
-    dependencies_of,
-    folder_of,
-    is_project,
-    is_script,
-)
-from dpip.resolver.project.setuptools_files import DynamicProject
-from dpip.resolver.project.workspace import ProjectFolder
 from dpip.resolver.search.facts import PackageSource
 from dpip.resolver.search.request import UserRequirement
 from dpip.resolver.search.sources import sources_of
@@ -141,14 +141,11 @@ def working_directory(path: Path) -> Path:
     That is usually its own, or the one above requirements/. But the paths in a requirements file
     start at the working directory, so they show which is meant: `.[docs]` in docs/requirements.txt
     is the project above.
-
-    Args:
-        path: Any file that names packages. It need not exist.
     """
     usual = own = path.absolute().parent
-    if own.name == "requirements":
+    if own.name.lower() == "requirements":
         usual = own.parent
-    if path.suffix not in {".txt", ".in"} or _has_valid_paths(path, usual):
+    if path.suffix.lower() not in {".txt", ".in"} or _has_valid_paths(path, usual):
         return usual
     real = usual.resolve()
     top = repository_of(real, real.parent)
@@ -180,12 +177,7 @@ def _has_project(folder: Path) -> bool:
 
 
 def not_fetched(url: str, *, is_git: bool = False) -> str:
-    """Return why a package at a URL that is no archive on the web is left out.
-
-    Args:
-        url: Where the package is. A password in it is not shown.
-        is_git: Whether it is a git repository even if the URL does not begin with "git+".
-    """
+    """Return why a package at a URL that is no archive on the web is left out."""
     if is_git or url.startswith("git+"):
         return f"{without_password(url)} is a git repository, and not from an index"
     return f"{without_password(url)} is not from an index"
@@ -195,10 +187,6 @@ def build_requires(text: str, where: str) -> tuple[UserRequirement, ...]:
     """Return what building a project requires, as far as its pyproject.toml tells.
 
     Raises BadMetadata and InvalidRequirement.
-
-    Args:
-        text: The contents of pyproject.toml; empty if the project has none.
-        where: What error messages call the file.
     """
     try:
         system = BuildSystem.of(toml.parse(text), where)
@@ -214,12 +202,7 @@ def build_requires(text: str, where: str) -> tuple[UserRequirement, ...]:
 
 
 def archive_build_requires(path: Path, filename: str) -> tuple[UserRequirement, ...]:
-    """Return what building the source archive at `path` requires. Raises DpipError.
-
-    Args:
-        path: The archive on disk, under any name.
-        filename: Its name on the index, such as "lamp-1.0.tar.gz".
-    """
+    """Return what building the source archive at `path` requires. Raises DpipError."""
     content = read_source(path, (pyproject.PROJECT_FILE,)).get(pyproject.PROJECT_FILE, b"")
     return build_requires(content.decode("utf-8", "replace"), filename)
 

@@ -1,0 +1,115 @@
+"""The indexes of all tools at once, and who gets the login for one."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+from typing import TYPE_CHECKING
+from urllib.parse import quote, urlsplit
+
+from dpip.base.files.upwards import upwards
+from dpip.base.http.urls import Origin, index_root, origin_of, split_credentials
+from dpip.projects.lookup import BY_NAME, PROJECT_TOOLS
+from dpip.projects.model import (
+    NamedIndex,
+    name_in_variables,
+)
+from dpip.projects.poetry import upload_repositories
+from dpip.tools.files import (
+    PROJECT_FILE,
+    read_toml,
+)
+from dpip.tools.uv_workspace import workspace_root
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Mapping
+
+    from dpip.resolver.formats.requirements_txt import Inputs
+
+
+_FILES = tuple(dict.fromkeys(name for each in PROJECT_TOOLS for name in each.index_tables))
+
+
+def project_indexes(folder: Path) -> list[NamedIndex]:
+    """Return the indexes that the nearest project in or above a folder and its workspace name."""
+    for parent in dict.fromkeys(path.parent for path in upwards(folder, *_FILES)):
+        indexes = _indexes_in_folder(parent)
+        if indexes or os.path.lexists(parent / PROJECT_FILE):
+            root = workspace_root(parent.absolute())
+            return indexes + (
+                _indexes_in_folder(root) if root and root != parent.absolute() else []
+            )
+    return []
+
+
+def _indexes_in_folder(folder: Path) -> list[NamedIndex]:
+    files = {folder / name: read_toml(folder / name) for name in _FILES}
+    found = (
+        x for path in files for each in PROJECT_TOOLS for x in each.declared(path, files[path])
+    )
+    return [index for index in found if index.url]
+
+
+def configured_indexes(folder: Path, environ: Mapping[str, str]) -> list[NamedIndex]:
+    """Return the indexes in the variables and the settings of all tools."""
+    return [index for each in PROJECT_TOOLS for index in each.configured(folder, environ)]
+
+
+def credentials_of(index: NamedIndex, environ: Mapping[str, str]) -> tuple[str, str] | None:
+    """Return the user name and password that the user has set for the name of an index.
+
+    If the user's own settings have an index of that name, they are only for the host of that one.
+    Otherwise any cloned project could get them by using the same name. The tools do not check this.
+    """
+    if not (index.name and any(login := BY_NAME[index.tool].login(index.name, environ))):
+        return None
+    # At the root of the file system, tools find no project, and read only the user's files.
+    own = [
+        *configured_indexes(Path(Path.cwd().anchor), environ),
+        *upload_repositories(index.name, environ),
+    ]
+    # `Acme` and `acme` have the same variables, so they count as one name.
+    name = name_in_variables(index.name)
+    hosts = {_host(each.url) for each in own if each.url and name_in_variables(each.name) == name}
+    return None if hosts and _host(index.url) not in hosts else login
+
+
+def credentials_in_variables(
+    folder: Path, environ: Mapping[str, str]
+) -> dict[str, tuple[str, str]]:
+    """Return the `credentials_of` all indexes that a tool may use in a folder, by their roots."""
+    # If the project and a variable give the same name to an index, only the variable's may get the
+    # password. So those come last.
+    configured = sorted(configured_indexes(folder, environ), key=lambda each: each.file is None)
+    by_name = {
+        (x.tool, name_in_variables(x.name)): x for x in (*project_indexes(folder), *configured)
+    }
+    logins = ((index_root(x.url), credentials_of(x, environ)) for x in by_name.values())
+    return {root: login for root, login in logins if root and login}
+
+
+def credentials_in(indexes: Iterable[NamedIndex]) -> dict[str, tuple[str, str]]:
+    """Return those that are written in or beside URLs, by their roots. No variable is expanded."""
+    found = {}
+    for index in indexes:
+        root = "${" not in f"{index.url}{index.login}" and index_root(index.url)
+        if root and (login := split_credentials(index.url)[1] or index.login):
+            found[root] = login
+    return found
+
+
+def note_index(index: NamedIndex, inputs: Inputs, environ: Mapping[str, str]) -> NamedIndex:
+    """Return an index with the values of its variables. Note how it is written, and its login."""
+    real = index.expanded(environ)
+    if real.url:
+        inputs.written[real.url] = index.url
+    if index_root(real.url) and (login := real.login or credentials_of(real, environ)):
+        parts, secret = urlsplit(real.url), ":".join(quote(each, safe="") for each in login)
+        host = parts.netloc.rpartition("@")[2]
+        inputs.credentials.append(parts._replace(netloc=f"{secret}@{host}").geturl())
+    return real
+
+
+def _host(url: str) -> Origin | None:
+    root = index_root(url)
+    return origin_of(root) if root else None
