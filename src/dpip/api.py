@@ -154,7 +154,7 @@ def resolve(
         exclude_newer: Ignore files uploaded after a date or time (ISO 8601), or within an age
             such as "7 days".
         offline: Use only what is cached or stored in the home.
-        no_config: Go on without the settings of pip and uv that dpip cannot obey.
+        no_config: Go on without the settings of pip, uv or a project that dpip cannot obey.
 
     Raises:
         ResolutionImpossible: There is no solution. `message` explains why, and `hint` says what to
@@ -180,9 +180,10 @@ def resolve(
         choices=[("--only-binary", ALL)] if only_binary else [],
         resolution=prefer,
         exclude_newer=None if exclude_newer is None else parse_date(exclude_newer),
+        no_config=no_config,
         offline=offline or settings.load().offline,
     )
-    as_given = asdict(options) | {"no_config": no_config}
+    as_given = asdict(options)
     options = with_default_python(options)
     with users.unregistering(settings.find_home().absolute()):
         given = read_inputs(options, default_index(options))

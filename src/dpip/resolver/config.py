@@ -86,6 +86,10 @@ class IndexConfig(msgspec.Struct, frozen=True):
     why_no_builds: str = ""
     """If not `may_build`: the reason with which a resolve fails when it needs a build. Without one,
     it goes on to another version."""
+    skips_failures: bool = False
+    """Whether a failed build or a dead link leads to another version, and does not end a resolve.
+
+    That is also so for a caller that never builds: it only predicts what an installer will do."""
     project_folders: tuple[Path, ...] | None = None
     """Only the local projects below these real paths are read; None stands for all."""
     read_tree: Callable[[SourceTree, Path | None], SourceTree] = lambda tree, _inside: tree

@@ -23,13 +23,14 @@ from msgspec.structs import replace
 
 from dpip.base import debug_log
 from dpip.base.errors import DpipError
+from dpip.base.http.errors import HttpFailure
 from dpip.base.http.transport import Transport
 from dpip.base.http.urls import is_on_web
 from dpip.base.timeouts import Timeouts
 from dpip.resolver import download_pins
 from dpip.resolver.config import BuildOptions, IndexConfig, RelayKind
 from dpip.resolver.errors import BuildFailed
-from dpip.resolver.fetch.downloads import Downloads
+from dpip.resolver.fetch.downloads import DEAD_LINK, Downloads
 from dpip.resolver.fetch.find_links import is_on_disk
 from dpip.resolver.fetch.project_pages import ProjectPages
 from dpip.resolver.fetcher import FactFetcher
@@ -152,8 +153,10 @@ class Resolver:
         try:
             outcome = run_search(request, hashed, hashed.fetch)
         except DpipError as error:
-            # The release may have got a wheel meanwhile, which needs no build.
-            if confirms_failure and isinstance(error, BuildFailed) and self.confirm_pages():
+            # The release may have got a wheel meanwhile, or have been deleted.
+            is_dead = isinstance(error, HttpFailure) and error.status in DEAD_LINK
+            may_be_over = is_dead or isinstance(error, BuildFailed)
+            if confirms_failure and may_be_over and self.confirm_pages():
                 return self.solve(request, with_hints=with_hints, on_conflict=on_conflict)
             raise with_requirement_chain(error, request, facts.records()) from error.__cause__
         if not is_for_build and self._ask_supplemental_indexes(request):

@@ -69,6 +69,14 @@ def test_a_build_that_fails_in_a_trial_does_not_end_the_run(resolve: Resolve) ->
     assert "bulb moves from 1.0 to 2.0" in resolve("lamp -o out.txt").err
 
 
+def test_a_release_that_was_deleted_since_its_page_was_cached(resolve: Resolve) -> None:
+    resolve.index.switches.max_age = 600
+    resolve.index.add("lamp", OLD, NEW)
+    resolve("lamp==1.0")
+    resolve.index.projects["lamp"] = [OLD]
+    assert resolve("lamp").pins == {"lamp": "1.0"}
+
+
 @pytest.mark.parametrize("status", [403, 404, 410])
 def test_a_dead_link_of_the_chosen_release_ends_the_run(resolve: Resolve, status: int) -> None:
     with FaultyIndex(retry_after=0) as index:

@@ -82,6 +82,7 @@ def find_closure(
         routes=routes,
         withheld=left_out,
         read_tree=TreeReader(),
+        skips_failures=True,  # One project must not end the sync of all.
     )
     engine = Resolver(places, ResolveCache(directory / FILE_NAME), directory, time.time())
     engine.transport.patience = Patience()

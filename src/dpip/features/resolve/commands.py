@@ -157,7 +157,7 @@ def add_resolve_options(parser: argparse.ArgumentParser, *, several_targets: boo
     many("--requirements-from-script", "FILE", "Script with inline metadata (PEP 723)")
     many("-e --editable", "PATH", "Local project in editable mode")
     flag("--no-sources", "Ignore where projects say that packages come from, as pip does")
-    flag("--no-config", "Go on without the settings of pip, uv and pip-tools that dpip cannot obey")
+    flag("--no-config", "Go on without the settings of other tools that dpip cannot obey")
     flag("--no-deps", "Ignore dependencies")
     many("--build-constraint", "FILE", "Limit the versions of build requirements")
     flag("--no-build-isolation", "Build with the packages that are installed")
@@ -258,7 +258,7 @@ def _resolve(args: argparse.Namespace, hidden_indexes: Iterable[str] = ()) -> in
     use_one_heap()
     given = _read_inputs(options, default, args.output, before)
     isolation.require_index(hidden_indexes, given)
-    ignored = ignored_settings.check(given, vars(args))
+    ignored = "" if args.isolated else ignored_settings.check(given, vars(args))
     states = _with_folders(states, given)
     given = replace(given, index_config=replace(given.index_config, commits=earlier.commits()))
     progress = Progress("resolving", quiet=args.quiet, style=args.progress_bar)
@@ -333,7 +333,6 @@ def _complete(args: argparse.Namespace) -> None:
         )
     if args.check and (args.output in {None, "-"} or is_stream(args.output) or args.download):
         raise UsageError("--check needs a file to compare with -o, and excludes --download")
-    args.no_config |= args.isolated
     args.files_without_output = []
     if args.no_build:
         for path in filter(None, (args.output, args.download)):

@@ -52,7 +52,7 @@ def check(
     `args` are the options as the user gave them, by the names of their attributes. No index gets a
     request.
     """
-    if args.get("no_config"):
+    if given.options.no_config:
         return ""
     found = list(ignored_uv_settings.find(given, args, irrelevant))
     found += _of_pip(given, args, irrelevant)

@@ -120,7 +120,8 @@ def read_inputs(
     pip_settings = install_settings(settings.load().url, os.environ, configured_environment())
     if lock_file:
         pip_settings = tuple(each for each in pip_settings if not _is_constraint(each, lock_file))
-    pip = read_pip_settings(pip_settings, files, os.environ)
+    # `ignored_settings.py` reports the others.
+    pip = read_pip_settings((x for x in pip_settings if x.effect != "error"), files, os.environ)
     choices = [("--pre", "")] if options.pre else []
     inputs = with_pip_settings(own_inputs, pip, [*choices, *options.choices])
     # An empty file or group is no mistake, and has an empty solution.

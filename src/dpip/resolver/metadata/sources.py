@@ -164,10 +164,8 @@ class MetadataReader:
         return dependencies
 
     def _unavailable(self, cause: Cause, error: DpipError) -> UnavailableFact:
-        # A caller that never builds only predicts what an installer will do. One with routes is a
-        # mirror, which has to go on with its other projects.
         config = self._config
-        is_final = (config.may_build or config.why_no_builds) and config.routes is None
+        is_final = (config.may_build or config.why_no_builds) and not config.skips_failures
         return UnavailableFact(cause, error.message, error=error if is_final else None)
 
     def _sdist(self, file: CandidateFile) -> tuple[CoreMetadata, str]:
