@@ -12,7 +12,8 @@ The steps, in order:
 4. `portable` and `option_lines` write paths and URLs so that they work on other machines.
 5. `as_requirements`, `as_pylock` or `as_json` returns the text.
 
-`select_as_pip` reads a pylock.toml back, as pip does when it installs one.
+`select_as_pip` reads a pylock.toml back, as pip does when it installs one. `add_pylock` reads one
+as the input of another resolve.
 """
 
 from dpip.resolver.formats.earlier_lock import EarlierLock
@@ -22,6 +23,7 @@ from dpip.resolver.formats.lockfile import as_json
 from dpip.resolver.formats.lockfile import requirements as as_requirements
 from dpip.resolver.formats.portable import option_lines, portable
 from dpip.resolver.formats.pylock import render as as_pylock
+from dpip.resolver.formats.pylock_inputs import add_pylock
 from dpip.resolver.kept_hashes import moved_commits, with_kept_hashes
 from dpip.resolver.kept_versions import about_held_upgrades, moved_pins, with_kept_versions
 from dpip.resolver.missing_hashes import with_hashes
@@ -30,6 +32,7 @@ from dpip.resolver.unlisted_pins import loses_unlisted
 __all__ = [
     "EarlierLock",
     "about_held_upgrades",
+    "add_pylock",
     "as_json",
     "as_pylock",
     "as_requirements",

@@ -146,7 +146,7 @@ def add_resolve_options(parser: argparse.ArgumentParser, *, several_targets: boo
     Options that `pip download` has are spelled as there.
     """
     add, flag, many = _adders(parser)
-    text = "Requirements file, script, or the pyproject.toml, setup.cfg or setup.py of a project"
+    text = "Requirements file, pylock.toml, script, or a project's pyproject.toml or setup file"
     many("-r --requirement", "FILE", text, dest="requirements")
     many("--extra", "NAME", "Include an extra of the project given with -r")
     flag("--all-extras", "Include all extras of the project given with -r")

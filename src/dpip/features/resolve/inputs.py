@@ -12,6 +12,7 @@ pip's settings come last.
 from __future__ import annotations
 
 import os
+import re
 import sys
 from contextlib import closing
 from functools import partial
@@ -23,10 +24,11 @@ import msgspec
 from dpip import projects, settings
 from dpip.base.errors import UsageError
 from dpip.base.http.transport import Transport, get
-from dpip.base.http.urls import is_on_web
+from dpip.base.http.urls import index_root, is_on_web
 from dpip.base.packages.file_arguments import refuse_file
 from dpip.base.packages.python_versions import NamedPython
 from dpip.base.pip.config import install_settings
+from dpip.base.pip.indexes import is_public_index
 from dpip.features.resolve.indexes import (
     add_indexes_of_tool,
     configured_environment,
@@ -41,8 +43,9 @@ from dpip.projects.pip_settings import read_pip_settings, with_pip_settings
 from dpip.projects.reader import ProjectReader, folder_of, is_project, to_request
 from dpip.projects.uv import is_script
 from dpip.resolver.inputs import ALL, PROJECT_FILE, parse_dependency, sources_of, split_group
+from dpip.resolver.locking import add_pylock
 from dpip.resolver.markers.environment import target
-from dpip.resolver.search.facts import Requirement
+from dpip.resolver.search.facts import PackageSource, Requirement
 from dpip.simple.names import normalize
 
 if TYPE_CHECKING:
@@ -113,7 +116,7 @@ def read_inputs(
     # `--no-build` is for files that the user does not trust.
     files = ProjectFiles(read_other=read_other, confines_includes=options.no_build)
     overrides = _limits(options.override, files)
-    own_inputs, of_tool = _inputs(options, files, overrides)
+    own_inputs, of_tool, locked = _inputs(options, files, overrides)
     # The output repeats these after its `--index-url`, where pip would obey all of them.
     own_inputs.extra_index_urls = own_inputs.extra_indexes_of_pip()
     own_inputs.warnings += _about_turned_off_indexes(own_inputs, options)
@@ -141,6 +144,13 @@ def read_inputs(
     for line in dict.fromkeys((*inputs.ignored, *inputs.warnings, *inputs.index_warnings)):
         options.warn(line)
     config = index_config(options, inputs, own_inputs, default, of_tool)
+    # The command's one index needs no source, and may well be a mirror of PyPI.
+    asked = set(map(index_root, config.indexes))
+    inputs.sources = inputs.sources + [
+        each
+        for each in locked
+        if asked and asked != {index_root(each.index)} and not is_public_index(each.index)
+    ]
     if options.no_build:
         config = msgspec.structs.replace(config, project_folders=_named_folders(options, inputs))
     names_index = options.index_url or options.no_index or inputs.index_url or inputs.no_index
@@ -250,7 +260,7 @@ def _pythons(options: ResolveOptions) -> str:
 
 def _inputs(
     options: ResolveOptions, files: ProjectFiles, overrides: list[UserRequirement]
-) -> tuple[Inputs, Indexes]:
+) -> tuple[Inputs, Indexes, list[PackageSource]]:
     """Return what the command names, and the indexes of a project of poetry or pdm among it."""
     reader = ProjectReader(files, Path.cwd(), os.environ)
     inputs = reader.inputs
@@ -264,7 +274,7 @@ def _inputs(
         reader.add_requirement(text, origin=options.origin)
     for text in options.editable:
         reader.add_requirement(text, editable=True)
-    _add_files(options, reader)
+    locked = _add_files(options, reader)
     inputs.overrides += overrides
     inputs.build_constraints += _limits(options.build_constraint, files)
     of_tools = []
@@ -272,7 +282,11 @@ def _inputs(
         for project in projects.read(path, files).for_other_tools():
             project.reader.add_limits(path.parent, os.environ, inputs)
             of_tools.append(add_indexes_of_tool(project, options, inputs))
-    return reader.finish(), max(of_tools, key=lambda each: len(each.asked), default=Indexes())
+    return (
+        reader.finish(),
+        max(of_tools, key=lambda each: len(each.asked), default=Indexes()),
+        locked,
+    )
 
 
 def _limits(paths: Iterable[str], files: ProjectFiles) -> list[UserRequirement]:
@@ -284,24 +298,37 @@ def _limits(paths: Iterable[str], files: ProjectFiles) -> list[UserRequirement]:
     return [*reader.inputs.constraints, *reader.inputs.requirements]
 
 
-def _add_files(options: ResolveOptions, reader: ProjectReader) -> None:
+def _add_files(options: ResolveOptions, reader: ProjectReader) -> list[PackageSource]:
+    """Add the files of a command, and return the indexes that lock files among them name."""
+    locked: list[PackageSource] = []
+
+    def add_list(path: str, *, constraints: bool = False) -> None:
+        if re.fullmatch(r"pylock(\.[^.]+)?\.toml", Path(path).name):
+            text = reader.files.includes()(path)
+            locked.extend(
+                add_pylock(path, text, reader.inputs, os.environ, constraints=constraints)
+            )
+        else:
+            reader.add_requirements_file(path, constraints=constraints)
+
     if (options.extra or options.all_extras) and not any(map(is_project, options.requirements)):
         raise UsageError("--extra and --all-extras need a project", hint="add -r pyproject.toml")
     extras = " ".join(options.extra).replace(",", " ").split()
     # pip reads these first, which decides whose `--index-url` turns off the other's indexes.
     for path in options.constraint:
-        reader.add_requirements_file(path, constraints=True)
+        add_list(path, constraints=True)
     for path in options.requirements:
         if is_project(path):
             reader.add_project(path, None if options.all_extras else extras)
         elif is_script(path):
             reader.add_script(path)
         else:
-            reader.add_requirements_file(path)
+            add_list(path)
     for text in options.group:
         reader.add_group(*split_group(text))
     for path in options.requirements_from_script:
         reader.add_script(path)
+    return locked
 
 
 def _name_to_exclude(text: str) -> str:

@@ -284,6 +284,8 @@ class _PylockVcs(msgspec.Struct, rename="kebab"):
 
 class _PylockDirectory(msgspec.Struct):
     path: str = ""
+    editable: bool = False
+    subdirectory: str = ""
 
 
 class PylockPackage(msgspec.Struct):

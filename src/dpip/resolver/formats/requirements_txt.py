@@ -307,6 +307,10 @@ class RequirementsReader(msgspec.Struct):
         if len(self._open) == MAX_DEPTH:
             raise BadLine("files are included too deeply")
         text = self.text_of(file.location)
+        if text.lstrip().startswith("{"):
+            raise BadLine(
+                f"{file.shown} is JSON, which is no input; write a pylock.toml, and name that"
+            )
         self._open.append(file)
         for number, line in logical_lines(text):
             origin = f"{file.shown}, line {number}"
