@@ -11,10 +11,13 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Literal
 
+from msgspec.structs import asdict, replace
+
 from dpip import settings
 from dpip.base.errors import DpipError, UsageError
 from dpip.base.http.urls import without_credentials
 from dpip.client.node import users
+from dpip.features.resolve import ignored_settings
 from dpip.features.resolve.indexes import default_index
 from dpip.features.resolve.inputs import make_request, read_inputs
 from dpip.features.resolve.options import ResolveOptions
@@ -23,8 +26,10 @@ from dpip.features.resolve.run_resolver import (
     reason_of_node,
     with_default_python,
 )
+from dpip.features.resolve.shared_urls import with_shared_urls, with_true_indexes
 from dpip.resolver import Impossible
 from dpip.resolver.inputs import ALL, RESOLUTIONS, parse_date
+from dpip.resolver.locking import as_json, portable, with_hashes
 from dpip.simple.names import normalize
 
 if TYPE_CHECKING:
@@ -84,6 +89,26 @@ class Resolution:
     def __repr__(self) -> str:
         return f"<Resolution {' '.join(map(str, self))}>"
 
+    def to_json(self) -> str:
+        """Return the text that `dpip resolve --format json` prints.
+
+        A file whose index gives no SHA-256 is downloaded to compute it.
+
+        Raises:
+            DpipError: Such a download fails, or only this machine's node has a URL for a file.
+        """
+        solution, given = self._source
+        pins = tuple(replace(pin, files=(pin.file,)) for pin in solution.pins)
+        solution = replace(solution, pins=pins)
+        if any(pin.has_file and not pin.file.sha256 for pin in pins):
+            with (
+                users.unregistering(settings.find_home().absolute()),
+                open_resolver(given) as resolver,
+            ):
+                solution = with_hashes(solution, resolver.downloads, lambda _file: True)
+        solution = with_shared_urls(with_true_indexes(solution, given), given)
+        return as_json(portable(solution, given.own_inputs, os.environ, None))
+
 
 class ResolutionImpossible(DpipError):
     """No set of versions meets the requirements."""
@@ -106,6 +131,7 @@ def resolve(
     prefer: Literal["highest", "lowest", "lowest-direct"] | None = None,
     exclude_newer: str | None = None,
     offline: bool = False,
+    no_config: bool = False,
 ) -> Resolution:
     """Pin requirements and all their dependencies, from metadata alone, as `dpip resolve` does.
 
@@ -128,11 +154,13 @@ def resolve(
         exclude_newer: Ignore files uploaded after a date or time (ISO 8601), or within an age
             such as "7 days".
         offline: Use only what is cached or stored in the home.
+        no_config: Go on without the settings of pip, uv or a project that dpip cannot obey.
 
     Raises:
         ResolutionImpossible: There is no solution. `message` explains why, and `hint` says what to
             change.
-        DpipError: An argument or a file is invalid, an index fails, or a build does.
+        DpipError: An argument or a file is invalid, an index fails, or a build does; or a setting
+            of pip or uv would change the result, and dpip cannot obey it.
     """
     if prefer not in {None, *RESOLUTIONS}:
         raise UsageError(f"prefer must be highest, lowest or lowest-direct, not {prefer!r}")
@@ -152,11 +180,16 @@ def resolve(
         choices=[("--only-binary", ALL)] if only_binary else [],
         resolution=prefer,
         exclude_newer=None if exclude_newer is None else parse_date(exclude_newer),
+        no_config=no_config,
         offline=offline or settings.load().offline,
     )
+    as_given = asdict(options)
     options = with_default_python(options)
     with users.unregistering(settings.find_home().absolute()):
         given = read_inputs(options, default_index(options))
+        ignored_settings.check(
+            given, as_given, irrelevant=ignored_settings.OF_OUTPUT, way_out="no_config=True"
+        )
         with open_resolver(given) as resolver:
             # Making the request takes time, in which the first pages can arrive.
             resolver.facts.prefetch(given.names())

@@ -26,14 +26,14 @@ if TYPE_CHECKING:
 
     from dpip.resolver.formats.earlier_lock import EarlierLock, EarlierPin
     from dpip.resolver.search.request import ResolveRequest
-    from dpip.resolver.search.result import Impossible, Pin
+    from dpip.resolver.search.result import Pin
 
 
 def with_kept_versions(
     solution: Solution,
     earlier: EarlierLock,
     request: ResolveRequest,
-    solve: Callable[[ResolveRequest], Solution | Impossible],
+    solve: Callable[[ResolveRequest], Solution | None],
 ) -> Solution:
     """Return a solution with all earlier versions that are still needed, or with those that fit.
 
@@ -41,14 +41,14 @@ def with_kept_versions(
         solution: The solution of `request`.
         earlier: The pins that the output file had before this run, without those to upgrade.
         request: The request, whose `preferences` are those pins.
-        solve: Solves a changed request.
+        solve: Returns the solution of a changed request, if it finds one.
     """
     moved = moved_pins(solution, earlier, request)
     if not moved:
         return solution
     constraints = _as_constraints(earlier, solution)
 
-    def solve_without(free: Collection[EarlierPin]) -> Solution | Impossible:
+    def solve_without(free: Collection[EarlierPin]) -> Solution | None:
         held = [constraint for old, constraint in constraints.items() if old not in free]
         return solve(replace(request, constraints=(*request.constraints, *held)))
 
@@ -82,7 +82,7 @@ def about_held_upgrades(
     upgraded: Collection[str],
     earlier: EarlierLock,
     request: ResolveRequest,
-    solve: Callable[[ResolveRequest], Solution | Impossible],
+    solve: Callable[[ResolveRequest], Solution | None],
 ) -> Iterator[str]:
     """Yield a warning for each upgrade that would go further if other pins were upgraded too.
 
@@ -91,7 +91,7 @@ def about_held_upgrades(
         upgraded: The normalized names of the projects that the user upgrades.
         earlier: The pins that the output file had before this run, without those to upgrade.
         request: The request, whose `preferences` are those pins.
-        solve: Solves a changed request.
+        solve: Returns the solution of a changed request, if it finds one.
     """
     if not (upgraded and earlier.pins) or request.resolution != "highest":
         return
@@ -139,9 +139,17 @@ def moved_pins(
     moved = {}
     for old in filter(_is_from_index, earlier.pins):
         for pin in by_name.get(old.name, ()):
-            if version(pin.version) != version(old.version) and _overlap(old, pin, request):
+            if not _is_same_release(old, pin, request) and _overlap(old, pin, request):
                 moved[old] = pin
     return moved
+
+
+def _is_same_release(old: EarlierPin, pin: Pin, request: ResolveRequest) -> bool:
+    before, after = version(old.version), version(pin.version)
+    if request.universal and not old.is_exact and not (before.local and after.local):
+        # Whether an environment gets 2.3 or 2.3+cpu follows from their files.
+        return version(before.public) == version(after.public)
+    return before == after
 
 
 def _is_from_index(old: EarlierPin) -> bool:
@@ -170,7 +178,8 @@ def _as_constraints(earlier: EarlierLock, solution: Solution) -> dict[EarlierPin
         if markers_now == [marker]:
             # It is needed nowhere else, and each marker would split a universal search once more.
             marker = ""
-        wanted = Requirement(old.name, f"=={old.version}", marker=marker)
+        operator = "===" if old.is_exact else "=="
+        wanted = Requirement(old.name, operator + old.version, marker=marker)
         constraints[old] = UserRequirement(wanted, "the output file")
     return constraints
 

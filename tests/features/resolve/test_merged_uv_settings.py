@@ -29,7 +29,9 @@ def pip(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Sides]:
 @pytest.mark.parametrize("seed", [1, 287, 448, 950])
 def test_random_projects(seed: int, pip: Sides, tmp_path: Path) -> None:
     """These have mixed spellings, both tables, variables and builds. `make oracle-uv` has more."""
-    assert try_seed(seed, tmp_path.resolve(), pip) == ([SAME, STORED], [])
+    (resolved, *others), differences = try_seed(seed, tmp_path.resolve(), pip)
+    # dpip may have stopped at a variable, and then agrees with uv without it.
+    assert (resolved.partition(",")[0], others, differences) == (SAME, [STORED], [])
 
 
 @pytest.mark.full
@@ -94,7 +96,7 @@ def test_what_dpip_cannot_follow_is_named(
         if variable:
             # uv would ask the public index, for which the fixture stands in.
             patch.setenv(*variable.replace("PUBLIC", public_index_url()).split("="))
-        code = 2 if warning.endswith("is ignored") else 0
+        code = 2 if variable or warning.endswith("is ignored") else 0
         assert warning in resolved(resolve, company, settings, code).err
 
 
@@ -115,7 +117,7 @@ def test_what_the_users_file_takes_away_is_named(
     with pytest.MonkeyPatch.context() as patch:
         for name in ("XDG_CONFIG_HOME", "APPDATA"):
             patch.setenv(name, str(Path.cwd()))
-        assert warning in resolved(resolve, company, settings).err
+        assert warning in resolved(resolve, company, settings, 2).err
 
 
 def test_an_empty_uv_toml_hides_the_table_of_uv(resolve: Resolve, company: FixtureIndex) -> None:

@@ -10,7 +10,6 @@ from __future__ import annotations
 import io
 import threading
 import time
-import zlib
 from contextlib import ExitStack, suppress
 from functools import partial
 from typing import TYPE_CHECKING, Protocol
@@ -399,6 +398,9 @@ class Response:
 
 def _inflated(url: str, read: Callable[[], bytes]) -> Iterator[bytes]:
     """Decompress gzip or zlib (`wbits=47` detects which) in chunks of limited size."""
+    # It takes a third of the time of Python's zlib, and index pages have megabytes.
+    from zlib_ng import zlib_ng as zlib  # noqa: PLC0415 - most commands get no such response
+
     inflate = zlib.decompressobj(wbits=47)
     try:
         while raw := read():
@@ -408,7 +410,7 @@ def _inflated(url: str, read: Callable[[], bytes]) -> Iterator[bytes]:
                 yield inflate.decompress(raw, CHUNK)
                 raw = inflate.unused_data if inflate.eof else inflate.unconsumed_tail
         yield inflate.flush()
-    except zlib.error as error:
+    except zlib.error as error:  # type: ignore[misc]  # Its stub is wrong.
         raise BadAnswer(f"{url}: broken compression: {error}") from None
     if not inflate.eof:
         raise BadAnswer(f"{url}: the compressed response is truncated")

@@ -10,7 +10,7 @@ from __future__ import annotations
 import argparse
 import re
 from functools import partial
-from typing import NoReturn
+from typing import Any, NoReturn
 
 from dpip.cli import arguments
 from dpip.features.resolve.options import IndexOfUv
@@ -53,7 +53,6 @@ _FLAGS = {
     "--allow-unsafe": ("allow_unsafe", True),
     "--no-allow-unsafe": ("allow_unsafe", False),
     "--no-header": ("no_header", True),
-    "--no-config": ("no_config", True),
     "--no-emit-index-url": ("emit_index_url", False),
     "--no-emit-find-links": ("emit_find_links", False),
     "--emit-trusted-host": ("emit_trusted_host", True),
@@ -65,7 +64,7 @@ _FLAGS = {
 }
 """With the attribute that each sets, and its value."""
 _MISSING = {
-    "--dry-run": "resolve into a copy of the output file",
+    "--dry-run": "`--check` lists the changes, and writes nothing",
     "--header": "dpip writes no header, but keeps the one that the output file has",
     "--pip-args": "give pip's options directly, or as variables such as PIP_ONLY_BINARY",
     "--config": "give its settings as options",
@@ -77,6 +76,17 @@ _MISSING = {
 """With what to do instead. The option with the most similar name would be a misleading hint."""
 _UNSAFE = ("pip", "setuptools", "distribute")
 """What pip-compile leaves out, unless it is told otherwise."""
+
+
+class OneTarget(argparse.Action):
+    """Stores a Python or a platform, and refuses another one: the first would be lost."""
+
+    def __call__(self, _parser: Any, namespace: Any, values: Any, _option: Any = None) -> None:
+        """Store the value."""
+        if getattr(namespace, self.dest) not in (None, values):
+            hint = "run the command once for each, or use --universal"
+            raise argparse.ArgumentError(self, f"a result is for one target\nhint: {hint}")
+        setattr(namespace, self.dest, values)
 
 
 def add_aliases(parser: argparse.ArgumentParser) -> None:
@@ -94,7 +104,7 @@ def add_aliases(parser: argparse.ArgumentParser) -> None:
     add("--client-cert")
     add("--default-index", dest="index_url", type=_without_name)
     add("--index", action="append", dest="extra_index_url", type=_index_of_uv)
-    add("--python", dest="python_version", type=_python_version)
+    add("--python", dest="python_version", type=_python_version, action=OneTarget)
     add("--prerelease", "--prerelease-package", action="extend", dest="choices", type=_prerelease)
 
 

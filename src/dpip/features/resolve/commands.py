@@ -10,7 +10,7 @@ import os
 import re
 import sys
 import time
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -22,8 +22,9 @@ from dpip.base.errors import UsageError
 from dpip.base.files import output
 from dpip.base.files.cache_directory import state
 from dpip.base.files.output import is_stream
-from dpip.base.http.urls import without_credentials
+from dpip.base.http.urls import index_root, without_credentials
 from dpip.base.packages.requirement_lines import format_line
+from dpip.base.pip.indexes import is_public_index
 from dpip.base.system.allocator import use_one_heap
 from dpip.base.units import counted, format_duration
 from dpip.cli import arguments
@@ -32,8 +33,9 @@ from dpip.cli.streams import print_summary
 from dpip.features.resolve import (
     aliases,
     command_cache,
-    ignored_uv_settings,
+    ignored_settings,
     input_files,
+    isolation,
     output_file,
 )
 from dpip.features.resolve.blocked_pins import refuse_blocked_pins
@@ -50,12 +52,15 @@ from dpip.features.resolve.run_resolver import (
     cache_directory,
     open_resolver,
     reason_of_node,
+    warnings_of_node,
     with_default_python,
 )
 from dpip.features.resolve.shared_urls import with_shared_urls, with_true_indexes
+from dpip.home import Home
 from dpip.projects.reader import is_project
 from dpip.projects.uv import is_script
 from dpip.resolver import Impossible, UserRequirement
+from dpip.resolver.errors import BuildFailed
 from dpip.resolver.inputs import (
     ALL,
     INDEX_STRATEGIES,
@@ -102,6 +107,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     flag("--no-build", "Run no code of any package or project, whatever the input files say")
     text = "Write to FILE instead of standard output (-), and keep what it pins"
     add("-o --output --output-file", "FILE", text)
+    flag("--check", "Write nothing, and exit with 1 if FILE would change")
     flag("-U --upgrade", "Do not keep the versions, commits and hashes in the output file")
     text = "Do not keep the pin of one package, or change it to VERSION"
     many("-P --upgrade-package", "NAME[==VERSION]", text)
@@ -126,7 +132,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     many("--no-emit-package", "NAME", "Omit a package from the output, but not its dependencies")
     flag("--only-deps", "Omit the required packages themselves, but not their dependencies")
     add("-d --dest --download", "DIR", "Also download all files to DIR", dest="download")
-    text = "Say which indexes are asked, and which file is chosen for each package"
+    flag("--isolated", "Read no settings or variables of pip, uv or dpip, and start no node")
+    text = "Say which indexes are asked, which files are chosen, and what holds a package back"
     text += "; -vv writes a debug log"
     parser.add_argument("-v", "--verbose", action="count", default=0, help=text)
     flag("--json", "Print errors as JSON")
@@ -139,7 +146,7 @@ def add_resolve_options(parser: argparse.ArgumentParser, *, several_targets: boo
     Options that `pip download` has are spelled as there.
     """
     add, flag, many = _adders(parser)
-    text = "Requirements file, script, or the pyproject.toml, setup.cfg or setup.py of a project"
+    text = "Requirements file, pylock.toml, script, or a project's pyproject.toml or setup file"
     many("-r --requirement", "FILE", text, dest="requirements")
     many("--extra", "NAME", "Include an extra of the project given with -r")
     flag("--all-extras", "Include all extras of the project given with -r")
@@ -150,6 +157,7 @@ def add_resolve_options(parser: argparse.ArgumentParser, *, several_targets: boo
     many("--requirements-from-script", "FILE", "Script with inline metadata (PEP 723)")
     many("-e --editable", "PATH", "Local project in editable mode")
     flag("--no-sources", "Ignore where projects say that packages come from, as pip does")
+    flag("--no-config", "Go on without the settings of other tools that dpip cannot obey")
     flag("--no-deps", "Ignore dependencies")
     many("--build-constraint", "FILE", "Limit the versions of build requirements")
     flag("--no-build-isolation", "Build with the packages that are installed")
@@ -185,7 +193,7 @@ def _add_choice(parser: argparse.ArgumentParser, *, several_targets: bool) -> No
     def choice(option: str, text: str) -> None:
         many(option, "NAMES", text, dest="choices", type=lambda names: (option, names))
 
-    target = many if several_targets else add
+    target = many if several_targets else partial(add, action=aliases.OneTarget)
     text = "Resolve for this Python version, such as 3.12"
     target("--python-version", "VERSION", text, type=arguments.python_versions)
     target("--python-platform", "NAME", "Resolve for linux, macos, windows, or a target triple")
@@ -229,8 +237,17 @@ def _adders(parser: argparse.ArgumentParser) -> tuple[Callable[..., None], ...]:
 
 def run(args: argparse.Namespace) -> int:
     """Print the solution; returns 1 with an explanation if there is none."""
-    began = time.monotonic()
     _complete(args)
+    if not args.isolated:
+        return _resolve(args)
+    isolation.refuse_rules()
+    configured = [] if args.index_url or args.no_index else isolation.configured_indexes()
+    with isolation.without_settings():
+        return _resolve(args, configured)
+
+
+def _resolve(args: argparse.Namespace, hidden_indexes: Iterable[str] = ()) -> int:
+    began = time.monotonic()
     options = with_default_python(options_of(args))
     default = default_index(options)
     # Before the inputs are read, so that a change in between makes the cached result invalid.
@@ -240,7 +257,8 @@ def run(args: argparse.Namespace) -> int:
     header = "" if args.no_header else output_file.read_header(args.output, args.format)
     use_one_heap()
     given = _read_inputs(options, default, args.output, before)
-    ignored = _warn_of_uv_settings(given, args)
+    isolation.require_index(hidden_indexes, given)
+    ignored = "" if args.isolated else ignored_settings.check(given, vars(args))
     states = _with_folders(states, given)
     given = replace(given, index_config=replace(given.index_config, commits=earlier.commits()))
     progress = Progress("resolving", quiet=args.quiet, style=args.progress_bar)
@@ -248,7 +266,7 @@ def run(args: argparse.Namespace) -> int:
         with progress:
             # Making the request takes time, in which the first pages can arrive.
             engine.facts.prefetch(given.names())
-            request = _request(given, earlier, args)
+            request = _request(given, earlier, before or EarlierLock(), args)
             outcome = _solve(request, earlier, engine, args)
         if isinstance(outcome, Impossible):
             _explain(_naming_pip_settings(outcome.explanation, given), args)
@@ -259,8 +277,7 @@ def run(args: argparse.Namespace) -> int:
         if args.download:
             _download(outcome, engine, args)
     solution = with_true_indexes(outcome, given)
-    # The debug log names the same files, and without the secrets that their URLs may have.
-    if args.verbose and not debug_log.is_on():
+    if args.verbose:
         _print_details(solution, given)
     body, lines = rendered(solution, request, given, earlier, args)
     body = header + body
@@ -269,6 +286,8 @@ def run(args: argparse.Namespace) -> int:
     moves = output_file.about_moved_pins(solution, earlier, request)
     # These are not cached: the next run changes nothing.
     changes = _checked_changes(before, body, moves, given, args)
+    if args.check:
+        return _report_check(body, [*warnings.splitlines(), *changes], args)
     command_cache.print_result(body, warnings, args.output, quiet=args.quiet)
     summary = f"Resolved {counted(len({pin.name for pin in solution.pins}), 'package')}"
     if not args.quiet:
@@ -279,15 +298,26 @@ def run(args: argparse.Namespace) -> int:
     if args.refresh and not args.no_cache:
         command_cache.clear(str(directory))
     elif states is not None and _depends_on_texts_only(given):
+        said = filter(None, [ignored, *warnings_of_node(engine)])
         command_cache.store(
             args.argv, str(directory), output=args.output, quiet=args.quiet,
             texts={str(path): text for path, text in given.files.texts.items()}, states=states,
             variables={name: os.environ.get(name, "") for name in _UV_VARIABLES},
             expires_at=engine.indexes.fresh_until,
-            warnings=ignored + warnings, body=body, summary=summary,
+            warnings="".join(f"warning: {line}\n" for line in said) + warnings,
+            body=body, summary=summary,
             kept_pins=bool(earlier.pins or header),
         )  # fmt: skip
     return 0
+
+
+def _report_check(body: str, lines: Iterable[str], args: argparse.Namespace) -> int:
+    if not args.quiet:
+        sys.stderr.writelines(f"{line}\n" for line in lines)
+    if output_file.has_text(args.output, body):
+        return 0
+    sys.stderr.write(f"error: {args.output} would change\nhint: run the command without --check\n")
+    return 1
 
 
 def _complete(args: argparse.Namespace) -> None:
@@ -301,16 +331,18 @@ def _complete(args: argparse.Namespace) -> None:
             "--only-deps does not apply to files of requirements, groups or scripts",
             hint="leave it out, or name a project by its directory",
         )
+    if args.check and (args.output in {None, "-"} or is_stream(args.output) or args.download):
+        raise UsageError("--check needs a file to compare with -o, and excludes --download")
     args.files_without_output = []
     if args.no_build:
         for path in filter(None, (args.output, args.download)):
             output_file.refuse_links(path)
     if args.output == "-":
         args.output = None
-    elif args.output:
-        output.check(args.output)
-    else:
+    elif not args.output:
         args.files_without_output = files
+    elif not args.check:
+        output.check(args.output)
     args.format = args.format or _format_of(args.output)
     args.refresh |= args.upgrade or bool(args.upgrade_package or args.refresh_package)
     if args.no_build:
@@ -333,24 +365,14 @@ def _read_inputs(
     return given
 
 
-def _warn_of_uv_settings(given: CommandInputs, args: argparse.Namespace) -> str:
-    """Print and return the warning, if any. Raises UsageError for an index that is not asked."""
-    if args.no_config or not (line := ignored_uv_settings.check(given, args, os.environ)):
-        return ""
-    # At once: an ignored setting, such as an override, may be the reason why there is no solution.
-    _warn(args, line)
-    return f"warning: {line}\n"
-
-
 def _solve(
     request: ResolveRequest, earlier: EarlierLock, engine: Resolver, args: argparse.Namespace
 ) -> Solution | Impossible:
     """Return the solution that keeps the most of the `earlier` pins, or why there is none."""
-    on_conflict = partial(_print_conflict, args)
-    outcome = engine.solve(request, confirms_failure=True, on_conflict=on_conflict)
+    outcome = engine.solve(request, confirms_failure=True, on_conflict=_print_conflict)
     if isinstance(outcome, Impossible):
         return outcome
-    solve = partial(engine.solve, with_hints=False)
+    solve = partial(_try, engine)
     solution = with_kept_versions(outcome, earlier, request, solve)
     # The output file may be from another machine, which has seen newer pages.
     if loses_unlisted(solution, earlier, request, engine.indexes.seen()) and engine.confirm_pages():
@@ -358,6 +380,15 @@ def _solve(
     upgraded = {parse_dependency(each).name for each in args.upgrade_package}
     warnings = about_held_upgrades(solution, upgraded, earlier, request, solve)
     return replace(solution, warnings=(*solution.warnings, *warnings))
+
+
+def _try(engine: Resolver, request: ResolveRequest) -> Solution | None:
+    """Return the solution of a trial, if there is one. The command has a solution without it."""
+    try:
+        outcome = engine.solve(request, with_hints=False)
+    except BuildFailed:
+        return None
+    return None if isinstance(outcome, Impossible) else outcome
 
 
 def _about_command(
@@ -413,6 +444,8 @@ def _watched_states(args: argparse.Namespace) -> dict[str, str] | None:
     """Return the states of the configuration files; None if nothing must be cached."""
     if args.no_cache or args.download or args.verbose or debug_log.is_on():
         return None
+    if args.isolated:
+        return None  # The real home may get rules.
     if args.no_build and args.output:
         return None  # A cached result is written without the check for links.
     # Projects and scripts depend on files that may not exist yet.
@@ -421,6 +454,8 @@ def _watched_states(args: argparse.Namespace) -> dict[str, str] | None:
         return None
     # A requirement means something else once a file has its name.
     paths = [*watched_files(), *args.requirement, *input_files.pip_tools_files(args.requirements)]
+    # A running node writes new rules to the log of that database.
+    paths += [f"{path}-wal" for path in paths if Path(path).name == Home.state.name]
     paths += map(input_files.usual_output, args.files_without_output)
     paths += uv_settings.searched_files(Path.cwd(), os.environ)
     return {str(path): state(str(path)) for path in paths}
@@ -433,6 +468,9 @@ def _with_folders(states: dict[str, str] | None, given: CommandInputs) -> dict[s
     paths = local_files(given.index_config.find_links)
     if paths is None:
         return None
+    if given.node is not None:
+        # The catalog only tells whether there is a node to use, and that node keeps writing to it.
+        states = {x: states[x] for x in states if not Path(x).name.startswith(Home.catalog.name)}
     return states | {path: state(path) for path in paths}
 
 
@@ -453,9 +491,12 @@ def _lock_folder(args: argparse.Namespace) -> Path:
 
 
 def _request(
-    given: CommandInputs, earlier: EarlierLock, args: argparse.Namespace
+    given: CommandInputs, earlier: EarlierLock, before: EarlierLock, args: argparse.Namespace
 ) -> ResolveRequest:
-    """Return the request, with what the output needs and what the output file already pins."""
+    """Return the request, with what the output needs and what the output file already pins.
+
+    `earlier` has the pins to keep, and `before` also those to upgrade.
+    """
     request = make_request(given)
     upgrades = map(parse_dependency, args.upgrade_package)
     limits = [UserRequirement(each, "--upgrade-package") for each in upgrades if each.specifier]
@@ -463,14 +504,27 @@ def _request(
         request,
         constraints=(*request.constraints, *limits),
         preferences=earlier.versions(),
+        expected=before.expected(cache(partial(_may_be_asked_again, given))),
         all_files=args.generate_hashes or args.universal or args.format == "pylock",
         keeps_markers=args.no_strip_markers,
+        explains_pins=bool(args.verbose),
     )
 
 
+def _may_be_asked_again(given: CommandInputs, index: str) -> bool:
+    """Return whether names from an index may be requested even if they are no longer needed."""
+    asked = set(map(index_root, given.index_config.indexes))
+    return asked == {index_root(index)} or is_public_index(index)
+
+
 def _print_details(solution: Solution, given: CommandInputs) -> None:
-    lines = [f"index: {without_credentials(url)}" for url in given.index_config.indexes]
-    lines += [f"{pin.name}: {without_credentials(pin.file.url)}" for pin in solution.pins]
+    lines = []
+    # The debug log names the same files, and without the secrets that their URLs may have.
+    if not debug_log.is_on():
+        lines += [f"index: {without_credentials(url)}" for url in given.index_config.indexes]
+        lines += [f"{pin.name}: {without_credentials(pin.file.url)}" for pin in solution.pins]
+    held = (pin for pin in solution.pins if pin.held_back)
+    lines += [f"{pin.name} {pin.version}: {pin.held_back}" for pin in held]
     sys.stderr.writelines(f"{line}\n" for line in lines)
 
 
@@ -543,7 +597,8 @@ def rendered(
         return as_json(solution, all_files=request.all_files), warnings
     if args.format == "pylock":
         python = request.target.variables["python_version"]
-        body = as_pylock(solution, requires_python=request.requires_python or f">={python}")
+        pythons = request.requires_python or f">={python}"
+        body = as_pylock(solution, requires_python=pythons, platform=_platform_of(request))
         if "${" in body:
             warnings.append(
                 "pylock.toml has variables, which pip expands only in requirements files"
@@ -565,6 +620,13 @@ def rendered(
         exact=exact,
     )
     return options_text(solution, given, args) + header + body, warnings
+
+
+def _platform_of(request: ResolveRequest) -> str:
+    """Return the marker of the platform that is resolved for; "" for all."""
+    names = () if request.universal else ("sys_platform", "platform_machine")
+    variables = request.target.variables
+    return " and ".join(f"{name} == '{variables[name]}'" for name in names if variables[name])
 
 
 def _exact_versions(
@@ -610,15 +672,10 @@ def _format_of(output: str | None) -> str:
     return {".toml": "pylock", ".json": "json"}.get(suffix, "requirements")
 
 
-def _wants_json(args: argparse.Namespace) -> bool:
-    return bool(args.json or args.format == "json")
-
-
-def _print_conflict(args: argparse.Namespace, first: Explanation) -> None:
+def _print_conflict(first: Explanation) -> None:
     """Print the first conflict, before hints and further conflicts are looked for."""
-    if not _wants_json(args):
-        sys.stderr.write(first.first_conflict())
-        sys.stderr.flush()
+    sys.stderr.write(first.first_conflict())
+    sys.stderr.flush()
 
 
 def _naming_pip_settings(explanation: Explanation, given: CommandInputs) -> Explanation:
@@ -633,7 +690,6 @@ def _naming_pip_settings(explanation: Explanation, given: CommandInputs) -> Expl
 
 def _explain(explanation: Explanation, args: argparse.Namespace) -> None:
     """Print what `_print_conflict` has not."""
-    if _wants_json(args):
+    sys.stderr.write(explanation.advice())
+    if args.json or args.format == "json":
         sys.stdout.write(json.dumps(explanation.as_dict(), indent=2) + "\n")
-    else:
-        sys.stderr.write(explanation.advice())

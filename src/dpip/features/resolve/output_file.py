@@ -80,6 +80,14 @@ def read_header(path: str | None, form: str) -> str:
     return header if header.strip() else ""
 
 
+def has_text(path: str, text: str) -> bool:
+    """Return whether writing a text would leave the output file as it is."""
+    try:
+        return Path(path).read_bytes().replace(b"\r\n", b"\n") == text.encode()
+    except OSError:
+        return False
+
+
 def check_is_no_input(path: str, before: EarlierLock | None, given: CommandInputs) -> None:
     """Raise UsageError if the output would replace an input, unless that is a lock file."""
     if Path(path).is_file() and _must_stay(path, before, given):
@@ -203,7 +211,8 @@ def about_losses(
         if name not in pinned:
             yield f"{path} loses its line for {name}; to keep it, add it to an input file"
     staying = [pin for pin in before.pins if pin.name in pinned]
-    if any(pin.marker for pin in staying) and not any(pin.marker for pin in after.pins):
+    keeps_markers = args.universal or any(pin.marker for pin in after.pins)
+    if any(pin.marker for pin in staying) and not keeps_markers:
         yield f"{path} loses its markers; --no-strip-markers or --universal keeps them"
     if any(pin.has_hashes for pin in staying) and not any(pin.has_hashes for pin in after.pins):
         yield f"{path} loses its hashes; --generate-hashes keeps them"

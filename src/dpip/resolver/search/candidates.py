@@ -24,6 +24,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from msgspec.structs import replace
 from packaging.specifiers import InvalidSpecifier
 
+from dpip.resolver.errors import BuildFailed
 from dpip.resolver.search.environment import Forked
 from dpip.resolver.search.facts import (
     Dependencies,
@@ -34,12 +35,14 @@ from dpip.resolver.search.facts import (
 )
 from dpip.resolver.search.reasons import Unusable
 from dpip.resolver.search.request import NEVER
+from dpip.resolver.search.requirement_chain import PROJECT_KEY
 from dpip.resolver.solver.version_set import Universe
 from dpip.simple.names import wheel_name
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
 
+    from dpip.base.errors import DpipError
     from dpip.resolver.search.environment import Environment
     from dpip.resolver.search.facts import CandidateFile
     from dpip.resolver.search.request import ResolveRequest, UserRequirement
@@ -77,8 +80,8 @@ class Candidates:
         self.missing = page if isinstance(page, UnavailableFact) else None
         self._page = page if isinstance(page, ProjectPage) else ProjectPage(name, (), ())
         self.universe = Universe(self._page.versions)
-        self._preferred = self._preferences()
-        self.pinned = self._pinned(given) | self._preferred
+        self.preferred = self._preferences()
+        self.pinned = self._pinned(given) | self.preferred
         """Versions pinned with `==`, a URL or by an earlier lock. These may be yanked."""
         self.hashes = self._allowed_hashes(given)
         """Those that the user allows, which excludes other files. None if the user gave none."""
@@ -180,7 +183,8 @@ class Candidates:
         `read` returns a file's metadata, or raises MissingFacts. Raises Forked.
         """
         excluded: UnusableVersions | None = None
-        for number in self.in_preference_order(allowed):
+        for preferred in self.in_preference_order(allowed):
+            number = self._local_or_base(preferred, allowed)
             reason = self.find_obstacle(number, read)
             if reason is None:
                 return 1 << number
@@ -196,6 +200,21 @@ class Candidates:
                 excluded = UnusableVersions(excluded.versions | 1 << number, reason)
         assert excluded is not None
         return excluded
+
+    def _local_or_base(self, number: int, allowed: Versions) -> int:
+        """Return a version, or 2.3 for a 2.3+cpu that has no file here. Raises Forked."""
+        public, is_local, _ = self.universe.text(number).partition("+")
+        if not is_local or isinstance(self.files(number), Unusable):
+            return number
+        for base in self.universe.members(allowed & self.universe.matching(f"=={public}")):
+            if "+" not in self.universe.text(base) and not isinstance(self.files(base), Unusable):
+                parts = self.environment.local_forks(
+                    self.installable(number), self.installable(base)
+                )
+                if parts is None:
+                    return base
+                self._fork(parts)
+        return number
 
     def exclude_by_page(self, allowed: Versions) -> list[UnusableVersions]:
         """Return the reasons against all allowed versions, or [] if the page leaves one usable."""
@@ -232,7 +251,7 @@ class Candidates:
         allows pre-releases.
         """
         # What a lock file has comes first, even a pre-release: a second run must not change it.
-        preferred = self._preferred & allowed
+        preferred = self.preferred & allowed
         rest = allowed & ~preferred
         last_resort = 0 if self._prereleases_allowed else rest & self.universe.prereleases
         parts = [preferred]
@@ -279,13 +298,13 @@ class Candidates:
         # Not `sorted`: that would parse the files of every version, and the first usually does.
         yanked = []
         for number in numbers:
-            if self._is_yanked(number):
+            if self.is_yanked(number):
                 yanked.append(number)
             else:
                 yield number
         yield from yanked
 
-    def _is_yanked(self, number: int) -> bool:
+    def is_yanked(self, number: int) -> bool:
         """Return whether all files of a version are yanked."""
         files = self._page.files[len(self.universe) - number]
         return all(file.yanked is not None for file in files)
@@ -293,18 +312,23 @@ class Candidates:
     def _allows_yanked_files(self, number: int) -> bool:
         if self.pinned >> number & 1:
             return True
-        return self.request.tries_yanked and self._is_yanked(number)
+        return self.request.tries_yanked and self.is_yanked(number)
 
     def _preferences(self) -> Versions:
         """Return the versions in an earlier lock file, or in the parts that are solved already."""
+        # With `==`, a preference for 2.0 is also one for the local version 2.0+cpu. A universal
+        # search needs that: the 2.0 of macOS may have no file for the other systems.
+        operator = "==" if self.request.universal else "==="
         preferred = 0
         for version in self.request.preferences.get(self.name, ()):
-            # With `==`, a preference for 2.0 would also be one for the local version 2.0+cpu.
-            preferred |= self.matching(Requirement(self.name, f"==={version}"))
+            preferred |= self.matching(Requirement(self.name, operator + version))
         return preferred
 
     def find_obstacle(self, number: int, read: ReadMetadata) -> Unusable | None:
-        """Return the reason why a version is unusable, or None. Reads its metadata."""
+        """Return the reason why a version is unusable, or None. Reads its metadata.
+
+        Raises DpipError if its build fails or its link is dead.
+        """
         files = self.files(number)
         if isinstance(files, Unusable):
             return files
@@ -322,11 +346,24 @@ class Candidates:
                 self.broken[file.url] = metadata
             if metadata.cause in {"invalid", "build-failed"}:
                 break  # Other files of the release have the same error.
+        for failure in failures:
+            if failure.error is not None:
+                raise self._with_way_out(failure.error, number)
         # The error of the best file is reported: the others were only tried in its place.
         self.skipped[number] = failures[0]
         reason = Unusable(self.name, "metadata", failures[0].detail or failures[0].cause)
         self._usable[number] = reason
         return reason
+
+    def _with_way_out(self, error: DpipError, number: int) -> DpipError:
+        """Return a copy of an error: the fact that has it may serve several searches."""
+        error = error.with_headers({})
+        error.context = error.context | {PROJECT_KEY: self.name}
+        excluded = f"{self.name}!={self.universe.text(number)}"
+        error.hint = f"to go on with another release, add the requirement '{excluded}'"
+        if isinstance(error, BuildFailed):
+            error.hint += f", or `--only-binary {self.name}`"
+        return error
 
     def _accept(self, number: int, record: Dependencies, file: CandidateFile) -> Unusable | None:
         """Store a version's metadata if its Requires-Python admits the target."""
