@@ -119,6 +119,9 @@ class Timeouts(NamedTuple):
     publisher: float = 4.0
     """For any block of a followed index, if upstream may have the answer too. Then the index
     counts as down for a while."""
+    gateway: float = 35.0
+    """For a gateway's first byte, which may follow a search of 30 s. Then it is asked once more. An
+    installer that gives up sooner finds the same request running when it tries again."""
     rate_limit: float = 70.0
     """For a gateway that answers 429 to take requests again. Then reading from it fails."""
     publishing_lock: float = 1.0

@@ -73,6 +73,16 @@ def test_exactly_the_linked_blocks_are_stored(archives: Archives, habit: Habit) 
     assert multihashes(archives.store) == sorted(multihashes(store))
 
 
+def test_duplicates_do_not_end_a_stream(archives: Archives) -> None:
+    store = MemoryBlockstore()
+    shared = {"a.whl.metadata": b"same", "b.whl.metadata": b"same", "zeros": bytes(3 * 2**20)}
+    root = index(store, {name: files | shared for name, files in SMALL.items()})
+    with distant_gateway(store, "only duplicates") as gateway:
+        fetch(archives, gateway, root)
+    assert gateway.requests == ["raw", "car"]
+    assert multihashes(archives.store) == sorted(multihashes(store))
+
+
 def test_a_file_is_resumed_where_its_stream_has_ended(archives: Archives) -> None:
     store = MemoryBlockstore()
     root = add_wrapped(store, noise(6_000_000)).cid

@@ -48,7 +48,7 @@ def serving(respond: Callable[[bytes], Iterable[bytes]]) -> Iterator[str]:
 
 
 def get(url: str) -> bytes:
-    with contextlib.closing(GatewayClient(GatewayHttp(url))) as client:
+    with contextlib.closing(GatewayClient(GatewayHttp(url, timeout=3600))) as client:
         return client.get(BLOCK)
 
 

@@ -7,14 +7,14 @@ import itertools
 import threading
 import time
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
-from typing import TYPE_CHECKING, Literal
-from urllib.parse import parse_qsl, urlsplit
+from typing import TYPE_CHECKING, Literal, cast
+from urllib.parse import parse_qsl, unquote, urlsplit
 
 from dpip.ipfs import CID, Block, Blockstore, car, unixfs
 from dpip.ipfs.errors import NotFound
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator
+    from collections.abc import Callable, Iterable, Iterator, Sequence
 
 Habit = Literal[
     "honest",
@@ -22,6 +22,8 @@ Habit = Literal[
     "block for a CAR",
     "ignores ranges",
     "no duplicates",
+    "only duplicates",
+    "repeats for ever",
     "children first",
     "lies in streams",
     "lies always",
@@ -43,6 +45,12 @@ class DistantGateway(ThreadingHTTPServer):
         self.store = store
         self.habit = habit
         self.record = b""
+        self.pinned: CID | None = None
+        """If set, it refuses all but the paths below this root, as a pinning service does."""
+        self.key: str | None = None
+        """If set, it refuses requests without this parameter `token`."""
+        self.targets: list[str] = []
+        """The path and query of each request."""
         self.delay = 0.0
         """Seconds before each response."""
         self.retry_after: Callable[[], str | None] = lambda: None
@@ -94,7 +102,12 @@ class _Handler(BaseHTTPRequestHandler):
     def do_GET(self) -> None:
         gateway, url = self.server, urlsplit(self.path)
         query = dict(parse_qsl(url.query))
+        gateway.targets.append(self.path)
         time.sleep(gateway.delay)
+        if query.get("token") != gateway.key:
+            said = f"{query.get('token')} is not valid".encode()
+            self._send(401, [said], {"Content-Type": "text/plain"})
+            return
         if (seconds := gateway.retry_after()) is not None:
             gateway.refused += 1
             self._send(self.server.refusal_status, [], {"Retry-After": seconds})
@@ -103,8 +116,12 @@ class _Handler(BaseHTTPRequestHandler):
         if query["format"] == "ipns-record":
             self._send(200, [gateway.record])
             return
-        cid = CID.parse(url.path.rpartition("/")[2])
-        if not gateway.store.has(cid):
+        cid, segments = unixfs.split(unquote(url.path))
+        if gateway.pinned not in {None, cid}:
+            self._send(403, [])
+        elif gateway.habit == "only duplicates" and "dups=n" in f"{self.path}{self.headers}":
+            self._send(400, [])
+        elif not gateway.store.has(cid):
             self._send(404, [])
         elif query["format"] == "raw" or gateway.habit == "block for a CAR":
             data = gateway.store.get(cid)
@@ -112,23 +129,27 @@ class _Handler(BaseHTTPRequestHandler):
         elif gateway.habit == "no CAR":
             self._send(406, [])
         else:
-            self._send(200, self._car(cid, query))
+            self._send(200, self._car(cid, segments, query))
 
-    def _car(self, root: CID, query: dict[str, str]) -> Iterator[bytes]:
+    def _car(self, root: CID, segments: Sequence[str], query: dict[str, str]) -> Iterator[bytes]:
         habit, wanted = self.server.habit, None
         if "entity-bytes" in query and habit != "ignores ranges":
             wanted = car.ByteRange.parse(query["entity-bytes"])
         blocks: Iterable[Block] = car.select(
             self.server.store,
-            unixfs.resolve(self.server.store, root, []),
-            "all" if query["dag-scope"] == "all" else "entity",
+            unixfs.resolve(self.server.store, root, segments),
+            cast("car.Scope", query["dag-scope"]),
             wanted,
-            duplicates=query["car-dups"] == "y" and habit != "no duplicates",
+            duplicates=habit == "only duplicates"
+            or (query.get("car-dups") == "y" and habit != "no duplicates"),
         )
         if habit == "children first":
             blocks = reversed(list(blocks))
         elif habit in {"lies in streams", "lies always"}:
             blocks = (Block(one.cid, one.data + b"!" * (n == 2)) for n, one in enumerate(blocks))
+        elif habit == "repeats for ever":
+            sent = list(blocks)
+            blocks = itertools.chain(sent, itertools.repeat(max(sent, key=lambda x: len(x.data))))
         elif habit == "endless":
             noise = (b"%d" % number * 1000 for number in itertools.count())
             unwanted = (Block(CID.of(data), data) for data in noise)

@@ -16,7 +16,7 @@ from dpip.home import Home
 from dpip.ipfs import CID
 from dpip.ipfs.errors import InvalidArgument, InvalidPath, IpfsError, NotFound
 from dpip.ipfs.ipns import DiskRecords, is_domain, parse_name
-from dpip.ipfs.remote import gateway_url, parse_address
+from dpip.ipfs.remote import gateway_urls, parse_address
 from dpip.settings import ONLY
 
 if TYPE_CHECKING:
@@ -61,7 +61,7 @@ class Subscription:
         given, _, gateways = text.removeprefix(ONLY).removeprefix(KEEP).partition("@")
         try:
             address = parse_address(given)
-            urls = (address.gateway, *map(gateway_url, filter(None, gateways.split("+"))))
+            urls = (address.gateway, *gateway_urls(gateways))
             subscription = cls("", tuple(dict.fromkeys(filter(None, urls))), only=only, keep=keep)
             if address.path:
                 raise InvalidPath("it has a path")

@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import sys
 import threading
+from functools import partial
 from typing import TYPE_CHECKING
 from urllib.parse import parse_qs, urlsplit
 
@@ -20,38 +21,47 @@ from dpip.base.secrets.url_secrets import hide_secrets
 from dpip.features.identity.protocol import connection_for
 from dpip.features.published import kubo
 from dpip.ipc.relay_protocol import PUBLIC_ONLY
-from dpip.ipfs.errors import Unavailable
+from dpip.ipfs import unixfs
+from dpip.ipfs.errors import IpfsError, Unavailable
 from dpip.ipfs.kubo import KuboBlockstore
-from dpip.ipfs.remote import Answer, GatewayClient, RateLimits
+from dpip.ipfs.remote import Answer, GatewayClient, Paths, RateLimits
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
+    from collections.abc import Iterator, Sequence
+    from pathlib import Path
 
     from dpip.base.http.connection_settings import ConnectionSettings
+    from dpip.features.published.indexes import Subscription
     from dpip.features.team.client import TeamClient
+    from dpip.ipfs import CID, Blockstore
     from dpip.ipfs.remote import HttpRequest, Remote
     from dpip.settings import Settings
 
-TIMEOUT = 20.0
+TEAM_TIMEOUT = 20.0
+"""Shorter than `Timeouts.gateway`, because a team server does not search."""
 ATTEMPTS = 2
 """Fewer than for upstream, because another source may have the same content."""
 
 
 class GatewayHttp:
-    """`Http` with the connection settings of the user's pip, read at the first request."""
+    """`Http` with the connection settings of the user's pip, read at the first request.
+
+    The query of `url` is a key. It goes with each request, and is not in the attribute `url`.
+    """
 
     attempts = ATTEMPTS
 
-    def __init__(self, url: str) -> None:
-        self.url = without_credentials(url)
-        self._given = url
+    def __init__(self, url: str, timeout: float) -> None:
+        self._given, _, self._key = url.partition("?")
+        self.url = without_credentials(self._given)
+        self._timeout = timeout
         self._transport: Transport | None = None
         self._lock = threading.Lock()
 
     @contextlib.contextmanager
     def open(self, request: HttpRequest) -> Iterator[Answer]:
         """Yield the response after redirects. Raises Unavailable."""
-        url = self.url + request.target
+        url = self.url + request.target + (self._key and f"&{self._key}")
         # Any index can link to the blocks of a private file, which would then be public here.
         headers = {**request.headers, PUBLIC_ONLY: "1"}
 
@@ -66,8 +76,10 @@ class GatewayHttp:
             response = self._opened().send(Request(url, headers, request.method, check_redirect))
 
         def chunks() -> Iterator[bytes]:
-            # A gateway must not make us repeat the errors of a server in our own network.
-            if response.status == 200 or origin_of(response.url) == origin_of(url):
+            # A gateway must not make us repeat the errors of a server in our own network. And
+            # its own error may quote the key.
+            is_own = origin_of(response.url) == origin_of(url)
+            if response.status == 200 or (is_own and not self._key):
                 with self._as_unavailable(url):
                     yield from response.chunks(at_once=True)
 
@@ -92,7 +104,7 @@ class GatewayHttp:
                 self._transport = Transport(
                     [self._given],
                     self._connection(),
-                    timeout=TIMEOUT,
+                    timeout=self._timeout,
                     attempts=self.attempts,
                     # During a pause, other gateways are asked first: see `RateLimits`.
                     longest_wait=0,
@@ -111,13 +123,15 @@ def _is_at_the_gateway(new_url: str, url: str, target: str) -> bool:
     from there would pass as a block of the index, and this node would serve it.
     """
     there, here = origin_of(new_url), origin_of(url)
-    new, asked = urlsplit(new_url), urlsplit(url)
-    paths = {asked.path, urlsplit(target).path}
+    new, asked, bare = urlsplit(new_url), urlsplit(url), urlsplit(target)
+    paths = {asked.path, bare.path}
     if there.host.endswith(f".{here.host}"):
-        paths.add("/")  # A gateway with subdomains has the CID in the name of its host.
+        # A gateway with subdomains has the CID in the name of its host.
+        paths.add("/" + "/".join(bare.path.split("/")[3:]))
     elif there.host != here.host:
         return False
-    return there == here or (new.path in paths and parse_qs(new.query) == parse_qs(asked.query))
+    queries = parse_qs(asked.query), parse_qs(bare.query)  # with and without its key
+    return there == here or (new.path in paths and parse_qs(new.query) in queries)
 
 
 class TeamGatewayHttp(GatewayHttp):
@@ -128,7 +142,8 @@ class TeamGatewayHttp(GatewayHttp):
 
     def __init__(self, team: TeamClient) -> None:
         invitation = team.invitation
-        super().__init__(invitation.url.replace("://", f"://__token__:{invitation.token}@", 1))
+        url = invitation.url.replace("://", f"://__token__:{invitation.token}@", 1)
+        super().__init__(url, TEAM_TIMEOUT)
         self._team = team
 
     @contextlib.contextmanager
@@ -159,21 +174,43 @@ def rate_limits_of_command(settings: Settings) -> RateLimits:
 
 
 def open_remotes(
-    settings: Settings, urls: Iterable[str], rate_limits: RateLimits, *more: Remote
+    settings: Settings,
+    indexes: Sequence[Subscription],
+    rate_limits: RateLimits,
+    *more: Remote,
+    local: Blockstore | None = None,
 ) -> list[Remote]:
-    """Return the gateways at some URLs, `more` remotes, and the daemon; none when offline.
+    """Return the gateways of some indexes, `more` remotes, and the daemon; none when offline.
 
-    The caller closes them.
+    The caller closes them. The paths of blocks are looked up in `local`, if a gateway needs them.
     """
     if settings.offline:
         return []
     daemon = bool(settings.kubo)
-    # A URL has its credentials, each set of which has a limit of its own.
+    paths = None if local is None else Paths(local)
     gateways = [
-        GatewayClient(GatewayHttp(url), rate_limits.pauses.of(url)) for url in dict.fromkeys(urls)
+        GatewayClient(
+            GatewayHttp(url, settings.timeouts.gateway),
+            # A URL has its credentials, each set of which has a limit of its own.
+            rate_limits.pauses.of(url),
+            paths,
+            partial(_roots_at, url, indexes, settings.home),
+        )
+        for url in dict.fromkeys(url for index in indexes for url in index.urls)
     ]
     return [
         *gateways,
         *more,
         *([KuboBlockstore(kubo.client(settings), offline=False)] if daemon else []),
     ]
+
+
+def _roots_at(url: str, indexes: Sequence[Subscription], home: Path) -> dict[CID, str]:
+    """Return the path on a gateway of each index that names it. It learns nothing of the others."""
+    roots = {}
+    for index in indexes:
+        if url in index.urls and (path := index.path(home)):
+            with contextlib.suppress(IpfsError):
+                root = unixfs.split(path)[0]
+                roots[root] = "" if origin_of(url).host == index.domain else f"/ipfs/{root}"
+    return roots

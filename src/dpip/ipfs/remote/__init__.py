@@ -3,15 +3,17 @@
 A `GatewayClient` is one gateway, and sends each `HttpRequest` through `DirectHttp` or the caller's
 own transport. `GatewayBlockstore` is a read-only block store over several such `Remote`s, and
 `RateLimits` lets it wait for one that has answered 429. `FetchingBlockstore` puts local blocks in
-front of it, and reads files and whole DAGs with few requests.
+front of it, and reads files and whole DAGs with few requests. `Paths` is for gateways that
+take paths in place of CIDs.
 """
 
 from dpip.base.http.pool import Dial
 
-from .addresses import gateway_url, parse_address, server_url
+from .addresses import gateway_urls, parse_address, server_url
 from .connections import Answer, DirectHttp, HttpRequest
 from .fetching import FetchingBlockstore, stream_dag
 from .gateways import GatewayBlockstore, GatewayClient, Remote, in_thread
+from .paths import Paths
 from .rate_limits import RateLimits
 
 __all__ = [
@@ -22,9 +24,10 @@ __all__ = [
     "GatewayBlockstore",
     "GatewayClient",
     "HttpRequest",
+    "Paths",
     "RateLimits",
     "Remote",
-    "gateway_url",
+    "gateway_urls",
     "in_thread",
     "parse_address",
     "server_url",

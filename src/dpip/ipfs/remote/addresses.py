@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from dataclasses import dataclass
-from urllib.parse import unquote, urlsplit
+from urllib.parse import quote, unquote, urlsplit
 
 from ..cid import CID, LIBP2P_KEY
 from ..errors import InvalidArgument, InvalidCid, InvalidPath
@@ -13,13 +13,17 @@ _NATIVE = re.compile(r"(?:/(ip[fn]s)/|(ip[fn]s)://)([^/]+)(.*)")
 _PATH_GATEWAY = re.compile(r"(https?://[^?#]+?)/(ip[fn]s)/([^/?#]+)([^?#]*).*")
 _SUBDOMAIN_GATEWAY = re.compile(r"(https?://)([^/?#@]+?)\.(ip[fn]s)\.([^/?#]+)([^?#]*).*")
 _MULTIADDR = re.compile(r"/(ip4|ip6|dns[46]?)/([^/]+)/tcp/(\d+)(/http|/https|/tls/http)?/?")
+_LISTED_GATEWAY = re.compile(r"[^+?]+(?:\?(?:[^+]|\+(?!https?://|/ip[46]/|/dns))*)?")
+"""A plus sign separates gateways, but a key in a query may have one too."""
+_OF_ONE_REQUEST = re.compile(r"(?:filename|download|format|dag-scope|entity-bytes|car-\w+)(?:=|$)")
+"""The parameters of the gateway specifications. Any other may be a key."""
 
 
 @dataclass(frozen=True, slots=True)
 class Address:
     """`kind` is "ipfs" for a CID as `target`, and "ipns" for a name or a domain.
 
-    `path` has no slash at either end. `gateway` is the base URL, if the address names one.
+    `path` has no slash at either end. `gateway` is as from `gateway_url`, if the address names one.
     """
 
     kind: str
@@ -44,9 +48,10 @@ def parse_address(text: str) -> Address:
         if "." not in target:
             # A domain name may be written as one label: "." as "-", and "-" as "--".
             target = "-".join(part.replace("-", ".") for part in target.split("--"))
-        return Address(match[3], target, unquote(match[5]).strip("/"), match[1] + match[4])
+        gateway = match[1] + match[4] + _key_in(text)
+        return Address(match[3], target, unquote(match[5]).strip("/"), gateway)
     if match := _PATH_GATEWAY.fullmatch(text):
-        return Address(match[2], match[3], unquote(match[4]).strip("/"), match[1])
+        return Address(match[2], match[3], unquote(match[4]).strip("/"), match[1] + _key_in(text))
     if "://" in text:
         raise InvalidPath(f"{text[:200]!r} is not an IPFS address")
     target, _, path = text.partition("/")
@@ -84,6 +89,20 @@ def server_url(text: str) -> str:
 def gateway_url(text: str) -> str:
     """Return the base URL of a gateway; lists of gateways often end them with `/ipfs/`.
 
-    `text` is a URL or a multiaddr, as for `server_url`. Raises InvalidArgument.
+    `text` is a URL or a multiaddr, as for `server_url`. A key in its query stays. Raises
+    InvalidArgument.
     """
-    return re.sub(r"(?<!/)/ip[fn]s$", "", server_url(text))
+    return re.sub(r"(?<!/)/ip[fn]s$", "", server_url(text.partition("?")[0])) + _key_in(text)
+
+
+def gateway_urls(text: str) -> tuple[str, ...]:
+    """Return the `gateway_url` of each in a list such as `URL+URL`."""
+    return tuple(map(gateway_url, _LISTED_GATEWAY.findall(text)))
+
+
+def _key_in(url: str) -> str:
+    """Return the query that is for all requests to a gateway, with its "?"; else nothing."""
+    parts = url.partition("#")[0].partition("?")[2].split("&")
+    query = "&".join(part for part in parts if part and not _OF_ONE_REQUEST.match(part))
+    # Unquoted, a comma would end the entry of a setting, and an @ would look like credentials.
+    return query and "?" + quote(query, safe="=&%+", errors="replace")

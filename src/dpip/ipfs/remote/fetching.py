@@ -6,8 +6,9 @@ should come next. Its blocks match their CIDs, yet they may be the wrong ones, a
 
 So a stream never leads. For a file, the ordinary reader (`unixfs.read`) walks the DAG, with its
 checks and its budget, and takes a block from the stream only if it is the one that it needs now.
-For a whole DAG, only blocks are taken that a verified block links to. Anything else ends the
-stream, and the reader goes on with a new one, or with single blocks.
+For a whole DAG, only blocks are taken that a verified block links to, and repeated ones are
+skipped within a limit. Anything else ends the stream, and the reader goes on with a new one, or
+with single blocks.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ from ..cid import CID, DAG_PB, inline
 from ..errors import IpfsError
 from ..unixfs import dag, files
 from ..wrappers import CachedBlockstore, FailoverBlockstore, ObservedBlockstore
-from .gateways import Streaming, in_thread
+from .gateways import MAX_SKIPPED, Streaming, in_thread, weight
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator, Iterator
@@ -39,6 +40,8 @@ READ_AHEAD = 8
 """Without a stream, the blocks of a file that are requested in parallel."""
 MAX_AHEAD = 32
 """The same for all files together, which limits the memory."""
+REPEATS = 16
+"""How often a stream may repeat its blocks on average. Wheels of a release share their metadata."""
 
 
 class FetchingBlockstore(CachedBlockstore):
@@ -180,6 +183,8 @@ def stream_dag(
     linked: dict[bytes, tuple[CID, bool]] = {}
     """By multihash: the CID in the link, which has the true codec, and whether it is wanted."""
     arrived: set[bytes] = set()
+    spare = MAX_SKIPPED
+    """Bytes of repeated blocks that may still come. New blocks earn them back."""
 
     def expect_children(parent: Block, *, is_wanted: bool) -> None:
         for child in dag.children(parent.cid, parent.data):
@@ -196,7 +201,11 @@ def stream_dag(
         for block in sent:
             check_stopped()
             if block.cid.multihash not in linked:
-                return
+                spare -= weight(block)
+                if spare < 0 or block.cid.multihash not in arrived:
+                    return
+                continue
+            spare = min(MAX_SKIPPED, spare + REPEATS * weight(block))
             cid, is_wanted = linked.pop(block.cid.multihash)
             arrived.add(cid.multihash)
             expect_children(Block(cid, block.data), is_wanted=is_wanted)

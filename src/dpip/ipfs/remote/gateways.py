@@ -7,6 +7,9 @@ also the next one if there is no answer within `hedge_after` seconds or an answe
 The specification (https://specs.ipfs.tech/http-gateways/trustless-gateway/) requires only single
 blocks. A CAR stream saves requests, but it may be refused, end early, or have other blocks than
 those that were asked for. So the readers in `fetching.py` can always go on with single blocks.
+
+A gateway that refuses a CID is asked for a CAR file of the block's path (`paths.py`). That changes
+only the request: of the response, nothing is taken but the block with that CID.
 """
 
 from __future__ import annotations
@@ -27,6 +30,7 @@ from ..cid import CID, inline, verify
 from ..errors import (
     ContentMismatch,
     InvalidArgument,
+    InvalidCar,
     IpfsError,
     LimitExceeded,
     NotFound,
@@ -34,10 +38,11 @@ from ..errors import (
 )
 from ..ipns.records import MAX_RECORD
 from .connections import Body, HttpRequest
+from .paths import ENTRY, Paths, Place
 from .rate_limits import Paused, RateLimits
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Generator, Iterator, Sequence
+    from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 
     from .connections import Answer, Http
 
@@ -52,8 +57,15 @@ MAX_STREAMS = 4
 """Open streams for each gateway. A node of dpip makes further ones wait."""
 STREAMS_REST = 60.0
 """Seconds for which a gateway is asked only for single blocks after a stream has been useless."""
+CAR = "ipld.car; version=1; order=dfs"
+MAX_SKIPPED = 32 * 2**20
+"""Bytes of a CAR response that are read in a row without being of use."""
 
 T = TypeVar("T")
+
+
+class Refused(Unavailable):
+    """A gateway has answered 401 or 403."""
 
 
 class Remote(Blockstore, Protocol):
@@ -78,7 +90,7 @@ class Streaming(Blockstore, Protocol):
         Nothing ensures that they are, or that they ever end. Raises IpfsError.
 
         For a file, `start` is the offset from which its blocks are wanted, each as often as it is
-        linked to. None asks for each block of any DAG once.
+        linked to. None asks for all of any DAG, and the source may repeat blocks or not.
         """
         ...
 
@@ -90,12 +102,24 @@ class GatewayClient(Blockstore):
 
     `close` closes the `connection`. `pause` is shared by all clients of this gateway. While it
     lasts, methods raise RateLimited, and send nothing.
+
+    With `paths`, it can ask for what is below `roots`. That returns the path of each on this
+    gateway: `/ipfs/…`, or "" if the gateway is the domain of that root.
     """
 
-    def __init__(self, connection: Http, pause: Pause | None = None) -> None:
+    def __init__(
+        self,
+        connection: Http,
+        pause: Pause | None = None,
+        paths: Paths | None = None,
+        roots: Callable[[], Mapping[CID, str]] = dict,
+    ) -> None:
         self.url = connection.url
         self._http = connection
         self._pause = pause or Pause()
+        self._paths = paths
+        self._roots = roots
+        self._needs_paths = False
         self._stream_slots = threading.Semaphore(MAX_STREAMS)
         self._no_streams_until = float("-inf")
 
@@ -106,14 +130,20 @@ class GatewayClient(Blockstore):
     def get(self, cid: CID) -> bytes:
         """Return the verified data of a block."""
         try:
-            return verify(cid, self._read(f"/ipfs/{cid}?format=raw", "ipld.raw", MAX_BLOCK))
+            return self._by_cid_or_path(cid, partial(self._block, cid))
         except ContentMismatch as error:
             raise ContentMismatch(f"{self.url}: {error}") from None
 
     def size(self, cid: CID) -> int:
         """Return a block's length by a HEAD request."""
-        with self._ask("HEAD", f"/ipfs/{cid}?format=raw", "ipld.raw") as answer:
-            length = answer.headers.get("content-length", "")
+
+        def ask(place: Place | None) -> str:
+            if place is not None:
+                return str(len(self._block(cid, place)))
+            with self._ask("HEAD", f"/ipfs/{cid}?format=raw", "ipld.raw") as answer:
+                return answer.headers.get("content-length", "")
+
+        length = self._by_cid_or_path(cid, ask)
         # `int` would raise an error for a header with thousands of digits.
         stated = int(length) if length.isdecimal() and len(length) < 20 else 0
         # A gateway need not state the length. And a file of no bytes would never be verified.
@@ -130,19 +160,22 @@ class GatewayClient(Blockstore):
             raise Unavailable(f"{self.url} sends no CAR streams")
         if not self._stream_slots.acquire(blocking=False):
             raise Unavailable(f"{self.url} is sending {MAX_STREAMS} streams already")
-        scope, duplicates = "dag-scope=all", "n"
+        # Some gateways refuse to leave out duplicates. Those that can, do so without being asked.
+        scope, kind = "dag-scope=all", CAR
         if start is not None:
-            scope, duplicates = f"dag-scope=entity&entity-bytes={start}:*", "y"
-        # The order is named twice: some gateways prefer the query, and others know only the header.
-        target = f"/ipfs/{root}?format=car&{scope}&car-order=dfs&car-dups={duplicates}"
-        kind = f"ipld.car; version=1; order=dfs; dups={duplicates}"
+            scope, kind = f"dag-scope=entity&entity-bytes={start}:*&car-dups=y", f"{CAR}; dups=y"
+
+        def begin(place: Place | None) -> Generator[Block]:
+            if place is not None and place.scope != ENTRY:
+                raise NotFound(f"{self.url}: {root} has no path of its own")
+            path = f"/ipfs/{root}" if place is None else place.path
+            blocks = self._car_from(root, path, scope, kind, skip=MAX_SKIPPED if place else 0)
+            next(blocks)
+            return blocks
+
         used = 0
         try:
-            with self._ask("GET", target, kind) as answer:
-                blocks = iter(car.read(Body(self.url, answer.chunks, LOWEST_STREAM_RATE)))
-                first = next(blocks, None)
-                if first is None or first.cid.multihash != root.multihash:
-                    raise Unavailable(f"{self.url}: the CAR stream does not begin with its root")
+            with contextlib.closing(self._by_cid_or_path(root, begin)) as blocks:
                 for block in blocks:
                     yield block
                     # A reader comes back only if the block was one that it wanted.
@@ -154,6 +187,64 @@ class GatewayClient(Blockstore):
             self._stream_slots.release()
             if used == 0:
                 self._no_streams_until = time.monotonic() + STREAMS_REST
+
+    def _by_cid_or_path(self, cid: CID, ask: Callable[[Place | None], T]) -> T:
+        """Call `ask` with None, and after a refusal with a place. That then comes first."""
+        if self._needs_paths and (place := self._place(cid)):
+            return ask(place)
+        try:
+            return ask(None)
+        except (Refused, NotFound) as error:
+            # A domain takes `/ipfs/` for one of its folders. Others mean what they say by 404.
+            if place := self._place(cid, only_of_domain=isinstance(error, NotFound)):
+                with contextlib.suppress(NotFound):
+                    answer = ask(place)
+                    self._needs_paths = True
+                    return answer
+            raise
+
+    def _place(self, cid: CID, *, only_of_domain: bool = False) -> Place | None:
+        """Return the place of a block, with its whole path on this gateway."""
+        for root, base in self._roots().items():
+            if only_of_domain and base:
+                continue
+            if self._paths and (place := self._paths.find(root, cid)):
+                return place._replace(path=base + place.path or "/")
+        return None
+
+    def _block(self, cid: CID, place: Place | None) -> bytes:
+        if place is None:
+            data = verify(cid, self._read(f"/ipfs/{cid}?format=raw", "ipld.raw", MAX_BLOCK))
+            self._note(Block(cid, data))
+            return data
+        if self._paths and (node := self._paths.noted(cid)):
+            return node  # such as a shard that has come with another
+        blocks = self._car_from(cid, place.path, place.scope, CAR, skip=MAX_SKIPPED)
+        with contextlib.closing(blocks):
+            return next(blocks).data
+
+    def _car_from(
+        self, first: CID, path: str, scope: str, kind: str, *, skip: int
+    ) -> Generator[Block]:
+        """Yield the blocks of a CAR response from `first` on, which may follow `skip` bytes."""
+        # The order is named twice: some gateways prefer the query, and others know only the header.
+        with self._ask("GET", f"{path}?format=car&{scope}&car-order=dfs", kind) as answer:
+            has_begun = False
+            try:
+                for block in car.read(Body(self.url, answer.chunks, LOWEST_STREAM_RATE)):
+                    self._note(block)
+                    if has_begun := has_begun or block.cid.multihash == first.multihash:
+                        yield block
+                    elif (skip := skip - weight(block)) < 0:
+                        break
+            except InvalidCar as error:
+                raise Unavailable(f"{self.url}: {error}") from None
+        if not has_begun:
+            raise Unavailable(f"{self.url}: the CAR stream lacks {first}")
+
+    def _note(self, block: Block) -> None:
+        if self._paths is not None:
+            self._paths.note(block)
 
     def _read(self, target: str, kind: str, limit: int) -> bytes:
         with self._ask("GET", target, kind) as answer:
@@ -180,8 +271,8 @@ class GatewayClient(Blockstore):
             self._pause.note_answer()
             if answer.status != 200:
                 error = NotFound if answer.status in NOT_FOUND_STATUSES else Unavailable
-                reason = _reason(self.url, answer)
-                raise error(f"{self.url} responded with status {answer.status}{reason}")
+                said = f"responded with status {answer.status}{_reason(self.url, answer)}"
+                raise (Refused if answer.status in {401, 403} else error)(f"{self.url} {said}")
             yield answer
 
 
@@ -286,6 +377,11 @@ class GatewayBlockstore(Blockstore):
                     self._preferred = remote
                     return answer
         raise _main_error(problems)
+
+
+def weight(block: Block) -> int:
+    """Return the bytes that a useless block counts as. Even an empty one takes time."""
+    return max(len(block.data), 1024)
 
 
 def in_thread(work: Callable[[], T]) -> Future[T]:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import time
 from dataclasses import replace
+from itertools import filterfalse
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import UsageError
@@ -26,7 +27,7 @@ from dpip.ipfs.disk import ArchiveBlockstore
 from dpip.ipfs.errors import ContentMismatch, IpfsError, NotFound, Unavailable
 from dpip.ipfs.gateway import ContentPath, ContentSource, resolve_names
 from dpip.ipfs.ipns import DnsLinks
-from dpip.ipfs.remote import FetchingBlockstore, GatewayBlockstore, gateway_url, parse_address
+from dpip.ipfs.remote import FetchingBlockstore, GatewayBlockstore, gateway_urls, parse_address
 from dpip.store.archives import content_store
 from dpip.store.archives.content_store import ipfs_errors
 from dpip.store.databases import Databases
@@ -48,9 +49,8 @@ def split_gateways(text: str) -> tuple[str, tuple[str, ...]]:
     if not gateways.startswith(("http://", "https://", "/ip4/", "/ip6/", "/dns")):
         given, gateways = text, ""
     address = parse_address(given)
-    urls = map(gateway_url, filter(None, gateways.split("+")))
     path = f"/{address.kind}/{address.target}/{address.path}".rstrip("/")
-    return path, tuple(filter(None, (address.gateway, *urls)))
+    return path, tuple(filter(None, (address.gateway, *gateway_urls(gateways))))
 
 
 @contextlib.contextmanager
@@ -58,9 +58,15 @@ def _with_network(
     settings: Settings, local: Blockstore, address: str
 ) -> Iterator[FetchingBlockstore]:
     """Yield local blocks, and behind them the sources of the content at an address, if any."""
-    followed = [url for text in settings.followed_indexes for url in Subscription.parse(text).urls]
+    indexes = list(map(Subscription.parse, settings.followed_indexes))
+    path, gateways = split_gateways(address)
+    if gateways:
+        named = Subscription("")
+        with contextlib.suppress(UsageError):  # the caller says what is wrong with the address
+            named = Subscription.parse("/".join(path.split("/")[:3]))
+        indexes.insert(0, replace(named, gateways=gateways))
     limits = rate_limits_of_command(settings)
-    if not (remotes := open_remotes(settings, [*split_gateways(address)[1], *followed], limits)):
+    if not (remotes := open_remotes(settings, indexes, limits, local=local)):
         yield FetchingBlockstore(local)
         return
     with contextlib.closing(GatewayBlockstore(remotes, rate_limits=limits)) as network:
@@ -197,13 +203,20 @@ def fetch_errors(what: str) -> Iterator[None]:
 
 
 def check_root(settings: Settings, followed: Subscription) -> None:
-    """Raise IndexUnavailable if neither the home nor a gateway has the known root of an index."""
+    """Raise IndexUnavailable if neither the home nor a gateway has the known root of an index.
+
+    A gateway may serve the root alone, so one block below it is read too.
+    """
     path = followed.path(settings.home)
     if path is None or not (followed.urls or settings.kubo):
         return
     with opened(settings._replace(followed_indexes=(str(followed),)), path) as store:
         try:
-            unixfs.get(store, unixfs.split(path)[0])
+            root = unixfs.split(path)[0]
+            below = unixfs.children(root, unixfs.get(store, root))
+            # A follower that serves as a gateway has only the projects that it uses.
+            with contextlib.suppress(NotFound):
+                unixfs.get(store, next(filterfalse(store.local.has, below), root))
         except IpfsError as error:
             message = f"cannot read the index {followed.label}: {error}"
             raise IndexUnavailable.because(error, message) from None

@@ -20,7 +20,7 @@ from filelock import FileLock, Timeout
 
 from dpip import settings
 from dpip.base.errors import DpipError
-from dpip.base.http.urls import without_credentials
+from dpip.base.secrets.url_secrets import bare_url
 from dpip.base.system.files import write_atomically
 from dpip.base.system.processes import DETACHED
 from dpip.features.published.following.merged import SavedListings
@@ -160,7 +160,7 @@ def _search_name(
     failures: list[IpfsError] = []
     # Peers announce each head, but only once: perhaps before this home followed the index.
     more = [peers] if peers is not None and (known is None or known.expires <= now) else []
-    remotes = open_remotes(settings, followed.urls, limits)
+    remotes = open_remotes(settings, [followed], limits)
 
     def ask_all() -> None:
         failures.clear()
@@ -189,6 +189,8 @@ def _search_name(
     hint = f"name a running gateway that has the index: `dpip index use {followed.label}@URL`"
     if any(isinstance(failure, RateLimited) for failure in failures):
         hint = RATE_LIMIT_HINT
+    elif followed.domain and not followed.gateways:
+        hint += ". A domain that serves only its own content has no signed record to give"
     elif settings.kubo:
         # The daemon does not hand out an expired record, so the last root is not known here.
         hint += (
@@ -206,7 +208,7 @@ def _expired(followed: Subscription, head: ipns.Record, *, is_in_use: bool) -> I
         return IndexExpired(message, hint=f"its last state is still in use; {hint}")
     with contextlib.suppress(IpfsError):
         root = str(CID.parse(head.value.removeprefix("/ipfs/")))
-        gateways = tuple(map(without_credentials, followed.urls))
+        gateways = tuple(map(bare_url, followed.urls))
         last = replace(followed, name="", domain="", root=root, gateways=gateways)
         commands = f"`dpip index remove {followed.label}` and `dpip index use {last}`"
         hint += f", or use its last state, which may be outdated: {commands}"
@@ -228,7 +230,7 @@ def _row(settings: Settings, kind: str, index: Subscription) -> dict[str, Any]:
     return {
         "kind": kind,
         "name": index.label,
-        "gateways": list(map(without_credentials, index.urls)),
+        "gateways": list(map(bare_url, index.urls)),
         "domain": index.domain or None,
         "only": index.only,
         "keep": index.keep,
