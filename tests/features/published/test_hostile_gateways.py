@@ -47,8 +47,8 @@ def serving(respond: Callable[[bytes], Iterable[bytes]]) -> Iterator[str]:
             thread.join()
 
 
-def get(url: str) -> bytes:
-    with contextlib.closing(GatewayClient(GatewayHttp(url, timeout=3600))) as client:
+def get(url: str, timeout: float = 3600) -> bytes:
+    with contextlib.closing(GatewayClient(GatewayHttp(url, timeout))) as client:
         return client.get(BLOCK)
 
 
@@ -72,13 +72,12 @@ def trickle(start: bytes, again: bytes, end: bytes) -> Iterator[bytes]:
 def test_bytes_that_are_no_content_do_not_extend_the_timeout(
     start: bytes, again: bytes, end: bytes, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(remotes, "TIMEOUT", 0.2)
     monkeypatch.setattr(remotes, "ATTEMPTS", 1)
     with (
         serving(lambda _: trickle(start, again, end)) as url,
         pytest.raises(Unavailable, match="timed out"),
     ):
-        get(url)
+        get(url, timeout=0.2)
 
 
 def test_the_unwanted_rest_of_a_response_is_not_waited_for() -> None:
