@@ -133,6 +133,23 @@ def test_a_folder_below_the_root_is_pinned(service: DistantGateway, tmp_path: Pa
     assert has_all(tmp_path, unixfs.resolve(STORE, ROOT, ["lamp"]).cid)
 
 
+def test_a_snapshot_is_used_from_there(
+    machine: Machine, index: FixtureIndex, service: DistantGateway, tmp_path: Path
+) -> None:
+    index.add("bulb", BULB)
+    machine.environ["DPIP_INDEX_URL"] = index.url
+    machine.write({"requirements.txt": "bulb"})
+    machine.dpip("snapshot", "create", "requirements.txt", "-o", "bulb.car")
+    with (machine.project / "bulb.car").open("rb") as file:
+        carried = car.read(file)
+        service.store, service.pinned = MemoryBlockstore(carried), carried.roots[0]
+    home, address = tmp_path / "follower", f"{service.pinned}@{service.url}?token={KEY}"
+    done = dpip("snapshot", "use", address, DPIP_HOME=str(home), DPIP_INDEX_URL=index.url)
+    assert (done.returncode, done.stderr) == (0, "")
+    with node(home, "--index-url", "http://127.0.0.1:9/") as follower:
+        assert follower.ask(link_to("bulb", follower)).body == BULB.content
+
+
 def test_the_check_reads_below_the_root(service: DistantGateway, tmp_path: Path) -> None:
     run(tmp_path, "index", "use", f"{ROOT}@{service.url}?token={KEY}")
     run(tmp_path, "index", "refresh", "--wait")
