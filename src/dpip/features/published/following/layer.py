@@ -105,12 +105,12 @@ class FollowedLayer(UpstreamLayer, Explainer):
         subscriptions += [Subscription("", root=root) for root in of_team if root not in own_roots]
         network = None
         if subscriptions and not settings.offline:
-            gateways = [url for one in subscriptions for url in one.urls]
             remotes: list[Remote] = [self._peers]
             if of_team and self._team is not None:
                 remotes.insert(0, GatewayClient(TeamGatewayHttp(self._team.client)))
             limits = self._rate_limits
-            network = WaitOnceBlockstore(open_remotes(settings, gateways, limits, *remotes), limits)
+            remotes = open_remotes(settings, subscriptions, limits, *remotes, local=self._local)
+            network = WaitOnceBlockstore(remotes, limits)
             self._closing.push_async_callback(asyncio.to_thread, network.close)
         self._network = network
         source, indexes = FetchingBlockstore(self._local, network), []
