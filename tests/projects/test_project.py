@@ -106,6 +106,31 @@ def test_settings_that_cannot_be_read_let_no_name_fall_through():
     assert "may name an index" in problems(read([Path()], ["3.12"])[0].needs)[0]
 
 
+ACME = "'https://acme.example/simple/'"
+
+
+@pytest.mark.parametrize(
+    ("tables", "beside"),
+    [
+        ("[tool.poetry]", {"pdm.toml": f"pypi.url = {ACME}"}),
+        (f"[tool.poetry]\n[[tool.pdm.source]]\nname = 'pypi'\nurl = {ACME}", {}),
+        (f"[tool.poetry]\n[[tool.uv.index]]\nurl = {ACME}", {}),
+        (f"[tool.pdm.scripts]\n[tool.uv]\nindex-url = {ACME}", {}),
+        ("[tool.pdm.scripts]", {"uv.toml": f"[[index]]\nurl = {ACME}"}),
+    ],
+)
+def test_the_table_of_another_tool_hides_no_index(tables, beside):
+    write({"pyproject.toml": HEAD + tables, **beside})
+    assert projects.read(Path("pyproject.toml")).indexes.urls == (ACME.strip("'"),)
+
+
+@pytest.mark.parametrize(("key", "beside"), [("'pypi.url'", {}), ("pypi.url", {"uv.lock": ""})])
+def test_a_resolution_gets_the_index_in_pdm_toml(key, beside):
+    write({"pyproject.toml": HEAD, "pdm.toml": f"{key} = {ACME}", **beside})
+    found = projects.read(Path("pyproject.toml")).for_other_tools()
+    assert [each.indexes.urls for each in found] == [(ACME.strip("'"),)]
+
+
 @pytest.mark.parametrize(("host", "gets_it"), [("acme.example", True), ("stranger.example", False)])
 def test_a_password_in_the_settings_of_pdm_stays_with_its_host(tmp_path, host, gets_it):
     own = "[pypi.acme]\nurl = 'https://acme.example/a'\nusername = 'me'\npassword = 's3cret'"

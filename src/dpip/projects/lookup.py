@@ -51,9 +51,14 @@ def project_tool(path: Path) -> ProjectTool:
         return UV_PROJECTS if is_script(path) else PIP_PROJECTS
     folder, document = path.absolute().parent, read_toml(path)
     locked = (each for each in WITH_PYPROJECT if os.path.lexists(folder / each.tool.lock_name))
-    configured = (each for each in WITH_PYPROJECT if each.is_configured_in(folder, document))
-    if found := next(locked, None) or next(configured, None):
+    if found := next(locked, None):
         return found
+    if configured := [each for each in WITH_PYPROJECT if each.is_configured_in(folder, document)]:
+        # A table that another tool has left behind must not send private names to PyPI.
+        naming = (
+            each for each in (*configured, UV_PROJECTS) if each.has_indexes_in(folder, document)
+        )
+        return next(naming, configured[0])
     is_package = "build-system" in document or path.with_name("setup.py").exists()
     # Only the project's own files decide. Many who install a package with pip have uv too.
     return PIP_PROJECTS if is_package and not _has_files_of_uv(folder) else UV_PROJECTS

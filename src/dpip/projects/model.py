@@ -184,6 +184,10 @@ class ProjectTool:
         """Return whether the files in a folder show that no other tool installs its project."""
         return False
 
+    def has_indexes_in(self, folder: Path, pyproject: Table) -> bool:
+        """Return whether a project's own files name an index for it."""
+        return bool(self.declared(folder / PROJECT_FILE, pyproject))
+
     def indexes(self, path: Path, environ: Mapping[str, str]) -> Indexes:
         """Return where it looks for the packages of a project's file, given by an absolute path."""
         raise NotImplementedError

@@ -59,6 +59,13 @@ class _Pdm(ProjectTool):
         has_settings = table(pyproject, "tool", "pdm").keys() - {"build", "version"}
         return bool(has_settings) or any(os.path.lexists(folder / x) for x in self.own_files)
 
+    def has_indexes_in(self, folder: Path, pyproject: Table) -> bool:
+        beside = any(row.get("url") for row in self._sources_in(folder).values())
+        return beside or super().has_indexes_in(folder, pyproject)
+
+    def _sources_in(self, folder: Path) -> dict[str, Table]:
+        return _stored_sources({folder / x: read_toml(folder / x) for x in self.own_files}, {})
+
     def with_role(self, index: NamedIndex, row: Table) -> NamedIndex:
         def patterns(key: str) -> tuple[str, ...]:
             return tuple(re.sub(r"[_.]+", "-", str(each)).lower() for each in array(row, key))
@@ -76,7 +83,7 @@ class _Pdm(ProjectTool):
         settings = table(read_toml(path := path.with_name(PROJECT_FILE)), "tool", "pdm")
         own = {str(row.get("name")): row for row in rows(settings, "source")}
         stored = _stored_sources(self.settings(path, environ), environ)
-        beside = _stored_sources({x: read_toml(x) for x in map(path.with_name, self.own_files)}, {})
+        beside = self._sources_in(path.parent)
         names = [*own]
         if str(stored["pypi"].get("ignore_stored_index")).lower() not in {"1", "true", "yes"}:
             names = [*({"pypi"} - own.keys()), *own, *stored]
@@ -148,7 +155,9 @@ def _stored_sources(files: Mapping[Path, Table], environ: Mapping[str, str]) -> 
     sources = {"pypi": {key: environ[name] for key, name in variables.items() if environ.get(name)}}
     for document in files.values():
         # The other sources are tables inside that of the default one.
-        default = table(document, "pypi")
+        # pdm also takes a quoted key such as "pypi.url".
+        quoted = {x.removeprefix("pypi."): document[x] for x in document if x.startswith("pypi.")}
+        default = table(document, "pypi") | quoted
         for name, row in (("pypi", default), *default.items()):
             if isinstance(row, dict):
                 sources[name] = row | sources.get(name, {})

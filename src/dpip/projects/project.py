@@ -106,7 +106,8 @@ class UserProject:
         """Yield a pyproject.toml for each tool but uv that installs it, or has indexes in it."""
         for reader in WITH_PYPROJECT:
             if reader is not UV_PROJECTS and (
-                reader is self.reader or reader.declared(self.path, self.folder.document.data)
+                reader is self.reader
+                or reader.has_indexes_in(self.path.parent, self.folder.document.data)
             ):
                 project = UserProject(self.path, self.files, self._environ)
                 project.reader = reader

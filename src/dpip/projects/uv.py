@@ -61,6 +61,12 @@ class _Uv(ProjectTool):
     install_command = ("sync", "--all-packages", "--all-extras", "--all-groups")
     package_switch = "package"
 
+    def has_indexes_in(self, folder: Path, pyproject: Table) -> bool:
+        root = workspace_root(folder) or folder
+        of_root = table(read_toml(root / PROJECT_FILE), "tool", "uv"), read_toml(root / "uv.toml")
+        tables = table(pyproject, "tool", "uv"), *of_root
+        return any(each.get(key) for each in tables for key in _INDEX_KEYS)
+
     def with_role(self, index: NamedIndex, row: Table) -> NamedIndex:
         return index._replace(
             is_default=bool(row.get("default")),
