@@ -12,4 +12,6 @@ part of the state (`quarantine.py`), and so are the pages of pinned and prefetch
 For a team with several servers, `move_to_postgres.py` moves the state into their database, and
 `team_config.py` has their common settings. What else a new server needs is in their bucket:
 `archives/team_pins.py` and `page_entries.py`.
+
+import-contracts.toml lists the modules that other packages may import.
 """
