@@ -55,8 +55,7 @@ def test_every_command_that_is_mentioned_exists() -> None:
         path
         for folder in ("src", "docs", "deploy", "demo")
         for path in (ROOT / folder).rglob("*")
-        # Decisions also name what they have replaced.
-        if path.suffix in {".py", ".md", ".html", ".yml"} and path.parent.name != "decisions"
+        if path.suffix in {".py", ".md", ".html", ".yml"}
     ]
     paths += [ROOT / f"{name}.md" for name in ("README", "ARCHITECTURE", "CONTRIBUTING")]
     found = [(path, argv) for path in paths for argv in mentions(path)]

@@ -48,16 +48,19 @@ def test_every_guide_is_on_the_first_page_and_in_the_menu() -> None:
     assert [name for name in guides if f"](how-to/{name}.md)" not in page] == []
 
 
-def test_decisions_have_a_number_of_their_own_a_date_a_status_and_a_subject() -> None:
-    head = r"\*\*Date:\*\* \d{4}-\d\d-\d\d\. \*\*Status:\*\* (accepted|superseded)"
-    index = (ROOT / "docs" / "decisions" / "index.md").read_text("utf-8")
-    numbers = set()
-    for path in (ROOT / "docs" / "decisions").glob("0*.md"):
-        number = int(path.name.partition("-")[0])
-        assert number not in numbers, path.name
-        numbers.add(number)
-        assert f"]({path.name})" in index
-        assert re.match(rf"# {number}\. .+\n\n{head}", path.read_text("utf-8")), path.name
+def test_every_pointer_to_the_design_names_a_heading() -> None:
+    headings = re.findall(r"(?m)^#+ (.+)$", (ROOT / "docs" / "design.md").read_text("utf-8"))
+    anchors = {re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-") for heading in headings}
+    assert len(anchors) == len(headings)
+    paths = [*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md")]
+    paths += [path for folder in ("src", "tests") for path in (ROOT / folder).rglob("*.py")]
+    pointers = [
+        (path.name, anchor)
+        for path in paths
+        for anchor in re.findall(r"design\.md#([\w-]+)", path.read_text("utf-8"))
+    ]
+    assert pointers
+    assert not [(name, anchor) for name, anchor in pointers if anchor not in anchors]
 
 
 @pytest.mark.parametrize("page", ["ARCHITECTURE.md", "docs/development/code.md"])

@@ -2,8 +2,8 @@
 
 Each number gives a fixed scenario with its own mixture of features, such as pre-releases and
 yanked versions, or extras and markers. Features that the standards leave open and tools treat
-differently are not used (see decision 10): exclusions in Requires-Python, overrides of
-requirements with markers, text operators on versions.
+differently are not used (see docs/design.md#preferred-versions): exclusions in Requires-Python,
+overrides of requirements with markers, text operators on versions.
 """
 
 from __future__ import annotations

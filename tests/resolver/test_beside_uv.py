@@ -2,7 +2,7 @@
 
 If both find a solution for one environment, the pins must be the same, except for ties that depend
 on the search order. If only one does, `validity.py` decides which is right. Intended differences
-(decision 10) do not occur in the scenarios, or follow our rule.
+(docs/design.md#preferred-versions) do not occur in the scenarios, or follow our rule.
 
 `DPIP_EXAMPLES=2000` tests more scenarios.
 """

@@ -1,7 +1,7 @@
 """Checks whether a solution of a scenario is valid, with `packaging` and without the solver.
 
-Where the standards leave a choice, the rules are those of decision 10: upper bounds of
-Requires-Python are ignored, and a yanked version needs a `==` from the user.
+Where the standards leave a choice, the rules are those of docs/design.md#preferred-versions: upper
+bounds of Requires-Python are ignored, and a yanked version needs a `==` from the user.
 """
 
 from __future__ import annotations

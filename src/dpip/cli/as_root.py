@@ -1,7 +1,7 @@
 """What a command of root does if the data directory is another user's, as after `sudo -E`.
 
-Root never opens that directory (decision 73). It would leave files that the owner cannot change,
-and the owner's links and records could lead it to write or kill anything.
+Root never opens that directory (docs/design.md#running-as-root). It would leave files that the
+owner cannot change, and the owner's links and records could lead it to write or kill anything.
 
     the command is about the data directory       it runs as the owner: `for_command`
     it makes an environment or a file for root    it gets an empty temporary data directory, or

@@ -5,9 +5,9 @@ archives for a node. `state/` has what cannot be fetched again, `catalog/` the p
 `archives/` the files, which may be in an object store (`bucket.py`). `checks/` finds damage, and
 `backup/` writes and restores backups.
 
-Losing `cache.db` must allow nothing that was refused before (decision 53). So quarantines are a
-part of the state (`quarantine.py`), and so are the pages of pinned and prefetched files
-(`kept_pages.py`). `failures.py` notes what could not be stored.
+Losing `cache.db` must allow nothing that was refused before (docs/design.md#state-and-cache). So
+quarantines are a part of the state (`quarantine.py`), and so are the pages of pinned and prefetched
+files (`kept_pages.py`). `failures.py` notes what could not be stored.
 
 For a team with several servers, `move_to_postgres.py` moves the state into their database, and
 `team_config.py` has their common settings. What else a new server needs is in their bucket:

@@ -1,4 +1,5 @@
 """What all of dpip must read in the same way: names, hashes, versions and requirements.
 
-Each kind of value has one reader here, which checks it where it enters (decision 70).
+Each kind of value has one reader here, which checks it where it enters
+(docs/design.md#values-from-outside).
 """

@@ -10,7 +10,7 @@ read a valid one differently, so each question has its own method:
 | `includes`, for the user's own project | counts | is repaired if possible |
 
 An upper bound of a release usually means "not tested", not "does not work". Respecting it would
-make the solver choose an old release that has none (decision 10).
+make the solver choose an old release that has none (docs/design.md#preferred-versions).
 
 See https://packaging.python.org/en/latest/specifications/core-metadata/#requires-python
 """

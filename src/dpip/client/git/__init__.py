@@ -2,7 +2,7 @@
 
 `dpip prefetch` packs each commit that a project needs into an archive, which the node stores like
 any package file. If the host is down later, dpip unpacks the archive into a local repository, and
-points git at it. Decision 57 in docs/decisions says why.
+points git at it. docs/design.md#git-dependencies says why.
 
 archives.py        makes the archive of a commit, and a repository from such archives
 records.py         small files beside an archive, such as one with the commit that a branch had

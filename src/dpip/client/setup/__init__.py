@@ -6,5 +6,6 @@ A tool that is run without dpip is called *plain*.
 keeps a `record.py`, and `undo.py` takes it back. `setup.py` has the settings of pip, uv and poetry,
 and `shell_files.py` the script that sets uv's environment variables. Each new shell also runs the
 script of `shell_check.py`, which starts a missing node, or notices that dpip was uninstalled
-(decision 60). `inspection.py` tells `dpip doctor` whether each plain tool does use the node.
+(docs/design.md#new-shells). `inspection.py` tells `dpip doctor` whether each plain tool does use
+the node.
 """

@@ -117,10 +117,12 @@ def save_network(home: Path, environ: Mapping[str, str]) -> None:
 
 
 def _as_owner(home: Path, step: Callable[[Path], str]) -> str:
-    """Run a step that opens a home, as the user who owns that home (decision 73).
+    """Run a step that opens a home, as the user who owns that home.
 
     For another user's home, root runs the step in a child process, which can hand back only text.
     So each step returns a string, even if it has no result.
+
+    See docs/design.md#running-as-root.
     """
     if (owner := users.other_owner(home)) is None:
         return step(home)

@@ -11,9 +11,9 @@ Lock files must not name the node, or they would not work on other machines. So:
 - poetry gets the node as a mirror, through a plugin.
 - uv gets the node as a *proxy index*: it fetches from the node, but locks the real index's URLs.
 
-uv can be told of a proxy index in two ways (`UvConfigMethod`, decision 46). Environment variables
-reach only the programs that a shell starts, but an older uv safely ignores them. Keys in `uv.toml`
-reach every uv, but an older uv stops with an error when it reads them.
+uv can be told of a proxy index in two ways (`UvConfigMethod`, docs/design.md#variables-for-uv).
+Environment variables reach only the programs that a shell starts, but an older uv safely ignores
+them. Keys in `uv.toml` reach every uv, but an older uv stops with an error when it reads them.
 
 Two things need care throughout. The current folder may be an untrusted clone, so no program in it
 is run. And `dpip setup` may have run before, so a file is judged by what the user has written:

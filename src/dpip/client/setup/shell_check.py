@@ -2,7 +2,7 @@
 
 After `dpip setup`, pip and uv send their requests to the node, and fail without it. The script has
 to work even after dpip was uninstalled, so it is written for sh. `shell_files.py` has the line that
-runs it (decision 60). There are four cases:
+runs it (docs/design.md#new-shells). There are four cases:
 
     the node runs                          nothing happens, and no Python is started
     the node is missing or suspended       it is started; the shell waits only a few seconds

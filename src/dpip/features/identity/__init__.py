@@ -2,7 +2,7 @@
 
 An *issuer*, such as GitHub Actions or a company's Keycloak, signs an *ID token* with *claims* about
 a CI job or a person. The owner's *trust rules* say which claims get which rights. dpip has no
-users, passwords or groups of its own (decision 69).
+users, passwords or groups of its own (docs/design.md#signing-in).
 
     rules.py      what a trust rule may say, and whom it matches
     commands.py   `dpip private trust`

@@ -3,7 +3,7 @@
 As long as pip runs at all, a cache gains little: pip makes one request after the other, and
 compiles on one core. So where dpip is certain of pip's result, it produces that result itself. This
 is the *fast path*. Where it is not certain, it raises `FallbackToPip`, and pip runs the command.
-That is possible until the last step (decision 42).
+That is possible until the last step (docs/design.md#dpip-or-pip).
 
 `commands.py` makes that choice, and `fast_path.py` takes the steps of the fast path in order:
 

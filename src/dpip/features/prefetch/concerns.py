@@ -3,7 +3,7 @@
 No step raises an error for a single package or line, because the others are still worth fetching.
 
 Do not add doubts that predict what a tool will do. That list can never be finished, and only a
-trial install says that a project installs offline (decision 76).
+trial install says that a project installs offline (docs/design.md#stored-results).
 """
 
 from __future__ import annotations

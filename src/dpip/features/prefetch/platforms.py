@@ -123,7 +123,7 @@ def pythons_of(filenames: Iterable[str]) -> list[str]:
 def coverage(filenames: Iterable[str]) -> list[str]:
     """Return a line for each platform that some files are for, with its versions and Pythons.
 
-    A snapshot records only its files (decision 35), so this is read from their names.
+    A snapshot records only its files (docs/design.md#snapshots), so this is read from their names.
     """
     portable = set()
     by_platform: dict[PlatformTag, list[_PlatformWheel]] = {}

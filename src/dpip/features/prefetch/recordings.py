@@ -2,7 +2,7 @@
 
 A `Recording` belongs to a folder, and is kept in `state.db`. It is a claim about the past, like a
 lock file: `planning/from_recordings.py` looks its files up again whenever it is used. A command may
-have secrets, so only a hash of it is stored (decision 68).
+have secrets, so only a hash of it is stored (docs/design.md#recorded-commands).
 """
 
 from __future__ import annotations

@@ -5,8 +5,8 @@ that is enough. `snapshot.py` writes it as a published index in a CAR file. On t
 `importing.py` verifies and stores it, and `checks.py` says what is in it.
 
 For a machine without dpip, `wheelhouse.py` lays out the same files as a folder. `pythons.py` adds
-Python itself to either (decision 67).
+Python itself to either (docs/design.md#wheelhouses-and-tools).
 
 From then on, the node follows it like any index (`features/published/following/`), and so do the
-members of its team (decision 58). `stored.py` reads snapshots without a node.
+members of its team (docs/design.md#closed-teams). `stored.py` reads snapshots without a node.
 """

@@ -1,6 +1,6 @@
 """Teams: a member asks its team server for rules, pages and files.
 
-The team only adds inputs to what exists (decision 36):
+The team only adds inputs to what exists (docs/design.md#members):
 
 1. `node/access/policy.py` holds a request for packages until `membership.py` has current rules.
 2. `client.py` asks, `server.py` answers, and `protocol.py` ties the two together. Between queries,
@@ -9,7 +9,8 @@ The team only adds inputs to what exists (decision 36):
    them.
 4. `sources.py` fetches the team's names, and copies of public pages and files.
 5. The rules that `issuer.py` builds carry a signed receipt (`receipts.py`). A server that has lost
-   them takes it back from a member, and waits for its owner (`recovery.py`, decision 52).
+   them takes it back from a member, and waits for its owner (`recovery.py`,
+   docs/design.md#restored-servers).
 
 `service.py` puts these into a node, in its two roles: `as_member.py` and `as_server.py`.
 `shared_members.py` is for a team with several servers. `projects.py` checks that a project names

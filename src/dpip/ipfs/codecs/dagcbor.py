@@ -5,7 +5,7 @@ by length and then by bytes, no duplicate keys, no indefinite lengths, no tags e
 NaN or infinity. The decoder rejects all other encodings, and never allocates memory by an
 unverified length.
 
-libipld cannot replace this module: see decision 8.
+libipld cannot replace this module: see docs/design.md#blocks-and-codecs.
 """
 
 from __future__ import annotations

@@ -1,8 +1,10 @@
-"""A node whose home other machines share: it applies what they change (decision 47).
+"""A node whose home other machines share: it applies what they change.
 
 A command tells only the node of its own machine. So in such a home, and only there, the node looks
 at the rules and the settings before it serves packages. For settings that it cannot apply, it ends
 and `run.py` builds it again, in the same process.
+
+See docs/design.md#a-shared-data-directory.
 """
 
 from __future__ import annotations

@@ -14,7 +14,7 @@ becomes a premise of the explanation if there is no solution.
 
 A version has two forms here (see `solver/version_set.py`). Its *number* counts from 1, oldest
 first. A set of `Versions` is an integer with one bit for each: `1 << number` has that one alone.
-Where the standards leave a choice, decision 10 says what is preferred.
+Where the standards leave a choice, docs/design.md#preferred-versions says what is preferred.
 """
 
 from __future__ import annotations

@@ -1,9 +1,9 @@
 """The file that pip takes for one project, given some of the requirements on it.
 
-`candidates.py` has dpip's own preferences (decision 10). These are pip's, and differ: all indexes
-are merged, upper bounds on Python count, and any requirement can allow a pre-release or a yanked
-file (`pip_rules.py`). They hold for pip 23.0 to 26.3. Where those disagree, `PipMayDiffer` is
-raised.
+`candidates.py` has dpip's own preferences (docs/design.md#preferred-versions). These are pip's, and
+differ: all indexes are merged, upper bounds on Python count, and any requirement can allow a
+pre-release or a yanked file (`pip_rules.py`). They hold for pip 23.0 to 26.3. Where those disagree,
+`PipMayDiffer` is raised.
 
 The versions of a project are numbered from 1 for the oldest. A set of versions is an integer in
 which the bit with each version's number is set (`solver/version_set.py`). So `a & b` is the

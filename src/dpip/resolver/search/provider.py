@@ -198,9 +198,9 @@ class CandidateFinder:
         overrides = self.overrides.get(requirement.name)
         if overrides is None:
             return [requirement]
-        # The extras and the marker of the requirement stay (decision 10): overriding `colorama;
-        # os_name == "nt"` must not install it on Linux. If no override applies to this
-        # environment, nothing is left of the requirement; --exclude works that way.
+        # The extras and the marker of the requirement stay (docs/design.md#preferred-versions):
+        # overriding `colorama; os_name == "nt"` must not install it on Linux. If no override
+        # applies to this environment, nothing is left of the requirement; --exclude works that way.
         marker = requirement.marker
         if self.request.keeps_markers and not self.request.universal:
             # It is true here, so this only decides what is written. uv writes that of the override.

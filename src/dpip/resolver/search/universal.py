@@ -93,7 +93,10 @@ class EnvironmentSet:
         self.marker = marker
         lowest, _ = algebra.python_bounds(marker)
         self.oldest = lowest or Cut(Version("0"), after=False)
-        """The oldest Python of the set. A version that admits it admits all (decision 10)."""
+        """The oldest Python of the set. A version that admits it admits all.
+
+        See docs/design.md#universal-resolution.
+        """
         self._active: dict[tuple[str, str], bool] = {}
 
     @property

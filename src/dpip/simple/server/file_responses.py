@@ -13,7 +13,7 @@ states, and each keeps the rule in its own way:
 
 A client whose transfer was broken off keeps the beginning, and may ask for the rest weeks later. If
 that beginning may be wrong, the file has a new *edition*, and with it a new ETag. Only a client
-that names this ETag gets a range (decision 23).
+that names this ETag gets a range (docs/design.md#resuming-a-download).
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""How plain pip and uv come to print why a release is withheld (decision 44).
+"""How plain pip and uv come to print why a release is withheld (docs/design.md#placeholders).
 
 Of a release that is missing from a page, they say only "no matching version". So these two tools
 get a *placeholder* for it: a yanked wheel with a name of its own, which does not exist.

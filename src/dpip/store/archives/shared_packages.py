@@ -1,7 +1,9 @@
-"""The packages of a home that several machines share, as a secondary sees them (decision 47).
+"""The packages of a home that several machines share, as a secondary sees them.
 
 Archives never change, so a secondary reads them where they are. What it downloads stays in its
 local folder. It needs the primary's pages too, and copies their database when its node starts.
+
+See docs/design.md#a-shared-data-directory.
 """
 
 from __future__ import annotations

@@ -4,7 +4,7 @@ A command reads them from the home (`features/guard/policy/in_force.py`), and a 
 its own (`Index.rules_in_force`). What follows from them is a property of the result.
 
 A new shell has to know the answer even after dpip was uninstalled, so `mark_for_shells` keeps it in
-a file, which `client/setup/shell_check.py` reads (decision 60).
+a file, which `client/setup/shell_check.py` reads (docs/design.md#new-shells).
 """
 
 from __future__ import annotations

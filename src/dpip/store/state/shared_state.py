@@ -1,4 +1,4 @@
-"""The rules of a home that several machines share (decision 47).
+"""The rules of a home that several machines share (docs/design.md#a-shared-data-directory).
 
 Only the home's primary opens `state.db`. A secondary has a database of its own, into which it
 copies the primary's rows. What a secondary changes, it also writes to a file in the folder

@@ -9,7 +9,8 @@ restores a backup or runs `dpip node recover`.
 
 Its tables are all made in `schema.py`, and a missing one counts as damage.
 Features have the queries on theirs. The core reads only what says which names and files are private
-and whether there are rules, which must hold without the features too (decision 40).
+and whether there are rules, which must hold without the features too
+(docs/design.md#core-and-features).
 
 It has no write-ahead log. Writes are rare, and so each commit is in the one file, whose loss is
 noticed.

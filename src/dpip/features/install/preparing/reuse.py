@@ -1,4 +1,4 @@
-"""Lets an install reuse the wheels that earlier installs have unpacked (decision 66).
+"""Lets an install reuse the wheels that earlier installs have unpacked.
 
 A *prepared wheel* is an entry of dpip's cache with the files of a wheel, their paths in an
 environment, and its parsed metadata. Installing from it saves downloading and unzipping the wheel.
@@ -8,6 +8,8 @@ The *link mode* says how its files get into the environment: as a "copy", as a c
 `store/archives/` stores the entries. This module decides which link mode works for a destination,
 which entry fits an install (`find`, called by `preparing.py`), and whether there is room for a new
 entry (`new_entry`, called by `trees.py`).
+
+See docs/design.md#prepared-wheels.
 """
 
 from __future__ import annotations

@@ -1,8 +1,10 @@
-"""Plans git dependencies, so that the solver sees only indexes and archives (decision 57).
+"""Plans git dependencies, so that the solver sees only indexes and archives.
 
 `stored/repositories.py` gets the commit of each one. Its project is then read like a local one,
 without running its code. Its build is added to the plan, and its dependencies take its place in a
 request, unless a lock file lists them already.
+
+See docs/design.md#git-dependencies.
 """
 
 from __future__ import annotations

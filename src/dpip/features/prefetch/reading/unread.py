@@ -1,8 +1,8 @@
 """The files of a project that ask for packages, and that dpip does not read.
 
 Their tools have languages of their own, with conditions, plugins or code, so only the tool can say
-what it needs: `dpip prefetch -- COMMAND` (decision 68). This module just recognizes the common
-ones, so that "stored" does not seem to include them.
+what it needs: `dpip prefetch -- COMMAND` (docs/design.md#recorded-commands). This module just
+recognizes the common ones, so that "stored" does not seem to include them.
 """
 
 from __future__ import annotations

@@ -4,5 +4,6 @@
 upstream's, and `comparison.py` compares the two.
 
 A snapshot (`features/snapshots/`) is an index with fewer rights: `snapshot_rules.py` says what it
-may add to a page (decision 54), and `fallback_files.py` what it may answer in the place of a host.
+may add to a page (docs/design.md#snapshots-fill-gaps), and `fallback_files.py` what it may answer
+in the place of a host.
 """

@@ -1,4 +1,4 @@
-"""The state of a team with several servers, in PostgreSQL (decision 59).
+"""The state of a team with several servers, in PostgreSQL (docs/design.md#postgresql).
 
 Every change is a transaction in PostgreSQL, with the same SQL that a single server runs on SQLite.
 One row is locked first, so that changes come one after the other, as they do in SQLite.
@@ -17,7 +17,7 @@ and record how far they are, and the writer waits until all of them have its cha
 
 A number shows neither that a database is whole nor that it is the latest. So nothing is fetched
 from one that is still being restored, a server compares all its rows now and then, and the bucket
-records how far the database had come (decision 62).
+records how far the database had come (docs/design.md#restored-databases).
 
     connections.py         psycopg, with time limits and without the password in errors
     schema.py              the tables and triggers, made from the migrations of SQLite

@@ -5,9 +5,9 @@ leaves a *marker* in the bucket, which a restore of the database does not touch.
 marker says how far the database had come, and its content is a `StateSummary`: all private names.
 A database that has the change in that name is not behind, and nobody reads the content.
 
-Otherwise the summary is merged into the database, as a member's receipt would be (decision 52):
-the names stay private, the loss is listed, and the team waits for `dpip team resume`. A server's
-own copy is merged in the same way, which needs no bucket.
+Otherwise the summary is merged into the database, as a member's receipt would be
+(docs/design.md#restored-servers): the names stay private, the loss is listed, and the team waits
+for `dpip team resume`. A server's own copy is merged in the same way, which needs no bucket.
 
 A bucket has no locks, and a slow request may arrive after a later one. So no marker is ever
 overwritten by another. A writer adds its own, and only then deletes those which the database has
