@@ -39,6 +39,7 @@ from dpip.features.published.following.layer import (
 from dpip.features.published.service import PublishedService
 from dpip.features.team.as_member import TeamSource, choose_team
 from dpip.features.team.service import TeamService
+from dpip.features.watch.service import WatchService
 from dpip.features.web.service import WebService
 from dpip.node.access.public_services import OwnerChoices
 from dpip.node.core import NodeCore
@@ -185,6 +186,7 @@ def _server_extensions(core: NodeCore, features: Features) -> ServerExtensions:
     identity = features.identity
     web = features.web
     sync = NodeSync(core, published.followed, guard.guard)
+    watch = WatchService(core, guard.guard)
 
     def owner_choices() -> OwnerChoices:
         return OwnerChoices(
@@ -213,6 +215,7 @@ def _server_extensions(core: NodeCore, features: Features) -> ServerExtensions:
             *identity.admin_handlers,
             *published.admin_handlers,
             *sync.admin_handlers,
+            *watch.admin_handlers,
         ],
         live_settings={("followed_indexes",): published.follow, **peers.live_settings},
         explainers=[guard, published.followed, features.mirror, team, peers],

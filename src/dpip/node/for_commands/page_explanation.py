@@ -53,6 +53,8 @@ class PageExplanation(NamedTuple):
     remark: str = ""
     """Why there is no page, or what the explanation cannot know."""
     has_page: bool = True
+    is_current: bool = False
+    """Whether the index has answered, and all steps are known."""
 
 
 async def explain_page(
@@ -77,6 +79,7 @@ async def explain_page(
     except DpipError as error:
         return PageExplanation(source, {}, error.message, has_page=False)
     of_layers = await _steps_of_layers(core, page)
+    is_current = of_layers is not None and not page.is_stale
     remarks = []
     if page.is_outage:
         remarks.append("it cannot be reached, so only what is stored is used")
@@ -95,7 +98,7 @@ async def explain_page(
             files[NO_KEY, dropped.filename] = _dropped_outcome(dropped)
         else:
             remarks.append(f"it has left out a file of version {dropped.version!a}: invalid hash")
-    return PageExplanation(source, files, "; ".join(remarks))
+    return PageExplanation(source, files, "; ".join(remarks), is_current=is_current)
 
 
 def _dropped_outcome(dropped: DroppedFile) -> FileOutcome:

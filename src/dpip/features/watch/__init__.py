@@ -1,0 +1,5 @@
+"""`dpip peers events -r FILE`: what has happened to the releases in a lock file.
+
+`locks.py` reads the files, and `service.py` has the node look at each project as for an install, so
+its rules, routes and team count. `findings.py` says what a page means for a locked release.
+"""

@@ -1,0 +1,155 @@
+"""`dpip peers events`: the node's latest changes, or with `-r` those of a lock file's packages."""
+
+from __future__ import annotations
+
+import sys
+import time
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from dpip import settings
+from dpip.base.errors import DpipError, UsageError
+from dpip.base.files.cache_directory import state as file_state
+from dpip.base.units import counted
+from dpip.cli.arguments import add_json
+from dpip.cli.output import print_result
+from dpip.cli.streams import print_summary
+from dpip.cli.text import printable
+from dpip.client.node import users
+from dpip.features.peers.commands import print_events
+from dpip.features.team.status import ensure_current
+from dpip.features.watch.answers import CHECK_LOCKED, RULES_VERSION
+from dpip.features.watch.findings import describe
+from dpip.features.watch.locks import read_releases
+from dpip.ipc.admin import Admin
+from dpip.projects.files import ProjectFiles
+
+if TYPE_CHECKING:
+    import argparse
+    from collections.abc import Iterable, Sequence
+
+    from dpip.features.watch.answers import Finding, LockedRelease
+    from dpip.settings import Settings
+
+GONE_BAD, UNCHECKED = 1, 9
+"""Exit codes."""
+BATCH = 32
+"""Releases in one request to the node, which must answer within a minute."""
+POLL = 2.0
+"""Seconds between looks at the files and at the version of the node's rules."""
+INTERVAL = 60.0
+"""Seconds between looks at the pages. The node asks their index only for those that are stale."""
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    """Declare the options."""
+    parser.add_argument(
+        "-r",
+        "--requirement",
+        action="append",
+        default=[],
+        type=Path,
+        metavar="FILE",
+        help="Report new releases, yanks and blocks of what this lock or requirements file pins",
+    )
+    parser.add_argument("--follow", action="store_true", help="Print new changes until Ctrl-C")
+    parser.add_argument(
+        "-n", type=int, default=20, metavar="N", help="Number of changes to show (default: 20)"
+    )
+    add_json(parser)
+
+
+def run(args: argparse.Namespace) -> int:
+    """Print the changes; returns the exit code."""
+    config = settings.load()
+    if not args.requirement:
+        print_events(config, args)
+        return 0
+    watched = _WatchedFiles(args.requirement, config)
+    with users.unregistering(config.home):
+        if args.follow:
+            _follow(watched, config, as_json=args.json)
+        findings = _check(Admin(config.home, ensure_current(config)), watched.releases)
+    _print(findings, as_json=args.json)
+    if not (findings or args.json):
+        print_summary(f"Nothing has happened to {counted(len(watched.releases), 'locked release')}")
+    kinds = {found["kind"] for found in findings} - {"released"}
+    return GONE_BAD if kinds - {"unchecked"} else UNCHECKED if kinds else 0
+
+
+class _WatchedFiles:
+    """The releases in some files. Raises UsageError."""
+
+    def __init__(self, paths: Sequence[Path], config: Settings) -> None:
+        self._paths = paths
+        self._config = config
+        self._states: dict[Path, object] = {}
+        self.releases = self._read()
+
+    def reread(self) -> bool:
+        """Return whether a file has changed. An invalid one, as during a merge, changes nothing."""
+        states: dict[Path, object] = {path: file_state(str(path)) for path in self._states}
+        if states == self._states:
+            return False
+        self._states = states
+        try:
+            self.releases = self._read()
+        except UsageError as error:
+            sys.stderr.write(f"warning: {error.message}; its earlier contents are watched\n")
+        return True
+
+    def _read(self) -> list[LockedRelease]:
+        files = ProjectFiles()
+        states: dict[Path, object] = {path: file_state(str(path)) for path in self._paths}
+        releases = [x for path in self._paths for x in read_releases(path, files, self._config)]
+        self._states = {path: file_state(str(path)) for path in files.texts} | states
+        return sorted(set(releases))
+
+
+def _check(admin: Admin, releases: Sequence[LockedRelease]) -> list[Finding]:
+    batches = (releases[start : start + BATCH] for start in range(0, len(releases), BATCH))
+    findings = (found for batch in batches for found in admin.post(CHECK_LOCKED, releases=batch))
+    # Several files may lock the same release.
+    return list({describe(found): found for found in findings}.values())
+
+
+def _follow(watched: _WatchedFiles, config: Settings, *, as_json: bool) -> None:
+    """Print each finding when it appears, until the user ends the command."""
+    admin: Admin | None = Admin(config.home, ensure_current(config))
+    known: dict[tuple[str, ...], Finding] = {}
+    version, due, failure = "", 0.0, ""
+    while True:
+        try:
+            admin = admin or Admin(config.home, ensure_current(config))
+            before, version = version, admin.get(RULES_VERSION)
+            if watched.reread() or version != before or time.monotonic() >= due:
+                known = _report_new(known, _check(admin, watched.releases), as_json=as_json)
+                due, failure = time.monotonic() + INTERVAL, ""
+        except DpipError as error:
+            if error.message != failure:
+                sys.stderr.write(f"warning: {error.message}; dpip keeps trying\n")
+            admin, due, failure = None, 0.0, error.message
+        _pause()
+
+
+def _pause() -> None:
+    time.sleep(POLL)
+
+
+def _report_new(
+    known: dict[tuple[str, ...], Finding], findings: Iterable[Finding], *, as_json: bool
+) -> dict[tuple[str, ...], Finding]:
+    """Print the findings that are not `known`, and return those that are from now on."""
+    now: dict[tuple[str, ...], Finding] = {
+        (x["kind"], x["name"], x["version"], x["locked"]): x for x in findings
+    }
+    _print((found for key, found in now.items() if key not in known), as_json=as_json)
+    # An outage does not end what was reported, or that would be reported again afterwards.
+    unchecked = {found["name"] for found in now.values() if found["kind"] == "unchecked"}
+    return {key: found for key, found in known.items() if found["name"] in unchecked} | now
+
+
+def _print(findings: Iterable[Finding], *, as_json: bool) -> None:
+    for found in findings:
+        print_result(found, printable(describe(found)), as_json=as_json)
+    sys.stdout.flush()
