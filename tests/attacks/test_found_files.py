@@ -212,7 +212,7 @@ def test_a_clone_gets_no_password_by_using_the_name_of_the_users_index(
     monkeypatch.setenv("UV_INDEX_ACME_PASSWORD", "s3cret")
     project = '[project]\nname = "app"\nversion = "1"\ndependencies = ["lamp"]\n'
     write("pyproject.toml", f'{project}[[tool.uv.index]]\nname = "Acme"\nurl = "{stranger.url}"')
-    resolve("--no-build pyproject.toml")
+    resolve("--no-build --no-config pyproject.toml")
     assert stranger.requests
     assert not any("authorization" in map(str.lower, each.headers) for each in stranger.requests)
 

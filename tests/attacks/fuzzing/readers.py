@@ -51,6 +51,7 @@ from dpip.installer import hostile_wheels, wheel_install
 from dpip.projects.files import ProjectFiles
 from dpip.projects.reader import ProjectReader, to_request
 from dpip.resolver.fetch import page_parser
+from dpip.resolver.locking import add_pylock
 from dpip.resolver.markers.environment import current_target
 from dpip.resolver.metadata import local_archives, records
 from dpip.resolver.metadata import sdist as sdists
@@ -199,6 +200,8 @@ def resolve_inputs(project: Path, filename: str) -> None:
         reader.add_requirements_file(str(path))
     elif filename.endswith(".py"):
         reader.add_script(str(path))
+    elif filename == "pylock.toml":
+        add_pylock(str(path), reader.files.text(path), reader.inputs, {}, constraints=False)
     elif filename == "setup.cfg":
         reader.add_project(str(path), None, may_build=False)
     elif (project / "pyproject.toml").exists():
