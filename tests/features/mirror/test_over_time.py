@@ -52,6 +52,11 @@ def test_a_release_that_drops_out_stays_for_a_month(index: FixtureIndex, tmp_pat
     sync(tmp_path, index)
     index.add("lamp", wheel("lamp", "2.0"))
     assert sync(tmp_path, index)[0].changes == ["lamp: added 2.0"]
+    # A cache in front of the index sends its earlier page once more.
+    index.switches.serial, newest = 999, index.projects["lamp"].pop()
+    assert not sync(tmp_path, index)[1].complete
+    index.switches.serial = 1001
+    index.add("lamp", newest)
     with days_later(29):
         index.add("lamp", wheel("lamp", "3.0"))
         sync(tmp_path, index)
@@ -96,6 +101,9 @@ def test_a_release_comes_with_its_dependencies_or_not_at_all(
     index.add("lamp", wheel("lamp", "3.0"))
     sync(tmp_path, index)
     assert listed(tmp_path, "wick") == ["1.0"]
+    mirror.write(tmp_path, {**mirror.read(tmp_path).table, "sdists": False})
+    sync(tmp_path, index)
+    assert listed(tmp_path, "wick") == ["1.0"]
     with days_later(31):
         sync(tmp_path, index)
         assert (listed(tmp_path), listed(tmp_path, "wick")) == (["3.0"], [])
@@ -121,7 +129,10 @@ def test_what_only_another_platform_needs_is_mirrored_or_named(
     mirror.write(tmp_path, {"allow": ["desk"], "with-dependencies": True, "platforms": ["linux"]})
     assert sync(tmp_path, index)[1].complete
     assert (listed(tmp_path, "colors"), listed(tmp_path, "registry")) == (["1.0"], [])
-    assert "will lack registry; to mirror those, add windows" in capsys.readouterr().err
+    assert (
+        'lack registry; to mirror those, set `platforms = ["linux", "windows"]`'
+        in capsys.readouterr().err
+    )
 
 
 def test_a_file_is_split_only_when_its_complete_copy_goes(

@@ -130,6 +130,16 @@ def test_an_index_ends_after_a_question(home: Path, kubo: scratch.Kubo, by_key: 
         assert not rpc.is_pinned(CID.parse(head["root"].removeprefix("/ipfs/")))
 
 
+def test_the_pins_in_kubo_outlast_the_key_that_names_them(home: Path, kubo: scratch.Kubo) -> None:
+    sync(home)
+    with KuboClient(kubo.api) as rpc:
+        before = rpc.pins()
+        run(home, "ipfs", "key", "rm", "self")
+        after = rpc.pins()
+    assert after.keys() == before.keys()
+    assert not {name for name in before.values() if name} & set(after.values())
+
+
 def test_a_record_from_a_peer_stops_an_incomplete_mirror_from_publishing(
     home: Path,
 ) -> None:

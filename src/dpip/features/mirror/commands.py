@@ -177,7 +177,7 @@ def _init(config: Settings, args: argparse.Namespace) -> int:
         setting_conflicts.check(config.home, "index_url", args.index_url)
     configured = mirror.parse(config.home, given)
     _refuse_other_indexes(configured, config)
-    if (args.allow or args.requirements) and _serves_installs(Home(config.home)):
+    if _serves_installs(Home(config.home)):
         require_consent(
             args,
             f"{config.home} serves your installs. As a mirror, it refuses all packages that its"

@@ -57,7 +57,7 @@ if TYPE_CHECKING:
     """The name, the SHA-256 and the upload time of each file of a project."""
 
 
-class Dependencies(NamedTuple):
+class FoundClosure(NamedTuple):
     """What `find_closure` has found."""
 
     closure: Closure
@@ -73,7 +73,7 @@ def find_closure(
     installs: Sequence[Inputs] = (),
     *,
     withheld: Callable[[str, Files], Collection[str]],
-) -> Dependencies:
+) -> FoundClosure:
     """Return the dependencies of a mirror, by upstream's present pages.
 
     It resolves on the upstream of a home, with a cache in the home, which may take minutes.
@@ -107,24 +107,25 @@ def find_closure(
 
 def _find(
     engine: Resolver, config: MirrorConfig, installs: Sequence[Inputs], routes: Routes
-) -> Dependencies:
+) -> FoundClosure:
     pythons, platforms = config.filters.pythons, config.filters.platforms
     pins, problems = _resolve(engine, config, installs, routes, [*_targets(pythons, platforms)])
     chosen: dict[str, set[str]] = {}
     for pin in pins:
         chosen.setdefault(pin.name, set()).add(pin.file.filename)
-    needed_here, elsewhere = set(chosen), {}
+    needed_here = {(pin.name, pin.version) for pin in pins}
+    elsewhere: dict[str, str] = {}
     for platform in (name for name in PLATFORM_FAMILIES if name not in (platforms or ())):
         targets = [*_targets(pythons, [platform])]
         # Where a project has no solution, no tool locks anything for it.
         for pin in _resolve(engine, config, installs, routes, targets, with_builds=False)[0]:
-            if pin.name in needed_here:
+            if (pin.name, pin.version) in needed_here:
                 continue
             if pin.file.filename.endswith("-none-any.whl"):
                 chosen.setdefault(pin.name, set()).add(pin.file.filename)
             else:
                 elsewhere.setdefault(pin.name, platform)
-    return Dependencies(
+    return FoundClosure(
         {name: frozenset(files) for name, files in chosen.items()},
         problems,
         {name: platform for name, platform in elsewhere.items() if name not in chosen},

@@ -34,18 +34,18 @@ def staying(before: Mapping[str, float], left: Iterable[str], now: float, keep: 
     return {name: at for name, at in since.items() if now - at < keep}
 
 
-def on_page(catalog: Catalog, scope: MirrorScope, page: Project, now: float) -> Since:
+def on_page(catalog: Catalog, scope: MirrorScope, page: Project, now: float) -> set[str]:
     """Return the files that stay on a new page although the rules exclude them. Blocks."""
     if (filters := scope.config.filters).latest is None:
-        return {}  # No other rule changes its answer with the page.
+        return set()  # No other rule changes its answer with the page.
     before = _read(catalog, _OF_PAGE + page.name)
     stored = catalog.project(page.name)
     was_allowed = {file.filename for file in scope.filter_page(stored)[0].files} if stored else ()
     pushed_out = scope.filter_page(page)[1].keys() - replace(filters, latest=None).excludes(page)
-    left = (name for name in pushed_out if name in was_allowed or name in before)
-    return _saved(
-        catalog, _OF_PAGE + page.name, before, staying(before, left, now, scope.config.keep)
-    )
+    # No mark ends early: this page may be a stale one, which is not going to be stored.
+    since = before | {name: now for name in pushed_out if name in was_allowed}
+    kept = staying(since, since, now, scope.config.keep)
+    return _saved(catalog, _OF_PAGE + page.name, before, kept).keys() & pushed_out
 
 
 def expired_pages(catalog: Catalog, keep: float, now: float) -> Iterator[str]:
@@ -56,15 +56,25 @@ def expired_pages(catalog: Catalog, keep: float, now: float) -> Iterator[str]:
 
 
 def with_leavers(
-    catalog: Catalog, before: Closure, closure: Closure, now: float, keep: float
+    catalog: Catalog,
+    before: Closure,
+    closure: Closure,
+    now: float,
+    keep: float,
+    *,
+    is_by_owner: bool,
 ) -> Closure:
-    """Return a new closure with those files of the one `before` that stay. Blocks."""
+    """Return a new closure with those files of the one `before` that stay. Blocks.
+
+    If the change `is_by_owner`, only those stay that had left before.
+    """
     left = (
         f"{name}/{file}"
         for name, files in before.items()
         for file in files - closure.get(name, set())
     )
     since = _read(catalog, _OF_CLOSURE)
+    left = (entry for entry in left if entry in since or not is_by_owner)
     whole = dict(closure)
     for entry in _saved(catalog, _OF_CLOSURE, since, staying(since, left, now, keep)):
         name, _, file = entry.partition("/")

@@ -26,6 +26,7 @@ from dpip.features.mirror.answers import SYNC, WITHHELD_FILES
 from dpip.features.mirror.dependency_closure import find_closure
 from dpip.features.mirror.required import MirrorInputs, read_inputs
 from dpip.features.mirror.rules.config import is_pattern, parse_config, requirements_files
+from dpip.features.mirror.rules.filters import PLATFORM_FAMILIES
 from dpip.features.mirror.rules.scope import (
     MirrorScope,
     decode_closure,
@@ -41,7 +42,7 @@ from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store.databases import Databases
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Iterator, Mapping
+    from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
     from pathlib import Path
 
     from dpip.features.mirror.dependency_closure import Files
@@ -249,6 +250,8 @@ def sync(
         problems, notes = _store_closure(settings, node, configured, databases.catalog)
         done = _sync_in_node(node, limits, progress)
         sys.stderr.writelines(f"note: {note}\n" for note in notes)
+        # With `recheck`, a restored mirror may not have asked about any project.
+        has_asked_all = not (done.problems or limits.recheck)
         problems += _without_usable_release(node, configured.selection, databases.catalog)
         done.problems += problems
         last_sync = [scope_of(configured, databases.catalog).fingerprint, done.problems]
@@ -257,8 +260,9 @@ def sync(
     # Read again: `dpip index remove` may have ended the index during the sync.
     if key := read(settings.home).selection.publish:
         try:
-            # With `recheck`, a restored mirror may not have asked about any project.
-            publish_mirror(settings, key, is_up_to_date=covered.complete and not limits.recheck)
+            # A project without a solution holds up no other.
+            is_up_to_date = has_asked_all and replace(covered, problems=[]).complete
+            publish_mirror(settings, key, is_up_to_date=is_up_to_date)
         except KuboUnavailable as error:
             done.problems.append(error.message)
         except DpipError as error:
@@ -336,18 +340,20 @@ def _store_closure(
     except DpipError as error:
         return [f"dependencies: {error.message}"], []
     before, rules = scope_of(configured, catalog).closure, _fingerprint(configured, {})
-    # What the owner's own change has dropped goes at once.
-    keep = configured.selection.keep if catalog.get_mark(CLOSURE_RULES) == rules else 0.0
-    keep = math.inf if problems else keep
-    closure = leaving.with_leavers(catalog, before, closure, time.time(), keep)
+    keep = math.inf if problems else configured.selection.keep
+    is_by_owner = not problems and catalog.get_mark(CLOSURE_RULES) != rules
+    closure = leaving.with_leavers(
+        catalog, before, closure, time.time(), keep, is_by_owner=is_by_owner
+    )
     catalog.set_mark(CLOSURE, encode_closure(closure))
     catalog.set_mark(CLOSURE_RULES, rules).result()
-    return problems, [_about_other_platforms(elsewhere)] if elsewhere else []
+    platforms = configured.selection.filters.platforms
+    return problems, [_about_other_platforms(elsewhere, platforms)] if elsewhere else []
 
 
-def _about_other_platforms(elsewhere: Mapping[str, str]) -> str:
-    names, platforms = ", ".join(sorted(elsewhere)), ", ".join(sorted({*elsewhere.values()}))
+def _about_other_platforms(elsewhere: Mapping[str, str], platforms: Sequence[str] | None) -> str:
+    wanted = [*dict.fromkeys([*(platforms or PLATFORM_FAMILIES), *sorted(elsewhere.values())])]
     return (
-        f"uv and poetry lock for all platforms, and will lack {names}; to mirror those, add"
-        f" {platforms} to `platforms` in mirror.toml"
+        f"uv and poetry lock for all platforms, and will lack {', '.join(sorted(elsewhere))}; to"
+        f" mirror those, set `platforms = {json.dumps(wanted)}` in mirror.toml"
     )

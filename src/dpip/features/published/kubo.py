@@ -125,6 +125,16 @@ def fetch_own_record(settings: Settings, name: str) -> None:
             _store_newer_records(settings, _engine(settings, kubo, MemoryBlockstore()), name)
 
 
+def release_all(settings: Settings) -> None:
+    """Take back all pins, before the key that names them is deleted. Raises KuboUnavailable."""
+    if settings.kubo:
+        with contextlib.closing(client(settings)) as kubo, FileLock(Home(settings.home).kubo_lock):
+            try:
+                _engine(settings, kubo, MemoryBlockstore()).sync(Holdings())
+            except IpfsError as error:
+                raise KuboUnavailable(f"cannot release the pins of this key: {error}") from None
+
+
 def _store_newer_records(settings: Settings, engine: KuboEngine, name: str) -> None:
     for raw in engine.records_of(name):
         with contextlib.suppress(InvalidRecord):

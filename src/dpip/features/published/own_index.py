@@ -102,9 +102,10 @@ def publish(
     name, records, now = key.name.encode("k"), ipfs_content.records(settings), clock()
 
     kubo.fetch_own_record(settings, name)
-    newer = newer_record(settings, name)
 
     def check(root: CID) -> None:
+        # At the last moment: a peer may bring that record while the projects are written.
+        newer = newer_record(settings, name)
         if newer is not None and newer.value != f"/ipfs/{root}" and not replaces_newer:
             raise IndexBehind(f"nothing is published: {describe_behind(name)}")
 
@@ -131,7 +132,7 @@ def publish(
             if for_strangers:
                 _require_listed(publisher, exits)
 
-        keeps_head = only_changed and newer is None
+        keeps_head = only_changed and newer_record(settings, name) is None
         head = publisher.publish(changes(), now, above=known, only_changed=keeps_head, check=check)
         # Neither the new root nor the old one may be without this pin while a record names it.
         if is_unlisted := publisher.unlisted_project() is not None:

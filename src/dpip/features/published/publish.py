@@ -357,7 +357,8 @@ def _published_files(
                 stored = catalog.metadata(to_record(project.name, file))
                 metadata = _metadata(file, archive, stored, archives)
             cid = archives.standard_cid(archive)
-            path = DigestPath.of(file.url)
+            # Other indexes, such as TestPyPI, have URLs of the same form.
+            path = None if exits.is_unlisted(archive.sha256) else DigestPath.of(file.url)
             blake2b = path.blake2b if path else split_claim(file.url)[1]
             size = tsize(archives, archive, cid)
             files[file.filename] = PublishedFile(cid, size, metadata, blake2b)

@@ -140,14 +140,17 @@ class KuboEngine:
         has = {cid.to_v1() for cid in pinned}
         for root in pins:
             if root not in has:
-                yield partial(self._pin, root, names.get(root))
+                yield partial(self._pin, root, names.get(root), has)
+        # A name must not lead to an index of which the daemon has only a part.
+        lacking = {name for root, name in names.items() if root in pins and root not in has}
         for name, roots in wanted.indexes.items():
             yield partial(self._hold, name, roots, held)
-            if name not in wanted.ahead:
+            if name not in wanted.ahead and name not in lacking:
                 yield partial(self._mount, name, roots[0])
         yield partial(self._send_parts, wanted.parts)
         for name, record in wanted.own_records.items():
-            yield partial(self._put_own_record, name, record)
+            if name not in lacking:
+                yield partial(self._put_own_record, name, record)
         for name, record in wanted.other_records.items():
             yield partial(self._put_other_record, name, record)
         yield from self._releases(wanted, pinned, held)
@@ -172,16 +175,17 @@ class KuboEngine:
             if pin_name == self._pin_name and cid not in needed:
                 yield partial(self._unpin, cid, is_mounted=cid in wanted.linked, parts=wanted.parts)
 
-    def _pin(self, root: CID, index: str | None) -> None:
-        """Pin a DAG. Send nothing, or only the changes of an index, if that is enough."""
+    def _pin(self, root: CID, index: str | None, pinned: set[CID]) -> None:
+        """Pin a DAG, and add it to `pinned`. Of an index, the changes may be enough to send."""
         base = self._kubo.files_cid(f"{MFS_ROOT}/{index}") if index else None
-        with contextlib.suppress(NotFound, RpcError):
+        try:
             if base is not None:
                 self._send(root, lambda: difference(self._store, root, base))
             self._kubo.pin_add(root, self._pin_name)
-            return
-        self._send(root, lambda: walk(self._store, root))
-        self._kubo.pin_add(root, self._pin_name)
+        except (NotFound, RpcError):
+            self._send(root, lambda: walk(self._store, root))
+            self._kubo.pin_add(root, self._pin_name)
+        pinned.add(root)
 
     def _unpin(self, root: CID, *, is_mounted: bool, parts: Iterable[CID]) -> None:
         """Remove a pin. Blocks that MFS would keep are deleted, unless pinned or among `parts`."""

@@ -9,7 +9,7 @@ from tests.cache.homes import Mirror
 from tests.features.mirror.follower import Follower
 
 from dpip.base.errors import DiskFull
-from dpip.features.mirror.sync.due import DISTRUST_AFTER
+from dpip.features.mirror.sync.due import DISTRUST_AFTER, MAX_OLDER_ANSWERS
 from dpip.features.mirror.sync.queue import coverage
 from dpip.simple.model import Project
 from dpip.simple.repository import ProjectNotFound, UpstreamInvalid, UpstreamUnavailable
@@ -42,6 +42,19 @@ def test_a_serial_that_never_changes_hides_no_release(follower: Follower, names:
         for name in names:
             follower.release(name, version, 10**9)
         assert follower.sync().files == len(names)
+
+
+def test_a_serial_that_was_too_high_does_not_stop_a_project_for_good(follower: Follower) -> None:
+    follower.release("a", "1.0", 1)
+    follower.release("b", "1.0", 10**6)
+    follower.sync()
+    follower.release("b", "2.0", 2)
+    follower.mirror.clock.time += DISTRUST_AFTER
+    for _ in range(MAX_OLDER_ANSWERS):
+        assert follower.sync().files == 0
+        follower.mirror.clock.time += 3600
+    assert follower.sync().files == 1
+    assert coverage(follower.mirror.catalog).complete
 
 
 def test_a_release_that_the_list_has_missed_comes_within_a_week(follower: Follower) -> None:

@@ -25,6 +25,8 @@ if TYPE_CHECKING:
 MAX_RETRY_DELAY = 3600.0
 MIN_CONFIRMATIONS = 3
 """Number of identical responses before a contradictory one is accepted."""
+MAX_OLDER_ANSWERS = 12
+"""These take over an hour, which no cache explains. Then the stored serial is the wrong one."""
 DISTRUST_AFTER = 7 * 86400.0
 """Seconds after which a page is requested although its serial has not changed."""
 MAX_DISTRUSTED = 1000
@@ -128,7 +130,9 @@ def judge_page(
     before: PageSummary | None, answer: PageSummary, target: int | None, failures: int
 ) -> PageDecision:
     """Compare a page with the stored one and with the serial in the project list."""
-    if before is not None and _is_older(before.serial, answer.serial):
+    is_older = before is not None and _is_older(before.serial, answer.serial)
+    is_doubtful = failures < MAX_OLDER_ANSWERS or answer.empty or _is_older(target, answer.serial)
+    if is_older and is_doubtful:
         return PageDecision(accept=False, problem="upstream's page is older than the stored one")
     blank = answer.empty and before is not None and not before.empty
     if blank and answer.serial is None and failures + 1 < MIN_CONFIRMATIONS:

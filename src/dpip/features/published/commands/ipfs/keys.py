@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 from dpip.base.errors import UsageError
 from dpip.base.files import output
 from dpip.cli.questions import add_yes
-from dpip.features.published import ipfs_content
+from dpip.features.published import ipfs_content, kubo
 from dpip.features.published.commands.ending import end_if_published
 from dpip.features.published.commands.ipfs.output import (
     action,
@@ -20,7 +20,7 @@ from dpip.features.published.commands.ipfs.output import (
 )
 from dpip.home import Home
 from dpip.ipfs.errors import InvalidKey
-from dpip.ipfs.ipns import PrivateKey
+from dpip.ipfs.ipns import SELF, PrivateKey
 
 if TYPE_CHECKING:
     import argparse
@@ -96,5 +96,9 @@ def remove(args: argparse.Namespace) -> None:
     """Delete a key, and end the index that it signs."""
     with contextlib.suppress(InvalidKey):  # A damaged key signs nothing.
         end_if_published(home_settings(), _keys().get(args.name).name.encode("k"), args)
+        if args.name == SELF:
+            kubo.release_all(home_settings())
     _keys().remove(args.name)
+    if args.name == SELF:
+        kubo.update_daemon(home_settings(), "the key is deleted")
     print_value(args, {"Name": args.name}, args.name)
