@@ -233,7 +233,12 @@ def test_a_file_without_url_is_skipped(
         )
 
     monkeypatch.setattr(index, "page", lying)
-    assert resolve(index, tmp_path, "app", "-o", str(tmp_path / "out.txt")) == 0
+    output = "-o", str(tmp_path / "out.txt")
+    if url == "http:///x":
+        # That is a path on the index's host, and a dead link leads to no older release.
+        assert resolve(index, tmp_path, "app", *output) == 1
+        output = "lib!=3.0", *output
+    assert resolve(index, tmp_path, "app", *output) == 0
     assert "lib==2.0" in (tmp_path / "out.txt").read_text()
 
 
