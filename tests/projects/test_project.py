@@ -6,6 +6,7 @@ import pytest
 from tests.features.prefetch.reading.first_step import doubts, problems, read
 
 from dpip import projects, settings
+from dpip.base.errors import UsageError
 from dpip.base.files import toml
 from dpip.features.mirror import mirror
 from dpip.projects import conda
@@ -129,6 +130,34 @@ def test_a_resolution_gets_the_index_in_pdm_toml(key, beside):
     write({"pyproject.toml": HEAD, "pdm.toml": f"{key} = {ACME}", **beside})
     found = projects.read(Path("pyproject.toml")).for_other_tools()
     assert [each.indexes.urls for each in found] == [(ACME.strip("'"),)]
+
+
+def test_the_python_of_pdm_marks_its_project():
+    write({"pyproject.toml": HEAD, ".pdm-python": "/usr/bin/python3"})
+    environ = {"PDM_PYPI_URL": ACME.strip("'")}
+    assert projects.read(Path("pyproject.toml"), environ=environ).indexes.urls == (ACME.strip("'"),)
+
+
+@pytest.mark.parametrize("in_file", [False, True])
+@pytest.mark.parametrize(
+    ("url", "counts"), [(ACME.strip("'"), True), ("http://127.0.0.1:4747/dpip/simple/", False)]
+)
+def test_the_mirror_of_poetry_replaces_pypi(url, counts, in_file):
+    own = f"plugins.pypi_mirror.url = '{url}'" if in_file else ""
+    write({"pyproject.toml": HEAD + "[tool.poetry]", "poetry.toml": own})
+    environ = {} if in_file else {"POETRY_PYPI_MIRROR_URL": url}
+    [index] = projects.read(Path("pyproject.toml"), environ=environ).indexes.asked
+    assert (index.url, index.is_default) == (url if counts else "", True)
+
+
+def test_indexes_of_two_tools_need_a_lock_file():
+    tables = f"[[tool.uv.index]]\nurl = {ACME}\n[[tool.pdm.source]]\nname = 'a'\nurl = {ACME}"
+    write({"pyproject.toml": HEAD + tables})
+    assert "indexes for uv and pdm" in problems(read([Path()], ["3.12"])[0].needs)[0]
+    with pytest.raises(UsageError, match="indexes for uv and pdm"):
+        mirror.parse(Path.cwd(), {"requirements": ["pyproject.toml"]})
+    write({"uv.lock": ""})
+    assert projects.read(Path("pyproject.toml")).indexes.strategy == "first-index"
 
 
 @pytest.mark.parametrize(("host", "gets_it"), [("acme.example", True), ("stranger.example", False)])

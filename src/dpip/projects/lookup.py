@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 from typing import TYPE_CHECKING
 
+from dpip.base.errors import UsageError
 from dpip.projects.pdm import PDM_PROJECTS
 from dpip.projects.pip import PIP_PROJECTS
 from dpip.projects.pipenv import PIPENV_PROJECTS
@@ -62,6 +63,19 @@ def project_tool(path: Path) -> ProjectTool:
     is_package = "build-system" in document or path.with_name("setup.py").exists()
     # Only the project's own files decide. Many who install a package with pip have uv too.
     return PIP_PROJECTS if is_package and not _has_files_of_uv(folder) else UV_PROJECTS
+
+
+def check_tool_is_certain(path: Path) -> None:
+    """Raise UsageError if a project has indexes of several tools, and no lock file tells whose."""
+    folder, document = path.parent, read_toml(path)
+    if any(os.path.lexists(folder / each.tool.lock_name) for each in WITH_PYPROJECT):
+        return
+    tools = [each.tool.name for each in WITH_PYPROJECT if each.has_indexes_in(folder, document)]
+    if len(tools) > 1:
+        raise UsageError(
+            f"{path} has indexes for {' and '.join(tools)}, and no lock file shows which count;"
+            f" lock it with your tool, as with `{tools[0]} lock`, or remove the other indexes"
+        )
 
 
 def tool_of(path: Path) -> Tool:

@@ -57,7 +57,8 @@ class _Pdm(ProjectTool):
     def is_configured_in(self, folder: Path, pyproject: Table) -> bool:
         # These two tables belong to the build backend, which a project of any tool may have.
         has_settings = table(pyproject, "tool", "pdm").keys() - {"build", "version"}
-        return bool(has_settings) or any(os.path.lexists(folder / x) for x in self.own_files)
+        marks = (*self.own_files, ".pdm-python")
+        return bool(has_settings) or any(os.path.lexists(folder / x) for x in marks)
 
     def has_indexes_in(self, folder: Path, pyproject: Table) -> bool:
         beside = any(row.get("url") for row in self._sources_in(folder).values())

@@ -9,6 +9,7 @@ import re
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import UsageError
+from dpip.base.http.own_urls import is_of_any_setup
 from dpip.base.http.urls import index_root
 from dpip.projects.model import (
     Indexes,
@@ -85,7 +86,15 @@ class _Poetry(ProjectTool):
             else:
                 ranked.append((rank, index))
         ranked.sort(key=lambda pair: pair[0])
-        return Indexes(tuple(index for _, index in ranked), "unsafe-best-match")
+        found = Indexes(tuple(index for _, index in ranked), "unsafe-best-match")
+        return found.with_public(self._mirror(path, environ))
+
+    def _mirror(self, path: Path, environ: Mapping[str, str]) -> str:
+        """Return what poetry-plugin-pypi-mirror puts in the place of PyPI, unless it is a node."""
+        files = self.settings(path, environ).values()
+        stored = (table(each, "plugins", "pypi_mirror").get("url") for each in files)
+        url = str(next(filter(None, (environ.get("POETRY_PYPI_MIRROR_URL"), *stored)), ""))
+        return "" if is_of_any_setup(url) else url
 
     def login(self, name: str, environ: Mapping[str, str]) -> tuple[str, str]:
         # poetry refuses a source "pypi" that has a URL. Its variables hold the token for uploads.

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from dpip.base.errors import UsageError
 from dpip.base.packages.requires_python import RequiresPython
 from dpip.projects.files import ProjectFiles
-from dpip.projects.lookup import PROJECT_TOOLS, WITH_PYPROJECT, project_tool
+from dpip.projects.lookup import PROJECT_TOOLS, WITH_PYPROJECT, check_tool_is_certain, project_tool
 from dpip.projects.pip import indexes_of_pip
 from dpip.projects.pip_settings import with_pip_settings
 from dpip.projects.poetry import poetry_dependencies
@@ -177,6 +177,8 @@ class UserProject:
             return indexes_of_pip(self.path, self.settings)
         self.check_links()
         path = self.path.absolute()
+        if path.name == PROJECT_FILE:
+            check_tool_is_certain(path)
         for file in self.reader.settings(path, self._environ):
             if reason := why_not_understood(file):
                 raise BadProject(f"{file} may name an index, but cannot be read: {reason}")

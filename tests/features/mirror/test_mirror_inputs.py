@@ -167,3 +167,25 @@ def test_a_sync_stops_when_a_file_has_gained_an_index(machine, index):
     machine.write({"a.txt": "--extra-index-url https://own.example/s\ninhouse"})
     assert "--ignore-indexes" in machine.dpip("mirror", "sync", code=2).stderr
     assert not index.count("/simple/inhouse")
+
+
+@pytest.mark.parametrize("variable", ["PIP_EXTRA_INDEX_URL", "PIP_FIND_LINKS", "UV_DEFAULT_INDEX"])
+def test_an_index_in_the_settings_is_like_one_in_the_file(tmp_path, monkeypatch, capsys, variable):
+    (path := tmp_path / "a.txt").write_text("inhouse")
+    monkeypatch.setenv(variable, "https://me:secret@own.example/s")
+    init = ["mirror", "init", "--home", str(tmp_path / "home"), "-r", str(path)]
+    assert main(init) == 2
+    assert "takes packages from https://own.example/s" in capsys.readouterr().err
+    assert main([*init, "--ignore-indexes"]) == 0
+
+
+def test_a_mirror_without_any_project_says_why(tmp_path, capsys):
+    (path := tmp_path / "pyproject.toml").write_text("""[project]
+name = "app"
+dependencies = ["inhouse"]
+[tool.uv]
+sources.inhouse = {index = "own"}
+index = [{name = "own", url = "https://own.example", explicit = true}]
+""")
+    assert main(["mirror", "init", "--home", str(tmp_path / "home"), "-r", str(path)]) == 2
+    assert "inhouse is from another index" in capsys.readouterr().err

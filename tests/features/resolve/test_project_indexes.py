@@ -64,3 +64,20 @@ def test_an_explicit_pypi_is_not_asked_for_other_packages(resolve: Resolve) -> N
         Path("pyproject.toml").write_text(project("app", "lamp", more=tables))
         resolve("pyproject.toml", code=1)
     assert not resolve.index.requests
+
+
+def test_pack_stops_at_the_default_index_of_uv(resolve, monkeypatch):
+    Path("pyproject.toml").write_text(project("app", "inhouse", more="[tool.uv]"))
+    monkeypatch.setenv("UV_DEFAULT_INDEX", "https://own.example/simple/")
+    printed = resolve("-r pyproject.toml -m inhouse -o a.pyz", command="pack", code=2)
+    assert "UV_DEFAULT_INDEX" in printed.err
+    assert not resolve.index.requests
+
+
+def test_the_mirror_of_poetry_is_asked(resolve, monkeypatch):
+    Path("pyproject.toml").write_text(project("app", "inhouse", more="[tool.poetry]"))
+    with FixtureIndex() as own:
+        own.add("inhouse", wheel("inhouse", "1.0"))
+        monkeypatch.setenv("POETRY_PYPI_MIRROR_URL", own.url)
+        assert resolve("pyproject.toml").pins == {"inhouse": "1.0"}
+    assert not resolve.index.requests

@@ -36,6 +36,7 @@ from dpip.client.node.servers import note_only_here, warn_that_members_ignore_mi
 from dpip.client.settings_file import change
 from dpip.client.setup.record import SetupRecord
 from dpip.features.mirror import input_copies, mirror
+from dpip.features.mirror.required import indexes_in_settings, read_inputs
 from dpip.features.mirror.rules.config import requirements_files
 from dpip.features.mirror.sync import queue
 from dpip.features.mirror.sync.sync import SyncLimits
@@ -175,6 +176,8 @@ def _init(config: Settings, args: argparse.Namespace) -> int:
         given["sdists"] = False
     if args.index_url:
         setting_conflicts.check(config.home, "index_url", args.index_url)
+    if not args.allow:
+        _refuse_if_all_is_left_out(table["requirements"])
     configured = mirror.parse(config.home, given)
     _refuse_other_indexes(configured, config)
     if (args.allow or args.requirements) and _serves_installs(Home(config.home)):
@@ -204,6 +207,16 @@ def _init(config: Settings, args: argparse.Namespace) -> int:
     return 0
 
 
+def _refuse_if_all_is_left_out(files: list[str]) -> None:
+    inputs = read_inputs(map(Path, files))
+    if inputs.warnings and not inputs.required:
+        raise UsageError(
+            f"nothing would be mirrored: {'; '.join(inputs.warnings)}",
+            hint="a mirror has one upstream; for the packages of another index, use --index-url"
+            " with --allow NAME",
+        )
+
+
 def _serves_installs(home: Home) -> bool:
     """Return whether a home that is no mirror has been set up, or has packages."""
     if home.mirror_config.exists():
@@ -218,17 +231,23 @@ def _serves_installs(home: Home) -> bool:
 
 def _refuse_other_indexes(configured: mirror.ConfiguredMirror, config: Settings) -> None:
     """Raise UsageError if upstream would be asked for names that a file expects elsewhere."""
-    if configured.table.get("ignore-indexes") or not configured.inputs.indexes:
+    if configured.table.get("ignore-indexes"):
+        return
+    indexes = {url: str(path) for url, path in configured.inputs.indexes.items()}
+    for path in configured.inputs.files_of_pip:
+        for url in indexes_in_settings(path):
+            indexes.setdefault(url, f"with your settings of pip or uv, {path}")
+    if not indexes:
         return
     upstream = index_url_and_offline(config)[0] or upstream_of(config).index_url
     expected, own = (
         {index_root(upstream), index_root(config.index_url or upstream)},
         own_urls(config),
     )
-    for url, path in configured.inputs.indexes.items():
+    for url, place in indexes.items():
         if not (index_root(url) in expected or is_public_index(url) or own.find(url)):
             raise UsageError(
-                f"{path} takes packages from {url}, but a mirror would take those names from its"
+                f"{place} takes packages from {url}, but a mirror would take those names from its"
                 " upstream, where they may be a stranger's",
                 hint="to mirror that index, add `--index-url` to `dpip mirror init`; if upstream"
                 " has the right packages, or routes keep the private names from it, add"

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
@@ -9,9 +10,12 @@ from packaging.specifiers import InvalidSpecifier, SpecifierSet
 
 from dpip import projects
 from dpip.base.errors import UsageError
+from dpip.base.http.own_urls import is_of_any_setup
 from dpip.base.http.urls import is_on_web, without_credentials
+from dpip.base.pip.config import install_settings
 from dpip.features.mirror.rules.filters import Required
 from dpip.projects.files import ProjectFiles
+from dpip.projects.uv import asked_indexes, settings_of_uv_pip
 from dpip.resolver.inputs import sources_of
 
 if TYPE_CHECKING:
@@ -37,6 +41,8 @@ class MirrorInputs:
     """The settings with which a tool may choose other packages than the mirror has."""
     indexes: dict[str, Path] = field(default_factory=dict)
     """The indexes that they name, each with a file."""
+    files_of_pip: list[Path] = field(default_factory=list)
+    """Those for which the user's settings of pip and of `uv pip` may name further indexes."""
 
 
 def read_inputs(paths: Iterable[Path]) -> MirrorInputs:
@@ -52,6 +58,8 @@ def read_inputs(paths: Iterable[Path]) -> MirrorInputs:
                 if inputs.problems:
                     raise UsageError(f"mirror: {inputs.problems[0]}")
                 _add_requirements(inputs, mirror_inputs)
+            if not project.tool.project_file:
+                mirror_inputs.files_of_pip.append(path)
         if project.lock is None or project.indexes.is_for_locked:
             asked = (x.url for x in project.indexes.declared if x.url and not x.is_explicit)
             for url in (*asked, *filter(is_on_web, project.settings.find_links)):
@@ -60,6 +68,17 @@ def read_inputs(paths: Iterable[Path]) -> MirrorInputs:
     mirror_inputs.required = list(dict.fromkeys(mirror_inputs.required))
     mirror_inputs.warnings = list(dict.fromkeys(mirror_inputs.warnings))
     return mirror_inputs
+
+
+def indexes_in_settings(path: Path) -> list[str]:
+    """Return where else pip or `uv pip` looks for the packages of a file. Raises UsageError.
+
+    pip's main index is left out, because it is the default for upstream.
+    """
+    of_pip = install_settings("", os.environ)
+    urls = [each.value for each in of_pip if each.name in {"extra-index-url", "find-links"}]
+    urls += (each.url for each in asked_indexes(settings_of_uv_pip(path.parent, os.environ)))
+    return [without_credentials(x) for x in urls if is_on_web(x) and not is_of_any_setup(x)]
 
 
 def _add_lock(path: Path, lock: Lock, mirror_inputs: MirrorInputs) -> None:

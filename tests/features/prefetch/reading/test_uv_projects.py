@@ -83,6 +83,16 @@ def test_uv_pip_asks_its_own_indexes_before_those_of_a_file(
     assert read("requirements.txt").indexes.urls[:2] == (f"{HOST}/a/", f"{HOST}/b/")
 
 
+@pytest.mark.parametrize("in_file", [False, True])
+def test_the_default_index_of_uv_replaces_pypi_for_a_file_of_pip(monkeypatch, in_file):
+    Path("requirements.txt").write_text("lamp")
+    if in_file:
+        Path("uv.toml").write_text(f"[[index]]\nurl = '{HOST}/a'\ndefault = true")
+    else:
+        monkeypatch.setenv("UV_DEFAULT_INDEX", f"{HOST}/a")
+    assert read("requirements.txt").indexes.urls == (f"{HOST}/a/",)
+
+
 def test_uv_sync_ignores_the_table_pip_and_the_constraints_in_uv_toml() -> None:
     Path("pyproject.toml").write_text(f"{PROJECT}[tool.uv]\nconstraint-dependencies = ['lamp<3']")
     Path("uv.toml").write_text("constraint-dependencies = ['lamp<2']\npip.resolution = 'lowest'")

@@ -7,10 +7,11 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
+from dpip.base.http.own_urls import is_of_any_setup
 from dpip.base.http.urls import index_root
 from dpip.base.pip.indexes import is_public_index, public_index_url
 from dpip.base.pip.program import PipMissing
-from dpip.client.node.own_urls import index_behind_pip
+from dpip.client.node.own_urls import index_behind_pip, own_urls
 from dpip.features.prefetch.reading.needs import Installer
 from dpip.projects import uv
 from dpip.projects.indexes import configured_indexes, credentials_in
@@ -60,21 +61,23 @@ def is_link_page(url: str) -> bool:
 def _for_file_of_pip(needs: Needs, project: UserProject, of_pip: Indexes) -> Needs:
     """Nothing in such a file says which tool will install it, so the indexes of both count.
 
-    It is taken for `uv pip` if uv has a strategy or an extra index, because pip's rule could
-    replace a package of that index by a stranger's.
+    It is taken for `uv pip` if uv has a strategy, an extra index, or one in the place of pip's
+    PyPI, because pip's rule could replace a package of that index by a stranger's.
     """
     settings = uv.settings_of_uv_pip(project.path.parent, os.environ)
     # A flat index in a folder is like --find-links, beside which the other indexes are asked.
     of_uv = [x for x in uv.asked_indexes(settings) if index_root(x.url) or not x.is_flat]
     first = [x for x in of_uv if not x.is_default and index_root(x.url) != of_pip.default]
     *extra, default = of_pip.asked
-    last = (*(x._replace(is_default=False) for x in of_uv if x.is_default), default)
+    replacing = [x for x in of_uv if x.is_default and is_public_index(default.url)]
+    replacing = [x for x in replacing if not _stands_for_pypi(x.url)]
+    last = replacing or [*(x._replace(is_default=False) for x in of_uv if x.is_default), default]
     turned_off = [x._replace(is_explicit=False) for x in of_pip.declared if x.is_explicit]
     # pip's are in reverse. uv asks those of its settings first, and then those of the file.
     in_order = [x for x in extra[::-1] if x.file] + [x for x in extra[::-1] if not x.file]
     strategy = uv.strategy_of(settings)
     as_uv = Indexes((*first, *turned_off, *in_order, *last), strategy or "first-index")
-    if strategy or not all(is_public_index(each.url) for each in first):
+    if strategy or replacing or not all(is_public_index(each.url) for each in first):
         return replace(needs, indexes=as_uv, installer=Installer.UV_PIP)
     return replace(
         needs,
@@ -82,3 +85,7 @@ def _for_file_of_pip(needs: Needs, project: UserProject, of_pip: Indexes) -> Nee
         installer=Installer.PIP_INSTALL,
         indexes_of_uv_pip=as_uv if turned_off else None,
     )
+
+
+def _stands_for_pypi(url: str) -> bool:
+    return is_public_index(url) or is_of_any_setup(url) or bool(own_urls(load_settings()).find(url))
