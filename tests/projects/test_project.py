@@ -160,6 +160,23 @@ def test_indexes_of_two_tools_need_a_lock_file():
     assert projects.read(Path("pyproject.toml")).indexes.strategy == "first-index"
 
 
+@pytest.mark.parametrize(
+    ("tables", "of_pdm", "reason"),
+    [
+        (f"[[tool.uv.index]]\nurl = {ACME}\nexplicit = 'false'", "", "explicit must be"),
+        (f"[[tool.uv.index]]\nuri = {ACME}", "", "has no url"),
+        (f"[[tool.poetry]]\nsource = [{{name = 'a', url = {ACME}}}]", "", "must be a table"),
+        ("", f"[[pypi]]\nurl = {ACME}", "must be a table"),
+        ("", f"[[pypi.acme]]\nurl = {ACME}", "must be a table"),
+    ],
+)
+def test_a_malformed_index_lets_no_name_fall_through(tables, of_pdm, reason):
+    write({"pyproject.toml": HEAD + tables} | ({"pdm.toml": of_pdm} if of_pdm else {}))
+    assert reason in problems(read([Path()], ["3.12"])[0].needs)[0]
+    with pytest.raises(UsageError, match=reason):
+        mirror.parse(Path.cwd(), {"requirements": ["pyproject.toml"]})
+
+
 @pytest.mark.parametrize(("host", "gets_it"), [("acme.example", True), ("stranger.example", False)])
 def test_a_password_in_the_settings_of_pdm_stays_with_its_host(tmp_path, host, gets_it):
     own = "[pypi.acme]\nurl = 'https://acme.example/a'\nusername = 'me'\npassword = 's3cret'"

@@ -125,6 +125,11 @@ class _Pdm(ProjectTool):
         """Add `exclude-newer`, which also applies to locked packages and to builds."""
         own = table(read_toml(path := folder / PROJECT_FILE), "tool", "pdm", "resolution")
         stored = (table(each, "strategy") for each in self.settings(path, environ).values())
+        for file, document in self.settings(path, environ).items():
+            # `[[pypi.acme]]`, written like a row of pyproject.toml, would hide that source.
+            values = (document.get("pypi"), *table(document, "pypi").values())
+            if any(isinstance(x, list) and any(map(table, x)) for x in values):
+                raise UsageError(f"{file}: a source must be a table, such as [pypi.NAME]")
         try:
             if value := next(filter(None, (x.get("exclude-newer") for x in (own, *stored))), None):
                 inputs.exclude_newer = _moment(str(value))

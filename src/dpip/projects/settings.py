@@ -345,6 +345,8 @@ def _read_index_rows(file: _File, environ: Mapping[str, str], *, has_uv_settings
     for reader in PROJECT_TOOLS:
         if not (table_keys := reader.index_tables.get(file.path.name)):
             continue
+        for depth in range(1, len(table_keys)):
+            document.get(dict, *table_keys[:depth])  # `[[tool.poetry]]` would hide its sources.
         indexes = reader.declared(file.path, document.data)
         for (keys, row), index in zip(
             list(document.items(dict, *table_keys)), indexes, strict=True
@@ -356,16 +358,18 @@ def _read_index_rows(file: _File, environ: Mapping[str, str], *, has_uv_settings
                     file.warn((*keys, key))
             if reader is not UV_PROJECTS:
                 continue
+            for key in ("default", "explicit"):
+                document.get(bool, *keys, key)
+            if not index.url:
+                raise document.error(keys, f"{dotted(keys)} has no url")
             note_index(index, file.inputs, environ)
             if index.is_explicit:
-                if index.is_default and index.url and has_uv_settings:
+                if index.is_default and has_uv_settings:
                     file.ignore((*keys, "default"), "is ignored for an explicit index")
             elif not has_uv_settings:
                 file.inputs.index_warnings.append(
                     f"{document.origin(keys)}: {dotted(keys)} is used only for the sources that"
                     " name it: uv takes its settings from another file"
                 )
-            elif index.url and not (
-                index.is_flat or index.url.startswith(("http://", "https://", "${"))
-            ):
+            elif not (index.is_flat or index.url.startswith(("http://", "https://", "${"))):
                 raise document.error(keys, f"dpip cannot read the index {index.name!r}")
