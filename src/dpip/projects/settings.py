@@ -34,6 +34,7 @@ from dpip.tools.uv_settings import settings_file_in
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
+    from dpip.projects.model import NamedIndex
     from dpip.projects.workspace import ProjectFolder
     from dpip.resolver.formats.toml_document import Keys, TomlDocument
     from dpip.resolver.search.request import UserRequirement
@@ -356,20 +357,26 @@ def _read_index_rows(file: _File, environ: Mapping[str, str], *, has_uv_settings
             for key in sorted(row.keys() - INDEX_KEYS):
                 if (key, row[key]) != ("verify_ssl", True):
                     file.warn((*keys, key))
-            if reader is not UV_PROJECTS:
-                continue
-            for key in ("default", "explicit"):
-                document.get(bool, *keys, key)
-            if not index.url:
-                raise document.error(keys, f"{dotted(keys)} has no url")
-            note_index(index, file.inputs, environ)
-            if index.is_explicit:
-                if index.is_default and has_uv_settings:
-                    file.ignore((*keys, "default"), "is ignored for an explicit index")
-            elif not has_uv_settings:
-                file.inputs.index_warnings.append(
-                    f"{document.origin(keys)}: {dotted(keys)} is used only for the sources that"
-                    " name it: uv takes its settings from another file"
-                )
-            elif not (index.is_flat or index.url.startswith(("http://", "https://", "${"))):
-                raise document.error(keys, f"dpip cannot read the index {index.name!r}")
+            if reader is UV_PROJECTS:
+                _read_uv_row(file, keys, index, environ, has_uv_settings=has_uv_settings)
+
+
+def _read_uv_row(
+    file: _File, keys: Keys, index: NamedIndex, environ: Mapping[str, str], *, has_uv_settings: bool
+) -> None:
+    document = file.document
+    for key in ("default", "explicit"):
+        document.get(bool, *keys, key)
+    if not index.url:
+        raise document.error(keys, f"{dotted(keys)} has no url")
+    note_index(index, file.inputs, environ)
+    if index.is_explicit:
+        if index.is_default and has_uv_settings:
+            file.ignore((*keys, "default"), "is ignored for an explicit index")
+    elif not has_uv_settings:
+        file.inputs.index_warnings.append(
+            f"{document.origin(keys)}: {dotted(keys)} is used only for the sources that"
+            " name it: uv takes its settings from another file"
+        )
+    elif not (index.is_flat or index.url.startswith(("http://", "https://", "${"))):
+        raise document.error(keys, f"dpip cannot read the index {index.name!r}")
