@@ -81,3 +81,13 @@ def test_the_mirror_of_poetry_is_asked(resolve, monkeypatch):
         monkeypatch.setenv("POETRY_PYPI_MIRROR_URL", own.url)
         assert resolve("pyproject.toml").pins == {"inhouse": "1.0"}
     assert not resolve.index.requests
+
+
+def test_projects_with_different_indexes_are_not_resolved_together(checkout):
+    checkout.write({"a/pyproject.toml": project("a", "inhouse", more=PRIMARY)})
+    checkout.write({"b/pyproject.toml": project("b", "lamp", more=PRIMARY)})
+    both = "a/pyproject.toml b/pyproject.toml"
+    assert checkout.pins(both) == ["inhouse==1.0", "lamp==0.1"]
+    checkout.write({"b/pyproject.toml": project("b", "lamp", more=PRIMARY + PYPI)})
+    assert "resolve each project by itself" in checkout.error(both)
+    assert not checkout.public.count("/simple/inhouse")

@@ -282,11 +282,21 @@ def _inputs(
         for project in projects.read(path, files).for_other_tools():
             project.reader.add_limits(path.parent, os.environ, inputs)
             of_tools.append(add_indexes_of_tool(project, options, inputs))
+            if _choice(of_tools[-1]) != _choice(of_tools[0]):
+                inputs.ignored.append(
+                    f"{project.tool.name} has other indexes for {path} than an earlier project or"
+                    " tool has; resolve each project by itself, with the indexes of one tool"
+                )
     return (
         reader.finish(),
         max(of_tools, key=lambda each: len(each.asked), default=Indexes()),
         locked,
     )
+
+
+def _choice(indexes: Indexes) -> list[object]:
+    """Return what decides where a package comes from, without the names and files of indexes."""
+    return [(x.url, x.is_supplemental, x.included, x.excluded) for x in indexes.asked]
 
 
 def _limits(paths: Iterable[str], files: ProjectFiles) -> list[UserRequirement]:
