@@ -190,3 +190,9 @@ def test_one_wheel_for_two_platforms_does_not_cover_the_second() -> None:
     [line] = coverage([for_both, for_glibc])
     assert line.startswith("Linux x86_64 (glibc)")
     assert len(coverage([for_both])) == len(coverage([for_both, for_glibc, "rug-1.tar.gz"])) == 2
+
+
+def test_no_newer_system_is_needed_if_an_older_release_serves_the_old_one() -> None:
+    wheels = ["rug-1.0-py3-none-manylinux_2_17_x86_64", "rug-2.0-py3-none-manylinux_2_28_x86_64"]
+    [line] = coverage([f"{name}.whl" for name in wheels])
+    assert "It needs" not in line

@@ -49,7 +49,10 @@ class MethodNotAllowed(DpipError):
 def require_method(request: Request, allowed: Sequence[str]) -> None:
     """Raise MethodNotAllowed unless a request has one of these methods."""
     if request.method not in allowed:
-        error = MethodNotAllowed(f"method {request.method[:20]} is not allowed")
+        message = f"method {request.method[:20]} is not allowed"
+        if request.method == "POST" and request.headers.get("content-type", "").startswith("multi"):
+            message += " here; uploads go to /legacy/"  # twine shows no hint
+        error = MethodNotAllowed(message)
         raise error.with_headers({"allow": ", ".join(allowed)})
 
 

@@ -183,11 +183,13 @@ def _covered(platform: PlatformTag, wheels: list[_PlatformWheel], portable: set[
     part = _SYSTEMS[platform.system].versioned_part
     versions = sorted({each.needs for each in wheels if each.needs})
     line += f": wheels for {part} {', '.join(map(_dotted, versions))}"
-    oldest: dict[str, SystemVersion] = {}
-    for wheel in wheels:
-        if wheel.needs and wheel.release not in portable:
-            oldest[wheel.release] = min(wheel.needs, oldest.get(wheel.release, wheel.needs))
-    if not oldest:
+    # By project, because an older release may be included for the older systems.
+    anywhere = {release.partition(" ")[0] for release in portable}
+    best: dict[str, _PlatformWheel] = {}
+    for wheel in sorted(wheels, key=lambda each: (each.needs, each.release)):
+        if wheel.needs and (project := wheel.release.partition(" ")[0]) not in anywhere:
+            best.setdefault(project, wheel)
+    if not (oldest := {wheel.release: wheel.needs for wheel in best.values()}):
         return line
     release = max(sorted(oldest), key=oldest.__getitem__)
     if oldest[release] <= _oldest(platform):

@@ -22,6 +22,7 @@ from dpip.base.secrets.url_secrets import hide_urls
 from dpip.features.web.display import FILTERS
 from dpip.features.web.search import Query
 from dpip.features.web.visitors import SignInRequired, identify
+from dpip.simple.names import version_in
 from dpip.simple.repository import FileNotFound, status_of
 
 if TYPE_CHECKING:
@@ -67,7 +68,7 @@ class WebPages:
         script_hash = _integrity(self._static["app.js"])
         policy = POLICY.format(script=script_hash, style=_integrity(style.encode()))
         self._headers = {"content-security-policy": policy, **PROTECTION}
-        self._templates.filters.update(FILTERS, hide_urls=hide_urls)
+        self._templates.filters.update(FILTERS, hide_urls=hide_urls, version=version_in)
         self._templates.globals.update(
             settings=core.settings,
             dpip_version=__version__,

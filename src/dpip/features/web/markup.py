@@ -5,10 +5,17 @@ from __future__ import annotations
 import faulthandler
 import re
 import sys
+from html import escape
+from typing import TYPE_CHECKING
 
 import nh3
 
 from dpip.base.system.processes import limit_memory
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from markdown_it.token import Token
 
 MAX_HTML = 2**20
 MAX_MEMORY = 512 * 2**20
@@ -19,6 +26,13 @@ _TAGS = {
     "h2", "h3", "h4", "h5", "h6", "hr", "i", "kbd", "li", "ol", "p", "pre", "s", "strong", "sub",
     "summary", "sup", "table", "tbody", "td", "th", "thead", "tr", "tt", "ul",
 }  # fmt: skip
+_DROPPED = {
+    "abbr", "big", "center", "cite", "font", "img", "ins", "mark", "picture", "q", "samp", "small",
+    "source", "span", "u", "var", "video",
+}  # fmt: skip
+"""The further tags that READMEs really use. Their content stays."""
+_WITH_CONTENT = {"object", "script", "style"}
+"""These are removed with their content."""
 _DOCUTILS = {
     "_disable_config": True,
     "file_insertion_enabled": False,
@@ -35,7 +49,10 @@ def to_html(text: str, content_type: str) -> str:
     if content_type == "text/markdown":
         from markdown_it import MarkdownIt  # noqa: PLC0415 - slow
 
-        html = MarkdownIt().enable(["table", "strikethrough"]).render(text)
+        markdown = MarkdownIt().enable(["table", "strikethrough"])
+        markdown.add_render_rule("html_inline", _inline_tag)
+        markdown.add_render_rule("html_block", _block_of_tags)
+        html = markdown.render(text)
     else:
         from docutils.core import publish_parts  # noqa: PLC0415 - slow
 
@@ -46,11 +63,29 @@ def to_html(text: str, content_type: str) -> str:
     return _clean(html)
 
 
+def _inline_tag(_renderer: object, tokens: Sequence[Token], number: int, *_: object) -> str:
+    """Keep as text what only looks like HTML, as in "Vec<String>" or "run tool <object>"."""
+    tag = tokens[number].content
+    name = re.match(r"</?([\w-]+)", tag)
+    if name is None or name[1].lower() in _TAGS | _DROPPED:
+        return tag
+    is_meant_as_html = "=" in tag and name[1].lower() not in _WITH_CONTENT
+    return tag if is_meant_as_html else escape(tag)
+
+
+def _block_of_tags(_renderer: object, tokens: Sequence[Token], number: int, *_: object) -> str:
+    """Keep as text a block with an element that is never closed, and would take all the rest."""
+    block = tokens[number].content
+    lower = block.lower()
+    is_open = any(f"<{name}" in lower and f"</{name}" not in lower for name in _WITH_CONTENT)
+    return f"<pre>{escape(block)}</pre>" if is_open else block
+
+
 def _clean(html: str) -> str:
     cleaned = nh3.clean(
         html,
         tags=_TAGS,
-        clean_content_tags={"object", "script", "style"},
+        clean_content_tags=_WITH_CONTENT,
         attributes={"*": set(), "a": {"href"}, "td": {"colspan", "rowspan"}},
         attribute_filter=_absolute_links,
         set_tag_attribute_values={"table": {"tabindex": "0"}},

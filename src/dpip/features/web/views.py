@@ -18,7 +18,7 @@ from dpip.base.pip.program import PipMissing
 from dpip.client.setup.plain_tools import FIRST_UV_TEXT
 from dpip.client.setup.setup import uv_values, uv_variables
 from dpip.client.setup.shell_files import script_lines
-from dpip.features.guard.rules import WITHHELD
+from dpip.features.guard.rules import WITHHELD, NoticeKind
 from dpip.features.identity.server.trust import trust_rules
 from dpip.features.mirror import mirror
 from dpip.features.mirror.sync import queue
@@ -141,6 +141,8 @@ class Views:
         results, is_truncated = await self.run(self._search.find, visitor, query, PAGE_SIZE + 1)
         return "search", {
             "query": query.text,
+            "is_continued": bool(query.start),
+            "blocked": await self.run(self._blocked, [each.name for each in results[:PAGE_SIZE]]),
             "only_private": query.only_private,
             "results": results[:PAGE_SIZE],
             "following": results[PAGE_SIZE].name if len(results) > PAGE_SIZE else "",
@@ -150,6 +152,8 @@ class Views:
 
     async def project(self, visitor: Visitor, url: str, name: str, version: str = "") -> View:
         """Show a release. A hidden project is answered like one that is not stored."""
+        if not visitor.is_admitted:
+            visitor.require_reader()
         name, release = project_of(normalize(name)), None
         # An extended project may have nothing but uploads here, or this version only among them.
         for page in await self.run(self._visible, visitor, [name, uploads_of(name)]):
@@ -173,20 +177,23 @@ class Views:
         # A lock file must have the address of the team server, not that of a member's own.
         team_index = self._core.defaults.team_index_of(name)
         private = PrivatePackages(self._core.stored.state)
+        is_blocked = bool(await self.run(self._blocked, [name]))
         return "project", {
             "readme": readme,
             "required_by": await self.run(self._search.required_by, visitor, name, MAX_ROWS + 1),
             "most": MAX_ROWS,
             "is_complete": is_complete,
             "private_index": team_index or f"{url}/private/",
+            "is_member": self._team.as_member is not None,
+            "needs_token": not self._core.access.serves_strangers,
             "release": release,
             "warnings": release.warnings,
             "notices": [notice for notice in notices if visitor.may_see_notice(notice.kind)],
             # A version with a single blocked file can still be installed.
             "withheld": {
-                row.version: withheld[min(row.filenames)]
+                row.version: NoticeKind.BLOCKED if is_blocked else withheld[min(row.filenames)]
                 for row in release.versions
-                if row.filenames <= withheld.keys()
+                if is_blocked or row.filenames <= withheld.keys()
             },
             "withheld_files": withheld,
             "uploads": await self.run(self._uploads, name) if visitor.is_reader else [],
@@ -195,6 +202,10 @@ class Views:
             "known": await self.run(self._visible, visitor, needs),
             **_address(url),
         }
+
+    def _blocked(self, names: Iterable[str]) -> set[str]:
+        """Return the projects that are blocked whole."""
+        return {name for name in names if self._guard.guard.rules(name).block()}
 
     def _sign_in_url(self, url: str) -> str:
         """Return the URL for `dpip join` if people can sign in here, and else ""."""
@@ -256,9 +267,9 @@ class Views:
         if self._coverage is None or self._coverage[0] < began:
             try:
                 counted = mirror.status(mirror.read(self._core.settings.home), self._catalog)
-            except DpipError:
+            except DpipError as error:
                 # With invalid rules, the node still serves what is stored.
-                counted = replace(queue.coverage(self._catalog), problems=["invalid rules"])
+                counted = replace(queue.coverage(self._catalog), problems=[error.message])
             self._coverage = began + (time.monotonic() - began) * COUNT_INTERVAL_FACTOR, counted
         failing = queue.SyncQueue(self._catalog).failing(PAGE_SIZE)
         return {"coverage": self._coverage[1], "failing": failing}

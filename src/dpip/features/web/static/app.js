@@ -23,6 +23,7 @@ document.addEventListener("click", async ({ target: button }) => {
 });
 
 const field = $("[type=search]");
+const opened = location.href;
 let searching;
 
 async function search() {
@@ -33,7 +34,10 @@ async function search() {
   if (showResults) {
     try {
       await new Promise((resolve) => setTimeout(resolve, 80));
-      const response = await fetch(`${field.form.action}?${new URLSearchParams(new FormData(field.form))}`, { signal });
+      const address = `${field.form.action}?${new URLSearchParams(new FormData(field.form))}`;
+      const response = await fetch(address, { signal });
+      // So that Back from a result shows this search.
+      history.replaceState(null, "", address);
       $("#found").replaceChildren(...parse(await response.text()).querySelector("#content").children);
       announce($("#found .lead").textContent);
       $("#lost").hidden = true;
@@ -42,6 +46,7 @@ async function search() {
       return;
     }
   }
+  if (!showResults) history.replaceState(null, "", opened);
   $("#found").hidden = !showResults;
   $("#content").hidden = showResults;
 }

@@ -36,7 +36,7 @@ def declare(actions: Actions) -> None:
     parser.add_argument("name")
     parser = action(keys, "list", list_, "List the keys")
     parser.add_argument("-l", "--long", action="store_true", help="Also show their IPNS names")
-    parser = action(keys, "import", import_, "Import a key from a file")
+    parser = action(keys, "import", import_, "Import a key from a file in either of Kubo's formats")
     parser.add_argument("name")
     parser.add_argument("file", type=Path)
     parser = action(keys, "export", export, "Export a key to a file that only you can read")
@@ -69,7 +69,9 @@ def list_(args: argparse.Namespace) -> None:
 def import_(args: argparse.Namespace) -> None:
     """Import a key. Raises InvalidArgument if the name is taken."""
     keys = _keys()
-    key = PrivateKey.from_protobuf(args.file.read_bytes())
+    data = args.file.read_bytes()
+    is_pem = data.lstrip().startswith(b"-----BEGIN")
+    key = PrivateKey.from_pem(data) if is_pem else PrivateKey.from_protobuf(data)
     keys.put(args.name, key)
     print_value(args, {"Name": args.name, "Id": key.name.encode("k")}, key.name.encode("k"))
 
