@@ -26,6 +26,8 @@ class Redirecting(FixtureIndex):
     """Sends a client that has logged in to `elsewhere` for each file."""
 
     elsewhere: str = ""
+    for_strangers: int = 0
+    """The status of a page that a client without a login gets in place of a wheel."""
 
     def handler(self):
         index = self
@@ -34,6 +36,8 @@ class Redirecting(FixtureIndex):
             def answer(self):
                 if index.elsewhere and self.headers.get("Authorization"):
                     self.send(302, "text/plain", b"", {"Location": index.elsewhere + self.path})
+                elif index.for_strangers and not self.headers.get("Authorization"):
+                    self.send(index.for_strangers, "text/html", b"<h1>Sign in</h1>")
                 else:
                     super().answer()
 
@@ -87,3 +91,30 @@ def test_a_login_over_http_is_refused(tmp_path, capsys):
         archive = pack(tmp_path, index, "app", "--no-include", code=2)
     assert "cannot be left out" in capsys.readouterr().err
     assert not archive.exists()
+
+
+@pytest.mark.parametrize("option", ["trusted-host", "client-cert"])
+def test_an_index_that_a_first_start_cannot_reach_is_refused(tmp_path, monkeypatch, capsys, option):
+    trusted, index, archive = authority(tmp_path), FixtureIndex(), tmp_path / "app.pyz"
+    index.add("app", APP)
+    clients, options = None, ["--trusted-host", "127.0.0.1"]
+    if option == "client-cert":
+        monkeypatch.setenv("SSL_CERT_FILE", str(clients := trusted.bundle))
+        monkeypatch.setenv("PIP_CLIENT_CERT", str(trusted.certify("ann")))
+        options = ["--cert", str(trusted.bundle)]
+    with over_tls(index, trusted.certify("index"), clients) as url:
+        command = ["pack", "app", "-o", str(archive), "-i", url, *options]
+        assert main([*command, "--no-include"]) == 2
+        assert "the first start could not get it from 127.0.0.1" in capsys.readouterr().err
+        assert not archive.exists()
+        assert main(command) == 0
+    with zipfile.ZipFile(archive) as packed:
+        assert any(name.endswith(".whl") for name in packed.namelist())
+
+
+@pytest.mark.parametrize(("status", "code"), [(200, 0), (403, 0), (404, 0), (400, 2), (503, 2)])
+def test_only_a_refusal_or_a_page_asks_for_a_login(company, status, code):
+    company.for_strangers = status
+    url = company.url.replace("http://", "https://")
+    options = ["--no-include", "-i", url, "--cert", os.environ["SSL_CERT_FILE"]]
+    assert main(["pack", "app", "-o", "again.pyz", *options]) == code

@@ -17,7 +17,7 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
-from urllib.error import HTTPError
+from urllib.error import HTTPError, URLError
 from urllib.parse import urlsplit
 
 from dpip.base.errors import UsageError
@@ -41,6 +41,8 @@ if TYPE_CHECKING:
     from dpip.resolver.search.facts import CandidateFile
 
 PROBE_TIMEOUT = 15.0
+_ASKS_FOR_LOGIN = (401, 403, 404)
+"""Some indexes do not tell strangers which files they have."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -165,22 +167,30 @@ class WheelReader:
             return ""
         key = parts.netloc, pin.name
         if key not in self._is_public:
-            self._is_public[key] = self._can_download(url, parts.netloc)
+            self._is_public[key] = self._can_download(url, file.filename)
         may_log_in = self._must_link and parts.scheme == "https"
         return url if self._is_public[key] or may_log_in else ""
 
-    def _can_download(self, url: str, host: str) -> bool:
+    def _can_download(self, url: str, filename: str) -> bool:
+        """Return whether a client without credentials gets a wheel.
+
+        If wheels must be linked, False means that a login is needed; other failures are raised.
+        """
+        host = urlsplit(url).netloc
         if host in self._unreachable:
             return False
         try:
             with self._client.open(url, PROBE_TIMEOUT, {"Range": "bytes=0-1"}) as body:
                 # Some servers answer with their login page.
                 return body.read(2) == b"PK"
-        except HTTPError:
-            return False
-        except NETWORK_ERRORS:
+        except HTTPError as error:
+            if self._must_link and error.code not in _ASKS_FOR_LOGIN:
+                raise _cannot_link(filename, host, error) from None
+        except NETWORK_ERRORS as error:
+            if self._must_link:
+                raise _cannot_link(filename, host, error) from None
             self._unreachable.add(host)
-            return False
+        return False
 
     @contextmanager
     def _open(self, filename: str, source: Path | CandidateFile) -> Iterator[zipfile.ZipFile]:
@@ -193,6 +203,16 @@ class WheelReader:
                 yield archive
         except (wheel_install.BadWheel, *wheel_install.ZIP_ERRORS) as error:
             raise CannotPack(f"{filename} cannot be installed: {error}") from None
+
+
+def _cannot_link(filename: str, host: str, error: Exception) -> UsageError:
+    # Not CannotPack, after which the plan would leave out one Python and try the next.
+    reason = error.reason if type(error) is URLError else error
+    return UsageError(
+        f"{filename} cannot be left out: the first start could not get it from {host}: {reason}",
+        hint="leave out --no-include; a first start has no --trusted-host, client certificate or"
+        " --proxy, and takes certificates from SSL_CERT_FILE, not from --cert",
+    )
 
 
 def _against_windows(names: list[str], entry_points: str) -> str:
