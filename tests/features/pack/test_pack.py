@@ -119,6 +119,14 @@ def test_a_second_version_of_a_script_downloads_nothing(
         assert len(index.requests) == downloads
 
 
+def test_a_missing_script_is_not_taken_for_a_package(
+    index: FixtureIndex, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    pack(tmp_path, index, "tool.py", code=2)
+    assert "there is no script tool.py" in capsys.readouterr().err
+    assert not index.requests
+
+
 def test_a_damaged_shared_wheel_is_replaced(index: FixtureIndex, tmp_path: Path) -> None:
     archive = pack(tmp_path, index, "app")
     start(archive)

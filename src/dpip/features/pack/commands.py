@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import sys
 from functools import partial
 from pathlib import Path
@@ -134,6 +135,10 @@ def _take_script(args: argparse.Namespace) -> Path | None:
 
 def _check_options(args: argparse.Namespace) -> None:
     for text in args.requirement:
+        # In the wrong folder, tool.py would be a stranger's package tool-py.
+        if re.fullmatch(r"[\w.-]+\.py", text) and not Path(text).exists():
+            hint = f"if you do mean a package, write '{text}>=0'"
+            raise UsageError(f"there is no script {text}", hint=hint)
         if is_project(text):
             refuse_file(text, "pack a project by its directory, as in `dpip pack .`")
     if args.script and args.entry_point:
