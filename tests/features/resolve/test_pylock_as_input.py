@@ -75,3 +75,11 @@ def test_a_universal_lock_gives_each_platform_its_pin(resolve):
 def test_the_json_is_no_input(resolve, option):
     resolve("desk -o lock.json")
     assert "pylock.toml" in resolve(f"desk {option} lock.json", code=2).err
+
+
+@pytest.mark.usefixtures("locked")
+def test_an_error_names_the_package_and_no_wrong_line(resolve):
+    lock = Path("pylock.toml")
+    lock.write_text(lock.read_text().replace('\nversion = "1.0"', '\nversion = "x y"'))
+    said = resolve("-r pylock.toml", code=2).err
+    assert "pylock.toml: invalid version specifier in 'desk==x y'" in said

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
+from dpip.base.errors import UsageError
 from dpip.base.http.urls import is_on_web
 from dpip.base.packages.requirement_lines import format_line
 from dpip.base.secrets.url_secrets import bare_url, expand_variables
@@ -40,7 +41,13 @@ def add_pylock(
     except ValueError as error:
         raise BadLockFile(f"cannot take packages from {shown}: {error}") from None
     reader = RequirementsReader(lambda _: "\n".join(dict.fromkeys(lines)), str(Path.cwd()), environ)
-    read, origin = reader.read(location), f"{shown}, dependencies"
+    try:
+        read = reader.read(location)
+    except UsageError as error:
+        # The number is that of a line made here, and not of one in the lock.
+        error.message = re.sub(r", line \d+: ", ": ", error.message, count=1)
+        raise
+    origin = f"{shown}, dependencies"
     listed = inputs.constraints if constraints else inputs.requirements
     listed += [replace(each, origin=origin) for each in read.requirements]
     inputs.find_links += read.find_links
