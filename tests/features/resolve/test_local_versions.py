@@ -40,3 +40,11 @@ def test_an_exact_pin_stays(resolve):
     Path("out.txt").write_text("lamp===2.3\n")
     resolve(OPTIONS)
     assert Path("out.txt").read_text() == "lamp===2.3\n"
+
+
+def test_a_split_by_machine_says_nothing_of_python_4(resolve):
+    filename = "lamp-2.3-py3-none-manylinux_2_17_aarch64.whl"
+    resolve.index.add("lamp", replace(wheel("lamp", "2.3"), filename=filename))
+    pins = resolve("lamp --universal").out
+    assert "aarch64" in pins
+    assert "python_full_version" not in pins

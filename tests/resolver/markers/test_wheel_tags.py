@@ -9,17 +9,17 @@ from dpip.simple.names import wheel_name
 @pytest.mark.parametrize(
     ("tags", "pythons", "platforms"),
     [
-        ("py3-none-any", "python_full_version >= '3.0' and python_full_version < '4'", ""),
+        ("py3-none-any", "python_full_version >= '3.0'", ""),
         ("cp312-cp312-win_amd64",
          ("python_full_version >= '3.12' and python_full_version < '3.13' "
          "and implementation_name == 'cpython'"),
          "sys_platform == 'win32' and platform_machine == 'AMD64'"),
         ("cp39-abi3-manylinux_2_17_x86_64.manylinux2014_x86_64",
-         ("python_full_version >= '3.9' and python_full_version < '4' "
+         ("python_full_version >= '3.9' "
          "and implementation_name == 'cpython'"),
          "sys_platform == 'linux' and platform_machine == 'x86_64'"),
         ("py3-none-macosx_11_0_arm64",
-         "python_full_version >= '3.0' and python_full_version < '4'",
+         "python_full_version >= '3.0'",
          "sys_platform == 'darwin' and platform_machine == 'arm64'"),
     ],
 )  # fmt: skip

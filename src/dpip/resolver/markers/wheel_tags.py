@@ -40,7 +40,9 @@ def _python(tag: str, *, stable: bool) -> Marker:
     lowest = Cut(Version(f"{major}.{minor or 0}"), after=False)
     one_version = family == "pp" or (family == "cp" and not stable)
     ends = f"{major}.{int(minor or 0) + 1}" if one_version and minor else f"{major + 1}"
-    versions = algebra.between(PYTHON, lowest, Cut(Version(ends), after=False))
+    # A bound at Python 4 would only lengthen the markers in a lock.
+    highest = None if ends == "4" else Cut(Version(ends), after=False)
+    versions = algebra.between(PYTHON, lowest, highest)
     if family == "py":
         return versions
     return and_(
