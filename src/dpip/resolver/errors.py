@@ -62,11 +62,6 @@ class CannotWrite(DpipError):
 
     @classmethod
     def because(cls, error: OSError, place: object = None) -> CannotWrite:
-        """Return the error for an OSError; `place` names the file if the OSError does not.
-
-        Args:
-            error: The failure, whose reason goes into the message.
-            place: The path or the description to show. Default: the file that the error names.
-        """
+        """Return the error for an OSError; `place` names the file if the OSError does not."""
         where = place or error.filename2 or error.filename or "a file"
         return cls(f"cannot write {where}: {error.strerror or error}")

@@ -37,11 +37,8 @@ def with_kept_versions(
 ) -> Solution:
     """Return a solution with all earlier versions that are still needed, or with those that fit.
 
-    Args:
-        solution: The solution of `request`.
-        earlier: The pins that the output file had before this run, without those to upgrade.
-        request: The request, whose `preferences` are those pins.
-        solve: Returns the solution of a changed request, if it finds one.
+    `earlier` lacks the pins to upgrade; the others are the `preferences` of `request`. `solve`
+    returns the solution of a changed request, if it finds one.
     """
     moved = moved_pins(solution, earlier, request)
     if not moved:
@@ -86,12 +83,8 @@ def about_held_upgrades(
 ) -> Iterator[str]:
     """Yield a warning for each upgrade that would go further if other pins were upgraded too.
 
-    Args:
-        solution: The result of `with_kept_versions`.
-        upgraded: The normalized names of the projects that the user upgrades.
-        earlier: The pins that the output file had before this run, without those to upgrade.
-        request: The request, whose `preferences` are those pins.
-        solve: Returns the solution of a changed request, if it finds one.
+    `solution` is the result of `with_kept_versions`, which explains the other arguments. `upgraded`
+    has normalized names.
     """
     if not (upgraded and earlier.pins) or request.resolution != "highest":
         return
@@ -125,13 +118,7 @@ def _bound(pin: Pin | EarlierPin, operator: str) -> UserRequirement:
 def moved_pins(
     solution: Solution, earlier: EarlierLock, request: ResolveRequest
 ) -> dict[EarlierPin, Pin]:
-    """Return the earlier pins from indexes that have another version now, each with its new pin.
-
-    Args:
-        solution: The solution of `request`.
-        earlier: The pins that the output file had before this run.
-        request: Tells for which environments the solution is.
-    """
+    """Return the earlier pins from indexes that have another version now, each with its new pin."""
     by_name: dict[str, list[Pin]] = {}
     for pin in solution.pins:
         if not pin.url:

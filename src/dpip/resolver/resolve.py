@@ -256,10 +256,6 @@ class Resolver:
 
         `solve` does this by itself. It takes downloads if the index gives no hashes. Raises
         DpipError.
-
-        Args:
-            page: The page of a project.
-            request: The requirements, the target environment and the options.
         """
         return with_locked_hashes(page, request, self.downloads)
 
@@ -273,19 +269,15 @@ class Resolver:
 
         Raises DpipError; see `download_pins.py`.
 
-        Args:
-            pins: Pins of a solution. Those without a file are skipped.
-            directory: The folder into which the files are written.
-            progress: Called with the total number of bytes, those done, and the package.
+        Pins without a file are skipped. `progress` is called with the total number of bytes, those
+        done, and the package.
         """
         return download_pins.download(pins, directory, self.downloads, progress)
 
     def wheel(self, pin: Pin, readers: DependencyReaders | None = None) -> Path:
         """Return a pin's wheel, downloaded or built. Raises DpipError.
 
-        Args:
-            pin: A pin of a solution. Unless its file is a wheel, its build backend may run.
-            readers: Those of another build, if that build needs this wheel.
+        A build backend may run. `readers` are those of another build, if that needs this wheel.
         """
         file, readers = pin.file, readers or self.readers
         if not pin.has_file:

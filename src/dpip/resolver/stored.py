@@ -108,11 +108,8 @@ def matching_versions(wanted: Requirement, page: ProjectPage, target: Target) ->
 class StoredProjectPage:
     """A project page in JSON (PEP 691). Raises BadAnswer.
 
-    Args:
-        json: The uncompressed body of the page.
-        name: The normalized name of the project (PEP 503).
-        url: The URL against which relative links are resolved.
-        index: The base URL that its files name as the index that lists them.
+    `json` is uncompressed, and `name` normalized. Relative links start at `url`. `index` is the
+    base URL that its files name as the index that lists them.
     """
 
     def __init__(self, json: bytes, name: str, url: str, index: str) -> None:

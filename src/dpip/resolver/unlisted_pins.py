@@ -29,10 +29,8 @@ def loses_unlisted(
 ) -> bool:
     """Return whether a solution may differ from the earlier lock because the pages lack something.
 
-    Args:
-        solution: The result of `with_kept_versions`.
-        earlier: The pins that the output file had before this run, without those to upgrade.
-        pages: The pages that the resolver has read, by their `page_key`.
+    `solution` is the result of `with_kept_versions`, `earlier` lacks the pins to upgrade, and
+    `pages` are by their `page_key`.
     """
     from_indexes = [old for old in earlier.pins if old.version and not old.url]
     pins = {(pin.name, version(pin.version)): pin for pin in solution.pins if not pin.url}

@@ -116,10 +116,8 @@ def extra_indexes_in_force(
     replaces the main index. uv has no such rule. The source is `handle_option_line` in pip's
     `req_file.py`.
 
-    Args:
-        configured: The extra indexes in pip's settings and on its command line.
-        in_files: The options in the files, such as ("--index-url", URL), in the order in which pip
-            reads them. Others than `--index-url` and `--extra-index-url` are passed over.
+    `configured` are those in pip's settings and on its command line. `in_files` are the options in
+    the files, such as ("--index-url", URL), in the order in which pip reads them.
     """
     extra = list(configured)
     for option, url in in_files:

@@ -55,11 +55,8 @@ def _print_warning(line: str) -> None:
 class ResolveCache:
     """The cache of one process. Thread-safe; its methods do not raise SQLite's errors.
 
-    Args:
-        path: The SQLite file, which is created if necessary. With None, the cache is in memory and
-            lasts for one run.
-        warn: Called with one line if the file is damaged or unusable. Default: print it to standard
-            error.
+    `path` is the SQLite file, which is created if necessary; with None, the cache is in memory.
+    `warn` gets one line if the file is damaged or unusable, and by default prints it.
     """
 
     def __init__(self, path: Path | None, *, warn: Callable[[str], Any] = _print_warning) -> None:
@@ -75,49 +72,29 @@ class ResolveCache:
             self._connection.close()
 
     def page(self, url: str) -> CachedPage | None:
-        """Return the cached page for a URL.
-
-        Args:
-            url: The URL of the project's page on its index.
-        """
+        """Return the cached page for a URL."""
         row = self._execute(
             "SELECT etag, modified, fresh_until, digest, record FROM pages WHERE url = ?", url
         )
         return CachedPage(*row) if row else None
 
     def put_page(self, url: str, page: CachedPage) -> None:
-        """Store or replace a page.
-
-        Args:
-            url: The URL of the project's page on its index.
-            page: The encoded page with its validators and its time of expiry.
-        """
+        """Store or replace a page."""
         self._write("INSERT OR REPLACE INTO pages VALUES (?, ?, ?, ?, ?, ?)", url, *page)
 
     def refresh_page(self, url: str, fresh_until: float) -> None:
-        """Extend the freshness of a page that the server confirmed.
-
-        Args:
-            url: The URL of the project's page on its index.
-            fresh_until: The new time of expiry, in seconds since the epoch.
-        """
+        """Extend the freshness of a page that the server confirmed, to a Unix time."""
         self._write("UPDATE pages SET fresh_until = ? WHERE url = ?", fresh_until, url)
 
     def metadata(self, key: str) -> bytes | None:
-        """Return a dependency record.
-
-        Args:
-            key: The key that was given to `put_metadata`.
-        """
+        """Return a dependency record."""
         row = self._execute("SELECT record FROM metadata WHERE key = ?", key)
         return row[0] if row else None
 
     def put_metadata(self, key: str, record: bytes) -> None:
         """Store a dependency record.
 
-        Args:
-            key: Identifies the contents of a distribution, because the record never expires.
-            record: Its encoded `Dependencies`.
+        It never expires, so `key` must identify the contents of a distribution.
         """
         self._write("INSERT OR REPLACE INTO metadata VALUES (?, ?)", key, record)
 

@@ -93,11 +93,7 @@ decode = msgspec.msgpack.Decoder(ParsedPage).decode
 
 
 def is_standard(content_type: str) -> bool:
-    """Return whether pip reads a page with this Content-Type. `parse` forgives others.
-
-    Args:
-        content_type: The value of the header, in any case and with any parameters.
-    """
+    """Return whether pip reads a page with this Content-Type. `parse` forgives others."""
     return content_type.lower().startswith(_STANDARD_TYPES)
 
 

@@ -76,11 +76,7 @@ class EarlierLock(msgspec.Struct, frozen=True):
         return all(pin.version or pin.commit or pin.has_hashes for pin in self.pins)
 
     def without(self, upgraded: Collection[str]) -> EarlierLock:
-        """Return the lock without the pins of some projects.
-
-        Args:
-            upgraded: The normalized names of the projects that may get another version.
-        """
+        """Return the lock without the pins of some projects, given by their normalized names."""
         # The packages of one repository are made for each other, so they move together.
         moved = {pin.commit for pin in self.pins if pin.name in upgraded} - {""}
         kept = (pin for pin in self.pins if pin.name not in upgraded and pin.commit not in moved)
@@ -116,10 +112,7 @@ class EarlierLock(msgspec.Struct, frozen=True):
 def read(text: str, form: str, environ: Mapping[str, str]) -> EarlierLock:
     """Read a lock file in one of the output formats. Raises ValueError if it is invalid.
 
-    Args:
-        text: The contents of the file; an empty one has no pins.
-        form: "requirements", "pylock" or "json".
-        environ: The environment variables, for references such as `${TOKEN}`.
+    `form` is "requirements", "pylock" or "json". An empty text has no pins.
     """
     if form == "requirements" or not text.strip():
         listed = [_normalized(pin) for pin in _of_requirements(text, environ)]

@@ -40,12 +40,8 @@ def portable(
 ) -> Solution:
     """Return a solution whose files have the URL or path to write, in place of their real URL.
 
-    Args:
-        solution: The result of `Resolver.solve`.
-        inputs: The inputs of that run, which know how the user wrote each location.
-        environ: The environment variables, whose values in URLs are written as `${NAME}` again.
-        lock_folder: The folder of a pylock.toml, whose paths start there and are never URLs. With
-            None, paths start at the working directory.
+    `environ` has the variables whose values in URLs are written as `${NAME}` again. Paths start at
+    the working directory, or at the `lock_folder` of a pylock.toml, where they are never URLs.
     """
     if lock_folder is not None and inputs.variable_lines:
         raise UsageError(
@@ -173,10 +169,6 @@ def option_lines(solution: Solution, inputs: Inputs) -> list[str]:
 
     These are the options in the input files, and the indexes of sources. Raises UsageError for an
     index that only a git dependency has named.
-
-    Args:
-        solution: The result of `Resolver.solve`.
-        inputs: The options that were read from the input files.
     """
     options = list(dict.fromkeys(_index_options(solution, inputs)))
     # A later choice may undo an earlier one, so of a repeated line it is the last that counts.

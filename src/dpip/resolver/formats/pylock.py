@@ -28,10 +28,7 @@ CREATED_BY = "dpip"
 def render(solution: Solution, *, requires_python: str = "", platform: str = "") -> str:
     """Return a `portable` solution, whose files all have a SHA-256, as the text of pylock.toml.
 
-    Args:
-        solution: The pins to write, each as one `[[packages]]` table.
-        requires_python: The supported Python versions, such as ">=3.9".
-        platform: The marker of the one platform that the solution is for, unless it is universal.
+    `platform` is the marker of the one platform that it is for, unless it is universal.
     """
     header = {
         "lock-version": "1.0",

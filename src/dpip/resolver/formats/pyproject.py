@@ -44,11 +44,7 @@ class BadGroup(UsageError):
 
 
 def split_group(value: str) -> tuple[str, str]:
-    """Split `[PATH:]GROUP`, the value of pip's --group, into path and group. Raises BadGroup.
-
-    Args:
-        value: Such as "dev" or "lib/pyproject.toml:dev".
-    """
+    """Split `[PATH:]GROUP`, the value of pip's --group, into path and group. Raises BadGroup."""
     path, colon, group = value.rpartition(":")
     if colon and re.split(r"[\\/]", path)[-1] != PROJECT_FILE:
         raise BadGroup(f"--group {value}: {path!r} is not a {PROJECT_FILE}")
@@ -135,11 +131,7 @@ def python_marker(requires_python: str) -> str:
 
 
 def group_names(document: TomlDocument) -> list[str]:
-    """Return the normalized names of the dependency groups.
-
-    Args:
-        document: A parsed pyproject.toml.
-    """
+    """Return the normalized names of the dependency groups."""
     old = ["dev"] if document.find(*_OLD_GROUP) is not None else []
     return list(dict.fromkeys([*map(normalize, document.get(dict, _GROUPS)), *old]))
 
@@ -149,9 +141,7 @@ def group(document: TomlDocument, name: str) -> tuple[list[UserRequirement], set
 
     Raises BadGroup and BadProject.
 
-    Args:
-        document: A parsed pyproject.toml.
-        name: The name of the dependency group (PEP 735), in any spelling.
+    `name` may have any spelling.
     """
     if normalize(name) not in (names := group_names(document)):
         hint = f"its groups: {', '.join(names) or 'none'}"

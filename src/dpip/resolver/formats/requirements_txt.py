@@ -161,9 +161,7 @@ class Inputs(msgspec.Struct):
     def apply(self, option: str, value: str = "") -> None:
         """Obey an option of pip that only changes a setting, wherever it is given.
 
-        Args:
-            option: The long name, such as "--index-url". An unknown one is ignored.
-            value: Its value with variables expanded; empty for a flag.
+        `option` is the long name; an unknown one is ignored. `value` has its variables expanded.
         """
         if option in CHOICES and (value or option not in options_of_files().with_value):
             self.choices.append((option, value))
@@ -204,11 +202,7 @@ class Inputs(msgspec.Struct):
         return [url for url in dict.fromkeys(named) if url not in in_force]
 
     def extra_indexes_of_pip(self, configured: Sequence[str] = ()) -> list[str]:
-        """Return the extra indexes that pip asks: those of these inputs, then `configured` ones.
-
-        Args:
-            configured: The extra indexes in pip's settings.
-        """
+        """Return the extra indexes that pip asks: those of these inputs, then `configured` ones."""
         lines = self.index_lines
         if self.index_url:
             # If a project has named it, there is no line. It replaces pip's settings all the same.
@@ -227,21 +221,13 @@ def parse_requirement(
 ) -> UserRequirement:
     """Parse a requirement as on pip's command line: a specifier, a URL, a path or a repository.
 
-    Args:
-        text: Such as "lamp>=2", "./lamp[led]" or "lamp @ git+https://git.example/lamp".
-        working_directory: The folder at which a relative path starts.
-        origin: Where the user wrote it, for messages, such as "requirements.txt, line 3".
-        editable: Whether it is installed in editable mode, as with `-e`.
+    `origin` says in messages where the user wrote it, such as "requirements.txt, line 3".
     """
     return _given(text.strip(), working_directory, {}, origin, editable=editable)
 
 
 def parse_hash(value: str) -> str:
-    """Return the value of `--hash` in lower case. Raises InvalidHash.
-
-    Args:
-        value: An algorithm and a digest, such as "sha256:2cf24d…".
-    """
+    """Return the value of `--hash`, such as "sha256:2cf24d…", in lower case. Raises InvalidHash."""
     algorithm, _, digest = value.lower().partition(":")
     return f"{algorithm}:{checked_digest(algorithm, digest)}"
 
@@ -249,9 +235,7 @@ def parse_hash(value: str) -> str:
 def requirement_in(line: str, environ: Mapping[str, str]) -> UserRequirement | None:
     """Parse one line of a requirements file; None if it has only options. Raises UsageError.
 
-    Args:
-        line: A line from `logical_lines`. A file that it includes is not read.
-        environ: The values for variables such as `${TOKEN}`.
+    The line is from `logical_lines`. A file that it includes is not read.
     """
     name = "<line>"
     reader = RequirementsReader(lambda location: line if location == name else "", ".", environ)
@@ -293,10 +277,6 @@ class RequirementsReader(msgspec.Struct):
 
         Raises BadLine and InvalidRequirement with file and line, or with `keep_going` adds them to
         `problems`.
-
-        Args:
-            location: A path or a URL, which is passed to `text_of`.
-            constraints: Whether its lines only limit versions, as with `-c`.
         """
         return self._read(_OpenFile(location, bare_url(location)), constraints=constraints)
 
@@ -403,10 +383,7 @@ def apply_names(value: str, names: list[str], opposite: list[str]) -> None:
     The value is a comma-separated list. ":all:" replaces everything given before, in both lists,
     and ":none:" empties the list. So the last option for a name wins.
 
-    Args:
-        value: Such as "lamp,desk" or ":all:".
-        names: The list of this option, which is changed in place.
-        opposite: The list of the contrary option, such as `--only-binary`, also changed in place.
+    Both lists are changed in place.
     """
     for part in filter(None, map(str.strip, value.split(","))):
         if part in {ALL, ":none:"}:
@@ -420,11 +397,7 @@ def apply_names(value: str, names: list[str], opposite: list[str]) -> None:
 
 
 def logical_lines(text: str) -> Iterator[tuple[int, str]]:
-    """Yield (line number, line). Joins continuations and removes comments.
-
-    Args:
-        text: The contents of a requirements file. Its lines are counted from 1.
-    """
+    """Yield (line number from 1, line). Joins continuations and removes comments."""
     start = 0
     parts: list[str] = []
     # The empty line ends a continuation at the end of the text.
@@ -442,11 +415,7 @@ def logical_lines(text: str) -> Iterator[tuple[int, str]]:
 
 
 def split_argv(text: str) -> list[str]:
-    """Split options as a shell does. Raises ValueError.
-
-    Args:
-        text: The options of one logical line, such as `-f "my wheels" --pre`.
-    """
+    """Split options as a shell does. Raises ValueError."""
     # A file with hashes has thousands of options, and shlex is slow.
     return shlex.split(text) if re.search(r"['\"\\]", text) else text.split()
 
@@ -454,8 +423,7 @@ def split_argv(text: str) -> list[str]:
 def parse_options(line: str) -> Iterator[tuple[str, str]]:
     """Yield options by their long names, each with its value. Raises BadLine and ValueError.
 
-    Args:
-        line: A line from `logical_lines`, or the part of one that has only options.
+    `line` is from `logical_lines`, or the part of such a line that has only options.
     """
     table = options_of_files()
     for argument in table.parse(split_argv(line)):

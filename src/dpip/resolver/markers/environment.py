@@ -50,11 +50,7 @@ class Tags(msgspec.Struct, frozen=True):
     """The rank of each platform tag such as "win_amd64"; 0 is the best."""
 
     def rank(self, filename: str) -> int | None:
-        """Return a wheel's rank, 0 being the best, or None if it is incompatible.
-
-        Args:
-            filename: The name of a wheel, such as "lamp-1.0-py3-none-any.whl".
-        """
+        """Return a wheel's rank, 0 being the best, or None if it is incompatible."""
         wheel = wheel_name(filename)
         if wheel is None:
             return None
@@ -89,19 +85,11 @@ class Target(msgspec.Struct, frozen=True):
         return self.variables["python_full_version"]
 
     def admits_python(self, requires_python: str) -> bool:
-        """Return whether a Requires-Python admits this Python version. Upper bounds are ignored.
-
-        Args:
-            requires_python: The supported Python versions, such as ">=3.9"; empty for all.
-        """
+        """Return whether a Requires-Python admits this Python version. Upper bounds are ignored."""
         return not requires_python or RequiresPython.parse(requires_python).admits(self.python)
 
     def rank(self, filename: str) -> int | None:
-        """Return a wheel's rank, lowest is best, or None if it is incompatible.
-
-        Args:
-            filename: The name of a wheel, such as "lamp-1.0-py3-none-any.whl".
-        """
+        """Return a wheel's rank, lowest is best, or None if it is incompatible."""
         return self.tags.rank(filename)
 
     def forks(self, _requirements: Iterable[object]) -> tuple[()]:
@@ -123,10 +111,7 @@ class Target(msgspec.Struct, frozen=True):
     def matches(self, marker: str, extra: str = "") -> bool:
         """Return whether a marker is true, with the given extra or none.
 
-        Args:
-            marker: An environment marker (PEP 508), such as `os_name == "nt"`; empty is always
-                true.
-            extra: The value of the variable `extra`; empty for none.
+        An empty marker is always true.
         """
         if not marker:
             return True
@@ -184,9 +169,7 @@ def target(
 def matches_anywhere(marker: str, extra: str = "") -> bool:
     """Return whether a marker is true in any environment, with the given extra or none.
 
-    Args:
-        marker: An environment marker (PEP 508), such as `os_name == "nt"`; empty is always true.
-        extra: The value of the variable `extra`; empty for none.
+    An empty marker is always true.
     """
     # Imported on demand: most resolves are for one environment, and need no algebra.
     from dpip.resolver.markers import algebra  # noqa: PLC0415 - rarely needed
@@ -195,12 +178,7 @@ def matches_anywhere(marker: str, extra: str = "") -> bool:
 
 
 def with_python(base: Target, python: str) -> Target:
-    """Return the same target with another version of CPython.
-
-    Args:
-        base: The target whose platform is kept.
-        python: A Python version, such as "3.12.1".
-    """
+    """Return the same target with another version of CPython."""
     variables = {**base.variables, **_python_variables(python)}
     return Target(variables, _tags(_pairs(variables["python_version"]), base.tags.platforms))
 
@@ -208,9 +186,7 @@ def with_python(base: Target, python: str) -> Target:
 def with_platform_tag(base: Target, tag: str) -> Target:
     """Return the same target with the wheels of another machine. Raises UnknownPlatform.
 
-    Args:
-        base: The target whose Python and marker variables are kept.
-        tag: The best platform tag of that machine, such as "manylinux_2_34_x86_64".
+    `tag` is the best platform tag of that machine, such as "manylinux_2_34_x86_64".
     """
     return Target(base.variables, _tags(base.tags.pairs, _from_tag(tag)[0]))
 

@@ -134,9 +134,7 @@ def released_metadata(path: Path, filename: str) -> bytes:
 def static_metadata(path: Path, filename: str) -> bytes | None:
     """Return the static METADATA of a source archive, or None. Does not run its code.
 
-    Args:
-        path: The archive on disk, under any name.
-        filename: Its name on the index, such as "lamp-1.0.tar.gz".
+    `filename` is its name on the index, which `path` need not have.
     """
     files = _read_checked(path, filename)
     return _static(files, filename) if files else None

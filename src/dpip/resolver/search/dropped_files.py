@@ -34,10 +34,8 @@ def about_dropped_files(
 ) -> Iterator[str]:
     """Yield a line for each project whose dropped files could have changed the result.
 
-    Args:
-        dropped: The dropped files of the pages that were read, by project.
-        pins: Those of the solution; none if the request has no solution.
-        records: The metadata that the search has read, also of versions that it has given up.
+    `dropped` is by project. `pins` is empty if there is no solution. `records` is the metadata that
+    the search has read, also of versions that it has given up.
     """
     required = [each.requirement for each in request.requirements]
     required += [each for record in records for each in record.requires]

@@ -192,19 +192,13 @@ class DirectReference(msgspec.Struct, frozen=True):
 def page_key(name: str, index: str) -> str:
     """Return what stands in place of a project's name, to ask for its page on one index.
 
-    Args:
-        name: The normalized name of the project (PEP 503).
-        index: The URL of the index; empty for the default indexes.
+    `name` is normalized. `index` is a URL, or "" for the default indexes.
     """
     return f"{name} {index}" if index else name
 
 
 def split_page_key(key: str) -> tuple[str, str]:
-    """Return the name in a page key, and its index; "" stands for the default indexes.
-
-    Args:
-        key: A result of `page_key`.
-    """
+    """Return the name in a page key, and its index; "" stands for the default indexes."""
     name, _, index = key.partition(" ")
     return name, index
 
@@ -241,25 +235,16 @@ class Facts(Protocol):
     def project(self, name: str) -> ProjectPage | UnavailableFact | None:
         """Return the page of a normalized project name, or of a `page_key`.
 
-        Args:
-            name: Such as "lamp". The result is None if its page has not been fetched yet.
+        None means that it has not been fetched yet.
         """
         ...
 
     def dependencies(self, file: CandidateFile) -> Dependencies | UnavailableFact | None:
-        """Return the dependencies of a listed file.
-
-        Args:
-            file: A file from a page that `project` has returned.
-        """
+        """Return the dependencies of a listed file."""
         ...
 
     def direct(self, url: str) -> DirectReference | UnavailableFact | None:
-        """Return the package that a direct reference points to.
-
-        Args:
-            url: The absolute URL of an archive, a folder or a repository, as in `Requirement.url`.
-        """
+        """Return the package at the absolute URL of an archive, a folder or a repository."""
         ...
 
 
@@ -267,19 +252,11 @@ class FollowUp(Protocol):
     """Predicts what the solver will need after a fact that has just arrived."""
 
     def next_file(self, key: str, /) -> CandidateFile | None:
-        """Return the file whose metadata will be needed after a page.
-
-        Args:
-            key: The normalized name or the `page_key` of the page that has arrived.
-        """
+        """Return the file whose metadata will be needed after the page of a name or `page_key`."""
         ...
 
     def next_projects(self, record: Dependencies | UnavailableFact, /) -> Iterable[str]:
-        """Return the pages that will be needed after the metadata of a file.
-
-        Args:
-            record: The metadata that has arrived, or the reason why there is none.
-        """
+        """Return the pages that will be needed after the metadata of a file."""
         ...
 
 
@@ -309,8 +286,7 @@ class FactRequest(msgspec.Struct, frozen=True):
 def is_pin(requirement: Requirement) -> bool:
     """Return whether a requirement has `==` or `===` without a wildcard.
 
-    Args:
-        requirement: Other bounds may stand beside the pin, as in `>=1,==1.2`.
+    Other bounds may stand beside the pin, as in `>=1,==1.2`.
     """
     parts = requirement.specifier.split(",")
     return any(part.startswith("==") and not part.endswith("*") for part in parts)

@@ -61,19 +61,11 @@ class FormatControl(msgspec.Struct, frozen=True):
     """Normalized names or ":all:", for which only wheels are used."""
 
     def allows_wheels(self, name: str) -> bool:
-        """Return whether wheels of a project may be used.
-
-        Args:
-            name: The normalized name of the project (PEP 503).
-        """
+        """Return whether wheels of a project, by its normalized name, may be used."""
         return name not in self.no_wheels and (ALL not in self.no_wheels or name in self.no_sdists)
 
     def allows_sdists(self, name: str) -> bool:
-        """Return whether source distributions of a project may be used.
-
-        Args:
-            name: The normalized name of the project (PEP 503).
-        """
+        """Return whether source distributions of a project, by its normalized name, may be used."""
         return name not in self.no_sdists and (ALL not in self.no_sdists or name in self.no_wheels)
 
 
@@ -88,8 +80,7 @@ class ReleaseControl(msgspec.Struct, frozen=True):
     def allows_prereleases(self, name: str) -> bool | None:
         """Return whether pre-releases of a project are allowed; None: only as a last resort.
 
-        Args:
-            name: The normalized name of the project (PEP 503).
+        `name` is normalized.
         """
         for key in (name, ALL):
             if key in self.every or key in self.final:
@@ -157,8 +148,7 @@ class ResolveRequest(msgspec.Struct, frozen=True):
     def follows(self, url: str) -> bool:
         """Return whether the dependencies of a package are pinned too.
 
-        Args:
-            url: That of a direct reference; empty for a package of an index.
+        `url` is that of a direct reference, or "" for a package of an index.
         """
         if not self.no_dependencies:
             return True
@@ -170,7 +160,6 @@ class ResolveRequest(msgspec.Struct, frozen=True):
     def cutoff(self, name: str) -> float | None:
         """Return the time from which on uploads of a project are ignored, if there is one.
 
-        Args:
-            name: The normalized name of the project (PEP 503).
+        `name` is normalized.
         """
         return self.exclude_newer_packages.get(name, self.exclude_newer)
