@@ -26,6 +26,7 @@ from dpip.features.identity.server.tokens import IdentityTokens
 from dpip.features.mirror.denied import denied_names
 from dpip.features.mirror.layer import MirrorExplainer, MirrorLayer
 from dpip.features.mirror.operations import NodeSync
+from dpip.features.mirror.service import MirrorService
 from dpip.features.peers.discovery.koi import PeerGraph
 from dpip.features.peers.koi_node import KoiConnection
 from dpip.features.peers.service import PeerSources, PeersService
@@ -219,5 +220,14 @@ def _server_extensions(core: NodeCore, features: Features) -> ServerExtensions:
         ],
         live_settings={("followed_indexes",): published.follow, **peers.live_settings},
         explainers=[guard, published.followed, features.mirror, team, peers],
-        services=[guard, peers, published, private, team, identity, web],
+        services=[
+            guard,
+            peers,
+            published,
+            private,
+            team,
+            identity,
+            web,
+            MirrorService(core, guard.guard),
+        ],
     )

@@ -140,6 +140,25 @@ def test_the_pins_in_kubo_outlast_the_key_that_names_them(home: Path, kubo: scra
     assert not {name for name in before.values() if name} & set(after.values())
 
 
+def test_a_block_leaves_the_index_at_once_and_opens_no_closed_name(
+    upstream: FixtureIndex, home: Path, tmp_path: Path
+) -> None:
+    head, demo = sync(home)["published"], wheel("demo", "1.0")
+    with node(home) as publisher:
+        follow(tmp_path / "follower", "--only", f"{head['name']}@{publisher.url}")
+        with node(tmp_path / "follower") as follower:
+            assert demo.sha256 in get(f"{follower.simple}demo/").decode()
+            run(home, "block", "demo", "--why", "malware")
+            publisher.run_tasks("blocks in a mirror's index")
+            assert ask(follower.home, "index", "refresh", "--wait")[0]["root"] != head["root"]
+        upstream.requests.clear()
+        with node(tmp_path / "follower", DPIP_PAGE_MAX_AGE="0") as follower:
+            page = follower.ask("/simple/demo/")
+            assert (demo.sha256.encode() in page.body, upstream.count("/simple/demo")) == (False, 0)
+            run(follower.home, "index", "remove", head["name"])
+            assert demo.sha256 in get(f"{follower.simple}demo/").decode()
+
+
 def test_a_record_from_a_peer_stops_an_incomplete_mirror_from_publishing(
     home: Path,
 ) -> None:

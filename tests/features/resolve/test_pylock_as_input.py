@@ -83,3 +83,12 @@ def test_an_error_names_the_package_and_no_wrong_line(resolve):
     lock.write_text(lock.read_text().replace('\nversion = "1.0"', '\nversion = "x y"'))
     said = resolve("-r pylock.toml", code=2).err
     assert "pylock.toml: invalid version specifier in 'desk==x y'" in said
+
+
+@pytest.mark.parametrize("command", ["resolve", "pack"])
+def test_a_lock_for_one_platform_is_no_input_for_another(resolve, command):
+    resolve.index.add("lamp", wheel("lamp", "1.0"))
+    resolve("lamp --python-platform linux -o pylock.toml")
+    more = " -m lamp -o a.pyz" if command == "pack" else ""
+    line = f"-r pylock.toml --python-platform windows{more}"
+    assert "is only for sys_platform == 'linux'" in resolve(line, command=command, code=2).err

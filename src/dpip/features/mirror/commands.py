@@ -388,6 +388,7 @@ def _lines(covered: Coverage) -> list[str]:
     gone = ", ".join(
         f"{count:,} {'outside the rules' if reason == Reason.FILTERED else reason}"
         for reason, count in covered.gone.items()
+        if reason != Reason.YANKED
     )
     health = "complete" if covered.complete else "incomplete"
     projects = counted(covered.projects, "project")

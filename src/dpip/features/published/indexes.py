@@ -131,6 +131,10 @@ class Subscription:
         """Return the file with the time at which a node first used this index as a closed one."""
         return self.folder(home) / CLOSED_SINCE
 
+    def closed_names(self, home: Path) -> Path:
+        """Return the folder with a file for each project that it has supplied with --only."""
+        return self.folder(home) / "closed"
+
     def folder(self, home: Path) -> Path:
         """Return the folder for what a home has read of the index."""
         return Home(home).followed_indexes / self.label

@@ -29,8 +29,8 @@ class IndexBehind(DpipError):
 
     slug = "index-behind"
     default_hint = (
-        "run `dpip mirror sync`, or store the missing packages and run `dpip index publish`;"
-        " with --force, that replaces the newer index"
+        "run `dpip mirror sync`, or store the missing packages and run"
+        " `dpip index publish --key NAME`; with --force, that replaces the newer index"
     )
 
 

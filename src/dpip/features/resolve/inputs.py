@@ -214,6 +214,12 @@ def make_request(given: CommandInputs) -> ResolveRequest:
     options = given.options
     python, system, tags = options.python_version, options.python_platform, options.platform
     wanted = target(python, system, tags, implementation=options.implementation, abis=options.abi)
+    for lock, markers in given.inputs.locked_for.items():
+        if not (options.universal or any(map(wanted.matches, markers))):
+            raise UsageError(
+                f"{lock} is only for {' or '.join(markers)}, and may lack packages elsewhere",
+                hint="lock for this target, or with --universal; -c takes only its versions",
+            )
     request = to_request(given.inputs, wanted)
     exclude_newer = options.exclude_newer
     if exclude_newer is None:  # not `or`, because 0 is a time too

@@ -50,6 +50,8 @@ def add_pylock(
     origin = f"{shown}, dependencies"
     listed = inputs.constraints if constraints else inputs.requirements
     listed += [replace(each, origin=origin) for each in read.requirements]
+    if lock.environments and not constraints:
+        inputs.locked_for[shown] = lock.environments
     inputs.find_links += read.find_links
     inputs.written |= read.written
     return [

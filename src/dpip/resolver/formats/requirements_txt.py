@@ -77,6 +77,8 @@ class Inputs(msgspec.Struct):
     """Folders or web pages with files."""
     written: dict[str, str] = {}
     """The indexes and --find-links as the user wrote them, where that may differ."""
+    locked_for: dict[str, list[str]] = {}
+    """The `environments` of each pylock.toml among the requirements that has some."""
     variable_lines: dict[str, str] = {}
     """For the values of options that came from a line such as `${OPTIONS}`, that line."""
     trusted_hosts: list[str] = []

@@ -45,7 +45,7 @@ KINDS: dict[str, type | tuple[type, ...]] = {
     "with-dependencies": bool,
     "versions": dict,
     "latest": int,
-    "keep": str,
+    "keep": (int, str),
     "prereleases": bool,
     "sdists": bool,
     "platforms": list,
@@ -104,6 +104,9 @@ def parse_config(table: Mapping[str, Any], required: Sequence[Required] = ()) ->
     if chosen_by and not (listed or required):
         # Without any names, the rule would keep everything.
         raise UsageError(f"mirror: no project is named by {' or '.join(chosen_by)}")
+    for key in ("platforms", "pythons"):
+        if table.get(key) == []:
+            raise UsageError(f"mirror: {key} is empty", hint="leave it out to keep all")
     filters = Filters(
         versions=_ranges(table.get("versions", {})),
         required=by_name,
@@ -128,7 +131,7 @@ def parse_config(table: Mapping[str, Any], required: Sequence[Required] = ()) ->
         roots=(*roots, *(each.root for each in required if each.root)),
         with_dependencies=table.get("with-dependencies", False),
         publish=table.get("publish", ""),
-        keep=_duration(table.get("keep", "30 days")),
+        keep=_duration(str(table.get("keep", "30 days"))),
     )
 
 

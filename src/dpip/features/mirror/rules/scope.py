@@ -16,6 +16,7 @@ if TYPE_CHECKING:
     from dpip.features.mirror.rules.filters import Excluded
     from dpip.simple.model import Project
 
+UNRESOLVED = "its dependencies are not mirrored"
 Closure = Mapping[str, frozenset[str]]
 """Normalized project name to the files that the resolver chose for any Python and platform."""
 
@@ -74,7 +75,7 @@ class MirrorScope:
         resolved = [x[1] for name in self.closure.get(project.name, ()) if (x := release_of(name))]
         newest = max(resolved, default=None)
         return {
-            file.filename: "its dependencies are not mirrored"
+            file.filename: UNRESOLVED
             for file in project.files
             if newest
             and (x := release_of(file.filename))

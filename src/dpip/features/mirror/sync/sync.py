@@ -29,6 +29,7 @@ from dpip.base.errors import DpipError
 from dpip.base.http.pauses import Patience
 from dpip.cache.pages.storing import store_page
 from dpip.features.mirror.mirrored_pages import MirroredPages
+from dpip.features.mirror.rules.scope import UNRESOLVED
 from dpip.features.mirror.sync.changes import describe_change
 from dpip.features.mirror.sync.due import PageSummary, is_absence_confirmed, judge_page, retry_delay
 from dpip.features.mirror.sync.plan import (
@@ -265,6 +266,11 @@ class Sync:
         judgement = judge_page(before, answer, one.serial, one.failures)
         if judgement.accept:
             self._note_change(one.name, page.files)
+            if waiting := [name for name, why in fetched.left_out.items() if why == UNRESOLVED]:
+                self.notes.append(
+                    f"{max(waiting)} is left out, because {UNRESOLVED}: it has no solution"
+                    f" (see `dpip resolve`), is withheld, or is newer than this sync"
+                )
             await store_page(self._catalog, one.name, fetched, now=now)
         return judgement.problem
 

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import shutil
 import sys
 from dataclasses import replace
 from typing import TYPE_CHECKING
@@ -101,6 +102,8 @@ def unfollow(config: settings.Settings, gone: Subscription) -> list[str]:
     """Stop following an index, and release what is kept of it; return the new setting."""
     require_changeable(config)
     with _changing(config) as present:
+        for one in filter(gone.is_same, followed(present)):
+            shutil.rmtree(one.closed_names(config.home), ignore_errors=True)
         if not any(map(gone.is_same, followed(present))):
             # A `--keep` that has failed leaves its pin, but has not changed the setting.
             with opened(config.home) as archives:

@@ -19,7 +19,9 @@ from dpip.features.published.project_page import SCHEME
 from dpip.features.published.tree import MAX_SEED_LIST, SEED_LIST
 from dpip.ipfs.errors import IpfsError, LimitExceeded
 from dpip.ipfs.unixfs import changed_entries, run_walk
+from dpip.simple.client import Fetched
 from dpip.simple.model import Project
+from dpip.simple.page import Validators
 from dpip.simple.repository import (
     FileNotFound,
     ProjectNotFound,
@@ -38,9 +40,7 @@ if TYPE_CHECKING:
     from dpip.ipfs import CID
     from dpip.ipfs.remote import FetchingBlockstore
     from dpip.settings import Settings
-    from dpip.simple.client import Fetched
     from dpip.simple.model import File
-    from dpip.simple.page import Validators
     from dpip.store.catalog.catalog import Catalog
 
 log = logging.getLogger(__name__)
@@ -75,6 +75,8 @@ class FollowedIndex(PublishedIndex):
 
         An older page may be upstream's page of one of its projects.
         """
+        self._stays_closed = subscription.only and not subscription.root
+        self._closed_names = subscription.closed_names(home)
         self.merged_files: merged.MergedFiles | None = None
         """Its files and upstream's, once `with_files` has merged them."""
         self._saved = merged.SavedListings(subscription.folder(home))
@@ -94,14 +96,26 @@ class FollowedIndex(PublishedIndex):
         self.reading_since.append(began := time.monotonic())
         try:
             fetched = await super().fetch(name, known)
+        except ProjectNotFound:
+            if not (self._stays_closed and (self._closed_names / name).exists()):
+                raise
+            # Its publisher may have blocked it, or a stranger may have taken the name upstream.
+            return Fetched(Project(name), Validators(etag='"removed"'))
         finally:
             self.reading_since.remove(began)
+        if self._stays_closed and fetched.project is not None:
+            await asyncio.to_thread(self._note_closed, name)
         if not self.fills_gaps or fetched.project is None:
             return fetched
         # Anybody can make a snapshot, and its quarantine would pass for upstream's and outlast it.
         return replace(
             fetched, project=replace(fetched.project, status="active", status_reason=None)
         )
+
+    def _note_closed(self, name: str) -> None:
+        with contextlib.suppress(OSError):
+            self._closed_names.mkdir(parents=True, exist_ok=True)
+            (self._closed_names / name).touch()
 
     def _find(self, root: CID, name: str) -> CID:
         folder = super()._find(root, name)
