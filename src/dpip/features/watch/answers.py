@@ -22,7 +22,7 @@ class LockedRelease(NamedTuple):
     """Other places than PyPI and the node from which it may come."""
 
 
-class Finding(TypedDict):
+class LockFinding(TypedDict):
     """What has happened to a locked release. `version` is the newer one, or else the locked one."""
 
     kind: Kind
@@ -32,5 +32,5 @@ class Finding(TypedDict):
     reason: str
 
 
-CHECK_LOCKED: AdminCommand[list[Finding]] = AdminCommand("check_locked")
+CHECK_LOCKED: AdminCommand[list[LockFinding]] = AdminCommand("check_locked")
 RULES_VERSION: AdminQuery[str] = AdminQuery("rules_version")

@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     import argparse
     from collections.abc import Iterable, Sequence
 
-    from dpip.features.watch.answers import Finding, LockedRelease
+    from dpip.features.watch.answers import LockedRelease, LockFinding
     from dpip.settings import Settings
 
 GONE_BAD, UNCHECKED = 1, 9
@@ -106,7 +106,7 @@ class _WatchedFiles:
         return sorted(set(releases))
 
 
-def _check(admin: Admin, releases: Sequence[LockedRelease]) -> list[Finding]:
+def _check(admin: Admin, releases: Sequence[LockedRelease]) -> list[LockFinding]:
     batches = (releases[start : start + BATCH] for start in range(0, len(releases), BATCH))
     findings = (found for batch in batches for found in admin.post(CHECK_LOCKED, releases=batch))
     # Several files may lock the same release.
@@ -116,7 +116,7 @@ def _check(admin: Admin, releases: Sequence[LockedRelease]) -> list[Finding]:
 def _follow(watched: _WatchedFiles, config: Settings, *, as_json: bool) -> None:
     """Print each finding when it appears, until the user ends the command."""
     admin: Admin | None = Admin(config.home, ensure_current(config))
-    known: dict[tuple[str, ...], Finding] = {}
+    known: dict[tuple[str, ...], LockFinding] = {}
     version, due, failure = "", 0.0, ""
     while True:
         try:
@@ -137,10 +137,10 @@ def _pause() -> None:
 
 
 def _report_new(
-    known: dict[tuple[str, ...], Finding], findings: Iterable[Finding], *, as_json: bool
-) -> dict[tuple[str, ...], Finding]:
+    known: dict[tuple[str, ...], LockFinding], findings: Iterable[LockFinding], *, as_json: bool
+) -> dict[tuple[str, ...], LockFinding]:
     """Print the findings that are not `known`, and return those that are from now on."""
-    now: dict[tuple[str, ...], Finding] = {
+    now: dict[tuple[str, ...], LockFinding] = {
         (x["kind"], x["name"], x["version"], x["locked"]): x for x in findings
     }
     _print((found for key, found in now.items() if key not in known), as_json=as_json)
@@ -149,7 +149,7 @@ def _report_new(
     return {key: found for key, found in known.items() if found["name"] in unchecked} | now
 
 
-def _print(findings: Iterable[Finding], *, as_json: bool) -> None:
+def _print(findings: Iterable[LockFinding], *, as_json: bool) -> None:
     for found in findings:
         print_result(found, printable(describe(found)), as_json=as_json)
     sys.stdout.flush()

@@ -12,11 +12,11 @@ from dpip.simple.filenames import release_of
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
-    from dpip.features.watch.answers import Finding, Kind, LockedRelease
+    from dpip.features.watch.answers import Kind, LockedRelease, LockFinding
     from dpip.simple.model import File
 
 
-def finding(kind: Kind, locked: LockedRelease, reason: str = "", version: str = "") -> Finding:
+def finding(kind: Kind, locked: LockedRelease, reason: str = "", version: str = "") -> LockFinding:
     """Return a finding about a locked release, or about another `version` of its project."""
     return {
         "kind": kind,
@@ -40,7 +40,7 @@ def files_of(locked: LockedRelease, files: Iterable[File]) -> list[File]:
     ]
 
 
-def newer_release(locked: LockedRelease, files: Iterable[File]) -> Finding | None:
+def newer_release(locked: LockedRelease, files: Iterable[File]) -> LockFinding | None:
     """Return the newest release that an upgrade could take, unless that is the locked one."""
     have = Version(Version(locked.version).public)
     versions = [
@@ -56,7 +56,7 @@ def newer_release(locked: LockedRelease, files: Iterable[File]) -> Finding | Non
     return finding("released", locked, version=str(newest)) if newest > have else None
 
 
-def describe(found: Finding) -> str:
+def describe(found: LockFinding) -> str:
     """Return a line such as "flask 3.1.3 is released (locked: 3.1.2)"."""
     release = f"{found['name']} {found['version']}"
     if found["kind"] == "released":

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from collections.abc import Hashable
 
     from dpip.features.guard.policy.policy import Guard
-    from dpip.features.watch.answers import Finding
+    from dpip.features.watch.answers import LockFinding
     from dpip.node.core import NodeCore
     from dpip.simple.page import Page
 
@@ -44,7 +44,7 @@ class WatchService(Service):
         self._core = core
         self._guard = guard
         self._turns = asyncio.Semaphore(AT_ONCE)
-        self._known: LRUCache[Hashable, list[Finding]] = LRUCache(REMEMBERED)
+        self._known: LRUCache[Hashable, list[LockFinding]] = LRUCache(REMEMBERED)
         """By the release and the version of its page, which then need not be decoded again."""
         self.admin_handlers = [
             CHECK_LOCKED.handled_by(self._check_all),
@@ -54,14 +54,14 @@ class WatchService(Service):
     async def _rules_version(self) -> str:
         return f"{self._guard.policy.version} {self._core.changes.count}"
 
-    async def _check_all(self, releases: list[Any]) -> list[Finding]:
+    async def _check_all(self, releases: list[Any]) -> list[LockFinding]:
         # Until then, a name may be a private one of the team.
         await self._core.rule_checks.require()
         await self._guard.policy.wait_for_feeds()
         checks = map(self._check, msgspec.convert(releases, list[LockedRelease]))
         return [found for findings in await asyncio.gather(*checks) for found in findings]
 
-    async def _check(self, locked: LockedRelease) -> list[Finding]:
+    async def _check(self, locked: LockedRelease) -> list[LockFinding]:
         async with self._turns:
             try:
                 findings = await self._by_index(locked)
@@ -79,7 +79,7 @@ class WatchService(Service):
                 return [blocked, *(each for each in findings if each["kind"] == "released")]
             return findings
 
-    def _by_rules(self, locked: LockedRelease) -> Finding | None:
+    def _by_rules(self, locked: LockedRelease) -> LockFinding | None:
         if not (rules := self._guard.rules(locked.name)):
             return None
         stored = self._guard.catalog.project(locked.name)
@@ -95,7 +95,7 @@ class WatchService(Service):
                     return finding("quarantined" if is_quarantine else "blocked", locked, reason)
         return None
 
-    async def _by_index(self, locked: LockedRelease) -> list[Finding]:
+    async def _by_index(self, locked: LockedRelease) -> list[LockFinding]:
         core, name = self._core, locked.name
         if locked.indexes and core.index.routes().source_of(name) == DEFAULT_SOURCE:
             await core.index.upstream.prepare()
@@ -115,7 +115,7 @@ class WatchService(Service):
                 self._known[key] = findings
         return findings
 
-    async def _on_page(self, locked: LockedRelease, page: Page) -> list[Finding]:
+    async def _on_page(self, locked: LockedRelease, page: Page) -> list[LockFinding]:
         listed = (await page.decode()).files
         files = await asyncio.to_thread(files_of, locked, listed)
         state = None
@@ -126,7 +126,7 @@ class WatchService(Service):
         newer = await asyncio.to_thread(newer_release, locked, listed)
         return [each for each in (state, newer) if each is not None]
 
-    async def _why_absent(self, locked: LockedRelease) -> Finding | None:
+    async def _why_absent(self, locked: LockedRelease) -> LockFinding | None:
         """Return a deletion, unless a step of the node has left it out, as a mirror's rules do."""
         explained = await explain_page(self._core, locked.name, OWN_INDEX, asks_upstream=True)
         outcomes = (x for x in explained.files.values() if not (x.why and x.why.step == "deleted"))
