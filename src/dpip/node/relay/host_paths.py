@@ -32,7 +32,7 @@ from dpip.simple.codecs import render
 from dpip.simple.model import with_files
 from dpip.simple.names import normalize, possible_projects
 from dpip.simple.page import Freshness, PageRequest, StepReason
-from dpip.simple.repository import FileNotFound, ProjectNotFound
+from dpip.simple.repository import FileNotFound, ProjectNotFound, UpstreamInvalid
 from dpip.simple.routing import uploads_of
 from dpip.simple.server import (
     METADATA_SUFFIX,
@@ -46,6 +46,7 @@ from dpip.simple.server import (
     render_with_placeholders,
     tool_for_placeholders,
 )
+from dpip.store.catalog.digest_paths import DigestPath
 
 if TYPE_CHECKING:
     from starlette.requests import Request
@@ -230,7 +231,21 @@ class HostPaths:
                 raise NotFollowed(f"{filename!r} is from an index that is not followed here")
             self._pass_on(request, name)
             raise FileNotFound(f"no page lists a file {filename!r}")
+        await self._check_claim(record, DigestPath.of(f"https://{location}"))
         return record.key
+
+    async def _check_claim(self, record: FileRecord, path: DigestPath | None) -> None:
+        """Raise UpstreamInvalid if a followed index has given a stored file a false public URL."""
+        is_claimed = path and record.is_from_ipfs and path.blake2b == record.required_blake2b
+        if not (path and is_claimed and record.sha256 and path.filename == record.filename):
+            return
+        is_proved = self._catalog.sha256_of(path.key) == record.sha256
+        if not is_proved and await self._files.is_other_than(record.sha256, path):
+            raise UpstreamInvalid(
+                f"{record.filename} is not the file on PyPI that a followed index says it is",
+                hint="tell the publisher of that index, or see `dpip index remove`",
+                retry_after=0,
+            )
 
     async def _project_of(self, request: HostRequest, archive: str) -> str | None:
         """Return the project of a requested file. Pages decide if its name is ambiguous."""

@@ -14,8 +14,10 @@ from __future__ import annotations
 
 import threading
 import zlib
+from bisect import bisect_left
 from dataclasses import replace
 from functools import cached_property
+from itertools import takewhile
 from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
@@ -29,7 +31,7 @@ from dpip.simple.repository import UpstreamInvalid
 from dpip.store.catalog.tombstones import QUARANTINED
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Sequence
 
     from dpip.simple.model import File
 
@@ -179,6 +181,8 @@ class DecodedPages:
         self._pages: LRUCache[PageId, DecodedPage] = LRUCache(MAX_FILES, _weight)
         self._unsaved: LRUCache[PageId, DecodedPage] = LRUCache(MAX_UNSAVED, _weight)
         self._cached_matches: LRUCache[tuple[int, str], list[File]] = LRUCache(MAX_FOUND, _count)
+        self._last_sorted: tuple[Sequence[File], list[tuple[str, int]]] = (), []
+        """The files of the page that was searched last, and their keys with their positions."""
 
     def get(self, page: PageId, revision: int | None) -> DecodedPage | None:
         """Return a page in the revision that the database has, or one that it could not take."""
@@ -222,8 +226,14 @@ class DecodedPages:
     def find(self, decoded: DecodedPage, start: str) -> list[File]:
         """Return the files on a page whose key begins with `start`."""
         files = decoded.project.files
-        pairs = zip(file_keys(files), files, strict=True)
-        matching = [file for key, file in pairs if key.startswith(start)]
+        sorted_files, keys = self._last_sorted
+        if sorted_files is not files:
+            # Somebody who asks about each file of a page must not pay for all keys each time.
+            keys = sorted((key, number) for number, key in enumerate(file_keys(files)))
+            self._last_sorted = files, keys
+        following = (keys[at] for at in range(bisect_left(keys, (start,)), len(keys)))
+        found = takewhile(lambda each: each[0].startswith(start), following)
+        matching = [files[number] for number in sorted(number for _, number in found)]
         with self._lock:
             self._cached_matches[decoded.version, start] = matching
         return matching

@@ -6,11 +6,15 @@ import asyncio
 import contextlib
 import hashlib
 import json
+from pathlib import Path
 from typing import Any
 
 import aiohttp
+import pytest
 from tests.features.snapshots.exporting import export
 from tests.features.team.office import JSON, Member, Office, in_office
+from tests.lib.network import PUBLIC_FILES
+from tests.lib.nodes import node
 from tests.lib.ports import free_port
 from tests.lib.wheels import Archive, sdist, wheel
 
@@ -45,13 +49,13 @@ async def imported(
 async def from_dead_index(office: Office, index: str, name: str) -> list[str] | None:
     """Return the files that pip is offered for an index whose host is down."""
     url = f"http://127.0.0.1:{free_port()}/simple/"
-    node = office.node("laptop", followed_indexes=(index,))
+    laptop = office.node("laptop", followed_indexes=(index,))
     headers = JSON | {
-        "authorization": f"Bearer {Owner(node.settings.home).token()}",
+        "authorization": f"Bearer {Owner(laptop.settings.home).token()}",
         "user-agent": "pip/25.0",
         RELAY: json.dumps(RelayContext("http", ConnectionSettings(), (url,), ())),
     }
-    page = f"{await office.listen(node.application)}/upstream/{url.removeprefix('http://')}{name}/"
+    page = f"{await office.listen(laptop.application)}/upstream/{url.removeprefix('http://')}{name}/"
     async with office.session.get(page, headers=headers) as response:
         body: Any = await response.json(content_type=None)
     if response.status != 200:
@@ -96,8 +100,8 @@ async def test_a_followed_index_cannot_link_to_a_private_file(office: Office) ->
         directory = Directory(archives.store)
         directory.set("bait", link.cid, link.tsize)
         root = directory.write().cid
-    node = office.node("laptop", followed_indexes=(str(root),), private_readers=())
-    stranger = Member(office, node, await office.listen(node.application))
+    laptop = office.node("laptop", followed_indexes=(str(root),), private_readers=())
+    stranger = Member(office, laptop, await office.listen(laptop.application))
     listed = json.loads((await stranger.get("/simple/bait/"))[1])["files"]
     for file, secret in zip(listed, (small, large), strict=True):
         with contextlib.suppress(aiohttp.ClientError):  # the download may have begun
@@ -121,13 +125,31 @@ async def test_a_file_must_have_the_digest_that_its_publisher_claims(office: Off
         directory = Directory(archives.store)
         directory.set("demo", link.cid, link.tsize)
         root = directory.write().cid
-    node = office.node("laptop", followed_indexes=(f"only:{root}",))
-    user = Member(office, node, await office.listen(node.application))
+    laptop = office.node("laptop", followed_indexes=(f"only:{root}",))
+    user = Member(office, laptop, await office.listen(laptop.application))
     first, second = json.loads((await user.get("/simple/demo/"))[1])["files"]
     assert (await user.get(first["url"].removeprefix("../..")))[1] == true.content
     with contextlib.suppress(aiohttp.ClientError):  # the download may have begun
         assert (await user.get(second["url"].removeprefix("../..")))[1] != forged.content
-    assert not node.stored.catalog.is_stored(forged.sha256)
+    assert not laptop.stored.catalog.is_stored(forged.sha256)
+
+
+@pytest.mark.process
+def test_so_must_a_file_that_is_stored_already(tmp_path: Path) -> None:
+    patched, digest = wheel("demo", "1.0"), "ab" * 32
+    listed = (File(patched.filename, "", {"sha256": patched.sha256}),)
+    public = f"/upstream/{PUBLIC_FILES}/packages/ab/ab/{digest[4:]}/{patched.filename}"
+    for claim, status in (("", 200), (digest, 502)):
+        with opened(tmp_path) as archives:
+            cid = tree.put_file(archives.store, patched.content).cid
+            links = {patched.filename: tree.PublishedFile(cid, 1, blake2b=claim)}
+            link = tree.write_project(archives.store, Project("demo", listed), links)
+            directory = Directory(archives.store)
+            directory.set("demo", link.cid, link.tsize)
+            variables = {"DPIP_FOLLOWED_INDEXES": f"only:{directory.write().cid}"}
+        with node(tmp_path, "--index-url", "http://127.0.0.1:9/", **variables) as follower:
+            assert follower.ask("/simple/demo/").status == 200
+            assert follower.ask(public).status == status
 
 
 @in_office()
