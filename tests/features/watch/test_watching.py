@@ -88,6 +88,34 @@ def test_a_name_of_another_index_is_not_sent_upstream(index, tmp_path, name):
     assert not index.count("/simple/lamp")
 
 
+@pytest.mark.parametrize(
+    "files",
+    [
+        {
+            "pylock.toml": "lock-version = '1.0'\n[[packages]]\nname = 'lamp'\nversion = '1.0'\n"
+            f"wheels = [{{ url = 'https://acme.example/{LAMP.filename}',"
+            f" hashes = {{ sha256 = '{LAMP.sha256}' }} }}]\n"
+        },
+        {
+            "requirements.txt": "lamp==1.0,<2\n",
+            "uv.toml": "[[index]]\nurl = 'https://acme.example/simple/'\n",
+        },
+    ],
+    ids=["files", "settings"],
+)
+def test_nor_is_one_whose_index_the_lock_does_not_name(index, tmp_path, files):
+    (tmp_path / "room").mkdir()
+    for name, text in files.items():
+        (tmp_path / "room" / name).write_text(text)
+    index.add("lamp", LAMP)
+    file, home = str(tmp_path / "room" / next(iter(files))), tmp_path / "home"
+    with node(home, "--index-url", index.url):
+        assert report(home, file) == (9, [("unchecked", "lamp 1.0")])
+        assert not index.count("/simple/lamp")
+        dpip("rules", "route", "set", "lamp", "upstream", DPIP_HOME=str(home)).check_returncode()
+        assert report(home, file) == (0, [])
+
+
 def test_neither_an_outage_nor_the_filter_of_a_mirror_is_a_deletion(index, tmp_path):
     index.add("lamp", LAMP, wheel("lamp", "2.0"))
     file, home = lock(tmp_path / "room", "uv.lock", LAMP), tmp_path / "home"

@@ -19,7 +19,7 @@ from dpip.client.node import users
 from dpip.features.peers.commands import print_events
 from dpip.features.team.status import ensure_current
 from dpip.features.watch.answers import CHECK_LOCKED, RULES_VERSION
-from dpip.features.watch.findings import describe
+from dpip.features.watch.findings import describe, finding
 from dpip.features.watch.locks import read_releases
 from dpip.ipc.admin import Admin
 from dpip.projects.files import ProjectFiles
@@ -107,8 +107,16 @@ class _WatchedFiles:
 
 
 def _check(admin: Admin, releases: Sequence[LockedRelease]) -> list[LockFinding]:
-    batches = (releases[start : start + BATCH] for start in range(0, len(releases), BATCH))
-    findings = (found for batch in batches for found in admin.post(CHECK_LOCKED, releases=batch))
+    findings: list[LockFinding] = []
+    for start in range(0, len(releases), BATCH):
+        try:
+            findings += admin.post(CHECK_LOCKED, releases=releases[start : start + BATCH])
+        except DpipError as error:
+            if not start:
+                raise
+            # What was found before must not be lost.
+            findings += (finding("unchecked", x, error.message) for x in releases[start:])
+            break
     # Several files may lock the same release.
     return list({describe(found): found for found in findings}.values())
 

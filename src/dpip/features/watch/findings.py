@@ -10,7 +10,7 @@ from dpip.base.packages.requires_python import RequiresPython
 from dpip.simple.filenames import release_of
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Iterable, Sequence
 
     from dpip.features.watch.answers import Kind, LockedRelease, LockFinding
     from dpip.simple.model import File
@@ -38,6 +38,12 @@ def files_of(locked: LockedRelease, files: Iterable[File]) -> list[File]:
         and wanted in {release[1], Version(release[1].public)}
         and (not (locked.hashes and file.sha256) or file.sha256 in locked.hashes)
     ]
+
+
+def yank_of(locked: LockedRelease, files: Sequence[File]) -> LockFinding | None:
+    """Return a finding if all the files of the release are yanked."""
+    is_yanked = all(file.yanked is not None for file in files)
+    return finding("yanked", locked, files[0].yanked or "") if is_yanked else None
 
 
 def newer_release(locked: LockedRelease, files: Iterable[File]) -> LockFinding | None:

@@ -8,15 +8,17 @@ from __future__ import annotations
 
 import asyncio
 from dataclasses import replace
+from fnmatch import fnmatchcase
 from typing import TYPE_CHECKING, Any
 
 import msgspec
 from cachetools import LRUCache
+from packaging.version import InvalidVersion, Version
 
 from dpip.base.errors import DpipError
 from dpip.base.http.urls import index_root
 from dpip.features.watch.answers import CHECK_LOCKED, RULES_VERSION, LockedRelease
-from dpip.features.watch.findings import files_of, finding, newer_release
+from dpip.features.watch.findings import files_of, finding, newer_release, yank_of
 from dpip.node.for_commands.page_explanation import explain_page
 from dpip.node.index.extended_pages import ExtendedPages
 from dpip.node.interfaces.service import Service
@@ -62,6 +64,10 @@ class WatchService(Service):
         return [found for findings in await asyncio.gather(*checks) for found in findings]
 
     async def _check(self, locked: LockedRelease) -> list[LockFinding]:
+        try:
+            Version(locked.version)
+        except InvalidVersion:
+            return [finding("unchecked", locked, "that is no valid version")]
         async with self._turns:
             try:
                 findings = await self._by_index(locked)
@@ -97,12 +103,16 @@ class WatchService(Service):
 
     async def _by_index(self, locked: LockedRelease) -> list[LockFinding]:
         core, name = self._core, locked.name
-        if locked.indexes and core.index.routes().source_of(name) == DEFAULT_SOURCE:
+        routes = core.index.routes()
+        is_routed = routes.source_of(name) != DEFAULT_SOURCE or any(
+            fnmatchcase(name, pattern) for pattern in routes.patterns()
+        )
+        if locked.indexes and not is_routed:
             await core.index.upstream.prepare()
             for url in locked.indexes:
                 if index_root(url) != core.index.upstream.root:
                     # It may be a private name, of which upstream must not hear.
-                    reason = f"it may come from {url}; see `dpip rules route set --help`"
+                    reason = f"it may come from {url}; name its source with `dpip rules route set`"
                     return [finding("unchecked", locked, reason)]
         request = PageRequest(name, is_for_explanation=True)
         page = await ExtendedPages(core.pages, core.index.routes).get(request)
@@ -118,11 +128,7 @@ class WatchService(Service):
     async def _on_page(self, locked: LockedRelease, page: Page) -> list[LockFinding]:
         listed = (await page.decode()).files
         files = await asyncio.to_thread(files_of, locked, listed)
-        state = None
-        if not files:
-            state = await self._why_absent(locked)
-        elif all(file.yanked is not None for file in files):
-            state = finding("yanked", locked, files[0].yanked or "")
+        state = yank_of(locked, files) if files else await self._why_absent(locked)
         newer = await asyncio.to_thread(newer_release, locked, listed)
         return [each for each in (state, newer) if each is not None]
 
@@ -130,8 +136,8 @@ class WatchService(Service):
         """Return a deletion, unless a step of the node has left it out, as a mirror's rules do."""
         explained = await explain_page(self._core, locked.name, OWN_INDEX, asks_upstream=True)
         outcomes = (x for x in explained.files.values() if not (x.why and x.why.step == "deleted"))
-        if files_of(locked, (outcome.file for outcome in outcomes)):
-            return None
+        if files := files_of(locked, (outcome.file for outcome in outcomes)):
+            return yank_of(locked, files)
         if not explained.is_current:
             return finding("unchecked", locked, explained.remark)
         return finding("deleted", locked)

@@ -103,7 +103,7 @@ class FollowedIndex(PublishedIndex):
             return Fetched(Project(name), Validators(etag='"removed"'))
         finally:
             self.reading_since.remove(began)
-        if self._stays_closed and fetched.project is not None:
+        if self._stays_closed:
             await asyncio.to_thread(self._note_closed, name)
         if not self.fills_gaps or fetched.project is None:
             return fetched
