@@ -11,6 +11,7 @@ from pathlib import Path
 from tests.attacks.forged_page import FORGED, forge_page
 from tests.features.team.office import GOOD, JSON, Member, Office, dpip, in_office
 
+from dpip.features.team.stored_rules import leave_team
 from dpip.home import Home
 from dpip.ipc.owner import Owner
 from dpip.ipc.relay_protocol import RELAY, RelayContext
@@ -59,6 +60,7 @@ async def test_the_cache_of_a_tool_cannot_have_it_confirmed_either(office: Offic
 async def test_a_page_from_the_team_does_not_outlast_the_membership(office: Office) -> None:
     alice = await deceived_member(office)
     assert await alice.download(GOOD) == (200, GOOD.content)
+    leave_team(alice.node.stored, "alice")
     # Not even an outage brings the page back.
     offline = office.node("alice", offline=True)
     alone = Member(office, offline, await office.listen(offline.application))

@@ -17,6 +17,7 @@ from tests.lib.fixture_index import FixtureIndex
 from tests.lib.stand_ins import raising
 
 from dpip.cache.pages.storing import store_page
+from dpip.features.team.stored_rules import leave_team
 from dpip.ipc.owner import Owner
 from dpip.ipc.relay_protocol import RELAY, RelayContext
 from dpip.simple.client import Fetched
@@ -199,6 +200,7 @@ async def test_leaving_the_team_does_not_lift_a_quarantine(office: Office) -> No
     assert record is not None
     assert record.sender.startswith("team:")
 
+    leave_team(alice.node.stored, "alice")
     alice = await without_team()
     assert alice.node.stored.catalog.page_record("demo") is None
     assert (await alice.download(BAD))[0] == 403

@@ -173,7 +173,7 @@ class _Prediction:
                 continue
             requirements = self.finder.active_requirements(record.requires, key.extra)
             if not self._contradicts(requirements):
-                return requirements
+                return [] if self.finder.request.no_dependencies else requirements
             skipped += 1
         return []
 
@@ -240,6 +240,8 @@ class FollowUpPredictor:
 
     def next_projects(self, record: Dependencies | UnavailableFact) -> list[str]:
         """Return the projects whose pages will be needed, after metadata was fetched."""
+        if self._finder.request.no_dependencies:
+            return []
         if not isinstance(record, Dependencies):
             return []
         requirement = self._requirements.get(record.name)

@@ -55,7 +55,9 @@ async def from_dead_index(office: Office, index: str, name: str) -> list[str] | 
         "user-agent": "pip/25.0",
         RELAY: json.dumps(RelayContext("http", ConnectionSettings(), (url,), ())),
     }
-    page = f"{await office.listen(laptop.application)}/upstream/{url.removeprefix('http://')}{name}/"
+    page = (
+        f"{await office.listen(laptop.application)}/upstream/{url.removeprefix('http://')}{name}/"
+    )
     async with office.session.get(page, headers=headers) as response:
         body: Any = await response.json(content_type=None)
     if response.status != 200:
