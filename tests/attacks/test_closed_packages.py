@@ -90,7 +90,7 @@ def test_a_stranger_gets_the_same_refusal_for_everything_and_causes_nothing(
             # pip would otherwise get a placeholder with the reason for a block.
             answers = [running.ask(path, user_agent="pip/25.0") for path in paths]
             on_the_web = [running.ask(path).status for path in ("/", "/project/desk/", "/search")]
-        assert on_the_web == [200, 404, 403]
+        assert on_the_web == [200, 403, 403]
         [(status, body)] = {(answer.status, answer.body.decode()) for answer in answers}
         assert status == 401
         assert "token" in body

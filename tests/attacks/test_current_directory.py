@@ -65,7 +65,7 @@ def mark(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 def run_commands_that_only_look(mark: Path, first_on_path: str) -> None:
     setup = "setup --no-service"
-    commands = ["doctor", setup, "setup --undo", "resolve demo", "prefetch"]
+    commands = ["doctor", setup, "setup --undo", "resolve demo --no-config", "prefetch"]
     commands += ["prefetch --check", "status", "rules who-has demo"]
     with FixtureIndex() as index:
         index.add("demo", wheel("demo", "1.0"))

@@ -141,7 +141,7 @@ STORIES = {
             {'"findings": []'},
         ),
         "mirror": Command(
-            "dpip mirror init -r requirements.txt; dpip mirror sync",
+            "dpip mirror init --yes -r requirements.txt; dpip mirror sync",
             found("complete"),
             {"complete"},
         ),

@@ -246,7 +246,7 @@ def check_block(cell: Cell) -> None:
 
 
 def check_mirror(cell: Cell) -> None:
-    run("mirror", "init", *(f"--allow={kind}" for kind in KINDS), "--publish", "all")
+    run("mirror", "init", *(f"--allow={kind}" for kind in KINDS), "--publish", "all", "--yes")
     if cell.offline:
         assert "offline" in run("mirror", "sync", code=2).err, NO_SENSE["mirror, offline"]
     else:
@@ -327,7 +327,7 @@ def test_file_of_the_owner_is_published_only_once_upstream_has_sent_it(cell: Cel
         assert not [r for r in upstream.requests if "extra" in r.path and ".whl" in r.path]
         assert published(cell) == ["upstream", "followed"], "a page can list any hash"
         cell.enter_state()
-        run("mirror", "init", "--allow", "extra")
+        run("mirror", "init", "--allow", "extra", "--yes")
         assert ask("mirror", "sync")["round"]["files"] == 1
         assert "extra" in published(cell)
     finally:

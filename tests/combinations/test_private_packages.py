@@ -30,7 +30,7 @@ def test_a_member_names_the_teams_server(world):
     for command in ("dpip run -- uv pip compile -o pylock.toml requirements.txt", "dpip lock acme"):
         lock = user.run(f"{command} > /dev/null 2>&1; cat pylock.toml; rm pylock.toml")
         assert set(re.findall(r"http://[^/]+", lock)) == {team}
-    user.run("dpip mirror init -r requirements.txt")
+    user.run("dpip mirror init --yes -r requirements.txt")
     assert "complete: 2 projects" in user.run("dpip mirror sync")
 
 

@@ -115,6 +115,7 @@ def test_a_backup_of_packages_has_no_secret(tmp_path: Path) -> None:
     secrets = [b"PRIVATE KEY", b"x" * 32, (home / "owner.key").read_bytes(), b"name-of-a-token"]
     assert dpip(*argv, DPIP_HOME=str(home)).returncode == 0
     assert all(secret in backup.read_bytes() for secret in secrets)
+    backup.unlink()
     assert dpip(*argv, "--packages-only", DPIP_HOME=str(home)).returncode == 0
     assert b"cache.db" in backup.read_bytes()
     assert not any(secret in backup.read_bytes() for secret in secrets)

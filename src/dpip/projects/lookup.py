@@ -70,8 +70,12 @@ def check_tool_is_certain(path: Path) -> None:
     folder, document = path.parent, read_toml(path)
     if any(os.path.lexists(folder / each.tool.lock_name) for each in WITH_PYPROJECT):
         return
-    tools = [each.tool.name for each in WITH_PYPROJECT if each.has_indexes_in(folder, document)]
-    if len(tools) > 1:
+    readers = [each for each in WITH_PYPROJECT if each.has_indexes_in(folder, document)]
+    if len(readers) < 2:
+        return
+    # If all have the same single index, it does not matter which tool installs the project.
+    if len({x.url for each in readers for x in each.indexes(path, os.environ).declared}) > 1:
+        tools = [each.tool.name for each in readers]
         raise UsageError(
             f"{path} has indexes for {' and '.join(tools)}, and no lock file shows which count;"
             f" lock it with your tool, as with `{tools[0]} lock`, or remove the other indexes"

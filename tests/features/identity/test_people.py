@@ -379,7 +379,7 @@ def test_team_open_starts_a_session_that_ends_with_the_access(company: Company) 
     assert secret not in path
     _, cookie, _ = visit(path)
     assert visit(path)[0] == 403, "a link works once"
-    assert visit("/project/acme-tool/")[0] == 404
+    assert visit("/project/acme-tool/")[0] == visit("/project/absent/")[0] == 403
     assert visit("/project/acme-tool/", cookie)[0] == 200
     assert company.index.url.encode() not in visit("/network", cookie)[2], "only for the owner"
     expiry, nonce, _, signature = cookie.split(".")
