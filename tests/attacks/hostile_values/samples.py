@@ -288,7 +288,10 @@ REQUIRED = {
 def lock(filename: str, kind: str, head: str, text: str, *more: str) -> Sample:
     """Return the sample of a lock file, beside the project that `dpip pack` needs."""
     project = f'{PROJECT}dependencies = ["{REQUIRED[kind]}"]\n'
-    project += '[[tool.pdm.source]]\nname = "pypi"\nurl = "$index"\n'
+    if filename == "poetry.lock":
+        project += '[[tool.poetry.source]]\nname = "shop"\nurl = "$index"\n'
+    else:
+        project += '[[tool.pdm.source]]\nname = "pypi"\nurl = "$index"\n'
     project += '[[tool.uv.index]]\nurl = "$index"\ndefault = true\n'
     files = {filename: "", "pyproject.toml": project}
     commands = (*more, *(FOR_GIT if kind == "-git" else STORING), "pack")
@@ -330,7 +333,11 @@ TEAM_RULES = """{
     {"subject": {"sha256": "$sdist_hash"}, "action": "block", "why": "", "by": "", "at": 1}
 ]}"""
 NODES = [
-    Sample("snapshot", QUOTED, SNAPSHOT, Deliveries.as_snapshot, project=FROM_UPSTREAM),
+    # A snapshot's files have no URL that a pylock.toml could name.
+    Sample(
+        "snapshot", QUOTED, SNAPSHOT, Deliveries.as_snapshot,
+        tuple(name for name in EVERY_COMMAND if name != "pylock"), project=FROM_UPSTREAM,
+    ),
     Sample(
         "peer-events", QUOTED, EVENTS, Deliveries.as_events,
         ("install", *RESOLVING, "snapshot", "wheelhouse", "pack"), project=FROM_UPSTREAM,

@@ -385,7 +385,7 @@ def test_team_open_starts_a_session_that_ends_with_the_access(company: Company) 
     expiry, nonce, _, signature = cookie.split(".")
     assert visit("/members", f"{expiry}.{nonce}.{signature}")[0] == 403
     company.run("server", "team", "remove", ALICE)
-    assert visit("/project/acme-tool/", cookie)[0] == 404
+    assert visit("/project/acme-tool/", cookie)[0] == 403
 
 
 def test_an_uploader_yanks_but_cannot_undo_a_yank_of_the_server(company: Company) -> None:
