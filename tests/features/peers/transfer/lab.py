@@ -27,6 +27,8 @@ from tests.lib.namespaces import SWITCH, inside, ip
 from tests.lib.waiting import until
 from tests.lib.wheels import Archive
 
+from dpip.ipc.owner import Owner
+
 CLUSTER = "nodes.test"
 PIECE = 2**16
 LIAR = """
@@ -88,14 +90,15 @@ class LabNode:
     environ: dict[str, str]
     """The variables of the node, which commands need too."""
 
-    def get(self, path: str) -> bytes:
+    def get(self, path: str, *, as_owner: bool = False) -> bytes:
+        headers = {"Authorization": f"Bearer {Owner(self.home).token()}"} if as_owner else {}
         with (
             inside(self.pid),
             contextlib.closing(
                 http.client.HTTPConnection("127.0.0.1", 4747, timeout=120)
             ) as connection,
         ):
-            connection.request("GET", path)
+            connection.request("GET", path, headers=headers)
             response = connection.getresponse()
             body = response.read()
         assert response.status == 200, body

@@ -53,7 +53,7 @@ def test_two_laptops_need_one_setting(lab: Lab) -> None:
     assert f"http://{first.address}:4749\n  has sent 1 file" in peers
     assert "100 % from peers or the cache, 1 MB saved this month\n" in status
     assert b"dpip_savings_ratio 1.0" in second.get("/metrics")
-    assert b"1 file, 1 MB" in second.get("/network")
+    assert b"1 file, 1 MB" in second.get("/network", as_owner=True)
     assert first.health()["savings"]["reason"] == "no peer had it"
     first.download([archive])
     assert first.health()["savings"]["percent"] == 50
@@ -73,7 +73,7 @@ def test_laptops_share_the_file_of_a_listed_index(lab: Lab) -> None:
 
     for laptop in laptops:
         path = f"/upstream/{location_of(index.origin)}/packages/{archive.filename}"
-        assert laptop.get(path) == archive.content
+        assert laptop.get(path, as_owner=True) == archive.content
 
     assert index.downloaders == [laptops[0].address]
 
