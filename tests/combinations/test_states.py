@@ -22,7 +22,6 @@ class Difference(NamedTuple):
     why: str
 
 
-_FROM_A_LIST = "snapshot following-only"
 _NO_URL = "dpip knows no URL for bulb, lamp but that of this machine's node"
 _PREFETCH = ("*: prefetch", "*: prefetch --build")
 DIFFERENCES = [
@@ -34,15 +33,29 @@ DIFFERENCES = [
     Difference("offline", ("share: mirror",), "cannot be synced offline", "A sync downloads."),
     Difference("snapshot", ("share: mirror",), "cannot reach", "The same."),
     Difference("offline", ("install: block",), "not available offline", "bulb 1.0 is not stored."),
-    Difference(_FROM_A_LIST, ("install: block",), "is blocked", "It has no other bulb."),
-    Difference(_FROM_A_LIST, ("resolve: resolve pylock",), _NO_URL, "It has no URLs of PyPI."),
-    Difference(_FROM_A_LIST, ("resolve: lock",), {PUBLIC}, "dpip makes URLs up, and says so."),
-    Difference(_FROM_A_LIST, ("uv: run uv lock",), {"other"}, "The same."),
     Difference(
-        f"{_FROM_A_LIST} offline company",
+        "snapshot following-only", ("install: block",), "is blocked", "It has no other bulb."
+    ),
+    Difference("snapshot", ("resolve: resolve pylock",), _NO_URL, "It has no URLs of PyPI."),
+    Difference("snapshot", ("resolve: lock",), {PUBLIC}, "dpip makes URLs up, and says so."),
+    Difference("snapshot", ("uv: run uv lock",), {"other"}, "The same."),
+    Difference(
+        "snapshot offline company",
         ("resolve: pack",),
         set(),
         "It includes the wheels for which it cannot try a URL without a password.",
+    ),
+    Difference(
+        "company+setup company+uv.toml+setup",
+        ("poetry: prefetch",),
+        {"stored"},
+        "Upstream stands in for PyPI here.",
+    ),
+    Difference(
+        "company",
+        ("poetry: prefetch",),
+        "the node does not keep what comes from",
+        "poetry asks PyPI, which is not the upstream of this node.",
     ),
     Difference(
         "member",
