@@ -156,6 +156,18 @@ def test_settings_for_builds_and_connections_only_warn(
     assert resolve(f"r.in {options}").err == ""
 
 
+@pytest.mark.parametrize("text", ["offline = true", "UV_OFFLINE=1"])
+@pytest.mark.parametrize("given", ["r.in", "pyproject.toml"])
+def test_a_user_who_set_uv_offline_gets_no_result_from_the_network(
+    resolve: Resolve, monkeypatch: pytest.MonkeyPatch, text: str, given: str
+) -> None:
+    write("pyproject.toml", PROJECT)
+    pins = resolve(given).out
+    configure(text, monkeypatch)
+    assert advised_options(resolve(given, code=2).err) == "--offline"
+    assert resolve(f"{given} --offline").out == pins
+
+
 def test_pack_stops_too(resolve: Resolve) -> None:
     arguments = "lamp -m lamp:__version__ -o a.pyz"
     write("uv.toml", LOWEST)
@@ -195,7 +207,7 @@ def test_each_key_of_the_reference_that_changes_a_result_is_named(resolve: Resol
     assert said.count(IGNORED) == 1
     serious = set(re.findall(r"([\w-]+) in uv.toml", said))
     others = keys - serious - {"universal"}
-    assert all(re.search("build|config-settings|proxy|host|offline", key) for key in others)
+    assert all(re.search("build|config-settings|proxy|host", key) for key in others)
     write("uv.toml", "".join(f'{key} = "x"\n' for key in others))
     assert set(re.findall(r"([\w-]+) in uv.toml", resolve("r.in").err)) == others
 

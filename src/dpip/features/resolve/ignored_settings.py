@@ -36,7 +36,7 @@ _FOR_BUILDS_OR_CONNECTIONS = frozenset(
     {"build-constraint-dependencies", "config-settings", "config-settings-package"}
     | {"extra-build-dependencies", "extra-build-variables"}
     | {"no-build-isolation", "no-build-isolation-package"}
-    | {"allow-insecure-host", "http-proxy", "https-proxy", "no-proxy", "offline"}
+    | {"allow-insecure-host", "http-proxy", "https-proxy", "no-proxy"}
 )
 
 

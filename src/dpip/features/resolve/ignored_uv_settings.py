@@ -90,7 +90,9 @@ def find(
         yield Ignored("index", ", ".join(places), _how_to_add(indexes, given))
     replacing = list(_replacing(merged, UvSettings(own, {}, is_for_pip=True), given))
     for setting in merged.in_force:
-        if setting.file not in own and setting.key not in irrelevant:
+        # The reader of projects passes over `offline`, because prefetch has to download.
+        is_left = setting.file not in own or setting.key == "offline"
+        if is_left and setting.key not in irrelevant:
             advice = next((text for each, text in replacing if each == setting), "")
             if advice := _advice(setting, given, args) or advice:
                 yield Ignored(setting.key, _place(setting), advice)
