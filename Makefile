@@ -305,7 +305,7 @@ simulate-koi: $(STAMP) ## long: Run random schedules of KOI-net nodes
 bench-koi: $(STAMP) ## speed: Run the benchmarks of koinode
 	cd koinode && ../$(BIN)/python -m benchmarks.koi
 
-# All of docs/development/benchmark-tables.md.
+# All of benchmarks/results.md.
 .PHONY: bench
 bench: bench-page ## speed: Run all benchmarks, and write their tables
 

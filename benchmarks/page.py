@@ -1,4 +1,4 @@
-"""Measure docs/development/benchmark-tables.md again, and draw the chart. Linux only.
+"""Measure benchmarks/results.md again, and draw the chart. Linux only.
 
     make bench                          all tables, which needs a quiet machine
     make bench OPTIONS="serve node"     those of some benchmarks
@@ -21,7 +21,7 @@ from pathlib import Path
 from statistics import median
 
 ROOT = Path(__file__).parent.parent
-PAGE = ROOT / "docs" / "development" / "benchmark-tables.md"
+PAGE = ROOT / "benchmarks" / "results.md"
 CHART = ROOT / "docs" / "images" / "installs.svg"
 _TABLE = re.compile(r"<!-- (benchmarks\.(\w+).*?) -->\n(.*?)<!-- end -->", re.DOTALL)
 _RATIO = re.compile(r"(?m)^\| (\S+) \| `(.+)`, (\w+ node) \| [^|]+ \| ([\d.]+) \|")

@@ -17,6 +17,7 @@ include_patterns = [
     "CHANGELOG.md",
     "CONTRIBUTING.md",
     "SECURITY.md",
+    "benchmarks/results.md",
     "docs/**.md",
     "koinode/*.md",
     "koinode/docs/**.md",
