@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 from tests.contract.interface import OPENER
-from tests.docs.tutorial import GUIDES, STEP, TUTORIALS, follow
+from tests.docs.tutorial import STEP, follow
 from tests.lib import interpreters, programs
 from tests.lib.fixture_index import FixtureIndex
 from tests.lib.programs import ROOT
@@ -23,9 +23,11 @@ from dpip.base.pip.indexes import pip_indexes
 DIST = ROOT / "dist"
 TOOLS = programs.directory() / "release" / "bin"
 WHEELS = {"pure": "dpip-*-py3-none-any.whl", "compiled": "dpip-*-abi3-*.whl"}
+MANUAL = ROOT / "docs" / "manual"
+HOW_TO_INSTALL = (MANUAL / "installation.md").read_text("utf-8").partition("\n## Upgrade\n")[0]
 INSTALLS = [
     line
-    for commands, _ in STEP.findall((TUTORIALS / "install.md").read_text("utf-8"))
+    for commands, _ in STEP.findall(HOW_TO_INSTALL)
     for line in commands.splitlines()
     if line.startswith(("uv", "pipx"))
 ]
@@ -142,5 +144,5 @@ def test_installation_as_a_tool(line: str) -> None:
 
 def test_the_team_tutorial(tmp_path: Path) -> None:
     folder = install("compiled", "{}.{}".format(*sys.version_info))
-    done = follow([GUIDES / "team.md"], tmp_path, folder / "dpip", TOOLS / "uv")
+    done = follow([MANUAL / "teams.md"], tmp_path, folder / "dpip", TOOLS / "uv")
     assert done.returncode == 0, done.stdout
