@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
-from tests.docs.tutorial import STEP, TUTORIALS
+from tests.docs.tutorial import STEP, tutorial_of
 from tests.lib import programs
 from tests.lib.machine import PATIENCE, Machine
 from tests.lib.public_index import PublicIndex
@@ -101,7 +101,7 @@ def get(url: str) -> bytes:
 
 
 def test_the_laptop_tutorial(laptop: Machine, index: PublicIndex) -> None:
-    for commands, shown in STEP.findall((TUTORIALS / "laptop.md").read_text("utf-8")):
+    for commands, shown in STEP.findall(tutorial_of(programs.ROOT / "docs/manual/first-steps.md")):
         output = ""
         for line in commands.splitlines():
             match shlex.split(line):
