@@ -10,7 +10,6 @@ from pathlib import Path
 import pytest
 from ruamel.yaml import YAML
 from tests.contract.interface import OPENER
-from tests.docs.tutorial import TUTORIALS
 from tests.lib.nodes import node
 from tests.lib.programs import ROOT, require
 
@@ -103,13 +102,13 @@ def test_jobs_install_as_the_tested_tutorial_does(tool: str) -> None:
     commands = re.sub(r"dpip install --target ~/uv .*\n", "", gitlab["test"]["before_script"][-1])
     steps = github["jobs"]["test"]["steps"]
     assert commands in [step.get("run") for step in steps]
-    assert f"```sh\n{commands}```" in (TUTORIALS / "ci.md").read_text("utf-8")
+    assert f"```sh\n{commands}```" in (ROOT / "docs/manual/ci.md").read_text("utf-8")
     [build] = [step for step in steps if "git clone" in step.get("run", "")]
     assert build["if"] == "steps.tool.outputs.cache-hit != 'true'"
 
 
 @pytest.mark.parametrize(
-    "name", [*(name for name in SCHEMAS if "/ci/" in name), "docs/tutorials/ci.md"]
+    "name", [*(name for name in SCHEMAS if "/ci/" in name), "docs/manual/ci.md"]
 )
 def test_jobs_keep_keys_out_of_the_checkout_and_the_cache(name: str) -> None:
     text = (ROOT / name).read_text("utf-8")
