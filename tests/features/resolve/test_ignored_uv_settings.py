@@ -198,7 +198,7 @@ def test_overrides_are_named_although_there_is_no_solution(resolve: Resolve) -> 
 
 
 def test_each_key_of_the_reference_that_changes_a_result_is_named(resolve: Resolve) -> None:
-    page = (Path(__file__).parents[3] / "docs/reference/project-files.md").read_text("utf-8")
+    page = (Path(__file__).parents[3] / "docs/manual/resolving.md").read_text("utf-8")
     rows = page.partition("| keys of uv |")[2].partition("\n\n")[0].splitlines()
     keys = {key for row in rows[3:-1] for key in re.findall(r"`([\w-]+)`", row.split("|")[1])}
     keys = (keys | set(VARIABLES.values())) - {"pip", "index", "index-url", "extra-index-url"}

@@ -327,7 +327,7 @@ def test_errors_name_file_and_line(checkout: Checkout, tables: str, said: str) -
 
 
 def test_the_reference_names_every_key_and_option() -> None:
-    page = (ROOT / "docs" / "reference" / "project-files.md").read_text("utf-8")
+    page = (ROOT / "docs" / "manual" / "resolving.md").read_text("utf-8")
     cases = ast.walk(ast.parse(inspect.getsource(settings)))
     obeyed = {ast.literal_eval(each.value) for each in cases if isinstance(each, ast.MatchValue)}
     assert "constraint-dependencies" in obeyed
