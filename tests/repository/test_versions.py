@@ -64,7 +64,7 @@ def test_make_looks_for_each_python() -> None:
 def test_the_docs_name_these_versions(claim: str, expected: str) -> None:
     pages = [*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md"), ROOT / "koinode/README.md"]
     # Packed programs run on older Pythons.
-    current = [page for page in pages if page.stem != "pack"]
+    current = [page for page in pages if page.stem != "packing"]
     claims = {(page, version) for page in current for version in re.findall(claim, text_of(page))}
     assert claims
     assert not {(page, version) for page, version in claims if version != expected}
