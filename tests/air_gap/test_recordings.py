@@ -226,7 +226,7 @@ def test_a_recording_outlives_the_password_in_its_command(world: AirGap) -> None
 
 
 def test_the_guide_builds_source_archives_beforehand(world: AirGap) -> None:
-    guide = (ROOT / "docs/how-to/snapshots.md").read_text().replace("/media/usb", "../..")
+    guide = (ROOT / "docs/manual/snapshots.md").read_text().replace("/media/usb", "../..")
     section = guide.partition("### Without a compiler")[2]
     build, install, *_ = re.findall("(?s)```sh\n(.*?)```", section)
     connected = world.connected("connected")
