@@ -41,7 +41,7 @@ def test_uv_shows_why_it_is_refused(company: Company) -> None:
 def test_the_lines_of_the_guide_for_twine(company: Company) -> None:
     require("curl")
     company.trust_jobs()
-    guide = (ROOT / "docs/how-to/trusted-publishing.md").read_text("utf-8")
+    guide = (ROOT / "docs/manual/signing-in.md").read_text("utf-8")
     [script] = [each for each in re.findall(r"(?s)```sh\n(.*?)```", guide) if "twine" in each]
     done = company.shell(for_company(script, company), **company.on_ci("github"))
     assert done.returncode == 0, done.stdout + done.stderr
@@ -89,7 +89,7 @@ def test_finished_jobs_take_one_line_and_are_not_missed(company: Company) -> Non
 
 
 def test_the_rules_of_the_guide_for_github(company: Company) -> None:
-    guide = (ROOT / "docs/how-to/trusted-publishing.md").read_text("utf-8").replace("\\\n", "")
+    guide = (ROOT / "docs/manual/signing-in.md").read_text("utf-8").replace("\\\n", "")
     for line in re.findall(r"(?m)^dpip (private trust add .*repository.*)", guide):
         company.run("server", *shlex.split(line.replace("$issuer", company.issuer.url)))
     company.issuer.job |= {"repository_owner_id": "1234", "ref": "refs/tags/v1.0"}
@@ -101,7 +101,7 @@ def test_the_rules_of_the_guide_for_github(company: Company) -> None:
 
 
 def test_the_rules_of_the_guide_for_gitlab(company: Company) -> None:
-    guide = (ROOT / "docs/how-to/trusted-publishing.md").read_text("utf-8").replace("\\\n", "")
+    guide = (ROOT / "docs/manual/signing-in.md").read_text("utf-8").replace("\\\n", "")
     for line in re.findall(r"(?m)^dpip (private trust add .*project_path.*)", guide):
         company.run("server", *shlex.split(line.replace("$issuer", company.issuer.url)))
     company.issuer.job = {
