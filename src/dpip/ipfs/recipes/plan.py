@@ -6,7 +6,16 @@ everywhere, so they are stored separately.
 
 A row consists of encoder, inner encoder and flags (varints), the gzip header if there is an inner
 encoder, and the member's header. Both headers are run-length encoded, <varint count> <bytes>
-<varint zeros>, because tar headers are mostly zeros.
+<varint zeros>, because tar headers are mostly zeros. Each begins with its total length, and the
+runs go on until that is reached.
+
+Unless it is verbatim, a header has zeros in place of what can be calculated. For a zip, it is the
+local header and the central record, without checksum, sizes, offset and time. For a tar, it is all
+header blocks of the member, without size, checksum, time and pax times.
+
+`times` has, for each row whose header is not verbatim, the four bytes of a zip's time, or the
+eleven digits of a tar's time followed by its pax times. For an inner gzip header it has four bytes
+more.
 """
 
 from __future__ import annotations
