@@ -63,7 +63,7 @@ def engine(images: Images, tmp_path: Path) -> Iterator[Engine]:
 
 def lines_of(guide: str, containing: str) -> str:
     """Return the one block of commands in a guide that has some text."""
-    text = (programs.ROOT / "docs" / "how-to" / guide).read_text("utf-8")
+    text = (programs.ROOT / "docs" / "manual" / guide).read_text("utf-8")
     [block] = [each for each in re.findall(r"(?s)```sh\n(.*?)```", text) if containing in each]
     return str(block)
 
@@ -127,7 +127,7 @@ def test_the_image_serves_packages(buildah: list[str], tmp_path: Path) -> None:
 
 def test_compose_runs_a_node(engine: Engine) -> None:
     shutil.copy(programs.ROOT / "compose.yaml", engine.folder)
-    engine.shell(lines_of("deploy.md", "docker compose up"))
+    engine.shell(lines_of("servers.md", "docker compose up"))
     engine.shell("docker compose exec dpip dpip block desk --why 'steals keys'")
     install(engine, f"http://{HOST}:4747", "lamp")
     until(lambda: "steals keys" in engine.shell("docker compose logs 2>&1"))

@@ -89,7 +89,7 @@ class Story:
         self.invitations: dict[str, dict[str, str]] = {}
 
     def the_server_starts_behind_nginx(self) -> None:
-        guide = ("deploy.md", "Behind a reverse proxy")
+        guide = ("servers.md", "Behind a reverse proxy")
         block = re.sub(
             r"/etc/dpip/\w+\.pem", str(self.network.certificate), code_in(*guide, "nginx")
         )
