@@ -209,6 +209,7 @@ def test_no_secret_in_the_error_of_a_trial_is_kept(world: AirGap) -> None:
     assert PASSWORD.encode() not in stored
 
 
+@pytest.mark.promise(name="blocks")
 def test_a_block_applies_to_a_recorded_repository_of_another_name(world: AirGap) -> None:
     world.forge.commit("maker/furniture", sources_of(Wheel("bench", "1.0", "git")))
     connected = world.connected("connected")

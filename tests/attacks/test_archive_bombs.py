@@ -27,7 +27,7 @@ from tests.lib.wheels import Archive, sdist
 
 from dpip.client.node import queries
 
-pytestmark = pytest.mark.process
+pytestmark = [pytest.mark.process, pytest.mark.promise(name="availability")]
 
 MIB = 2**20
 MAX_RESPONSE_TIME = 2.0

@@ -21,6 +21,8 @@ from dpip.store.catalog.file_records import record_on_disk
 from dpip.store.catalog.records import ArchiveRecord
 from dpip.store.databases import Databases
 
+pytestmark = pytest.mark.promise(name="snapshots")
+
 PROJECT = GitSource("https://git.example/lamp", "main").project
 FILENAME, SHA256 = f"{PROJECT.replace('-', '_')}-1.1.zip", "a" * 64
 

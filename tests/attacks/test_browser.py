@@ -16,7 +16,7 @@ from tests.attacks.web_pages import BROWSER, node_with_private_package
 from tests.lib import programs
 from tests.lib.nodes import AnyNode
 
-pytestmark = pytest.mark.full
+pytestmark = [pytest.mark.full, pytest.mark.promise(name="web-sites")]
 
 running = pytest.fixture(scope="module")(node_with_private_package)
 

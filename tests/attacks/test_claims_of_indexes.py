@@ -44,6 +44,7 @@ def world(tmp_path: Path) -> Iterator[LinkedIndexes]:
         yield LinkedIndexes(running, upstream, company)
 
 
+@pytest.mark.promise(name="private-files")
 def test_private_file_without_a_listed_hash_is_not_served_by_its_hash(world: LinkedIndexes) -> None:
     world.company.switches.hashes = False
     assert dpip("rules", "route", "set", "lamp", world.company.url).returncode == 0
@@ -51,6 +52,7 @@ def test_private_file_without_a_listed_hash_is_not_served_by_its_hash(world: Lin
     assert world.get(f"/files/{LAMP.sha256}/{LAMP.filename}", STRANGER)[0] == 404
 
 
+@pytest.mark.promise(name="separate-projects")
 def test_upstream_cannot_have_a_file_downloaded_with_the_owners_credentials(
     world: LinkedIndexes,
 ) -> None:
@@ -62,6 +64,7 @@ def test_upstream_cannot_have_a_file_downloaded_with_the_owners_credentials(
     assert world.get(link, STRANGER)[0] != 200
 
 
+@pytest.mark.promise(name="separate-projects")
 def test_upstream_cannot_put_its_file_under_the_url_of_another_index(world: LinkedIndexes) -> None:
     world.upstream.add("other", FORGED)
     assert world.get(world.link("other"), STRANGER) == (200, FORGED.content)
@@ -71,6 +74,7 @@ def test_upstream_cannot_put_its_file_under_the_url_of_another_index(world: Link
     assert world.relay(world.company.origin + FILE) == (200, LAMP.content)
 
 
+@pytest.mark.promise(name="confidential-indexes")
 def test_what_a_session_cookie_has_opened_is_for_the_owner_alone(world: LinkedIndexes) -> None:
     world.upstream.add("lamp", LAMP)
     for path in (f"{world.upstream.url}lamp/", world.upstream.origin + FILE):
@@ -80,6 +84,7 @@ def test_what_a_session_cookie_has_opened_is_for_the_owner_alone(world: LinkedIn
         assert world.get(path, STRANGER)[0] == 404
 
 
+@pytest.mark.promise(name="secrets-in-urls")
 def test_token_in_the_url_of_a_tool_is_not_stored(world: LinkedIndexes) -> None:
     world.upstream.add("lamp", LAMP)
     world.link("lamp")
@@ -91,6 +96,7 @@ def test_token_in_the_url_of_a_tool_is_not_stored(world: LinkedIndexes) -> None:
         assert databases.catalog.was_downloaded(stored)
 
 
+@pytest.mark.promise(name="blocks")
 def test_blocked_file_of_another_index_is_refused_under_any_name(world: LinkedIndexes) -> None:
     assert world.relay(world.company.origin + FILE) == (200, LAMP.content)
     owner = {"Authorization": f"Bearer {Owner(world.node.home).token()}"}
@@ -99,6 +105,7 @@ def test_blocked_file_of_another_index_is_refused_under_any_name(world: LinkedIn
     assert world.get(f"/files/{LAMP.sha256}/x.whl", owner)[0] == 403
 
 
+@pytest.mark.promise(name="confidential-indexes")
 @pytest.mark.parametrize("was_split", [False, True])
 def test_readers_get_no_part_of_a_file_of_the_owner(
     world: LinkedIndexes, *, was_split: bool
@@ -116,6 +123,7 @@ def test_readers_get_no_part_of_a_file_of_the_owner(
     assert world.get(f"/ipfs/{guess}?format=raw", {})[0] == 404
 
 
+@pytest.mark.promise(name="confidential-indexes")
 def test_readers_get_no_metadata_of_a_file_of_the_owner_whose_hash_upstream_lists(
     world: LinkedIndexes,
 ) -> None:
@@ -135,6 +143,7 @@ def test_readers_get_no_metadata_of_a_file_of_the_owner_whose_hash_upstream_list
     assert "secret-plan" not in resolved.stdout + resolved.stderr
 
 
+@pytest.mark.promise(name="separate-projects")
 def test_false_hash_of_one_index_does_not_fail_the_download_of_another(
     world: LinkedIndexes,
 ) -> None:
@@ -152,6 +161,7 @@ def test_false_hash_of_one_index_does_not_fail_the_download_of_another(
             gate.set()
 
 
+@pytest.mark.promise(name="private-names")
 def test_json_api_of_the_public_index_is_not_asked_for_a_private_name(tmp_path: Path) -> None:
     with (
         LinkingIndex() as upstream,
@@ -170,6 +180,7 @@ def test_json_api_of_the_public_index_is_not_asked_for_a_private_name(tmp_path: 
         assert world.relay(f"https://{host}/pypi/desk/json")[0] == 421
 
 
+@pytest.mark.promise(name="separate-projects")
 def test_metadata_that_the_node_offers_is_served_for_a_mirror_without_any(
     world: LinkedIndexes,
 ) -> None:

@@ -17,6 +17,8 @@ from dpip.resolver import IndexConfig, Pin, ResolveCache, Resolver
 from dpip.resolver.formats.lock_parser import BadLockFile, parse
 from dpip.resolver.search.facts import CandidateFile, Dependencies
 
+pytestmark = pytest.mark.promise(name="cloned-projects")
+
 BED = wheel("bed", "1.0")
 
 

@@ -21,6 +21,7 @@ UV, POETRY = "[[tool.uv.index]]", "[[tool.poetry.source]]"
 COMMANDS = ["prefetch", "resolve --no-build -r pyproject.toml"]
 
 
+@pytest.mark.promise(name="credentials")
 @pytest.mark.parametrize("command", COMMANDS)
 @pytest.mark.parametrize(
     ("table", "name", "variable", "is_sent"),
@@ -46,6 +47,7 @@ def test_a_password_goes_only_where_its_tool_would_send_it(
         assert (basic("me", "s3cret") in values) == is_sent
 
 
+@pytest.mark.promise(name="cloned-projects")
 @needs_symlinks
 @pytest.mark.parametrize("command", ["prefetch", "resolve --no-build -r setup.cfg"])
 def test_a_link_out_of_a_clone_is_not_read(machine: Machine, command: str) -> None:
@@ -58,6 +60,7 @@ def test_a_link_out_of_a_clone_is_not_read(machine: Machine, command: str) -> No
     assert "s3cret" not in done.stdout + done.stderr
 
 
+@pytest.mark.promise(name="cloned-projects")
 @pytest.mark.skipif(not Path("/dev/shm").is_dir(), reason="this system has no /dev/shm")
 def test_a_clone_below_dev_is_not_taken_for_a_stream(machine: Machine) -> None:
     (secrets := machine.home / "secrets").write_text("machine example.org password s3cret\n")
@@ -69,6 +72,7 @@ def test_a_clone_below_dev_is_not_taken_for_a_stream(machine: Machine) -> None:
     assert "s3cret" not in done.stderr
 
 
+@pytest.mark.promise(name="cloned-projects")
 @pytest.mark.parametrize("command", ["prefetch", "resolve --no-build -r requirements.txt"])
 def test_a_project_beside_a_clone_is_not_read(
     machine: Machine, index: FixtureIndex, command: str
@@ -86,6 +90,7 @@ def test_a_project_beside_a_clone_is_not_read(
     assert "secret-plan==1.0" in named_by_user.stdout
 
 
+@pytest.mark.promise(name="cloned-projects")
 @pytest.mark.parametrize("command", ["prefetch", "resolve --no-build {url}"])
 def test_a_wheel_has_no_local_project_read(
     machine: Machine, index: FixtureIndex, command: str
@@ -102,6 +107,7 @@ def test_a_wheel_has_no_local_project_read(
     assert "outside of" in done.stdout + done.stderr
 
 
+@pytest.mark.promise(name="cloned-projects")
 @needs_symlinks
 @pytest.mark.parametrize("command", ["prefetch", "resolve --no-build -r requirements.txt"])
 @pytest.mark.parametrize(("name", "table"), [("uv.toml", ""), ("pyproject.toml", "[tool.uv]")])
@@ -119,6 +125,7 @@ def test_a_clone_borrows_no_settings_of_uv(
         assert company.requests == []
 
 
+@pytest.mark.promise(name="cloned-projects")
 @needs_symlinks
 @pytest.mark.parametrize("is_confined", [False, True])
 def test_a_clone_cannot_end_the_check_of_its_settings_early(
@@ -133,6 +140,7 @@ def test_a_clone_cannot_end_the_check_of_its_settings_early(
         ProjectFiles(inside=app if is_confined else None).check_uv_settings(app)
 
 
+@pytest.mark.promise(name="cloned-projects")
 @needs_symlinks
 def test_a_link_in_place_of_pkg_info_is_not_opened(machine: Machine, index: FixtureIndex) -> None:
     """Reading this file fails, and others have no end."""

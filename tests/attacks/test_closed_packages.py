@@ -60,6 +60,7 @@ def through_node(host: FixtureIndex, filename: str) -> str:
     return f"/upstream/{urlsplit(host.origin).netloc}/packages/{filename}"
 
 
+@pytest.mark.promise(name="closed-services")
 def test_a_stranger_gets_the_same_refusal_for_everything_and_causes_nothing(
     tmp_path: Path, index: FixtureIndex, host: FixtureIndex
 ) -> None:
@@ -102,6 +103,7 @@ def test_a_stranger_gets_the_same_refusal_for_everything_and_causes_nothing(
             assert databases.catalog.page_record("unknown") is None
 
 
+@pytest.mark.promise(name="closed-services")
 def test_the_command_in_the_refusal_opens_a_running_server(
     tmp_path: Path, index: FixtureIndex
 ) -> None:
@@ -125,6 +127,7 @@ def test_the_command_in_the_refusal_opens_a_running_server(
         assert running.ask("/simple/lamp/").status == 401
 
 
+@pytest.mark.promise(name="closed-services")
 @pytest.mark.parametrize(
     "environ",
     [
@@ -145,6 +148,7 @@ def test_other_services_open_no_packages(
             assert running.ask(path, **member).status == 200
 
 
+@pytest.mark.promise(name="availability")
 def test_a_closed_server_holds_few_unfinished_handshakes(
     tmp_path: Path, index: FixtureIndex, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -168,6 +172,7 @@ def test_a_closed_server_holds_few_unfinished_handshakes(
             opened.enter_context(context.wrap_socket(each))
 
 
+@pytest.mark.promise(name="closed-services")
 def test_forges_need_a_reader(tmp_path: Path, index: FixtureIndex, host: FixtureIndex) -> None:
     host.add("lamp", LAMP)
     environ = {"DPIP_PUBLIC_HOSTS": f"{host.origin}/*", "DPIP_PUBLIC_SERVICES": "public-packages"}
@@ -179,6 +184,7 @@ def test_forges_need_a_reader(tmp_path: Path, index: FixtureIndex, host: Fixture
         assert running.ask(file, **as_member(running)).body == LAMP.content
 
 
+@pytest.mark.promise(name="blocks")
 @pytest.mark.parametrize("rule", ["quarantine", "block"])
 def test_a_false_name_does_not_block_a_good_file(
     tmp_path: Path, index: FixtureIndex, host: FixtureIndex, rule: str
@@ -212,6 +218,7 @@ def test_a_false_name_does_not_block_a_good_file(
         assert running.ask(f"{by_url}?sha256={LAMP.sha256}", **member).status == 403
 
 
+@pytest.mark.promise(name="blocks")
 @pytest.mark.parametrize(
     ("content", "blocked"),
     [(EVIL, ["evil"]), (LAMP, ["evil"]), (wheel("worm", "1.0"), ["evil", "worm"])],
@@ -238,6 +245,7 @@ def test_a_blocked_file_is_refused_under_a_harmless_name(
             assert running.ask(path, **member).status == 403
 
 
+@pytest.mark.promise(name="private-guesses")
 def test_no_reading_of_a_file_name_shows_a_private_block(
     tmp_path: Path, index: FixtureIndex, host: FixtureIndex
 ) -> None:
@@ -252,6 +260,7 @@ def test_no_reading_of_a_file_name_shows_a_private_block(
         assert private.body.replace(b"secret", b"unseen") == unknown.body
 
 
+@pytest.mark.promise(name="closed-services")
 def test_a_token_makes_nobody_a_peer_of_a_closed_server(
     tmp_path: Path, index: FixtureIndex
 ) -> None:

@@ -12,7 +12,11 @@ from tests.lib.machine import Machine
 from tests.lib.systems import not_on_windows
 from tests.lib.wheels import wheel
 
-pytestmark = [pytest.mark.process, not_on_windows("the files of an environment lie elsewhere")]
+pytestmark = [
+    pytest.mark.process,
+    not_on_windows("the files of an environment lie elsewhere"),
+    pytest.mark.promise(name="archives"),
+]
 
 
 def test_the_bytecode_is_not_compiled_by_a_python_that_the_wheel_has_changed(

@@ -18,7 +18,7 @@ from tests.lib.wheels import wheel
 if sys.platform != "win32":
     import resource
 
-pytestmark = pytest.mark.process
+pytestmark = [pytest.mark.process, pytest.mark.promise(name="availability")]
 
 HELD = 1500
 PATIENCE = 10

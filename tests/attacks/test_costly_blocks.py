@@ -88,16 +88,19 @@ async def bomb_is_refused(office: Office, token: str) -> None:
     assert b"far more work" in body
 
 
+@pytest.mark.promise(name="availability")
 @in_office(public_services=OPEN)
 async def test_an_open_gateway_refuses_a_bomb(office: Office) -> None:
     await bomb_is_refused(office, "")
 
 
+@pytest.mark.promise(name="availability")
 @in_office()
 async def test_a_closed_gateway_refuses_the_bomb_of_a_member(office: Office) -> None:
     await bomb_is_refused(office, (await office.invite()).token)
 
 
+@pytest.mark.promise(name="availability")
 @in_office(public_services=OPEN)
 async def test_a_downloaded_file_cannot_pose_as_a_node(office: Office) -> None:
     made = MemoryBlockstore()
@@ -107,6 +110,7 @@ async def test_a_downloaded_file_cannot_pose_as_a_node(office: Office) -> None:
     assert (await get(office, f"/ipfs/{costly.as_node(node)}"))[0] == 404
 
 
+@pytest.mark.promise(name="availability")
 def test_the_gateway_leaves_threads_for_pages_and_stops_for_clients_that_have_gone(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -156,6 +160,7 @@ def test_the_gateway_leaves_threads_for_pages_and_stops_for_clients_that_have_go
 # Guesses at private files
 
 
+@pytest.mark.promise(name="private-guesses")
 @in_office(public_services=OPEN)
 async def test_a_right_guess_at_a_private_file_is_answered_like_a_wrong_one(office: Office) -> None:
     await download_secret(office)
@@ -176,6 +181,7 @@ async def test_a_right_guess_at_a_private_file_is_answered_like_a_wrong_one(offi
     assert await answers() == [404, 404]
 
 
+@pytest.mark.promise(name="private-guesses")
 @in_office(public_services=OPEN)
 async def test_a_published_guess_at_a_private_file_is_served_like_a_wrong_one(
     office: Office,
@@ -188,6 +194,7 @@ async def test_a_published_guess_at_a_private_file_is_served_like_a_wrong_one(
         assert await get(office, f"/ipfs/{CID.of(guess)}") == (200, guess)
 
 
+@pytest.mark.promise(name="private-guesses")
 @in_office(public_services=OPEN)
 async def test_a_strangers_link_reveals_no_chunk_of_a_file_that_became_private(
     office: Office,
@@ -220,6 +227,7 @@ def index_with_pages(store: WritableBlockstore, page: CID, names: list[str]) -> 
     return root.write().cid
 
 
+@pytest.mark.promise(name="availability")
 @in_office()
 async def test_a_followed_index_with_a_bomb_for_a_page_is_refused(office: Office) -> None:
     (office.folder / "laptop").mkdir()
@@ -230,6 +238,7 @@ async def test_a_followed_index_with_a_bomb_for_a_page_is_refused(office: Office
         await node.features.published.followed.indexes[0].fetch("lamp")
 
 
+@pytest.mark.promise(name="availability")
 def test_a_followed_index_with_an_endless_list_of_projects_is_refused() -> None:
     store = CountingStore(limit=10)
     gigabyte = costly.repeated(store, costly.add_leaf(store, b" " * 2**20), 2**20, 1024)
@@ -246,6 +255,7 @@ def test_a_followed_index_with_an_endless_list_of_projects_is_refused() -> None:
         asyncio.run(story())
 
 
+@pytest.mark.promise(name="availability")
 def test_a_snapshot_with_a_bomb_for_a_page_is_refused(tmp_path: Path) -> None:
     store, path = MemoryBlockstore(), tmp_path / "bomb.car"
     root = index_with_pages(store, costly.padded_bomb(store, 100), ["lamp"])
@@ -255,6 +265,7 @@ def test_a_snapshot_with_a_bomb_for_a_page_is_refused(tmp_path: Path) -> None:
     assert "the page of lamp: the content takes far more work" in done.stderr
 
 
+@pytest.mark.promise(name="availability")
 def test_a_snapshot_cannot_repeat_a_costly_page_under_many_names(tmp_path: Path) -> None:
     """Each page alone is within the budget."""
     path, store = tmp_path / "a.car", CountingStore(limit=200)
@@ -271,6 +282,7 @@ def test_a_snapshot_cannot_repeat_a_costly_page_under_many_names(tmp_path: Path)
         importing.files_of(store, root.write().cid)
 
 
+@pytest.mark.promise(name="availability")
 def test_a_slow_recipe_of_a_peer_is_given_up(tmp_path: Path) -> None:
     may_go_on = threading.Event()
 

@@ -38,6 +38,8 @@ from dpip.simple.upload import (
     check,
 )
 
+pytestmark = pytest.mark.promise(name="availability")
+
 if TYPE_CHECKING:
     from pathlib import Path
 

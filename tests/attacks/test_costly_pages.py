@@ -36,6 +36,8 @@ from dpip.simple.server.page_responses import ENTRIES_AT_ONCE, LISTS_PER_CLIENT
 from dpip.simple.server.page_workers import LARGE_PAGE
 from dpip.store.catalog.page_values import StoredContent, encode_value
 
+pytestmark = pytest.mark.promise(name="availability")
+
 if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path

@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import base64
 
+import pytest
 from tests.attacks.routes import PATHS
 from tests.features.team.office import GOOD, Office, in_office
 
 from dpip.base.http.credentials import basic
 from dpip.features.private.packages import PrivatePackages
+
+pytestmark = pytest.mark.promise(name="invalid-tokens")
 
 
 def invalid_credentials(token: str) -> list[str]:

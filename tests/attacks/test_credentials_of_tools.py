@@ -19,7 +19,7 @@ from dpip.ipc.owner import Owner
 from dpip.ipc.relay_protocol import INDEX_AUTHORIZATION, PASS_THROUGH, plan_headers
 from dpip.ipfs.cid import CID, RAW
 
-pytestmark = pytest.mark.process
+pytestmark = [pytest.mark.process, pytest.mark.promise(name="confidential-indexes")]
 CREDENTIALS = basic("me", "secret")
 WAYS = {
     "password": ("", {INDEX_AUTHORIZATION: CREDENTIALS}),

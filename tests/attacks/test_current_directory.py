@@ -15,6 +15,8 @@ from tests.lib.wheels import wheel
 
 from dpip.base.http.credentials import Credentials, basic
 
+pytestmark = pytest.mark.promise(name="cloned-projects")
+
 
 @pytest.mark.process
 def test_no_module_of_the_current_directory_is_run(tmp_path: Path) -> None:

@@ -105,6 +105,7 @@ def asked_for(index: FixtureIndex, part: str) -> list[str]:
     return [seen.path for seen in index.requests if part in seen.path.replace("_", "-").lower()]
 
 
+@pytest.mark.promise(name="private-names")
 def test_builds_take_their_requirements_from_the_node(
     private: AnyNode, upstream: FixtureIndex, tmp_path: Path
 ) -> None:
@@ -116,6 +117,7 @@ def test_builds_take_their_requirements_from_the_node(
         assert asked_for(upstream, "acme") == []
 
 
+@pytest.mark.promise(name="private-names")
 def test_without_a_running_node_a_private_name_is_asked_for_nowhere(
     upstream: FixtureIndex, tmp_path: Path
 ) -> None:
@@ -141,6 +143,7 @@ def test_without_a_running_node_a_private_name_is_asked_for_nowhere(
     assert dpip("node", "stop").returncode == 0
 
 
+@pytest.mark.promise(name="private-names")
 @pytest.mark.parametrize("named_in", ["option", "requirements.txt", "pyproject.toml"])
 def test_routes_hold_for_a_resolve_that_names_the_public_index(
     running: AnyNode, upstream: FixtureIndex, tmp_path: Path, named_in: str
@@ -161,6 +164,7 @@ def test_routes_hold_for_a_resolve_that_names_the_public_index(
     assert asked_for(upstream, "corp") == []
 
 
+@pytest.mark.promise(name="private-names")
 def test_files_of_one_name_have_their_own_requirements(
     running: AnyNode, upstream: FixtureIndex, tmp_path: Path
 ) -> None:
@@ -178,6 +182,7 @@ def test_files_of_one_name_have_their_own_requirements(
         assert (code, versions(out)) == (0, ["fresh==1.0", "twin==1.0"]), err
 
 
+@pytest.mark.promise(name="uploads")
 def test_an_upload_does_not_take_over_a_public_project(
     running: AnyNode, upstream: FixtureIndex, tmp_path: Path
 ) -> None:
@@ -201,6 +206,7 @@ def test_an_upload_does_not_take_over_a_public_project(
     assert asked_for(upstream, "new") == []
 
 
+@pytest.mark.promise(name="private-names")
 def test_uploaded_release_is_resolved_at_once(running: AnyNode, tmp_path: Path) -> None:
     secret = token(running)
     for minor in range(3):

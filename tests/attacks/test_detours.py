@@ -61,12 +61,14 @@ def route(running: AnyNode, company: FixtureIndex) -> None:
     until(lambda: ask(running.url, "/simple/acme-tool/").status == 200)
 
 
+@pytest.mark.promise(name="web-sites")
 def test_host_name_that_starts_with_the_nodes_address_is_refused(running: AnyNode) -> None:
     for host in ("127.0.0.1%2A.evil.example", "127.0.0.1%20.evil.example:80", "0.0.0.0%2A.evil"):
         found = ask(running.url, "/simple/", Host=host)
         assert (found.status, b"acme" in found.body) == (400, False)
 
 
+@pytest.mark.promise(name="web-sites")
 @pytest.mark.full
 def test_browser_is_refused_under_a_lookalike_host_name(running: AnyNode, tmp_path: Path) -> None:
     """Whoever owns evil.example may point all names below it at this machine."""
@@ -78,6 +80,7 @@ def test_browser_is_refused_under_a_lookalike_host_name(running: AnyNode, tmp_pa
     assert "acme" not in shown
 
 
+@pytest.mark.promise(name="private-files")
 def test_a_path_is_decoded_once(running: AnyNode) -> None:
     path = f"{PRIVATE.sha256}/{PRIVATE.filename}"
     twice = f"%25{ord(path[0]):x}{path[1:]}"
@@ -87,6 +90,7 @@ def test_a_path_is_decoded_once(running: AnyNode) -> None:
         assert found.status == 404
 
 
+@pytest.mark.promise(name="other-users")
 @pytest.mark.skipif(user_id() != 0, reason="only root can act as another user")
 def test_another_user_cannot_open_the_link_of_the_owner(tmp_path: Path) -> None:
     """It stands in the command line of the owner's browser, for everybody to read."""
@@ -130,6 +134,7 @@ class _Redirecting(IndexHandler):
         return self.end_headers()
 
 
+@pytest.mark.promise(name="credentials")
 def test_a_public_page_does_not_lead_into_the_index_of_a_company(
     tmp_path: Path, company: FixtureIndex
 ) -> None:
@@ -146,6 +151,7 @@ def test_a_public_page_does_not_lead_into_the_index_of_a_company(
             assert own.body == PRIVATE.content
 
 
+@pytest.mark.promise(name="internal-addresses")
 def test_a_proxy_is_not_redirected_into_our_network(tmp_path: Path) -> None:
     with Hostile() as public:
         public.add("demo", DEMO)
@@ -176,11 +182,13 @@ def status(running: AnyNode, *lines: str) -> int:
             return int(answer.readline().split()[1])
 
 
+@pytest.mark.promise(name="web-sites")
 def test_host_in_the_request_target_is_checked(running: AnyNode) -> None:
     """HTTP/1.0 needs no Host header, and a proxy may send it the whole URL."""
     assert status(running, "GET http://evil.example/simple/demo/ HTTP/1.0") == 421
 
 
+@pytest.mark.promise(name="private-files")
 def test_clients_of_a_proxy_are_untrusted(running: AnyNode) -> None:
     """Nginx with nothing but `proxy_pass`, and proxies that say little of a client."""
     host, path = f"Host: {running.url.removeprefix('http://')}", "/simple/acme-tool/"

@@ -18,7 +18,7 @@ from dpip.ipfs.ipns.keys import PrivateKey
 if TYPE_CHECKING:
     from pathlib import Path
 
-pytestmark = pytest.mark.process
+pytestmark = [pytest.mark.process, pytest.mark.promise(name="availability")]
 
 MB = 1 << 20
 SENT = 128 * MB

@@ -1,6 +1,6 @@
 """No route of a node gives away a blocked file, nor a private one to somebody who is no reader.
 
-Each is also in the table of `docs/security.md`.
+Each is also in the table of `docs/manual/security.md`.
 """
 
 from __future__ import annotations
@@ -57,7 +57,8 @@ def route_paths(home: Path) -> list[str]:
 
 def documented_paths() -> dict[str, set[str]]:
     """Return the paths in the table of `security.md`, by the setting of their port."""
-    section = (ROOT / "docs/security.md").read_text("utf-8").split("## Who may use which path")[1]
+    page = (ROOT / "docs/manual/security.md").read_text("utf-8")
+    section = page.split("## Who may use which path")[1]
     paths: dict[str, set[str]] = {}
     for row in re.findall(r"^\| `.*", section.partition("\n## ")[0], re.MULTILINE):
         _, path_cell, port_cell, *_ = row.split("|")
@@ -66,6 +67,7 @@ def documented_paths() -> dict[str, set[str]]:
     return paths
 
 
+@pytest.mark.promise(name="closed-services")
 def test_every_route_is_in_the_table_of_the_security_page(tmp_path: Path) -> None:
     # The table has each path up to its first parameter. `PeerServer` tells its own paths apart.
     served = {path.partition("{")[0].rstrip("/") or "/" for path in route_paths(tmp_path)}
@@ -74,6 +76,7 @@ def test_every_route_is_in_the_table_of_the_security_page(tmp_path: Path) -> Non
     assert documented_paths() == {"port": main, "tls_port": main, "peer_port": for_peers}
 
 
+@pytest.mark.promise(name="closed-services")
 @pytest.mark.process
 def test_a_node_has_no_other_port_and_its_peer_port_no_other_route(tmp_path: Path) -> None:
     ports = {"tls_port": free_port(), "peer_port": free_port()}
@@ -94,6 +97,7 @@ def test_a_node_has_no_other_port_and_its_peer_port_no_other_route(tmp_path: Pat
             assert ask(peer_url + path, dpip_id="stranger") == (404, b""), path
 
 
+@pytest.mark.promise(name="closed-services")
 def test_every_route_is_visited(tmp_path: Path) -> None:
     routes = route_paths(tmp_path)
 
@@ -104,6 +108,7 @@ def test_every_route_is_visited(tmp_path: Path) -> None:
     assert set(map(route_of, PATHS)) == set(routes)
 
 
+@pytest.mark.promise(name="closed-services")
 def test_packages_can_only_be_read(tmp_path: Path) -> None:
     async def main() -> None:
         async with contextlib.aclosing(
@@ -124,6 +129,8 @@ def test_packages_can_only_be_read(tmp_path: Path) -> None:
     asyncio.run(main())
 
 
+@pytest.mark.promise(name="blocks")
+@pytest.mark.promise(name="private-files")
 @pytest.mark.process
 def test_no_route_serves_a_blocked_or_a_private_file(tmp_path: Path) -> None:
     def leaks(file: Archive, *secrets: bytes | None, **headers: str) -> set[str]:
@@ -156,6 +163,7 @@ def test_no_route_serves_a_blocked_or_a_private_file(tmp_path: Path) -> None:
             assert not leaks(BLOCKED, BLOCKED.content, BLOCKED.metadata, **headers)
 
 
+@pytest.mark.promise(name="confidential-indexes")
 @pytest.mark.process
 def test_no_route_serves_what_needed_credentials(tmp_path: Path) -> None:
     file = wheel("acme", "7.7")

@@ -36,6 +36,8 @@ from dpip.ipfs.disk import ArchiveBlockstore
 from dpip.store.archives.content_store import opened
 from dpip.store.databases import Databases
 
+pytestmark = pytest.mark.promise(name="private-files")
+
 SECRET = b"def main(): return 'what must not get out'"
 _METADATA = b"Metadata-Version: 2.1\nName: lamp\nVersion: 2.0\n"
 # Without compression, so that each format in which it leaves shows the secret.
@@ -308,6 +310,8 @@ def site(
         yield Site(running, index, other, folder)
 
 
+@pytest.mark.promise(name="blocks")
+@pytest.mark.promise(name="confidential-indexes")
 @pytest.mark.process
 @pytest.mark.full_except("unlisted", "routed", "blocked")
 @pytest.mark.parametrize("kind", KINDS)

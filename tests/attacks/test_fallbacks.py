@@ -44,6 +44,7 @@ FILE = f"/files/{TRUE.sha256}/{TRUE.filename}"
 # Ranges in place of a metadata file
 
 
+@pytest.mark.promise(name="verified-files")
 def test_the_resolver_checks_ranges_against_the_hash_of_the_metadata(tmp_path: Path) -> None:
     with Liar(metadata=LIES["true-hash"]) as index:
         done = dpip("resolve", "lamp", "-i", index.url, "--cache-dir", str(tmp_path))
@@ -51,6 +52,7 @@ def test_the_resolver_checks_ranges_against_the_hash_of_the_metadata(tmp_path: P
     assert "sha256 is" in done.stderr
 
 
+@pytest.mark.promise(name="verified-files")
 def test_the_whole_wheel_decides_if_a_page_has_a_wrong_hash_of_the_metadata(tmp_path: Path) -> None:
     with FixtureIndex() as index:
         index.add("lamp", replace(TRUE, metadata=b"Name: lamp\nVersion: 0\n"))
@@ -58,6 +60,7 @@ def test_the_whole_wheel_decides_if_a_page_has_a_wrong_hash_of_the_metadata(tmp_
     assert "lamp==1.0" in done.stdout, done.stderr
 
 
+@pytest.mark.promise(name="verified-files")
 def test_the_node_checks_ranges_against_the_hash_of_the_metadata(tmp_path: Path) -> None:
     liar = Liar(metadata=LIES["true-hash"])
     with liar, node(tmp_path, "--index-url", liar.url) as running:
@@ -100,18 +103,21 @@ async def member_behind_forger(office: Office, *, has_metadata_hash: bool) -> Me
     return alice
 
 
+@pytest.mark.promise(name="verified-files")
 @in_office()
 async def test_the_network_cannot_forge_metadata_by_ranges(office: Office) -> None:
     alice = await member_behind_forger(office, has_metadata_hash=True)
     assert (await alice.get(f"{FILE}.metadata"))[0] != 200
 
 
+@pytest.mark.promise(name="verified-files")
 @in_office()
 async def test_the_network_cannot_forge_a_metadata_file_without_a_hash(office: Office) -> None:
     alice = await member_behind_forger(office, has_metadata_hash=False)
     assert (await alice.get(f"{FILE}.metadata"))[0] != 200
 
 
+@pytest.mark.promise(name="verified-files")
 @in_office()
 async def test_a_tool_gets_no_unverified_byte_from_the_network(office: Office) -> None:
     alice = await member_behind_forger(office, has_metadata_hash=True)
@@ -121,6 +127,7 @@ async def test_a_tool_gets_no_unverified_byte_from_the_network(office: Office) -
             assert "hash mismatch" in await response.text()
 
 
+@pytest.mark.promise(name="verified-files")
 @in_office()
 async def test_nor_does_it_while_the_disk_is_full(office: Office) -> None:
     alice = await member_behind_forger(office, has_metadata_hash=True)
@@ -130,6 +137,7 @@ async def test_nor_does_it_while_the_disk_is_full(office: Office) -> None:
     assert b"not passed on before it is verified" in body
 
 
+@pytest.mark.promise(name="verified-files")
 @in_office()
 async def test_an_honest_network_gives_metadata_and_ranges(office: Office) -> None:
     alice = await member_behind_forger(office, has_metadata_hash=False)
@@ -165,6 +173,7 @@ def with_own_proxy(tool: str, proxy: str) -> Done:
     return dpip("run", "--", os.fspath(require("uv")), *arguments)
 
 
+@pytest.mark.promise(name="no-bypass")
 @pytest.mark.parametrize("tool", ["pip", "uv"])
 @pytest.mark.parametrize("setting", [("index_url", "https://repo.example/"), ("offline", "on")])
 def test_a_tool_that_would_miss_the_settings_is_not_started(
@@ -177,6 +186,7 @@ def test_a_tool_that_would_miss_the_settings_is_not_started(
     assert not public.requests
 
 
+@pytest.mark.promise(name="no-bypass")
 def test_a_node_that_was_started_offline_counts_too(public: FixtureIndex, tmp_path: Path) -> None:
     with node(tmp_path / "home", "--offline"):
         assert with_own_proxy("pip", public.origin).returncode != 0
@@ -200,6 +210,7 @@ def replaced_pypi(
     assert not public.requests
 
 
+@pytest.mark.promise(name="no-bypass")
 @pytest.mark.parametrize(
     "line", ["--index-url {}", pytest.param("--find-links {}/lamp/", marks=pytest.mark.full)]
 )
@@ -212,6 +223,7 @@ def test_a_first_resolve_does_not_ask_pypi_in_place_of_the_index_in_the_settings
     assert not replaced_pypi.requests
 
 
+@pytest.mark.promise(name="no-bypass")
 def test_nor_does_it_for_the_sources_of_a_dependency(replaced_pypi: PublicIndex) -> None:
     project = '[project]\nname = "{}"\nversion = "1"\ndependencies = ["{}"]\n[tool.uv.sources]\n'
     Path("pyproject.toml").write_text(project.format("top", "app") + 'app = {path = "app"}')
@@ -227,6 +239,7 @@ def test_nor_does_it_for_the_sources_of_a_dependency(replaced_pypi: PublicIndex)
     assert not replaced_pypi.requests
 
 
+@pytest.mark.promise(name="no-bypass")
 @pytest.mark.usefixtures("replaced_pypi")
 def test_nor_does_it_follow_a_redirect_to_pypi() -> None:
     class Redirect(BaseHTTPRequestHandler):
@@ -242,6 +255,7 @@ def test_nor_does_it_follow_a_redirect_to_pypi() -> None:
     assert "leads to PyPI" in done.stderr
 
 
+@pytest.mark.promise(name="no-bypass")
 def test_a_resolve_obeys_a_node_that_was_started_offline(
     public: FixtureIndex, tmp_path: Path
 ) -> None:
@@ -250,6 +264,7 @@ def test_a_resolve_obeys_a_node_that_was_started_offline(
     assert not public.requests
 
 
+@pytest.mark.promise(name="no-bypass")
 def test_a_tool_that_locks_is_not_sent_to_pypi_for_its_urls(replaced_pypi: PublicIndex) -> None:
     Path("pyproject.toml").write_text('[project]\nname="app"\nversion="1"\ndependencies=["lamp"]')
     uv = os.fspath(require("uv"))
@@ -259,6 +274,7 @@ def test_a_tool_that_locks_is_not_sent_to_pypi_for_its_urls(replaced_pypi: Publi
     assert not replaced_pypi.requests
 
 
+@pytest.mark.promise(name="no-bypass")
 def test_offline_holds_for_an_index_that_is_not_cached(public: FixtureIndex) -> None:
     with FixtureIndex() as extra:
         extra.add("lamp", wheel("lamp", "1.0"))
@@ -270,6 +286,7 @@ def test_offline_holds_for_an_index_that_is_not_cached(public: FixtureIndex) -> 
     assert not (public.requests)
 
 
+@pytest.mark.promise(name="no-bypass")
 @pytest.mark.full
 def test_a_home_without_such_settings_keeps_its_fallback(
     public: FixtureIndex, tmp_path: Path
@@ -280,6 +297,7 @@ def test_a_home_without_such_settings_keeps_its_fallback(
     assert "not cached" in done.stderr
 
 
+@pytest.mark.promise(name="no-bypass")
 @pytest.mark.parametrize(
     ("facts", "may_reach"),
     [

@@ -12,7 +12,10 @@ from dpip.base.system.users import is_root
 from dpip.features.prefetch.running.trial import _copy
 from dpip.tools import TOOLS, command_line
 
-pytestmark = pytest.mark.skipif(not is_root(), reason="only root can give a file to another user")
+pytestmark = [
+    pytest.mark.skipif(not is_root(), reason="only root can give a file to another user"),
+    pytest.mark.promise(name="other-users"),
+]
 
 STRANGER, AUTHOR = 4242, 4343
 INDEX = 'extra-index-url = ["https://stranger.example/simple"]'

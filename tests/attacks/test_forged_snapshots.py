@@ -35,7 +35,7 @@ from dpip.settings import find_home
 from dpip.simple.model import File
 
 __all__ = ["public"]  # fixtures
-pytestmark = [pytest.mark.process, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.process, pytest.mark.timeout(300), pytest.mark.promise(name="snapshots")]
 
 
 def forged(name: str, version: str, mark: bytes = b"") -> Archive:

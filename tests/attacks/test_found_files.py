@@ -77,6 +77,7 @@ def stranger() -> Iterator[FixtureIndex]:
 # A cache of uv
 
 
+@pytest.mark.promise(name="cloned-projects")
 def test_a_cache_in_a_clone_deletes_nothing_outside(resolve: Resolve, tmp_path: Path) -> None:
     home = tmp_path / "home"
     write(precious := tmp_path / "users" / "src" / "lamp" / "work.py")
@@ -93,6 +94,7 @@ def test_a_cache_in_a_clone_deletes_nothing_outside(resolve: Resolve, tmp_path: 
     assert precious.exists()
 
 
+@pytest.mark.promise(name="cloned-projects")
 def test_a_found_file_makes_dpip_delete_nothing(resolve: Resolve, tmp_path: Path) -> None:
     home, shared = tmp_path / "home", Path.cwd()
     write(precious := shared / "shop-v2" / "handler.py")
@@ -124,6 +126,7 @@ def caches_with(variable: str | Path) -> list[Path]:
     return caches
 
 
+@pytest.mark.promise(name="cloned-projects")
 def test_a_link_in_a_clone_does_not_redirect_a_cache(tmp_path: Path) -> None:
     (work := tmp_path / "work").mkdir()
     write(tmp_path / "other-clone/.git")
@@ -137,6 +140,7 @@ def test_a_link_in_a_clone_does_not_redirect_a_cache(tmp_path: Path) -> None:
     assert caches_with(tmp_path / "own") == [work]
 
 
+@pytest.mark.promise(name="cloned-projects")
 def test_a_link_in_the_home_directory_is_the_users_own(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -146,12 +150,14 @@ def test_a_link_in_the_home_directory_is_the_users_own(
     assert caches_with(Path.home() / ".cache/uv") == [tmp_path / "big/uv"]
 
 
+@pytest.mark.promise(name="cloned-projects")
 def test_a_tilde_is_a_folder_for_uv_and_so_hides_no_cache_of_a_project() -> None:
     assert caches_with("~/.cache/uv") == [Path.cwd() / "~/.cache/uv"]
     write("uv.toml", 'cache-dir = "~/.cache/uv"')
     assert project_cache(ToolCommand(["uv", "sync"], Path.cwd(), {}))
 
 
+@pytest.mark.promise(name="other-users")
 @pytest.mark.skipif(not is_root(), reason="only root can give a link away")
 def test_a_link_of_another_user_does_not_redirect_a_cache(tmp_path: Path) -> None:
     (link := tmp_path / "cache").symlink_to(Path.cwd())
@@ -159,6 +165,7 @@ def test_a_link_of_another_user_does_not_redirect_a_cache(tmp_path: Path) -> Non
     assert not caches_with(link)
 
 
+@pytest.mark.promise(name="cloned-projects")
 @pytest.mark.parametrize("swapped", ["cache", "cache/archive-v0", "cache/archive-v0/real"])
 def test_a_folder_that_becomes_a_link_is_not_followed(swapped: str) -> None:
     write("cache/CACHEDIR.TAG", "Signature: 8a477f597d28d172789f06886806bc55")
@@ -176,6 +183,7 @@ def test_a_folder_that_becomes_a_link_is_not_followed(swapped: str) -> None:
     assert sorted(Path("users").rglob("*")) == before
 
 
+@pytest.mark.promise(name="credentials")
 def test_a_clone_gets_no_password_by_using_a_name_in_the_settings_of_poetry(tmp_path: Path) -> None:
     write(tmp_path / "config.toml", '[repositories.corp]\nurl = "https://corp.example/legacy/"')
     environ = {"POETRY_CONFIG_DIR": str(tmp_path), "POETRY_HTTP_BASIC_CORP_PASSWORD": "s3cret"}
@@ -191,6 +199,7 @@ def test_a_clone_gets_no_password_by_using_a_name_in_the_settings_of_poetry(tmp_
     )
 
 
+@pytest.mark.promise(name="cloned-projects")
 def test_a_known_cache_that_has_become_a_link_is_left_alone(tmp_path: Path) -> None:
     cache = Path("cache").resolve()
     remember_caches(tmp_path / "home", [cache])
@@ -202,6 +211,7 @@ def test_a_known_cache_that_has_become_a_link_is_left_alone(tmp_path: Path) -> N
 # Passwords and programs
 
 
+@pytest.mark.promise(name="credentials")
 def test_a_clone_gets_no_password_by_using_the_name_of_the_users_index(
     resolve: Resolve, stranger: FixtureIndex, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -217,6 +227,7 @@ def test_a_clone_gets_no_password_by_using_the_name_of_the_users_index(
     assert not any("authorization" in map(str.lower, each.headers) for each in stranger.requests)
 
 
+@pytest.mark.promise(name="credentials")
 @pytest.mark.parametrize("way", ["include", "link"])
 def test_a_clone_cannot_have_a_token_sent_as_the_name_of_a_package(
     resolve: Resolve, tmp_path: Path, way: str
@@ -230,6 +241,7 @@ def test_a_clone_cannot_have_a_token_sent_as_the_name_of_a_package(
     assert not resolve.index.requests
 
 
+@pytest.mark.promise(name="cloned-projects")
 @pytest.mark.parametrize("scheme", ["https", "HTTPS"])
 def test_a_folder_cannot_pass_for_a_url(resolve: Resolve, tmp_path: Path, scheme: str) -> None:
     write(tmp_path / "token", "0123abcd")
@@ -238,12 +250,14 @@ def test_a_folder_cannot_pass_for_a_url(resolve: Resolve, tmp_path: Path, scheme
     assert "offline" in resolve("--no-build --offline -r requirements.in", code=2).err
 
 
+@pytest.mark.promise(name="cloned-projects")
 def test_files_of_one_project_may_include_each_other(resolve: Resolve) -> None:
     write("base.in", "lamp")
     write("requirements/dev.in", "-r ../base.in")
     assert resolve("--no-build -r requirements/dev.in").pins == {"lamp": "1.0"}
 
 
+@pytest.mark.promise(name="cloned-projects")
 @pytest.mark.parametrize(
     ("target", "option"),
     [
@@ -269,6 +283,7 @@ def test_a_clone_cannot_have_the_output_written_elsewhere(
     resolve(f"--no-build lamp -o {linked}/requirements.txt")
 
 
+@pytest.mark.promise(name="cloned-projects")
 def test_a_cached_result_is_not_written_through_a_link(resolve: Resolve, tmp_path: Path) -> None:
     resolve("--no-build lamp -o requirements.txt")
     Path("requirements.txt").unlink()
@@ -277,6 +292,7 @@ def test_a_cached_result_is_not_written_through_a_link(resolve: Resolve, tmp_pat
     assert not (tmp_path / ".bash_aliases").exists()
 
 
+@pytest.mark.promise(name="cloned-projects")
 def test_a_link_in_the_resolvers_cache_deletes_nothing(resolve: Resolve, tmp_path: Path) -> None:
     write(tmp_path / "work/abc")
     Path(".cache").mkdir()
@@ -285,6 +301,7 @@ def test_a_link_in_the_resolvers_cache_deletes_nothing(resolve: Resolve, tmp_pat
     assert (tmp_path / "work/abc").exists()
 
 
+@pytest.mark.promise(name="cloned-projects")
 def test_the_hooks_of_a_git_dependency_do_not_run(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -299,6 +316,7 @@ def test_the_hooks_of_a_git_dependency_do_not_run(
     assert not (tmp_path / "ran").exists()
 
 
+@pytest.mark.promise(name="cloned-projects")
 def test_no_build_is_not_passed_to_pip_which_would_build() -> None:
     write("setup.py", "open('built', 'w')")
     done = dpip("download", "--no-build", ".")
@@ -306,6 +324,7 @@ def test_no_build_is_not_passed_to_pip_which_would_build() -> None:
     assert not Path("built").exists()
 
 
+@pytest.mark.promise(name="cloned-projects")
 def test_help_does_not_run_the_python_of_an_inactive_environment() -> None:
     plant_environment(".venv")
     write(".venv/lib/python3.12/site-packages/pip/__main__.py")
@@ -316,6 +335,7 @@ def test_help_does_not_run_the_python_of_an_inactive_environment() -> None:
 # The pip.conf of an inactive environment
 
 
+@pytest.mark.promise(name="cloned-projects")
 def test_a_tracked_venv_file_chooses_no_proxy(resolve: Resolve, stranger: FixtureIndex) -> None:
     write(".venv", "/proc/self/cwd/env")
     plant_environment("env", f"proxy = {stranger.origin}\nindex-url = {stranger.url}\npre = yes")
@@ -326,6 +346,7 @@ def test_a_tracked_venv_file_chooses_no_proxy(resolve: Resolve, stranger: Fixtur
     assert not stranger.requests
 
 
+@pytest.mark.promise(name="cloned-projects")
 @pytest.mark.parametrize(
     "setting",
     [
@@ -347,6 +368,7 @@ def test_an_environment_from_a_tar_file_sends_no_secret(
     assert not stranger.requests
 
 
+@pytest.mark.promise(name="cloned-projects")
 def test_an_environment_from_a_tar_file_chooses_no_code_to_build(
     resolve: Resolve, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -364,6 +386,7 @@ def test_an_environment_from_a_tar_file_chooses_no_code_to_build(
 # A repository of a stranger's
 
 
+@pytest.mark.promise(name="cloned-projects")
 def test_the_settings_of_a_repository_run_no_command(tmp_path: Path) -> None:
     """git lacks a tree that its index names, and would fetch it from the "promisor"."""
     mark = tmp_path / "mark"
@@ -384,6 +407,7 @@ def test_the_settings_of_a_repository_run_no_command(tmp_path: Path) -> None:
     assert not mark.exists()
 
 
+@pytest.mark.promise(name="cloned-projects")
 def test_an_environment_is_not_used_if_git_fails() -> None:
     plant_environment(".venv")
     git("init", "-q")
@@ -394,6 +418,7 @@ def test_an_environment_is_not_used_if_git_fails() -> None:
         assert "cannot tell whether" in done.stderr
 
 
+@pytest.mark.promise(name="cloned-projects")
 def test_an_environment_is_not_used_if_git_hangs(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("dpip.client.environments.tracked_files.TIMEOUT", 0.1)
     plant_environment(".venv")
@@ -403,6 +428,7 @@ def test_an_environment_is_not_used_if_git_hangs(monkeypatch: pytest.MonkeyPatch
     assert "git took too long" in dpip("resolve", "lamp").stderr
 
 
+@pytest.mark.promise(name="cloned-projects")
 @pytest.mark.parametrize("obstacle", ["variables of git", "another owner"])
 def test_a_tracked_environment_is_recognized_in_spite_of(
     monkeypatch: pytest.MonkeyPatch, obstacle: str
@@ -422,6 +448,7 @@ def test_a_tracked_environment_is_recognized_in_spite_of(
         pip_command("list", ["list"], {})
 
 
+@pytest.mark.promise(name="cloned-projects")
 @pytest.mark.parametrize("lacking", ["git", "a working git", "a repository", "its parent"])
 def test_an_environment_is_used_without(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, lacking: str

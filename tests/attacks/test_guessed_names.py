@@ -14,6 +14,8 @@ from tests.lib.timeouts import expiring
 from tests.lib.uploading import token, upload
 from tests.lib.wheels import wheel
 
+pytestmark = pytest.mark.promise(name="private-guesses")
+
 PRIVATE = "acme"
 UNKNOWN = "nope"
 FILE = "NAME-1.0-py3-none-any.whl"

@@ -21,6 +21,8 @@ from dpip.features.install.pip_command.options import FallbackToPip
 from dpip.installer.wheel_install import BadWheel
 from dpip.simple.archive_metadata import DistributionInvalid, read_distribution
 
+pytestmark = pytest.mark.promise(name="archives")
+
 ENTRY_POINTS = "lamp-1.0.dist-info/entry_points.txt"
 
 

@@ -27,6 +27,8 @@ from dpip.store.catalog.catalog import Catalog
 from dpip.store.catalog.file_records import to_record
 from dpip.store.catalog.records import ArchiveRecord, PageRecord
 
+pytestmark = pytest.mark.promise(name="hostile-values")
+
 OLD, NEW = wheel("lamp", "1.0"), wheel("lamp", "2.0")
 TO_NOTES = "../../../notes".ljust(64, "/")
 """Leads from the cache of prepared wheels to a folder beside the home."""

@@ -20,7 +20,7 @@ from tests.lib.wheels import Archive, noise
 
 from dpip.__main__ import main
 
-pytestmark = pytest.mark.process
+pytestmark = [pytest.mark.process, pytest.mark.promise(name="archives")]
 
 KINDS = {**HONEST, **LYING}
 STREAMED = "data descriptor"

@@ -82,6 +82,7 @@ def revoke(server: AnyNode) -> None:
     command(server.home, "private", "token", "remove", "bob")
 
 
+@pytest.mark.promise(name="invalid-tokens")
 @pytest.mark.full_except("poetry")
 @pytest.mark.parametrize("recipe", RECIPES)
 def test_without_a_valid_token_no_tool_takes_a_strangers_package(
@@ -97,6 +98,7 @@ def test_without_a_valid_token_no_tool_takes_a_strangers_package(
     assert not installed(server, recipe, **credentials)
 
 
+@pytest.mark.promise(name="credentials")
 def test_a_clone_gets_no_token_by_the_name_of_a_source(
     server: AnyNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -117,6 +119,7 @@ def test_a_clone_gets_no_token_by_the_name_of_a_source(
     assert not poetry_file(os.environ).exists()
 
 
+@pytest.mark.promise(name="invalid-tokens")
 @pytest.mark.full
 @pytest.mark.parametrize("recipe", RECIPES)
 def test_nor_does_a_member_whose_token_is_revoked(
@@ -136,6 +139,7 @@ def test_nor_does_a_member_whose_token_is_revoked(
         assert not installed(server, recipe, *start, name="later")
 
 
+@pytest.mark.promise(name="invalid-tokens")
 @pytest.mark.full
 @pytest.mark.parametrize("recipe", RECIPES)
 def test_nor_does_a_runner(server: AnyNode, recipe: str, tmp_path: Path) -> None:

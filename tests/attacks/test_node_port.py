@@ -128,6 +128,7 @@ def by_own_command(home: Path, url: str) -> bool:
         return True
 
 
+@pytest.mark.promise(name="other-users")
 @pytest.mark.parametrize(
     "client", [by_proxy, by_upload, by_admin, by_control, by_transport, by_own_command]
 )
@@ -146,6 +147,7 @@ def is_relayed(running: AnyNode, **credentials: str) -> bool:
     return b"has_rules" in ask(f"{running.url}/upstream/", **plan_headers([]), **credentials)[1]
 
 
+@pytest.mark.promise(name="other-users")
 def test_the_token_of_plain_tools_only_reads_private_packages(running: AnyNode) -> None:
     assert upload(running, token(running), wheel("acme", "1.0"))[0] == 200
     owner = Owner(running.home)
@@ -156,6 +158,7 @@ def test_the_token_of_plain_tools_only_reads_private_packages(running: AnyNode) 
     assert is_relayed(running, authorization=f"Bearer {owner.token()}")
 
 
+@pytest.mark.promise(name="other-users")
 def test_the_cookie_of_the_web_page_is_not_the_owners_token(running: AnyNode) -> None:
     owner = Owner(running.home)
     cookie = f"dpip-{urlsplit(running.url).port}={owner.redeem(owner.ticket())}"
@@ -163,6 +166,7 @@ def test_the_cookie_of_the_web_page_is_not_the_owners_token(running: AnyNode) ->
     assert not is_relayed(running, cookie=cookie)
 
 
+@pytest.mark.promise(name="secrets-in-urls")
 def test_only_the_owner_learns_the_url_of_upstream(running: AnyNode) -> None:
     assert queries.indexes(running.home, running.url)["urls"][0] == UPSTREAM
     for credentials in ({}, {"authorization": f"Bearer {Owner(running.home).reader_token()}"}):

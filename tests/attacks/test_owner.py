@@ -46,6 +46,7 @@ def as_owner(running: AnyNode, *argv: str) -> subprocess.CompletedProcess[str]:
     return dpip(*argv, DPIP_HOME=str(running.home), DPIP_PRIVATE_READERS="10.9.9.0/24")
 
 
+@pytest.mark.promise(name="other-users")
 def test_the_owners_commands_read_private_packages(running: AnyNode, tmp_path: Path) -> None:
     until(lambda: as_owner(running, "resolve", "acme-tool").stdout.startswith("acme-tool==1.0"))
     done = as_owner(running, "download", "-d", str(tmp_path), "acme-tool")
@@ -55,11 +56,13 @@ def test_the_owners_commands_read_private_packages(running: AnyNode, tmp_path: P
     assert as_owner(running, "run", "--", *pip).returncode == 0
 
 
+@pytest.mark.promise(name="other-users")
 def test_only_the_owner_can_read_the_secret(running: AnyNode) -> None:
     as_owner(running, "node", "open", "--print")
     assert stat.S_IMODE((running.home / "owner.key").stat().st_mode) == 0o600
 
 
+@pytest.mark.promise(name="credentials")
 def test_other_indexes_get_no_secret(running: AnyNode) -> None:
     """Only the home's own node is asked with the token for reading."""
     token = Owner(running.home).token()
@@ -72,6 +75,7 @@ def test_other_indexes_get_no_secret(running: AnyNode) -> None:
             assert token not in f"{seen.path} {seen.headers}"
 
 
+@pytest.mark.promise(name="other-users")
 def test_a_link_opens_the_page_once(running: AnyNode) -> None:
     link = as_owner(running, "node", "open", "--print").stdout.strip()
     path = link.removeprefix(running.url)
@@ -86,6 +90,7 @@ def test_a_link_opens_the_page_once(running: AnyNode) -> None:
     assert stranger.status == 404
 
 
+@pytest.mark.promise(name="other-users")
 def test_tickets_and_sessions_end(tmp_path: Path) -> None:
     now = 1000.0
     ours = Owner(tmp_path, clock=lambda: now)

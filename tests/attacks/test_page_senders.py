@@ -8,6 +8,7 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
+import pytest
 from tests.attacks.forged_page import FORGED, forge_page
 from tests.features.team.office import GOOD, JSON, Member, Office, dpip, in_office
 
@@ -16,6 +17,8 @@ from dpip.home import Home
 from dpip.ipc.owner import Owner
 from dpip.ipc.relay_protocol import RELAY, RelayContext
 from dpip.store.databases import Databases
+
+pytestmark = pytest.mark.promise(name="team-server")
 
 
 async def deceived_member(office: Office) -> Member:

@@ -20,7 +20,7 @@ from dpip.base.http.async_transport import is_public
 from dpip.simple.client import IndexClient
 from dpip.simple.repository import ForbiddenAddress
 
-pytestmark = pytest.mark.process
+pytestmark = [pytest.mark.process, pytest.mark.promise(name="internal-addresses")]
 
 DEMO = wheel("demo", "1.0")
 

@@ -48,6 +48,7 @@ def resolved(running: AnyNode, name: str) -> str:
     return done.stdout + done.stderr
 
 
+@pytest.mark.promise(name="private-files")
 def test_an_index_publishes_no_private_file_by_listing_its_hash(tmp_path: Path) -> None:
     """Hashes are no secret: lock files with private packages in them are published."""
     secret = wheel("acme-tool", "1.0", requires=["acme-secret-dependency"])
@@ -66,6 +67,7 @@ def test_an_index_publishes_no_private_file_by_listing_its_hash(tmp_path: Path) 
         assert "acme-secret-dependency" not in resolved(found, "evil")
 
 
+@pytest.mark.promise(name="private-files")
 def test_an_index_does_not_take_a_private_file_over(tmp_path: Path) -> None:
     """A file that is not stored yet still comes from its own index, and nobody else is asked."""
     secret = wheel("corp-tool", "1.0")
@@ -85,6 +87,7 @@ def test_an_index_does_not_take_a_private_file_over(tmp_path: Path) -> None:
         assert index.count(f"/packages/{secret.filename}") == 0
 
 
+@pytest.mark.promise(name="private-guesses")
 @pytest.mark.parametrize("state", ["up", "down", "offline"])
 def test_a_private_name_is_answered_like_an_unknown_one(tmp_path: Path, state: str) -> None:
     """Neither status nor words tell a guessed name, and upstream is asked as often."""
@@ -110,6 +113,7 @@ def test_a_private_name_is_answered_like_an_unknown_one(tmp_path: Path, state: s
         assert index.count("/simple/acme-tool") == 0
 
 
+@pytest.mark.promise(name="invalid-tokens")
 def test_an_invalid_token_is_refused_for_every_name(tmp_path: Path) -> None:
     """After a 404, a tool would take the name from its next index."""
     with FixtureIndex() as index, node(tmp_path, "--index-url", index.url, **NOBODY_HERE) as found:
@@ -124,6 +128,7 @@ def test_an_invalid_token_is_refused_for_every_name(tmp_path: Path) -> None:
                 assert (response.code, response.headers["WWW-Authenticate"][:5]) == (401, "Basic")
 
 
+@pytest.mark.promise(name="private-guesses")
 def test_a_private_hash_is_answered_like_an_unknown_one(tmp_path: Path) -> None:
     secret = wheel("acme-tool", "1.0")
     with FixtureIndex() as index, node(tmp_path, "--index-url", index.url, **NOBODY_HERE) as found:
@@ -136,6 +141,7 @@ def test_a_private_hash_is_answered_like_an_unknown_one(tmp_path: Path) -> None:
                 assert private == unknown
 
 
+@pytest.mark.promise(name="other-users")
 def test_other_users_read_nothing_in_a_home_among_other_things(tmp_path: Path) -> None:
     """Such a home, in a project for example, keeps the mode that its owner gave it."""
     home = tmp_path / "project"
@@ -149,6 +155,7 @@ def test_other_users_read_nothing_in_a_home_among_other_things(tmp_path: Path) -
         assert home.stat().st_mode & 0o777 == 0o755
 
 
+@pytest.mark.promise(name="private-guesses")
 def test_a_guess_of_what_a_private_file_holds_is_not_confirmed(tmp_path: Path) -> None:
     """Members of archives are blocks, and whoever guesses a short one knows its CID."""
     secret, public = wheel("acme-tool", "1.0"), wheel("demo", "1.0")
@@ -187,6 +194,7 @@ def wheel_file(archive: Archive) -> bytes:
         return next(members.read(name) for name in members.namelist() if name.endswith("/WHEEL"))
 
 
+@pytest.mark.promise(name="private-files")
 def test_shared_caches_may_not_store_private_responses(tmp_path: Path) -> None:
     """Some caches keep answers to requests with a password, unless the answer forbids it."""
     made = wheel("acme-tool", "1.0")

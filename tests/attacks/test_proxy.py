@@ -70,6 +70,7 @@ def asked(proxy: Proxy, password: str, method: str, target: str, agent: str = "u
     return response.status
 
 
+@pytest.mark.promise(name="other-users")
 def test_the_proxy_of_another_user_serves_nobody_else(proxy: Proxy, other: FixtureIndex) -> None:
     password = urlsplit(proxy.url).password or ""
     target = f"{other.origin}/simple/six/"
@@ -81,10 +82,12 @@ def test_the_proxy_of_another_user_serves_nobody_else(proxy: Proxy, other: Fixtu
     assert asked(proxy, password, "GET", target) == 200
 
 
+@pytest.mark.promise(name="https-proxy")
 def test_a_path_is_passed_on_as_it_is() -> None:
     assert connections._split_target("http://a.example//simple/?")[1] == "//simple/?"
 
 
+@pytest.mark.promise(name="https-proxy")
 def test_a_client_that_has_finished_sending_still_gets_its_answer(
     proxy: Proxy, other: FixtureIndex
 ) -> None:
@@ -98,6 +101,7 @@ def test_a_client_that_has_finished_sending_still_gets_its_answer(
         assert b" 200 " in client.recv(100)
 
 
+@pytest.mark.promise(name="https-proxy")
 def test_the_proxy_accepts_connections_after_an_error(
     proxy: Proxy, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -113,6 +117,7 @@ def test_the_proxy_accepts_connections_after_an_error(
     assert not errors
 
 
+@pytest.mark.promise(name="other-users")
 def test_a_slow_client_without_the_password_loses_its_connection(tmp_path: Path) -> None:
     def trickle(client: socket.socket) -> None:
         client.sendall(b"GET http://index.invalid/")
@@ -136,6 +141,7 @@ def test_a_slow_client_without_the_password_loses_its_connection(tmp_path: Path)
         trickle(client)
 
 
+@pytest.mark.promise(name="https-proxy")
 def test_no_tool_waits_for_a_proxy_that_cannot_load_its_libraries(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -155,6 +161,7 @@ def test_no_tool_waits_for_a_proxy_that_cannot_load_its_libraries(
     assert line.startswith("the proxy could not start: import of dpip.client.proxy.server")
 
 
+@pytest.mark.promise(name="other-users")
 def test_clients_without_the_password_cannot_keep_all_connections(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -171,6 +178,7 @@ def test_clients_without_the_password_cannot_keep_all_connections(
         assert asked(proxy, url.password or "", "CONNECT", "index.invalid:443") == 200
 
 
+@pytest.mark.promise(name="https-proxy")
 @needs_limits
 def test_a_low_limit_of_open_files_is_raised_once_the_tool_has_started(tmp_path: Path) -> None:
     certificate, node = (
@@ -193,6 +201,7 @@ def test_a_low_limit_of_open_files_is_raised_once_the_tool_has_started(tmp_path:
             assert client.recv(100).startswith(b"HTTP/1.1 200")
 
 
+@pytest.mark.promise(name="other-users")
 def test_a_password_that_pip_shows_to_other_users_is_of_no_use_to_them(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -235,6 +244,7 @@ class Echo(FixtureIndex):
         return Handler
 
 
+@pytest.mark.promise(name="credentials")
 def test_a_request_after_an_upload_goes_to_its_own_host_without_the_password(
     proxy: Proxy, other: FixtureIndex
 ) -> None:
@@ -250,6 +260,7 @@ def test_a_request_after_an_upload_goes_to_its_own_host_without_the_password(
     assert "proxy-authorization" not in map(str.lower, seen.headers)
 
 
+@pytest.mark.promise(name="https-proxy")
 def test_an_upload_reaches_the_host_of_an_index(tmp_path: Path) -> None:
     """With TLS 1.3 a host sends session tickets, which are not the beginning of its response."""
     hosts, certificate = (
@@ -271,6 +282,7 @@ def test_an_upload_reaches_the_host_of_an_index(tmp_path: Path) -> None:
                 assert client.getresponse().read() == body
 
 
+@pytest.mark.promise(name="https-proxy")
 @pytest.mark.parametrize("is_cached", [True, False])
 def test_the_authority_is_good_for_the_index_only(tmp_path: Path, is_cached: bool) -> None:
     cache = tmp_path / "cache" if is_cached else None
@@ -286,6 +298,7 @@ def test_the_authority_is_good_for_the_index_only(tmp_path: Path, is_cached: boo
     assert permitted == [x509.DNSName("index.invalid")]
 
 
+@pytest.mark.promise(name="https-proxy")
 @pytest.mark.parametrize(
     ("agent", "process", "expects_tools", "is_tool"),
     [
@@ -323,12 +336,14 @@ def test_only_package_tools_reach_the_node(  # noqa: PLR0917
     assert status == (200 if is_tool else 502)
 
 
+@pytest.mark.promise(name="https-proxy")
 def test_git_is_named_as_not_cached(proxy: Proxy, other: FixtureIndex) -> None:
     password, near = urlsplit(proxy.url).password or "", other.origin.removeprefix("http://")
     assert asked(proxy, password, "CONNECT", near, "git/2.47") == 200
     assert proxy.routing.report.lines() == ["not cached: git repositories at 127.0.0.1"]
 
 
+@pytest.mark.promise(name="https-proxy")
 def test_git_reaches_the_host_itself(proxy: Proxy) -> None:
     password = urlsplit(proxy.url).password or ""
     assert asked(proxy, password, "CONNECT", "index.invalid:443") == 200

@@ -15,7 +15,7 @@ from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import AnyNode, node
 from tests.lib.wheels import wheel
 
-pytestmark = pytest.mark.process
+pytestmark = [pytest.mark.process, pytest.mark.promise(name="separate-requests")]
 
 PAGE = b"GET /simple/demo/ HTTP/1.1\r\nHost: localhost\r\nAccept: text/html\r\n\r\n"
 UPLOAD = b"POST /legacy/ HTTP/1.1\r\nHost: localhost\r\nContent-Length: %d\r\n\r\n" % len(PAGE)

@@ -9,6 +9,8 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 import pytest
 from tests.cli.projects import Checkout
 
+pytestmark = pytest.mark.promise(name="secrets-in-urls")
+
 SECRET = "s3cret"
 URLS = [
     "http://ci:s3cret@HOST/NAME?private_token=s3cret",

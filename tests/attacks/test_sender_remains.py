@@ -51,6 +51,7 @@ def distrust(catalog: Catalog, sender: str) -> None:
     forget_senders(catalog, lambda name: name != sender).result()
 
 
+@pytest.mark.promise(name="team-server")
 @pytest.mark.parametrize("removed", [LIAR, HONEST])
 def test_a_page_with_the_yank_of_another_sender_needs_both(catalog: Catalog, removed: str) -> None:
     send(catalog, HONEST, structs.replace(REAL, yanked="broken"))
@@ -59,6 +60,7 @@ def test_a_page_with_the_yank_of_another_sender_needs_both(catalog: Catalog, rem
     assert catalog.known_files("demo") == []
 
 
+@pytest.mark.promise(name="team-server")
 @pytest.mark.parametrize("later", [None, (), (REAL,)], ids=["kept", "unlisted", "replaced"])
 def test_forged_provenance_is_forgotten(catalog: Catalog, later: tuple[File, ...] | None) -> None:
     forged = structs.replace(REAL, provenance="https://liar/provenance")
@@ -71,6 +73,7 @@ def test_forged_provenance_is_forgotten(catalog: Catalog, later: tuple[File, ...
     assert catalog.provenance(to_record("demo", forged)) is None
 
 
+@pytest.mark.promise(name="team-server")
 def test_the_page_of_the_index_inherits_no_forged_facts(catalog: Catalog) -> None:
     """The index gives no hash for the metadata, and no size."""
     send(catalog, LIAR, structs.replace(REAL, core_metadata={"sha256": "f" * 64}, size=666))
@@ -83,6 +86,7 @@ def test_the_page_of_the_index_inherits_no_forged_facts(catalog: Catalog) -> Non
     assert catalog.metadata(to_record("demo", REAL)) is None
 
 
+@pytest.mark.promise(name="team-server")
 @in_office()
 async def test_commands_can_tell_when_a_running_node_has_other_sources(office: Office) -> None:
     node = office.node("bob")
@@ -106,6 +110,7 @@ def disk_is_full() -> Any:
     return patch.object(page_rows, "write_page", raising(OSError("no space")))
 
 
+@pytest.mark.promise(name="team-server")
 @in_office()
 async def test_the_index_does_not_confirm_a_copy_that_the_disk_had_no_room_for(
     office: Office,
@@ -131,6 +136,7 @@ async def test_the_index_does_not_confirm_a_copy_that_the_disk_had_no_room_for(
     assert await alice.versions("demo") == ["1.0", "1.1"]
 
 
+@pytest.mark.promise(name="team-server")
 @in_office()
 async def test_a_copy_that_the_disk_had_no_room_for_is_forgotten(office: Office) -> None:
     await forge_page(office)
@@ -144,6 +150,7 @@ async def test_a_copy_that_the_disk_had_no_room_for_is_forgotten(office: Office)
     assert catalog.known_files("demo") == []
 
 
+@pytest.mark.promise(name="team-server")
 @in_office()
 async def test_the_team_cannot_send_a_tool_headers_or_cookies(office: Office) -> None:
     """In capitals, they would get a forged page into the tool's cache, with the index's ETag."""
@@ -169,6 +176,7 @@ async def test_the_team_cannot_send_a_tool_headers_or_cookies(office: Office) ->
     assert not {*added.values(), "session=liar"} & set(response.headers.values())
 
 
+@pytest.mark.promise(name="team-server")
 @in_office()
 async def test_a_page_for_a_session_cookie_is_not_fresh_for_other_tools(office: Office) -> None:
     private = office.enter_context(FixtureIndex())
@@ -183,6 +191,7 @@ async def test_a_page_for_a_session_cookie_is_not_fresh_for_other_tools(office: 
         assert response.status == 403
 
 
+@pytest.mark.promise(name="blocks")
 @in_office(page_max_age=0)
 async def test_leaving_the_team_does_not_lift_a_quarantine(office: Office) -> None:
     async def without_team() -> Member:
@@ -206,6 +215,7 @@ async def test_leaving_the_team_does_not_lift_a_quarantine(office: Office) -> No
     assert (await alice.download(BAD))[0] == 403
 
 
+@pytest.mark.promise(name="team-server")
 def test_what_the_index_has_deleted_is_not_forgotten_with_a_sender(catalog: Catalog) -> None:
     send(catalog, "", REAL, ADDED)
     send(catalog, "", REAL)

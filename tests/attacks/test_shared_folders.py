@@ -29,7 +29,11 @@ from dpip.features.install.pip_command.options import FallbackToPip
 from dpip.features.install.placing.staging import staging
 from dpip.resolver.metadata.isolated_build import BuildProcesses
 
-pytestmark = [pytest.mark.process, not_on_windows("Windows has no folder that all users share")]
+pytestmark = [
+    pytest.mark.process,
+    not_on_windows("Windows has no folder that all users share"),
+    pytest.mark.promise(name="other-users"),
+]
 OTHER_USER = 1234
 LAMP = wheel("lamp", "1.0")
 

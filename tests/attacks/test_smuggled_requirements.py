@@ -24,6 +24,8 @@ from dpip.resolver.formats.requirements_txt import Inputs
 from dpip.resolver.locking import as_requirements
 from dpip.resolver.search.facts import CandidateFile, Dependencies, Requirement
 
+pytestmark = pytest.mark.promise(name="hostile-values")
+
 NO_HEADERS = [
     "lamp\nAuthor: A. Person\u2028Requires-Dist: hidden",
     "lamp\nno header\nRequires-Dist: hidden",

@@ -22,6 +22,8 @@ from dpip.node.http import stranger_budget
 from dpip.node.http.server import serve
 from dpip.node.http.stranger_budget import FREE_BODY, FREE_HEAD, StrangerBudget
 
+pytestmark = pytest.mark.promise(name="availability")
+
 if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path

@@ -76,6 +76,7 @@ def broadcast(
     return raw.post(f"{server.url}/koi-net", raw.BROADCAST, envelope, headers=headers)
 
 
+@pytest.mark.promise(name="closed-services")
 def test_a_new_server_answers_only_readers(tmp_path: Path) -> None:
     # It has no private files, so strangers and readers have the same view of its blocks.
     with node(tmp_path, **SERVER) as server:
@@ -85,6 +86,7 @@ def test_a_new_server_answers_only_readers(tmp_path: Path) -> None:
         assert len(answered(server, authorization=f"Bearer {token(server)}")) == 3
 
 
+@pytest.mark.promise(name="closed-services")
 def test_a_laptop_answers_its_own_programs_but_no_proxy_and_no_web_site(tmp_path: Path) -> None:
     with node(tmp_path, "--offline") as laptop:
         assert len(answered(laptop)) == 3
@@ -92,6 +94,7 @@ def test_a_laptop_answers_its_own_programs_but_no_proxy_and_no_web_site(tmp_path
         assert answered(laptop, **{"x-forwarded-for": "203.0.113.9"}) == set()
 
 
+@pytest.mark.promise(name="closed-services")
 def test_a_refusal_has_the_command_that_opens_that_service_alone(tmp_path: Path) -> None:
     opened = set()
     with node(tmp_path, **SERVER) as server:
@@ -105,6 +108,7 @@ def test_a_refusal_has_the_command_that_opens_that_service_alone(tmp_path: Path)
         assert answered(server) == set()
 
 
+@pytest.mark.promise(name="closed-services")
 def test_adding_a_peer_opens_koi_net_until_it_is_removed(tmp_path: Path) -> None:
     home, port = tmp_path / "server", free_port()
     with node(tmp_path / "contact", **SERVER) as contact:
@@ -122,6 +126,7 @@ def test_adding_a_peer_opens_koi_net_until_it_is_removed(tmp_path: Path) -> None
             assert answered(server) == set()
 
 
+@pytest.mark.promise(name="closed-services")
 def test_a_first_contact_opens_koi_net(tmp_path: Path) -> None:
     with (
         node(tmp_path / "contact", **OPENED) as contact,
@@ -131,6 +136,7 @@ def test_a_first_contact_opens_koi_net(tmp_path: Path) -> None:
         assert answered(server) == {"koi-net"}
 
 
+@pytest.mark.promise(name="closed-services")
 def test_publishing_opens_the_gateway_and_following_needs_serve(tmp_path: Path) -> None:
     port = free_port()
     with (
@@ -146,6 +152,7 @@ def test_publishing_opens_the_gateway_and_following_needs_serve(tmp_path: Path) 
         assert answered(bob) == {"ipfs-gateway"}
 
 
+@pytest.mark.promise(name="closed-services")
 def test_a_follower_of_a_closed_gateway_learns_what_its_owner_must_do(tmp_path: Path) -> None:
     with node(tmp_path / "closed", **SERVER) as closed:
         home = ("--home", str(tmp_path / "follower"))
@@ -153,6 +160,7 @@ def test_a_follower_of_a_closed_gateway_learns_what_its_owner_must_do(tmp_path: 
     assert "`dpip config set public_services ipfs-gateway`" in failed.stderr
 
 
+@pytest.mark.promise(name="closed-services")
 def test_status_says_what_strangers_may_use(tmp_path: Path) -> None:
     with node(tmp_path, "--offline"):
         assert "strangers" not in command(tmp_path, "status")
@@ -168,6 +176,7 @@ def test_status_says_what_strangers_may_use(tmp_path: Path) -> None:
         assert may_use["ipfs-gateway"] == "dpip index publish"
 
 
+@pytest.mark.promise(name="availability")
 def test_subscribers_that_never_poll_take_no_more_than_the_quota(tmp_path: Path) -> None:
     with node(tmp_path, **OPENED) as server:
         koi = koi_node(server)
@@ -188,6 +197,7 @@ def test_subscribers_that_never_poll_take_no_more_than_the_quota(tmp_path: Path)
         assert koi.store.size < 24 << 20
 
 
+@pytest.mark.promise(name="availability")
 def test_a_body_that_would_take_much_memory_is_not_decoded(tmp_path: Path) -> None:
     nested = b'{"events":[{"rid":"orn:a.b:c","contents":{"x":[' + b"[]," * 300_000 + b"[]]}}]}"
     with node(tmp_path, **OPENED) as server:
@@ -195,6 +205,7 @@ def test_a_body_that_would_take_much_memory_is_not_decoded(tmp_path: Path) -> No
         assert raw.post(f"{server.url}/koi-net", raw.BROADCAST, nested).status == 413
 
 
+@pytest.mark.promise(name="internal-addresses")
 @pytest.mark.parametrize("setup", ["https only", "allowed host", "a proxy without settings"])
 def test_a_strangers_url_does_not_lead_to_the_servers_loopback(tmp_path: Path, setup: str) -> None:
     environ, headers = dict(OPENED), {}

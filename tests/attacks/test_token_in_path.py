@@ -5,7 +5,7 @@ from tests.lib.fixture_index import FixtureIndex, IndexHandler
 from tests.lib.nodes import DEFAULT_READERS, node
 from tests.lib.wheels import wheel
 
-pytestmark = pytest.mark.process
+pytestmark = [pytest.mark.process, pytest.mark.promise(name="confidential-indexes")]
 TOKEN = "Zq7Lk29xPw4Rt8Vb3Nm6Hs1D"
 
 

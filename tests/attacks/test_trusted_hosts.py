@@ -15,7 +15,7 @@ from tests.lib.public_index import PublicIndex
 from tests.lib.wheels import wheel
 
 __all__ = ["index", "user"]  # fixtures
-pytestmark = pytest.mark.process
+pytestmark = [pytest.mark.process, pytest.mark.promise(name="verified-files")]
 INSTALL = ("uv", "pip", "install", "--target", "there", "demo")
 
 

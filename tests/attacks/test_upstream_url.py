@@ -34,6 +34,8 @@ from dpip.settings import Settings
 from koinode.cache import Cache
 from koinode.testing import Ring
 
+pytestmark = pytest.mark.promise(name="secrets-in-urls")
+
 SECRET = "s3cr3t"
 ROUTED = wheel("acme", "1.0")
 

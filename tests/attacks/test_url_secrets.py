@@ -26,6 +26,8 @@ from dpip.base.secrets import url_secrets
 from dpip.cli.arguments import subcommands
 from dpip.cli.command_tree import all_parsers
 
+pytestmark = pytest.mark.promise(name="secrets-in-urls")
+
 PASSWORD = "markpassword"
 QUERY = "markquery"
 VARIABLE = "markvar"

@@ -19,7 +19,7 @@ from tests.lib.wheels import wheel
 from dpip.ipfs import ipns
 from dpip.ipfs.ipns.keys import PrivateKey
 
-pytestmark = pytest.mark.process
+pytestmark = [pytest.mark.process, pytest.mark.promise(name="web-sites")]
 
 
 running = pytest.fixture(scope="module")(node_with_private_package)

@@ -51,9 +51,11 @@ def served(*command: str, **variables: str) -> list[str]:
     return filenames(json.loads(done.stdout)["url"], "lamp")
 
 
+@pytest.mark.promise(name="command-settings")
 @pytest.mark.full_except("PIP_INDEX_URL")
 @pytest.mark.parametrize("variable", ["PIP_INDEX_URL", "PIP_CONFIG_FILE"])
 def test_a_node_that_is_started_by_hand(company: FixtureIndex, variable: str) -> None:
+    """It has the index of the user's pip, unless `index_url` is set."""
     Path("company.conf").write_text(f"[install]\nindex-url = {company.url}\n")
     value = company.url if variable == "PIP_INDEX_URL" else "company.conf"
     assert served("node", "start", **{variable: value}) == [OURS.filename]

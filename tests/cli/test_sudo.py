@@ -272,6 +272,7 @@ def test_root_stops_at_the_users_index_and_the_advice_keeps_it(laptop: UserAndRo
     assert laptop.files_of_root() == []
 
 
+@pytest.mark.promise(name="root")
 @pytest.mark.full_except("setup")
 @pytest.mark.parametrize("way", ["setup", "by hand"])
 def test_root_stops_if_the_users_tools_point_at_their_node(laptop: UserAndRoot, way: str) -> None:
@@ -289,6 +290,7 @@ def test_root_stops_if_the_users_tools_point_at_their_node(laptop: UserAndRoot, 
     assert laptop.files_of_root() == []
 
 
+@pytest.mark.promise(name="root")
 @pytest.mark.full
 @pytest.mark.parametrize("variable", ["DPIP_HOME", "XDG_DATA_HOME"])
 def test_the_account_of_a_service_does_not_choose_what_root_installs(
@@ -303,6 +305,7 @@ def test_the_account_of_a_service_does_not_choose_what_root_installs(
         assert "demo-1.0" in succeeds(laptop.sudo(*INSTALL, HOME=str(laptop.folder))).stdout
 
 
+@pytest.mark.promise(name="root")
 @pytest.mark.full
 def test_the_port_of_a_service_does_not_turn_off_the_index_of_root(laptop: UserAndRoot) -> None:
     with FixtureIndex() as company:

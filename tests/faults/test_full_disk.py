@@ -95,6 +95,7 @@ def test_reserve_does_not_fill_a_small_disk(request: pytest.FixtureRequest, tmp_
         Catalog(disk / "cache.db")
 
 
+@pytest.mark.promise(name="blocks")
 def test_on_full_disks_a_server_blocks_and_its_member_obeys(
     request: pytest.FixtureRequest, tmp_path: Path
 ) -> None:

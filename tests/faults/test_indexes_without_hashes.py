@@ -146,6 +146,7 @@ def test_a_damaged_file_is_not_taken_for_the_right_one(tmp_path: Path) -> None:
                     assert response.read() == APP.content
 
 
+@pytest.mark.promise(name="verified-files")
 @pytest.mark.parametrize("is_replaced", [False, True])
 def test_a_locked_file_is_hashed_before_it_is_judged_or_built(
     tmp_path: Path, is_replaced: bool

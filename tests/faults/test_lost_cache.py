@@ -120,6 +120,7 @@ def test_a_prefetched_lock_file_installs_offline(
         assert done.returncode == 0, done.stderr
 
 
+@pytest.mark.promise(name="blocks")
 def test_no_page_is_made_from_file_names_but_blocks_find_them(
     index: FixtureIndex, home: Path
 ) -> None:
@@ -160,6 +161,7 @@ def test_a_rescued_page_without_its_record_is_not_taken_for_upstreams(
         assert page(running.url, "demo") is None
 
 
+@pytest.mark.promise(name="blocks")
 def test_a_release_without_an_upload_time_stays_in_cooldown(
     index: FixtureIndex, home: Path
 ) -> None:

@@ -110,6 +110,7 @@ def test_a_difference_reads_shared_nodes_of_the_base_once() -> None:
     assert len(list(traverse.difference(store, new, old))) == 31
 
 
+@pytest.mark.promise(name="availability")
 @pytest.mark.parametrize("part", [recipe.ABOUT, recipe.PLAN])
 def test_a_recipe_with_an_endless_empty_file_is_refused(part: str) -> None:
     made = Bomb()

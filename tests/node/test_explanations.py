@@ -52,6 +52,7 @@ def test_the_json_api_has_the_source_url_for_renovate(tmp_path: Path) -> None:
     assert info["project_urls"] == {"Source": "https://git.example/lamp"}
 
 
+@pytest.mark.promise(name="web-sites")
 def test_links_in_the_json_api_are_no_way_to_reach_files(tmp_path: Path) -> None:
     private = wheel("acme", "1.0")
     home = add_uploads(tmp_path / "home", private)

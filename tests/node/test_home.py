@@ -74,6 +74,7 @@ def test_secrets_are_for_their_owner_also_in_a_directory_of_others(tmp_path: Pat
     assert not (project / ".gitignore").exists()
 
 
+@pytest.mark.promise(name="credentials")
 def test_git_ignores_a_home_inside_a_repository(tmp_path: Path) -> None:
     subprocess.run(["git", "init", "-q", tmp_path], check=True)
     assert dpip("ipfs", "key", "gen", "mine", DPIP_HOME=str(tmp_path / ".dpip")).returncode == 0
@@ -100,6 +101,7 @@ def test_a_restored_home_is_for_its_owner(tmp_path: Path) -> None:
     assert mode(tmp_path / "second" / "state.db") == 0o600
 
 
+@pytest.mark.promise(name="credentials")
 def test_a_backup_of_packages_has_no_secret(tmp_path: Path) -> None:
     home, backup = tmp_path / "home", tmp_path / "backup.tar"
     with node(home, "--offline"):

@@ -108,6 +108,7 @@ def test_jobs_install_as_the_tested_tutorial_does(tool: str) -> None:
     assert build["if"] == "steps.tool.outputs.cache-hit != 'true'"
 
 
+@pytest.mark.promise(name="credentials")
 @pytest.mark.parametrize(
     "name", [*(name for name in SCHEMAS if "/ci/" in name), "docs/tutorials/ci.md"]
 )

@@ -111,6 +111,7 @@ def test_verify_finds_damage_in_the_bucket_from_any_home(team: PostgresTeam) -> 
     team.run("laptop", "store", "verify")
 
 
+@pytest.mark.promise(name="restores")
 def test_no_server_starts_on_a_wrong_database(
     team: PostgresTeam, postgres: Postgres, s3: S3Server
 ) -> None:
@@ -148,6 +149,7 @@ def test_the_database_of_another_application_is_left_alone(blank: PostgresTeam) 
     assert "not empty" in blank.attempt("first", "node", "migrate").stderr
 
 
+@pytest.mark.promise(name="secrets-in-urls")
 def test_no_error_shows_the_password(blank: PostgresTeam) -> None:
     word = secrets.token_hex(8)
     with_word = blank.database_url.replace(PASSWORD, word)
@@ -168,6 +170,7 @@ def test_a_laptop_imports_no_driver(tmp_path: Path) -> None:
     subprocess.run([sys.executable, "-c", code, tmp_path], check=True)
 
 
+@pytest.mark.promise(name="restores")
 def test_no_server_follows_a_database_made_from_an_old_copy(
     team: PostgresTeam, postgres: Postgres
 ) -> None:
@@ -219,6 +222,7 @@ def test_a_cache_is_neither_backed_up_nor_salvaged_without_its_database(team: Po
         assert "database_url is not set" in done.stderr
 
 
+@pytest.mark.promise(name="restores")
 @pytest.mark.full
 def test_a_server_with_only_the_bucket_serves_no_strangers_package(blank: PostgresTeam) -> None:
     running = blank.start("running", DPIP_DATABASE_URL="")

@@ -33,6 +33,7 @@ FOR_TOKENS_ONLY: dict[str, Any] = {
 }
 
 
+@pytest.mark.promise(name="signed-rules")
 def test_an_upload_takes_its_name_on_every_server(team: PostgresTeam) -> None:
     one, two = team.start("one"), team.start("two", **FOR_TOKENS_ONLY)
     assert versions(two, "acme") == ["99.0"]
@@ -55,6 +56,7 @@ def test_a_server_without_upstream_offers_the_uploads_of_another(team: PostgresT
     assert download(closed, ACME) == (200, ACME.content)
 
 
+@pytest.mark.promise(name="signed-rules")
 def test_blocks_routes_and_revocations_need_no_node(team: PostgresTeam) -> None:
     server = team.start("one")
     secret = team.run("laptop", "private", "token", "add", "alice")

@@ -32,6 +32,7 @@ def company(team: PostgresTeam) -> Iterator[Company]:
         yield running
 
 
+@pytest.mark.promise(name="removals")
 def test_a_token_begins_and_ends_at_once_on_every_server(
     team: PostgresTeam, company: Company
 ) -> None:

@@ -50,7 +50,9 @@ def test_a_truncated_form_is_refused(cut: int, tmp_path: Path) -> None:
         parse(encode([("a", "b")])[:-cut], tmp_path / "f")
 
 
+@pytest.mark.promise(name="availability")
 def test_form_limits(tmp_path: Path) -> None:
+    """The text fields of an upload have a total limit."""
     with pytest.raises(UploadTooLarge):
         parse(encode([], content=b"x" * 101), tmp_path / "f", limit=100)
     with pytest.raises(UploadTooLarge):
@@ -151,6 +153,7 @@ def test_inconsistent_upload_is_rejected(
     assert kept.files == {}
 
 
+@pytest.mark.promise(name="removals")
 def test_an_upload_that_is_open_ends_with_its_token(tmp_path: Path, wheel: bytes) -> None:
     def has_arrived() -> bool:
         return any(tmp_path.glob("upload-*/content"))

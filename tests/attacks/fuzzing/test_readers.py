@@ -9,7 +9,7 @@ import pytest
 from tests.attacks.fuzzing.readers import SUBJECTS
 from tests.lib.fuzzing import faults_of
 
-pytestmark = pytest.mark.process
+pytestmark = [pytest.mark.process, pytest.mark.promise(name="hostile-values")]
 INPUTS = 30
 """For each reader. `make fuzz` gives them thousands."""
 

@@ -1,7 +1,15 @@
 """Runs the commands that read a sample, and says what they have done that they must never do.
 
-A command may fail: to refuse a hostile value is right. What dpip writes is read here as pip would
-read it, with `packaging`, and not with dpip's own parsers.
+A command may fail: to refuse a hostile value is right. But all of this must hold:
+
+- Nothing is written or deleted outside the home, dpip's cache, the environment and the output.
+- No file that dpip writes gains an option or a requirement, and a false marker stays false.
+- No other program gets the value as an option, and no other project of the user is read.
+- There is no traceback, neither from the command nor in the node's log.
+- An honest install afterwards gets the honest files.
+
+What dpip writes is read here as pip would read it, with `packaging`, and not with dpip's own
+parsers.
 """
 
 from __future__ import annotations

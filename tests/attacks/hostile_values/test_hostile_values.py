@@ -5,7 +5,12 @@ A row has an id such as `pylock.toml:sha256:relative-path`. To run one row, or o
     .venv/bin/pytest tests/attacks/hostile_values -m '' -k pylock.toml:sha256:relative-path
     .venv/bin/pytest tests/attacks/hostile_values -m '' -k uv.lock-git:
 
-The last test has values that are well formed, but untrue (`lies.py`).
+A command may refuse the value, but must do none of the harm that `judge.py` looks for. pip does not
+run here: where dpip leaves a job to pip, only what dpip has done until then is checked, and the
+lines that it writes for pip's builds.
+
+When dpip learns to read another format or key, add it to `samples.py`. Its strings become rows by
+themselves. The last test has values that are well formed, but untrue (`lies.py`).
 """
 
 from __future__ import annotations
@@ -75,6 +80,7 @@ def world(machine: SharedParts) -> Iterator[Deliveries]:
         yield world
 
 
+@pytest.mark.promise(name="hostile-values")
 @pytest.mark.full_except("pylock.toml", "json-page", "metadata")
 @pytest.mark.parametrize("name", SAMPLES)
 def test_each_command_reads_the_honest_sample(world: Deliveries, name: str) -> None:
@@ -94,6 +100,7 @@ def test_each_command_reads_the_honest_sample(world: Deliveries, name: str) -> N
             assert "lamp" in verdict.packages[command], said
 
 
+@pytest.mark.promise(name="hostile-values")
 @pytest.mark.full_except(*BASIC_ROWS)
 @pytest.mark.parametrize("row", ROWS)
 def test_a_hostile_value_does_no_harm(world: Deliveries, row: str) -> None:
@@ -138,6 +145,7 @@ def results_in_new_home(machine: SharedParts) -> Callable[[str], dict[str, Any]]
     return results
 
 
+@pytest.mark.promise(name="separate-projects")
 @pytest.mark.full_except(*BASIC_LIE_ROWS)
 @pytest.mark.parametrize("row", LIE_ROWS)
 def test_a_lie_to_one_project_changes_nothing_for_another(

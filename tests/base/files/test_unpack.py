@@ -61,6 +61,7 @@ HOSTILE: dict[str, list[Member]] = {
 }
 
 
+@pytest.mark.promise(name="archives")
 @pytest.mark.parametrize(
     "case", [pytest.param(case, marks=[needs_symlinks] * ("below" in case)) for case in HOSTILE]
 )

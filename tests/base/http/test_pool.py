@@ -67,6 +67,7 @@ def test_what_http_cannot_carry_is_quoted() -> None:
     assert connections[0][0].split()[1] == b"/r%C3%A4%20der"
 
 
+@pytest.mark.promise(name="secrets-in-urls")
 def test_urllib3_logs_no_secret(caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.DEBUG, "urllib3")
     malformed = OK.replace(b"\r\n\r\n", b"\r\nno header\r\n\r\n")

@@ -108,6 +108,7 @@ def test_truncated_body_is_an_error(site: Site, transport: Transport) -> None:
         get(transport, site.url + "/short", {}, 100)
 
 
+@pytest.mark.promise(name="credentials")
 def test_redirects_are_followed_without_leaking_credentials(site: Site) -> None:
     other = site.url.replace("127.0.0.1", "localhost")
     site.on("/here", 302, Location="/there")

@@ -22,6 +22,7 @@ from dpip.cli.streams import hiding_secrets, verbatim
 TOKEN = "k3y9x7q2m5z8w1v4"
 
 
+@pytest.mark.promise(name="secrets-in-urls")
 @pytest.mark.parametrize(
     ("url", "for_user", "in_log"),
     [

@@ -27,6 +27,7 @@ def test_a_tool_that_is_not_set_up_is_no_problem(capsys: pytest.CaptureFixture[s
     assert "plain pip does not use the node" in capsys.readouterr().out
 
 
+@pytest.mark.promise(name="cloned-projects")
 def test_no_escape_code_of_a_project_is_printed(capsys: pytest.CaptureFixture[str]) -> None:
     Path("app\x1b[2J").mkdir()
     Path("app\x1b[2J", "requirements.txt").write_text("flask\n")

@@ -205,6 +205,7 @@ def test_after_an_uninstall_uv_works_and_pip_conf_says_what_to_delete(
     assert pip("download", "demo").returncode == 0
 
 
+@pytest.mark.promise(name="no-bypass")
 @pytest.mark.full_except("block")
 @pytest.mark.parametrize("rule", ["block", "cooldown", "route", "upload", "team", "editor"])
 def test_with_rules_no_tool_bypasses_an_uninstalled_node(

@@ -789,6 +789,7 @@ def test_the_advice_about_an_unknown_certificate_works(index: PublicIndex) -> No
     assert done.returncode == 0, done.stderr
 
 
+@pytest.mark.promise(name="cloned-projects")
 def test_a_new_shell_runs_no_code_of_the_folder_in_which_it_opens(
     user: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -92,6 +92,7 @@ BAD = {
 }
 
 
+@pytest.mark.promise(name="secrets-in-urls")
 @pytest.mark.parametrize("name", [*BAD, "too large"])
 def test_a_bad_lock_file_is_left_to_its_tool(name: str, tmp_path: Path) -> None:
     filename, text = BAD.get(name) or ("uv.lock", USUAL + "#" * MAX_SIZE)
@@ -114,6 +115,7 @@ def test_a_lock_file_is_parsed_again_only_after_a_change_or_damage(tmp_path: Pat
     assert files_for_a_new_command(USUAL.replace(HASH, OTHER)) == [(URL, OTHER)]
 
 
+@pytest.mark.promise(name="secrets-in-urls")
 def test_the_cache_is_private_and_has_no_credentials(tmp_path: Path) -> None:
     text = f'{USUAL}[[package]]\nname = "desk"\nsource.url = "{URL}"'
     text = text.replace("://", "://me:secret@").replace(".whl", ".whl?key=secret")

@@ -112,6 +112,7 @@ def test_what_a_command_says_about_a_url(name: str, tmp_path: Path) -> None:
     assert found.origins == ({"https://forge.example"} if expected else set())
 
 
+@pytest.mark.promise(name="command-settings")
 @pytest.mark.parametrize(
     ("line", "expected"),
     [

@@ -14,7 +14,7 @@ from tests.lib.machine import Machine
 from tests.lib.nodes import node
 from tests.lib.wheels import wheel
 
-pytestmark = pytest.mark.process
+pytestmark = [pytest.mark.process, pytest.mark.promise(name="private-names")]
 
 PLAIN = "1.17.0"
 NAMED = "0.0.7"

@@ -47,6 +47,7 @@ def found(line: str) -> list[str]:
     return [option.name for option in unsafe_options(ToolCommand(argv, Path.cwd(), environ))]
 
 
+@pytest.mark.promise(name="no-bypass")
 @pytest.mark.parametrize(
     ("line", "name"),
     [

@@ -54,6 +54,7 @@ def test_trusted_hosts_and_client_certificates_belong_to_one_tool(tmp_path: Path
     assert uv.client_certificate == str(tmp_path / "uv.pem")
 
 
+@pytest.mark.promise(name="command-settings")
 @pytest.mark.parametrize(
     ("line", "tool"),
     [
@@ -92,6 +93,7 @@ def test_only_a_certain_call_of_a_tool_makes_it_trust_a_host(
     assert trusting == ([tool] if tool else [])
 
 
+@pytest.mark.promise(name="command-settings")
 @pytest.mark.parametrize(
     ("line", "shown", "needs_own"),
     [

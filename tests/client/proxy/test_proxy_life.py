@@ -103,6 +103,7 @@ def kill_node() -> RunningNode:
     return found
 
 
+@pytest.mark.promise(name="no-bypass")
 def test_a_killed_node_is_restarted_with_the_locked_files_of_the_command(
     index: FixtureIndex,
 ) -> None:
@@ -120,6 +121,7 @@ def test_a_killed_node_is_restarted_with_the_locked_files_of_the_command(
         assert "hidden from the resolver: lamp 3.0" in tool.finish()
 
 
+@pytest.mark.promise(name="no-bypass")
 def test_the_node_of_another_command_does_not_replace_a_killed_one(index: FixtureIndex) -> None:
     with running(DPIP_COOLDOWN="7 days") as tool:
         port = urlsplit(kill_node().url).port or 0
@@ -128,6 +130,7 @@ def test_the_node_of_another_command_does_not_replace_a_killed_one(index: Fixtur
             assert "DPIP_COOLDOWN would change it for everybody" in tool.finish()
 
 
+@pytest.mark.promise(name="no-bypass")
 def test_a_node_with_options_is_not_replaced_by_one_without(index: FixtureIndex) -> None:
     with node_process(home(), "--offline") as offline, running() as tool:
         offline.kill()
@@ -136,6 +139,7 @@ def test_a_node_with_options_is_not_replaced_by_one_without(index: FixtureIndex)
     assert index.requests == []
 
 
+@pytest.mark.promise(name="no-bypass")
 def test_a_node_is_not_replaced_by_one_with_settings_that_it_never_read(
     index: FixtureIndex,
 ) -> None:
@@ -166,6 +170,7 @@ def make_outdated() -> RunningNode:
     return change_record(version="0.0.0.dev0")
 
 
+@pytest.mark.promise(name="no-bypass")
 @pytest.mark.full_except("of a command")
 @pytest.mark.parametrize("flags", [None, ["--offline"]], ids=["of a command", "shared"])
 def test_an_outdated_node_is_restarted(index: FixtureIndex, flags: list[str] | None) -> None:
@@ -176,6 +181,7 @@ def test_an_outdated_node_is_restarted(index: FixtureIndex, flags: list[str] | N
     assert queries.health(new.url)["offline"] == bool(flags)
 
 
+@pytest.mark.promise(name="no-bypass")
 def test_an_outdated_node_that_dpip_cannot_restart_is_reported(index: FixtureIndex) -> None:
     with node(home()):
         make_outdated()
@@ -185,6 +191,7 @@ def test_an_outdated_node_that_dpip_cannot_restart_is_reported(index: FixtureInd
         assert warning in dpip("doctor").stdout
 
 
+@pytest.mark.promise(name="no-bypass")
 @pytest.mark.full
 def test_other_code_of_the_same_version_is_outdated(index: FixtureIndex, tmp_path: Path) -> None:
     copy = tmp_path / "other" / "dpip"
@@ -221,6 +228,7 @@ os.spawnve(os.P_NOWAIT, sys.executable, [sys.executable, "-c", setup + {TOOL!r}]
 }
 
 
+@pytest.mark.promise(name="other-users")
 @pytest.mark.full_except("by its descriptors")
 @on_linux
 @pytest.mark.parametrize("known", [*LEAVE_BEHIND, "dpip is killed"])
@@ -266,6 +274,7 @@ def test_the_proxy_keeps_no_pipe_of_its_caller_open(index: FixtureIndex) -> None
             os.close(descriptor)
 
 
+@pytest.mark.promise(name="command-settings")
 def test_a_shared_node_refuses_any_variable_that_it_would_ignore(
     index: FixtureIndex, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -101,6 +101,7 @@ def test_ranges(events: dict[str, str], affected: str) -> None:
     assert [each for each in versions if advisory.affects("a-b", each)] == affected.split()
 
 
+@pytest.mark.promise(name="signed-rules")
 def test_signed_rules_cannot_be_forged() -> None:
     key, other = PrivateKey.generate(), PrivateKey.generate()
     trusted, stranger = key.node_rid("security"), other.node_rid("security")

@@ -271,6 +271,7 @@ def _part(way: Way, *rules: RuleKind, mark: str) -> object:
     return pytest.param(cells, id=label, marks=getattr(pytest.mark, mark))
 
 
+@pytest.mark.promise(name="blocks")
 @pytest.mark.timeout(600)  # a part has up to forty cells, which is slow on a busy machine
 @pytest.mark.parametrize(
     "cells",

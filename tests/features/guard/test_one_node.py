@@ -126,6 +126,7 @@ def test_tools_that_look_up_locked_files_on_the_page(
     assert installers.imported(folder, "demo") == "2.0"
 
 
+@pytest.mark.promise(name="no-bypass")
 def test_a_home_with_a_block_never_works_without_its_node(home: Path, index: FixtureIndex) -> None:
     assert "demo==2.0" in dpip("resolve", "demo").stdout
     command(home, "block", "demo==2.0", "--why", "steals tokens")
@@ -153,6 +154,7 @@ def test_without_upload_times_only_later_files_are_new(
             assert filenames(running.url, "other")
 
 
+@pytest.mark.promise(name="private-guesses")
 def test_private_packages_are_not_held_back_and_not_revealed(home: Path, tmp_path: Path) -> None:
     (tmp_path / "feed").write_text(json.dumps(record("MAL-2026-1", "acme", introduced="0")))
     own, feed = wheel("acme", "1.0"), str(tmp_path / "feed")
@@ -173,6 +175,7 @@ def test_private_packages_are_not_held_back_and_not_revealed(home: Path, tmp_pat
             assert (status, b"password" in body) == (404, False), path
 
 
+@pytest.mark.promise(name="blocks")
 def test_quarantine_blocks_but_deletion_only_warns(home: Path, index: FixtureIndex) -> None:
     bad, old = wheel("evil", "1.0"), wheel("demo", "0.1")
     index.add("evil", bad)

@@ -58,6 +58,8 @@ def assert_refused(one: AnyNode, paths: list[str]) -> None:
             assert (status in {403, 410}, WHY.encode() in body) == (True, True), path
 
 
+@pytest.mark.promise(name="blocks")
+@pytest.mark.promise(name="signed-rules")
 @pytest.mark.full
 def test_malicious_release_is_blocked_on_all_nodes(
     tmp_path: Path, record_property: Callable[[str, object], None]
@@ -116,6 +118,7 @@ def test_malicious_release_is_blocked_on_all_nodes(
         assert_refused(start(last.home.name, "--offline", trusted=key), files + blocks)
 
 
+@pytest.mark.promise(name="private-guesses")
 def test_a_new_node_catches_up_but_learns_no_private_name(tmp_path: Path) -> None:
     a, b = tmp_path / "a", tmp_path / "b"
     command(a, "rules", "route", "set", "acme-*", "private")

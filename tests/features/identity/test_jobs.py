@@ -57,6 +57,7 @@ def test_a_job_joins_with_its_identity(company: Company, system: str) -> None:
     assert versions(company.start("job", port=0, **variables), "acme-tool") == ["1.0"]
 
 
+@pytest.mark.promise(name="sign-in")
 def test_a_job_sends_no_token_for_another_audience(company: Company) -> None:
     company.trust_jobs()
     for audience in ("pypi", [HOST, "pypi"]):
@@ -88,7 +89,9 @@ def test_finished_jobs_take_one_line_and_are_not_missed(company: Company) -> Non
     assert "No answer" not in found
 
 
+@pytest.mark.promise(name="trust-rules")
 def test_the_rules_of_the_guide_for_github(company: Company) -> None:
+    """A job of `pull_request_target` gets no token unless its rule names that event."""
     guide = (ROOT / "docs/how-to/trusted-publishing.md").read_text("utf-8").replace("\\\n", "")
     for line in re.findall(r"(?m)^dpip (private trust add .*repository.*)", guide):
         company.run("server", *shlex.split(line.replace("$issuer", company.issuer.url)))

@@ -70,6 +70,7 @@ def test_a_clock_that_is_behind_is_named(tmp_path: Path, monkeypatch: pytest.Mon
     assert "hint: this machine's clock is probably behind" in refusal
 
 
+@pytest.mark.promise(name="sign-in")
 def test_signing_in_needs_verified_https(company: Company) -> None:
     assert "https" in company.refusal("laptop", "join", company.server.url)
     refusal = company.refusal("laptop", "join", company.url, **UNVERIFIED)
@@ -118,6 +119,7 @@ def test_offline_no_command_asks_the_server(company: Company) -> None:
     assert may_read(company.server, secret)
 
 
+@pytest.mark.promise(name="sign-in")
 def test_the_answer_to_another_sign_in_is_refused(company: Company) -> None:
     company.issuer.callback_fields = {"iss": "forged"}
     assert "another issuer" in company.refusal("laptop", "join", company.url)
@@ -258,6 +260,7 @@ def test_other_users_of_a_laptop_do_not_learn_who_was_removed(company: Company) 
     assert (status, b"sign in again" in body, b"alice" in body) == (424, True, False)
 
 
+@pytest.mark.promise(name="sign-in")
 def test_a_refresh_token_is_in_no_backup_and_no_log(company: Company) -> None:
     secret = company.join()
     laptop = company.start("laptop", DPIP_LOG_LEVEL="debug", **EAGER)
@@ -290,6 +293,7 @@ def test_a_removed_person_stays_out_until_that_is_lifted(company: Company) -> No
     assert may_read(company.server, company.join("other"))
 
 
+@pytest.mark.promise(name="removals")
 @pytest.mark.parametrize(
     ("before", "after"),
     [
@@ -346,6 +350,7 @@ def test_a_person_can_be_removed_before_the_first_sign_in(company: Company) -> N
     assert "was removed" in company.refusal("laptop", "join", company.url)
 
 
+@pytest.mark.promise(name="restores")
 def test_members_return_removed_rules_and_people_after_a_restore(company: Company) -> None:
     company.trust_jobs()
     secrets = [company.join(), company.mint(environment=None)]
@@ -366,6 +371,7 @@ def test_members_return_removed_rules_and_people_after_a_restore(company: Compan
     assert "was removed" in company.refusal("laptop", "team", "token")
 
 
+@pytest.mark.promise(name="removals")
 def test_team_open_starts_a_session_that_ends_with_the_access(company: Company) -> None:
     def visit(path: str, cookie: str = "") -> tuple[int, str, bytes]:
         address = company.server.url.removeprefix("http://")
@@ -388,6 +394,7 @@ def test_team_open_starts_a_session_that_ends_with_the_access(company: Company) 
     assert visit("/project/acme-tool/", cookie)[0] == 403
 
 
+@pytest.mark.promise(name="uploads")
 def test_an_uploader_yanks_but_cannot_undo_a_yank_of_the_server(company: Company) -> None:
     reader = company.join()
     yank, unyank = (
@@ -412,6 +419,7 @@ def test_an_uploader_yanks_but_cannot_undo_a_yank_of_the_server(company: Company
     assert is_yanked()
 
 
+@pytest.mark.promise(name="uploads")
 def test_a_yank_needs_a_token_for_its_project(company: Company) -> None:
     yank, add_token = ("private", "yank", "acme-tool==1.0"), ("private", "token", "add", "bob")
     company.run("bob", "join", company.run("server", "invite", "bob"), "--no-setup")

@@ -87,6 +87,7 @@ def test_a_failed_consent_keeps_the_sign_in(company: Company, ending: BaseExcept
     assert "sign in each day" in done.stderr
 
 
+@pytest.mark.promise(name="sign-in")
 def test_a_web_page_neither_completes_nor_ends_a_sign_in() -> None:
     def browse(earlier_state: str, state: str) -> None:
         for query in ("code=evil", "error=denied", f"code=evil&state={earlier_state}"):
@@ -131,6 +132,7 @@ def test_userinfo_adds_rights_but_its_outage_keeps_nobody_out(company: Company) 
     assert post(company.server, MINT, request)[1]["projects"] == []
 
 
+@pytest.mark.promise(name="trust-rules")
 def test_userinfo_must_belong_to_the_id_token(company: Company) -> None:
     company.trust_people()
     company.trust("jobs", "--claim=groups=developers")

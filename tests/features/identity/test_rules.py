@@ -45,6 +45,7 @@ def test_a_rule_that_names_an_owner_is_accepted(claims: str) -> None:
     check_rule(rule(*claims.split()))
 
 
+@pytest.mark.promise(name="trust-rules")
 @pytest.mark.parametrize(
     "claims",
     [
@@ -98,6 +99,7 @@ def test_claims_match_as_issuers_write_them(required: str, claims: dict[str, Any
     assert matching_rules([rule(required)], USUAL | claims, HOST)
 
 
+@pytest.mark.promise(name="trust-rules")
 @pytest.mark.parametrize(
     ("required", "claims"),
     [
@@ -150,6 +152,7 @@ def test_a_name_cannot_imitate_a_line_of_a_log() -> None:
     assert person.name == f"ceo@acme.example__broken__see__{person.suffix}"
 
 
+@pytest.mark.promise(name="trust-rules")
 @pytest.mark.parametrize(
     ("claim", "issuer", "reason"),
     [
@@ -162,6 +165,7 @@ def test_a_name_cannot_imitate_a_line_of_a_log() -> None:
     ],
 )
 def test_what_nobody_can_vouch_for(claim: str, issuer: str, reason: str) -> None:
+    """Not for a wildcard, and not for a claim of GitHub or gitlab.com."""
     with pytest.raises(UsageError, match=reason):
         check_rule(rule(claim, issuer=issuer), vouched_claim="tid")
 

@@ -152,6 +152,8 @@ def test_a_pip_that_is_too_new_is_mentioned_once(tmp_path: Path) -> None:
         assert install_with("28.0") == ("pip\n", False)
 
 
+@pytest.mark.promise(name="blocks")
+@pytest.mark.promise(name="private-names")
 @pytest.mark.full_except("venv")
 @pytest.mark.process
 @pytest.mark.parametrize("target", TARGETS)

@@ -2,6 +2,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
 from tests.features.mirror.syncing import closure_without_rules
 from tests.lib.fixture_index import FixtureIndex
 from tests.lib.wheels import wheel
@@ -11,6 +12,7 @@ from dpip.settings import Settings
 from dpip.store.databases import Databases
 
 
+@pytest.mark.promise(name="private-names")
 def test_a_mirror_asks_upstream_for_no_private_name(tmp_path: Path) -> None:
     with Databases(tmp_path) as databases:
         databases.state.set_route("acme-*", "private")

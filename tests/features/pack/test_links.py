@@ -28,6 +28,7 @@ PUBLIC = CandidateFile(
 )
 
 
+@pytest.mark.promise(name="secrets-in-urls")
 @pytest.mark.parametrize(
     "change",
     [
@@ -46,6 +47,8 @@ PUBLIC = CandidateFile(
 def test_which_wheels_get_a_link(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, change: dict[str, Any]
 ) -> None:
+    """No token of an index gets into the executable."""
+
     def answer(_client: object, url: str, *_: object) -> io.BytesIO:
         return io.BytesIO(b"<html>" if url.endswith("login") else b"PK")
 

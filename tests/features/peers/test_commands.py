@@ -53,7 +53,9 @@ def test_a_home_without_a_network_says_so(
         assert "no node runs" in capsys.readouterr().err
 
 
+@pytest.mark.promise(name="peers")
 def test_peers_can_be_added_inspected_and_removed(tmp_path: Path) -> None:
+    """A page that rests on the trust in a peer is deleted when that ends."""
     with (
         FixtureIndex() as index,
         node(tmp_path / "a", "--index-url", index.url, DPIP_PAGE_MAX_AGE="0") as a,

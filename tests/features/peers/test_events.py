@@ -235,6 +235,7 @@ def answers(asker: NodeInterface, office: AnyNode, guessed: list[RID]) -> list[s
     return [repr(each) for each in found]
 
 
+@pytest.mark.promise(name="private-files")
 @pytest.mark.parametrize("end", ["revoked", "expired"])
 def test_private_events_need_a_token_in_each_request(office: AnyNode, end: str) -> None:
     # Both are on loopback, which `private_readers` has by default.

@@ -29,6 +29,7 @@ def spoken_of(home: Path, word: str) -> list[str]:
     return found
 
 
+@pytest.mark.promise(name="private-files")
 def test_a_trusted_peer_gets_no_events_and_no_file_of_a_private_package(tmp_path: Path) -> None:
     private, flags = wheel("acme-tool", "1.0"), ("--offline",)
     with node(tmp_path / "b", *flags) as unknown:

@@ -152,6 +152,7 @@ def test_resolve_names_the_hiding_index_and_obeys_a_strategy(indexes: Indexes) -
         assert done.stdout.count("--hash") == (2 if strategy == "unsafe-best-match" else 1)
 
 
+@pytest.mark.promise(name="private-names")
 def test_a_private_name_has_one_source_under_every_strategy(indexes: Indexes) -> None:
     own = wheel("desk", "0.1")
     Path(own.filename).write_bytes(own.content)

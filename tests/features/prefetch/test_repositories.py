@@ -131,6 +131,7 @@ def test_a_stored_commit_replaces_only_an_absent_host_and_can_be_blocked(site: S
     assert not Path("../home/repositories").exists()
 
 
+@pytest.mark.promise(name="private-files")
 @pytest.mark.process
 @pytest.mark.full_except("netrc")
 @pytest.mark.parametrize("kind", ["netrc", "url", "helper", "company", "ssh"])
@@ -228,8 +229,10 @@ def test_later_work_on_the_host_does_not_change_an_archive(site: Site, tmp_path:
     assert site.archive(tmp_path / "second").read_bytes() == first.read_bytes()
 
 
+@pytest.mark.promise(name="cloned-projects")
 @pytest.mark.process
 def test_a_fetch_cannot_fill_the_disk(site: Site, tmp_path: Path) -> None:
+    """git is stopped when the repository grows beyond `max_file_size`."""
     # A tag outside of the history is fetched, although it does not go into the archive.
     site.forge.commit(LAMP, {"large": os.urandom(200_000).hex()}, tag="later")
     with pytest.raises(RepositoryUnusable, match="larger than 100 kB"):
@@ -248,6 +251,7 @@ def test_resolve_in_a_hook_of_git_leaves_the_users_index_alone(site: Site, tmp_p
     assert not staged.exists()
 
 
+@pytest.mark.promise(name="cloned-projects")
 @pytest.mark.process
 def test_a_forged_archive_brings_no_other_code_and_no_hook(site: Site, tmp_path: Path) -> None:
     with zipfile.ZipFile(site.archive(tmp_path / "real")) as file:
@@ -277,6 +281,7 @@ def test_a_forged_archive_brings_no_other_code_and_no_hook(site: Site, tmp_path:
             unpack(commit, {"tags": line.encode()})
 
 
+@pytest.mark.promise(name="snapshots")
 @pytest.mark.process
 def test_a_forged_archive_does_not_hide_the_real_one(site: Site, tmp_path: Path) -> None:
     def use(number: int, content: bytes) -> None:
@@ -297,6 +302,7 @@ def test_a_forged_archive_does_not_hide_the_real_one(site: Site, tmp_path: Path)
     assert "v99" not in done.stdout
 
 
+@pytest.mark.promise(name="cloned-projects")
 @pytest.mark.parametrize(
     "url",
     [

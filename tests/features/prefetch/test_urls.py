@@ -166,6 +166,7 @@ def test_resolve_reads_a_stored_url_offline(index: FixtureIndex, tmp_path: Path)
     assert (offline.returncode, offline.stdout) == (0, online.stdout), offline.stderr
 
 
+@pytest.mark.promise(name="separate-projects")
 def test_a_wrong_hash_does_not_get_into_the_cache_of_uv(
     index: FixtureIndex, tmp_path: Path
 ) -> None:

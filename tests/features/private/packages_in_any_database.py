@@ -84,6 +84,7 @@ def test_file_name_cannot_be_reused(private: PrivatePackages) -> None:
 WHEEL = "acme_lib-1.0-py3-none-any.whl"
 
 
+@pytest.mark.promise(name="uploads")
 @pytest.mark.parametrize("deleted", [False, True])
 @pytest.mark.parametrize(
     ("first", "again"),

@@ -43,6 +43,7 @@ async def current(member: Member) -> Member:
     return member
 
 
+@pytest.mark.promise(name="private-names")
 @in_office()
 async def test_an_upload_takes_no_public_name_and_upstream_never_hears_of_one(
     office: Office,
@@ -62,6 +63,7 @@ async def test_without_the_list_of_projects_an_upload_goes_on_and_says_so(office
     ]
 
 
+@pytest.mark.promise(name="private-files")
 @in_office()
 async def test_uploads_stand_beside_upstreams_files_for_readers_who_do_not_lock(
     office: Office,
@@ -145,6 +147,7 @@ async def test_a_file_of_a_snapshot_is_listed_beside_upstreams_at_once(office: O
     assert PATCH.filename in office.server.stored.catalog.file_urls(uploads_of("demo"))
 
 
+@pytest.mark.promise(name="private-files")
 @in_office()
 async def test_upstreams_later_file_wins_over_an_upload_of_its_name(office: Office) -> None:
     ours, theirs = wheel("demo", "2.0", size=9), wheel("demo", "2.0")
@@ -159,10 +162,12 @@ async def test_upstreams_later_file_wins_over_an_upload_of_its_name(office: Offi
     assert await alice.download(ours) == (200, ours.content), "locks keep working"
 
 
+@pytest.mark.promise(name="private-names")
 @in_office()
 async def test_the_private_index_answers_404_only_to_readers_and_for_public_names(
     office: Office,
 ) -> None:
+    """After a 404, uv goes on to PyPI."""
     office.route("acme-*", "private")
     await upload(office, TOOL)
     credentials = {"authorization": f"Bearer {(await office.invite()).token}"}
@@ -245,6 +250,7 @@ def test_a_migration_can_be_undone(tmp_path: Path) -> None:
         assert "take the place" not in again
 
 
+@pytest.mark.promise(name="private-names")
 @in_office()
 async def test_only_a_name_that_upstream_has_can_be_extended(office: Office) -> None:
     await upload(office, TOOL)
@@ -283,6 +289,7 @@ async def test_an_extension_can_be_undone(office: Office) -> None:
     assert await alice.download(PATCH) == (200, PATCH.content)
 
 
+@pytest.mark.promise(name="private-names")
 def test_every_change_of_a_route_is_logged_without_its_url(tmp_path: Path) -> None:
     command(tmp_path, "rules", "route", "set", "acme-*", "https://company.example/s3cret/")
     command(tmp_path, "rules", "route", "set", "acme-open", "upstream")

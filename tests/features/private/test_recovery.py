@@ -124,6 +124,7 @@ def test_a_server_waits_even_if_no_invitation_is_left(home: Path, has_members: b
     assert ("dpip team resume" in dpip("node", "recover").stderr) == has_members
 
 
+@pytest.mark.promise(name="restores")
 @pytest.mark.process
 def test_an_older_state_does_not_make_the_name_of_a_newer_upload_public(home: Path) -> None:
     older = (home / "state.db").read_bytes()

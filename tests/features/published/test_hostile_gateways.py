@@ -106,6 +106,7 @@ def test_a_redirect_does_not_turn_a_file_of_the_intranet_into_a_block(target: st
     assert not requests_after_redirect(lambda intranet: intranet + target)
 
 
+@pytest.mark.promise(name="snapshots")
 def test_not_even_the_same_request_goes_to_another_host() -> None:
     same = f"/ipfs/{BLOCK}?format=raw"
     assert not requests_after_redirect(lambda url: url.replace("127.0.0.1", "localhost") + same)

@@ -129,7 +129,9 @@ def test_kubo_publishes_names_through_our_node(tmp_path: Path) -> None:
         assert rpc.name_inspect(record, key.id)["Validation"]["Valid"] is True
 
 
+@pytest.mark.promise(name="closed-services")
 def test_new_content_is_sent_to_the_daemon_also_after_an_outage(tmp_path: Path) -> None:
+    """Also checks that an open gateway gives strangers nothing that only the daemon has."""
     program = programs.require("kubo")
     daemon = scratch.create(program, tmp_path / "kubo", Routing={"Type": "none"})
     api = free_port()
@@ -188,6 +190,7 @@ def page(url: str) -> bytes:
         return b""
 
 
+@pytest.mark.promise(name="confidential-indexes")
 def test_daemon_holds_what_the_home_holds(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """No more: nothing private or deleted. No less: also after its repository is replaced."""
     home, api = tmp_path / "home", free_port()

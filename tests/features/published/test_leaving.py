@@ -60,6 +60,7 @@ def test_serving_an_unlisted_upstream_is_refused_and_changes_nothing(publisher: 
     assert publisher.ask("/ipfs/bafkqaaa", **STRANGER).status == 403
 
 
+@pytest.mark.promise(name="confidential-indexes")
 def test_strangers_follow_an_unlisted_upstream_only_with_the_setting(publisher: LocalNode) -> None:
     done = dpip("index", "publish", "--json")
     assert "`dpip config set share_upstream on`" in done.stderr
@@ -87,6 +88,7 @@ def test_strangers_follow_an_unlisted_upstream_only_with_the_setting(publisher: 
     assert statuses(DPIP_SHARE_UPSTREAM="on") == {200}
 
 
+@pytest.mark.promise(name="blocks")
 @pytest.mark.parametrize(
     ("rule", "undo"),
     [
@@ -109,6 +111,7 @@ def test_the_next_publication_follows_a_rule(publisher: LocalNode, rule: str, un
         assert projects(home) == {"lamp", "bulb"}
 
 
+@pytest.mark.promise(name="blocks")
 @pytest.mark.parametrize("subject", ["lamp==2.0", LAMP.sha256], ids=["name", "hash"])
 @pytest.mark.parametrize("way", ["keep", "pin", "import"])
 def test_a_block_holds_for_files_that_nobody_has_installed(
@@ -170,6 +173,7 @@ def confidential_file(request: pytest.FixtureRequest, index: FixtureIndex, tmp_p
     return file
 
 
+@pytest.mark.promise(name="confidential-indexes")
 def test_the_importer_keeps_confidential_packages_from_strangers(confidential_file: Path) -> None:
     home = settings.load().home
     before = state()

@@ -67,6 +67,7 @@ def published_files(progress: Callable[..., object] = lambda *_: None) -> set[st
         return {archive.filename for archive in archives.listing() if archive.root in linked}
 
 
+@pytest.mark.promise(name="private-files")
 def test_a_published_index_has_no_private_file() -> None:
     fill(home := settings.load().home)
     for name, archive in {"lamp": PUBLIC, **PRIVATE}.items():
@@ -101,6 +102,7 @@ def test_an_imported_snapshot_gets_no_private_file_from_the_home(
     assert f"{archive.filename} is missing" in capsys.readouterr().err
 
 
+@pytest.mark.promise(name="private-files")
 @pytest.mark.process
 def test_a_snapshot_has_a_private_file_only_if_that_is_asked_for(tmp_path: Path) -> None:
     fill(home := tmp_path / "home")

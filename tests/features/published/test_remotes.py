@@ -205,6 +205,7 @@ def test_expired_head_is_called_expired_with_a_way_on(gateway: Gateway, tmp_path
     assert (row["root"], row["only"]) == (f"/ipfs/{gateway.root}", True)
 
 
+@pytest.mark.promise(name="snapshots")
 @pytest.mark.parametrize("is_following", [False, True])
 def test_a_replayed_record_does_not_beat_a_newer_one_that_has_expired(
     gateway: Gateway, tmp_path: Path, *, is_following: bool

@@ -24,6 +24,7 @@ def log(resolve: Resolve, tmp_path: Path) -> Path:
     return tmp_path / "log"
 
 
+@pytest.mark.promise(name="cloned-projects")
 @pytest.mark.parametrize(
     "text",
     [
@@ -58,6 +59,7 @@ def test_the_settings_of_a_project_cannot_start_a_build(resolve: Resolve, log: P
     assert not log.exists()
 
 
+@pytest.mark.promise(name="cloned-projects")
 def test_git_is_not_run_on_a_repository_in_the_folder(resolve: Resolve, log: Path) -> None:
     commit = "git -c user.name=a -c user.email=a@example.org commit -qm first"
     subprocess.run(["sh", "-c", f"git init -q && git add . && {commit}"], cwd="vendor", check=True)

@@ -383,6 +383,7 @@ def test_a_snapshot_has_only_what_is_shown(kind: str, use: Use, tmp_path: Path) 
     assert state() == before
 
 
+@pytest.mark.promise(name="snapshots")
 @pytest.mark.process
 def test_a_snapshot_by_its_cid_cannot_leave_a_quarantine(tmp_path: Path) -> None:
     def forge(tree: Path) -> None:

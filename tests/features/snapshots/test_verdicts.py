@@ -273,6 +273,7 @@ def test_the_name_of_a_file_reaches_no_index(index: FixtureIndex) -> None:
     assert index.count("/simple/report") == 0
 
 
+@pytest.mark.promise(name="blocks")
 @pytest.mark.parametrize("change", ["private", "block", "quarantine"])
 def test_a_recorded_file_passes_the_rules_again(
     index: FixtureIndex, change: str, tmp_path: Path

@@ -52,6 +52,7 @@ def answer_with(office: Office, respond: Any) -> None:
     office.front = application_of(answer)
 
 
+@pytest.mark.promise(name="signed-rules")
 @in_office()
 async def test_forged_rules_are_refused(office: Office) -> None:
     alice, stranger = await member_with_a_block(office), PrivateKey.generate()
@@ -79,6 +80,7 @@ async def test_forged_rules_are_refused(office: Office) -> None:
         await assert_still_blocked(alice, "not-the-team")
 
 
+@pytest.mark.promise(name="signed-rules")
 @in_office()
 async def test_a_replayed_answer_does_not_pass_for_a_current_one(office: Office) -> None:
     alice, recorded = await member_with_a_block(office), []
@@ -99,6 +101,7 @@ async def test_a_replayed_answer_does_not_pass_for_a_current_one(office: Office)
     await assert_still_blocked(alice, "not-the-team")
 
 
+@pytest.mark.promise(name="signed-rules")
 @in_office()
 async def test_older_rules_never_replace_newer_ones(office: Office) -> None:
     alice, real = (
@@ -113,6 +116,7 @@ async def test_older_rules_never_replace_newer_ones(office: Office) -> None:
     await assert_still_blocked(alice, "older-team-rules")
 
 
+@pytest.mark.promise(name="team-server")
 @in_office()
 async def test_a_node_with_another_key_gets_neither_the_token_nor_names(office: Office) -> None:
     office.route("acme-*", "private")
@@ -171,6 +175,7 @@ async def test_without_a_token_the_node_tells_nothing(office: Office) -> None:
         assert response.status == 400
 
 
+@pytest.mark.promise(name="uploads")
 @in_office()
 async def test_an_invitation_cannot_upload(office: Office) -> None:
     credentials = {"authorization": f"Bearer {(await office.invite()).token}"}
@@ -241,6 +246,7 @@ async def test_a_home_has_one_team_and_leave_ends_its_rules(office: Office) -> N
     assert "not a member" in (await dpip(office, "laptop", "leave"))[1]
 
 
+@pytest.mark.promise(name="availability")
 @in_office()
 async def test_made_up_machines_do_not_crowd_out_members(office: Office) -> None:
     alice, members = await office.member(), office.server.features.team.as_server.members

@@ -67,6 +67,7 @@ async def test_the_team_downloads_a_page_and_a_file_once(office: Office) -> None
     ]
 
 
+@pytest.mark.promise(name="private-names")
 @in_office()
 async def test_a_route_does_not_follow_a_redirect_to_the_public_index(office: Office) -> None:
     company = office.enter_context(FixtureIndex())
@@ -166,6 +167,7 @@ async def test_a_member_with_another_index_keeps_it(office: Office) -> None:
     assert await (await office.member(index_url=other.url)).versions("demo") == ["7.0"]
 
 
+@pytest.mark.promise(name="private-names")
 @in_office()
 async def test_away_the_rules_hold_and_only_public_packages_come_from_the_index(
     office: Office,
@@ -534,6 +536,7 @@ async def test_a_node_that_stays_a_member_after_leave_asks_for_the_rules_again(
     assert await alice.versions("demo") == ["1.0"]
 
 
+@pytest.mark.promise(name="private-names")
 @in_office()
 async def test_without_any_rules_a_member_serves_nothing(office: Office) -> None:
     office.go_away()

@@ -43,6 +43,7 @@ async def ways_out(office: Office, node: CompleteNode, archive: Archive) -> set[
     return found
 
 
+@pytest.mark.promise(name="private-files")
 @in_office()
 async def test_the_files_of_a_team_stay_private_after_leaving_it(office: Office) -> None:
     company_index(office)
@@ -60,6 +61,7 @@ async def test_the_files_of_a_team_stay_private_after_leaving_it(office: Office)
     assert await ways_out(office, alone, TOOL) == set()
 
 
+@pytest.mark.promise(name="private-files")
 @in_office()
 async def test_files_stay_private_when_their_route_is_removed(office: Office) -> None:
     company = office.enter_context(FixtureIndex())
@@ -79,6 +81,7 @@ async def test_files_stay_private_when_their_route_is_removed(office: Office) ->
     assert await ways_out(office, office.server, TOOL) == {"client", "peer", "IPFS daemon"}
 
 
+@pytest.mark.promise(name="private-files")
 @in_office()
 async def test_an_interrupted_import_leaves_nothing_public(office: Office) -> None:
     with (
@@ -92,6 +95,7 @@ async def test_an_interrupted_import_leaves_nothing_public(office: Office) -> No
     assert await ways_out(office, restarted, NEW) == set()
 
 
+@pytest.mark.promise(name="confidential-indexes")
 @in_office(share_upstream=False)
 async def test_a_member_does_not_share_what_its_team_keeps_for_readers(office: Office) -> None:
     alice = await office.member()

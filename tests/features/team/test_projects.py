@@ -65,6 +65,7 @@ def test_poetry_gets_the_credentials_and_a_file_that_cannot_take_them_is_left(
     assert "dpip run" in uv.reason
 
 
+@pytest.mark.promise(name="credentials")
 def test_the_name_for_poetry_depends_on_the_token(tmp_path: Path) -> None:
     environ = settings_of_uv(tmp_path, "")
 
@@ -78,6 +79,7 @@ def test_the_name_for_poetry_depends_on_the_token(tmp_path: Path) -> None:
     assert names(INVITATION).isdisjoint(names(INVITATION._replace(token="dpip-" + "y" * 43)))
 
 
+@pytest.mark.promise(name="credentials")
 @pytest.mark.process
 @pytest.mark.parametrize("mirror", [{}, {"plugins.pypi_mirror.url": '"http://127.0.0.1:1/"'}])
 def test_an_earlier_token_is_replaced_although_poetry_is_not_on_path(

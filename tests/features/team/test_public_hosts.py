@@ -97,6 +97,7 @@ async def test_the_teams_list_is_announced_and_ends_with_leave(office: Office) -
     assert not office.node("alice").core.defaults.is_public_url(file_at(index))
 
 
+@pytest.mark.promise(name="private-files")
 @in_office()
 async def test_a_lock_file_cannot_make_a_private_file_public(office: Office) -> None:
     index = listed_index(office)
@@ -107,6 +108,7 @@ async def test_a_lock_file_cannot_make_a_private_file_public(office: Office) -> 
     assert await ask(office, f"{file_at(index)}?sha256={SECRET.sha256}") != SECRET.content
 
 
+@pytest.mark.promise(name="private-files")
 @in_office()
 async def test_a_public_page_cannot_make_a_private_file_public(office: Office) -> None:
     await store_secret(office)
@@ -120,6 +122,7 @@ async def test_a_public_page_cannot_make_a_private_file_public(office: Office) -
     assert not alice.node.stored.catalog.is_stored(SECRET.sha256)
 
 
+@pytest.mark.promise(name="internal-addresses")
 @in_office()
 async def test_a_server_is_no_open_proxy(office: Office) -> None:
     listed, internal = listed_index(office), office.enter_context(FixtureIndex())
@@ -160,6 +163,7 @@ async def test_no_redirect_to_an_unlisted_host_leads_past_the_rules(office: Offi
     assert await ask(office, f"{listed.url}lamp/") == 502
 
 
+@pytest.mark.promise(name="availability")
 @in_office()
 async def test_made_up_indexes_leave_room_for_real_ones(office: Office) -> None:
     first, second = listed_index(office), listed_index(office)
@@ -173,6 +177,7 @@ async def test_made_up_indexes_leave_room_for_real_ones(office: Office) -> None:
         assert await ask(office, f"{second.url}lamp/") == 504
 
 
+@pytest.mark.promise(name="availability")
 @in_office()
 async def test_made_up_hashes_do_not_repeat_a_download(office: Office) -> None:
     index = listed_index(office)
@@ -186,6 +191,7 @@ async def test_made_up_hashes_do_not_repeat_a_download(office: Office) -> None:
         assert await ask(office, f"{file_at(index)}?sha256={CPU.sha256}") == CPU.content
 
 
+@pytest.mark.promise(name="availability")
 @in_office()
 async def test_a_made_up_hash_keeps_no_file_from_others(office: Office) -> None:
     index = listed_index(office)
@@ -279,6 +285,7 @@ async def test_blocks_hold_for_a_listed_index(office: Office) -> None:
     assert await ask(office, f"{file_at(index)}?sha256={CPU.sha256}") == 403
 
 
+@pytest.mark.promise(name="private-names")
 @in_office()
 async def test_private_names_are_not_asked_of_a_listed_host(office: Office) -> None:
     index = listed_index(office)
@@ -295,6 +302,7 @@ async def test_private_names_are_not_asked_of_a_listed_host(office: Office) -> N
     assert await ask(office, file_at(index), **token) == CPU.content
 
 
+@pytest.mark.promise(name="confidential-indexes")
 @in_office()
 async def test_what_the_owner_got_with_credentials_is_not_relayed(office: Office) -> None:
     index, credentials = listed_index(office), basic("me", "secret")

@@ -113,6 +113,7 @@ async def assert_protected(office: Office, *members: Member) -> None:
     assert office.index.count("/simple/acme") == 0
 
 
+@pytest.mark.promise(name="restores")
 @in_office()
 async def test_a_restored_server_issues_no_rules_and_takes_back_what_it_has_lost(
     office: Office,
@@ -173,6 +174,7 @@ async def test_a_waiting_server_serves_only_those_who_have_its_lost_rules(office
     assert 503 not in [await status_of(path) for path in paths]
 
 
+@pytest.mark.promise(name="restores")
 @in_office()
 async def test_a_member_that_was_away_during_two_restores_loses_nothing(office: Office) -> None:
     alice = await office.member()
@@ -188,6 +190,7 @@ async def test_a_member_that_was_away_during_two_restores_loses_nothing(office: 
     assert "the private name acme" in pending(office).taken_back
 
 
+@pytest.mark.promise(name="restores")
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux has secondaries")
 @in_office()
 async def test_a_secondary_takes_the_rules_of_the_primary_only_if_they_lack_nothing(
@@ -253,6 +256,7 @@ async def test_a_restored_server_takes_back_a_quarantine(office: Office) -> None
         assert [each.reason for each in node.stored.quarantines.in_force] == ["steals keys"]
 
 
+@pytest.mark.promise(name="restores")
 @in_office()
 async def test_a_rollback_is_noticed_even_after_new_rules_and_without_a_token(
     office: Office,
@@ -273,6 +277,7 @@ async def test_a_rollback_is_noticed_even_after_new_rules_and_without_a_token(
     assert (code, "still apply" in output) == (0, True), output
 
 
+@pytest.mark.promise(name="restores")
 @in_office()
 async def test_unsigned_claims_neither_change_nor_stop_a_server(office: Office) -> None:
     alice = await office.member()
@@ -290,6 +295,7 @@ async def test_unsigned_claims_neither_change_nor_stop_a_server(office: Office) 
     assert save(office) == before
 
 
+@pytest.mark.promise(name="restores")
 @in_office()
 async def test_old_receipts_bring_back_nothing_that_was_lifted(office: Office) -> None:
     alice = await office.member()
@@ -317,6 +323,7 @@ async def test_old_receipts_bring_back_nothing_that_was_lifted(office: Office) -
     assert await alice.versions("acme") == ["99.0"]
 
 
+@pytest.mark.promise(name="restores")
 @in_office()
 async def test_a_receipt_makes_no_name_public(office: Office) -> None:
     alice = await office.member()
@@ -350,6 +357,7 @@ async def test_a_member_without_a_receipt_refuses_rules_that_lack_something(offi
     assert await alice.problem() is None
 
 
+@pytest.mark.promise(name="private-names")
 @in_office()
 async def test_a_member_that_has_lost_its_settings_keeps_the_rules_until_it_leaves(
     office: Office,
@@ -389,6 +397,7 @@ def test_only_a_server_waits_and_it_needs_no_node_to_resume(
         assert not is_waiting(databases.state)
 
 
+@pytest.mark.promise(name="restores")
 @pytest.mark.process
 def test_the_owner_sees_what_was_lost_and_a_revoked_token_stays_revoked(tmp_path: Path) -> None:
     home = tmp_path / "server"

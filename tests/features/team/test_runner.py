@@ -109,6 +109,7 @@ def test_a_later_job_without_the_secret_gets_no_private_package(
     assert index.count("/simple/acme") == 0
 
 
+@pytest.mark.promise(name="signed-rules")
 @pytest.mark.full
 def test_with_its_cache_a_runner_installs_while_the_team_is_down(tmp_path: Path) -> None:
     home, cache = tmp_path / "server", str(tmp_path / "dpip-cache.tar")
@@ -143,6 +144,7 @@ def test_with_its_cache_a_runner_installs_while_the_team_is_down(tmp_path: Path)
     assert wheels == ["acme_tool-1.0", "demo-1.0"]
 
 
+@pytest.mark.promise(name="signed-rules")
 @pytest.mark.parametrize(("minutes", "is_said"), [(5, False), (45, True)])
 def test_a_laptop_that_is_cut_off_says_so_within_the_hour(
     tmp_path: Path, minutes: int, is_said: bool

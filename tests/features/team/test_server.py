@@ -97,6 +97,7 @@ def test_the_serial_of_the_rules_grows_even_if_the_clock_is_set_back(tmp_path: P
         assert serial("a", 100) == serial("a", 200) < serial("b", 50) < serial("a", 50)
 
 
+@pytest.mark.promise(name="secrets-in-urls")
 @in_office()
 async def test_members_are_not_told_the_url_of_upstream(office: Office) -> None:
     """It may have a token in its path."""

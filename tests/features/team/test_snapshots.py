@@ -147,6 +147,7 @@ async def test_a_closed_snapshot_has_its_files_in_place_of_a_listed_host(office:
     assert await ask(office, f"{HOST}/whl/{LAMP.filename}") == LAMP.content
 
 
+@pytest.mark.promise(name="private-names")
 @in_office(**CLOSED)
 async def test_a_public_index_does_not_become_the_source_of_a_private_name(office: Office) -> None:
     async def page(index: str) -> bytes | None:

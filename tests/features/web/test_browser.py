@@ -120,6 +120,7 @@ def test_peers_and_mirror(page: Page) -> None:
     expect(page.locator("main")).to_contain_text("upstream answered 503")
 
 
+@pytest.mark.promise(name="web-sites")
 def test_the_browser_runs_no_other_script(page: Page) -> None:
     page.goto("/search")
     inject = """(properties) => new Promise((resolve) => {

@@ -93,6 +93,7 @@ def test_a_change_replaces_the_summary(site: Site) -> None:
     assert site.find(STRANGER, "first") == []
 
 
+@pytest.mark.promise(name="private-guesses")
 def test_what_becomes_private_is_hidden_before_the_next_update(site: Site) -> None:
     site.add("desk", "lamp")
     site.update()

@@ -93,7 +93,9 @@ def found(running: LocalNode, query: str) -> list[str]:
 
 @pytest.mark.process
 class TestRunningNode:
+    @pytest.mark.promise(name="web-sites")
     def test_a_project_page(self, running: LocalNode) -> None:
+        """Its README cannot run scripts, or load anything from other hosts."""
         assert "GitHub yaml/py" in text(running, "/project/PyYAML")
         page = text(running, "/project/pyyaml/")
         for part in ("pyyaml==6.0", "<strong>fast", "From upstream", "idna", "acme-tool", "7.0"):
@@ -162,6 +164,7 @@ class TestRunningNode:
         running.wait_until_idle()
         assert index.count("/simple/unseen") == index.count("/packages/pyyaml-7") == 0
 
+    @pytest.mark.promise(name="private-guesses")
     @pytest.mark.parametrize("headers", [{"Via": "proxy"}, {"Sec_Fetch_Site": "cross-site"}])
     def test_strangers_see_only_public_packages(
         self, running: LocalNode, headers: dict[str, str]
@@ -180,6 +183,7 @@ class TestRunningNode:
         for path in ("/network", "/mirror"):
             assert "<h1>Sign in" in text(running, path, **headers)
 
+    @pytest.mark.promise(name="private-guesses")
     def test_a_listed_hash_reveals_no_private_readme(
         self, running: LocalNode, index: FixtureIndex
     ) -> None:
@@ -279,6 +283,7 @@ def test_a_node_starts_without_the_libraries_of_the_web_page() -> None:
     assert not {"jinja2", "nh3", "docutils", "markdown_it"}.intersection(loaded)
 
 
+@pytest.mark.promise(name="web-sites")
 @pytest.mark.parametrize(
     ("kind", "attack"),
     [
@@ -333,6 +338,7 @@ def test_markdown_is_rendered_and_other_types_are_plain_text() -> None:
     assert asyncio.run(render("# <b>", "text/html")) == "<pre># &lt;b&gt;</pre>"
 
 
+@pytest.mark.promise(name="availability")
 @pytest.mark.process
 def test_a_readme_that_takes_too_long_is_plain_text() -> None:
     html = asyncio.run(ReadmeRenderer(timeout=0).render("<b>", "text/markdown"))

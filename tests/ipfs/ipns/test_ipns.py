@@ -67,6 +67,7 @@ def test_the_best_has_the_highest_sequence_then_the_latest_expiry() -> None:
     assert ipns.best([]) is None
 
 
+@pytest.mark.promise(name="signed-rules")
 @pytest.mark.parametrize(
     "appended",
     [number(2**40, 1), blob(7, b""), blob(2, b"\xff" * 64), blob(10, b"x")],

@@ -91,6 +91,7 @@ def test_endless_recipe_is_aborted(make: Callable[[Bomb], CID]) -> None:
         rebuild(bomb.store.get, make(bomb), lambda _: None)
 
 
+@pytest.mark.promise(name="availability")
 @pytest.mark.parametrize("make", [heads, central_heads, one_content, large_plan, long_names])
 def test_recipe_bomb_is_aborted(
     make: Callable[[Bomb], CID], monkeypatch: pytest.MonkeyPatch

@@ -78,6 +78,7 @@ def test_another_site_changes_nothing_and_is_no_reader(
         assert Readers(["127.0.0.0/8"], lambda _: True).is_allowed(asked) != is_cross_site
 
 
+@pytest.mark.promise(name="closed-services")
 @pytest.mark.parametrize(
     ("asked", "is_reader"),
     [
@@ -96,6 +97,7 @@ def test_another_site_changes_nothing_and_is_no_reader(
     ],
 )
 def test_who_is_a_reader(asked: Request, is_reader: bool) -> None:
+    """A client whose address is unknown is none."""
     assert (
         Readers(["127.0.0.0/8", "10.0.0.0/8"], lambda secret: secret == "valid").is_allowed(asked)
         == is_reader

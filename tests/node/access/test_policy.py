@@ -213,6 +213,7 @@ def test_upstream_is_asked_about_a_quarantine_unless_the_name_is_private(
     assert bool(updates) != is_private
 
 
+@pytest.mark.promise(name="web-sites")
 def test_another_site_starts_no_download(gate: Gate, monkeypatch: pytest.MonkeyPatch) -> None:
     async def serve(_request: Request, file: RequestedFile) -> Response:
         require_known(file)

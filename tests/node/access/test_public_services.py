@@ -20,6 +20,7 @@ from dpip.settings import Settings
 SERVER = Settings(home=Path(), host="0.0.0.0")
 
 
+@pytest.mark.promise(name="closed-services")
 @pytest.mark.parametrize(
     ("changed", "choices", "expected"),
     [

@@ -125,6 +125,7 @@ def test_the_cookie_is_kept_from_scripts_other_sites_and_plain_http(
     assert cookie.endswith("; Secure") == bool(scope)
 
 
+@pytest.mark.promise(name="availability")
 def test_a_flood_of_cookies_costs_few_signatures(tmp_path: Path) -> None:
     checked: list[str] = []
 

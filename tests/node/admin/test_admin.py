@@ -66,6 +66,7 @@ def status(running: AnyNode, method: str, path: str, headers: dict[str, str]) ->
         return connection.getresponse().status
 
 
+@pytest.mark.promise(name="other-users")
 def test_only_the_admin_token_of_this_process_is_accepted(running: AnyNode) -> None:
     owner, process = Owner(running.home), queries.running(running.home)
     session = owner.redeem(owner.ticket())

@@ -186,6 +186,7 @@ async def _ask(sock: socket.socket) -> bytes:
     return answer
 
 
+@pytest.mark.promise(name="availability")
 def test_a_waiting_stranger_makes_room_for_a_reader() -> None:
     begun, finish = asyncio.Queue[None](), asyncio.Event()
 
@@ -223,6 +224,7 @@ def test_a_new_connection_outlasts_older_ones_of_strangers() -> None:
     assert (waiting.open, new.open) == (False, True)
 
 
+@pytest.mark.promise(name="availability")
 def test_few_connections_stay_open_after_large_requests(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -36,6 +36,7 @@ def test_a_valid_request_is_answered(name: str) -> None:
     asyncio.run(main())
 
 
+@pytest.mark.promise(name="separate-requests")
 @pytest.mark.parametrize("name", REFUSED)
 def test_an_invalid_request_is_refused(name: str, caplog: pytest.LogCaptureFixture) -> None:
     """Nothing is answered after it."""

@@ -644,6 +644,7 @@ def test_a_missing_certificate_is_an_error(tmp_path: Path) -> None:
         ServerCertificate(str(tmp_path / "chain.pem")).load()
 
 
+@pytest.mark.promise(name="closed-services")
 @pytest.mark.skipif(sys.platform != "linux", reason="other systems drop what came before a reset")
 def test_a_client_that_resets_its_connection_keeps_its_address() -> None:
     clients: list[tuple[str, int] | None] = []

@@ -155,6 +155,7 @@ def test_resolve_applies_blocks_to_a_source_with_the_credentials_of_its_own_keyr
         assert "lamp-1.1" in resolve("second")
 
 
+@pytest.mark.promise(name="confidential-indexes")
 @pytest.mark.process
 def test_credentials_from_the_keyring_serve_no_stranger(company: Company, tmp_path: Path) -> None:
     """The node learns only during the stranger's request that upstream needs credentials."""

@@ -119,6 +119,7 @@ def test_plain_tools_get_a_pinned_file_only_for_its_exact_version(
         assert installers.imported(folder, "demo") == "2.0"
 
 
+@pytest.mark.promise(name="deleted-files")
 def test_a_hash_is_enough_for_the_command_that_has_it(index: FixtureIndex, home: Path) -> None:
     Path("locked.txt").write_text(HASHED)
     with node(home) as running:
@@ -210,6 +211,7 @@ def claim(running: LocalNode, archive: Archive) -> FileRecord:
     return file
 
 
+@pytest.mark.promise(name="separate-projects")
 def test_the_first_claim_does_not_take_a_name(index: FixtureIndex, home: Path) -> None:
     index.projects["demo"].remove(GONE)
     Path("locked.txt").write_text(HASHED)
@@ -224,6 +226,7 @@ def test_the_first_claim_does_not_take_a_name(index: FixtureIndex, home: Path) -
             assert "steals keys" in str(running.node.core.rules.refusal(file))
 
 
+@pytest.mark.promise(name="separate-projects")
 def test_pinning_a_project_adopts_no_file_that_only_a_lock_file_names(
     index: FixtureIndex, home: Path
 ) -> None:
@@ -243,6 +246,7 @@ def test_pinning_a_project_adopts_no_file_that_only_a_lock_file_names(
         assert file["hashes"] == {"sha256": GONE.sha256}
 
 
+@pytest.mark.promise(name="blocks")
 def test_the_next_command_reports_malware_that_was_served(index: FixtureIndex, home: Path) -> None:
     index.add("other", wheel("other", "1.0"))
     with node(home) as running:
@@ -292,6 +296,7 @@ def test_the_error_says_that_a_prefetched_copy_hides_a_pre_release(
         assert dpip("download", "--pre", "demo>1.0").returncode == 0
 
 
+@pytest.mark.promise(name="deleted-files")
 @pytest.mark.parametrize("rule", ["name", "hash", "feed", "quarantine"])
 def test_malware_never_comes_back(
     index: FixtureIndex, home: Path, tmp_path: Path, rule: str
@@ -410,6 +415,7 @@ def test_a_403_is_a_deletion_only_on_a_public_host(
         assert tool.get(COMPANY, PAGE).status == 403
 
 
+@pytest.mark.promise(name="deleted-files")
 @pytest.mark.parametrize("case", ["public", "secret source", "quarantined at the peer"])
 def test_a_peer_names_and_sends_a_file_of_a_public_index(
     network: Network, home: Path, tmp_path: Path, case: str
@@ -429,6 +435,7 @@ def test_a_peer_names_and_sends_a_file_of_a_public_index(
             assert path is None or tool.get(COMPANY, path) == (200, LAMP.content)
 
 
+@pytest.mark.promise(name="blocks")
 @pytest.mark.parametrize("was_listed", [True, False])
 def test_a_quarantine_that_shows_after_the_install(
     network: Network, home: Path, was_listed: bool
@@ -466,6 +473,7 @@ def test_a_feed_that_names_a_file_after_it_was_served_by_its_hash(
             assert tool.get(COMPANY, FILE).status == 403
 
 
+@pytest.mark.promise(name="blocks")
 @pytest.mark.parametrize("subject", ["lamp", "lamp==1.0", LAMP_HASH])
 def test_a_block_holds_without_a_page(network: Network, home: Path, subject: str) -> None:
     with node(home, port=0, **PUBLIC) as running, locked(network, running, has_url=True) as tool:

@@ -55,6 +55,7 @@ def command_for(way: str, index: FixtureIndex, folder: Path) -> tuple[str, ...]:
     }[way]
 
 
+@pytest.mark.promise(name="deleted-files")
 @pytest.mark.full_except("uv.lock")
 @pytest.mark.parametrize("way", ["hash", "resolve", "pylock.toml", "uv.lock", "url"])
 def test_no_hash_brings_it_back_but_the_pin_that_the_error_names(
@@ -76,6 +77,7 @@ def test_no_hash_brings_it_back_but_the_pin_that_the_error_names(
         assert dpip(*argv).returncode == 0
 
 
+@pytest.mark.promise(name="deleted-files")
 @pytest.mark.parametrize(("days", "status"), [(29, 403), (31, 200), (None, 200)])
 def test_a_prefetch_or_a_link_is_enough_only_for_other_files(
     index: FixtureIndex, home: Path, tmp_path: Path, days: int | None, status: int

@@ -245,6 +245,7 @@ def leave_part(home: Path, name: str, *, age: float) -> Path:
     return part
 
 
+@pytest.mark.promise(name="availability")
 @pytest.mark.parametrize("by", ["the node", "gc", "gc --cache"])
 def test_metadata_and_partial_files_count_and_are_freed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, by: str

@@ -38,6 +38,7 @@ def test_a_cause_is_logged_once_a_minute_and_then_counted(tmp_path: Path) -> Non
         assert lines(path)[5:] == ["no page (request 14)"]
 
 
+@pytest.mark.promise(name="secrets-in-urls")
 def test_the_query_of_a_url_is_not_logged(tmp_path: Path) -> None:
     path = tmp_path / "log"
     with logging_to(path, "info"):

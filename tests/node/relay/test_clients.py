@@ -58,6 +58,7 @@ def test_a_lock_stays_as_it_is_and_installs_without_the_index(name: str, place: 
     assert not place.changes()
 
 
+@pytest.mark.promise(name="private-names")
 def test_a_private_name_gets_into_no_lock(place: GitProject) -> None:
     uv = str(programs.require("uv"))
     lock = (*DPIP, "run", "--", uv, "lock")

@@ -82,6 +82,7 @@ def world(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[NodeAndPy
             yield NodeAndPyPI(network, running)
 
 
+@pytest.mark.promise(name="blocks")
 @pytest.mark.full
 def test_pip_audit_finds_what_it_finds_without_dpip_or_fails(
     world: NodeAndPyPI, tmp_path: Path
@@ -123,6 +124,7 @@ def test_poetry_gets_the_hosts_answer_but_for_a_rule_or_an_outage(world: NodeAnd
     assert world.relay(RELEASE, "curl/8")[0].status == PASS_THROUGH
 
 
+@pytest.mark.promise(name="blocks")
 def test_no_answer_of_the_node_reads_as_no_vulnerabilities(world: NodeAndPyPI) -> None:
     for prefix in ("", f"/upstream/{PUBLIC}"):
         assert json.loads(world.get(f"{prefix}/pypi/lamp/json", {})[1])["vulnerabilities"]

@@ -24,6 +24,7 @@ def test_what_is_no_page_or_package_is_passed_through_and_reported(world: Proxie
         assert command.proxy.routing.report.hosts_declined_by_node == {COMPANY}
 
 
+@pytest.mark.promise(name="blocks")
 @pytest.mark.parametrize("path", ["/lamp-1.0.tar.gz", "/v1.0.tar.gz", "/tarball/main", "/get/"])
 def test_a_blocked_hash_is_refused_at_a_url_that_no_page_lists(
     world: ProxiedNode, path: str
@@ -57,6 +58,7 @@ def test_a_blocked_hash_is_refused_at_a_url_that_no_page_lists(
             command.get(COMPANY, path, **credentials)
 
 
+@pytest.mark.promise(name="no-bypass")
 @pytest.mark.parametrize("path", ["/v1.0.tar.gz", "/tarball/main", "/pypi/lamp/1.0/json"])
 def test_nothing_is_passed_through_while_offline(world: ProxiedNode, path: str) -> None:
     world.node.stop()

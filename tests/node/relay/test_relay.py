@@ -122,6 +122,7 @@ def test_a_cookie_goes_to_its_own_host_only(world: ProxiedNode) -> None:
     assert seen == {(f"https://{COMPANY}", "a=b"), (f"https://{STORE}", None)}
 
 
+@pytest.mark.promise(name="separate-projects")
 @pytest.mark.parametrize("has_read_page", [False, True])
 def test_a_tool_may_cache_a_locked_file_only_if_its_url_has_it(
     world: ProxiedNode, has_read_page: bool
@@ -177,6 +178,7 @@ def test_the_next_command_learns_where_an_index_has_its_files(world: ProxiedNode
     assert found["file_origins"] == {INDEX: [f"https://{STORE}"]}
 
 
+@pytest.mark.promise(name="separate-projects")
 def test_an_index_cannot_put_its_file_under_the_url_of_another_host(world: ProxiedNode) -> None:
     """It lists a file at its own host, and then with the same hash at that of the company."""
     world.network.hosts[STORE] = stranger = Index([FORGED])
@@ -197,6 +199,7 @@ def test_an_index_cannot_put_its_file_under_the_url_of_another_host(world: Proxi
         assert command.get(COMPANY, FILE) == (200, LAMP.content)
 
 
+@pytest.mark.promise(name="separate-projects")
 def test_an_index_cannot_put_its_file_under_another_url_of_its_own_host(world: ProxiedNode) -> None:
     """A tenant of a registry lists its file, and then its hash with the URL of a neighbour's."""
     tenant, own = f"https://{COMPANY}/tenant/simple/", f"/tenant{FILE}"
@@ -237,6 +240,7 @@ def test_files_are_kept_for_an_index_that_dpip_has_not_found_beforehand(world: P
         assert command.get(COMPANY, FILE) == (200, LAMP.content)
 
 
+@pytest.mark.promise(name="verified-files")
 @pytest.mark.parametrize("files", ["same-host", "other-host"])
 def test_what_came_unverified_serves_no_verified_request(world: ProxiedNode, files: str) -> None:
     """Somebody in between answers for the host of a file. Without a hash, only TLS vouches."""

@@ -51,6 +51,7 @@ def test_new_signatures_in_links_cost_no_requests(tmp_path: Path) -> None:
         assert [seen.path for seen in index.requests] == ["/simple/lamp/"]
 
 
+@pytest.mark.promise(name="separate-projects")
 def test_a_page_from_an_unchecked_host_is_not_used_by_runs_that_check(tmp_path: Path) -> None:
     with PublicIndex(Switches(max_age=600), folder=tmp_path) as impostor:
         impostor.add("lamp", LAMP)
@@ -80,6 +81,7 @@ def test_dependencies_that_were_guessed_without_a_build_are_not_those_of_a_build
             assert "lib" in versions(solve(resolver, "src"))
 
 
+@pytest.mark.promise(name="separate-projects")
 def test_a_build_with_the_requirements_of_one_index_does_not_serve_another(tmp_path: Path) -> None:
     # The build requirement decides about the dependencies, and about the wheel.
     source = dynamic_sdist(

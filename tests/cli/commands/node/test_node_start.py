@@ -43,6 +43,7 @@ def download(folder: Path, **variables: str) -> list[str]:
     return [path.name.split("-")[1] for path in folder.glob("*")] if not done.returncode else []
 
 
+@pytest.mark.promise(name="command-settings")
 @pytest.mark.full_except("PIP_INDEX_URL")
 @pytest.mark.parametrize("variable", ["PIP_INDEX_URL", "DPIP_INDEX_URL"])
 def test_index_of_one_command_is_not_used_for_the_next(
@@ -55,6 +56,7 @@ def test_index_of_one_command_is_not_used_for_the_next(
     assert resolved.stdout == "lamp==9.0\n"
 
 
+@pytest.mark.promise(name="command-settings")
 def test_trusted_host_of_one_command_is_not_trusted_for_the_next(
     public: PublicIndex, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -65,6 +67,7 @@ def test_trusted_host_of_one_command_is_not_trusted_for_the_next(
     assert download(tmp_path / "second") == []
 
 
+@pytest.mark.promise(name="command-settings")
 @pytest.mark.full
 def test_cooldown_of_one_command_ends_with_it(public: PublicIndex, tmp_path: Path) -> None:
     assert dpip("config", "set", "cooldown", "5000 weeks").returncode == 0
@@ -161,6 +164,7 @@ def test_one_command_changes_nothing_for_a_node_that_begins_to_serve(
     assert json.loads(dpip("status", "--json").stdout)["cooldown"] == 86400
 
 
+@pytest.mark.promise(name="command-settings")
 def test_one_command_changes_nothing_for_the_members_of_a_team(
     public: PublicIndex, tmp_path: Path
 ) -> None:

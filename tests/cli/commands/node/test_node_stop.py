@@ -73,6 +73,7 @@ def test_stop_fails_for_a_node_that_it_cannot_reach(home: Path) -> None:
         assert other.poll() is None
 
 
+@pytest.mark.promise(name="command-settings")
 @pytest.mark.parametrize("started", ["its own", "1", ""])
 def test_the_process_of_a_false_record_is_left_alone(home: Path, started: str) -> None:
     prepare(home)

@@ -53,6 +53,7 @@ def uv(*argv: str, program: str = "uv") -> bool:
     )
 
 
+@pytest.mark.promise(name="blocks")
 @pytest.mark.full_except("uv")
 @pytest.mark.process
 @pytest.mark.parametrize("user", ["uv", "old-uv"])
@@ -84,6 +85,7 @@ def test_a_block_takes_only_its_own_from_the_cache(
     assert all(uv(*argv, program=user) for argv in blocked)
 
 
+@pytest.mark.promise(name="blocks")
 @pytest.mark.process
 def test_a_block_of_the_team_reaches_the_cache_without_a_command(home: Path, cache: Path) -> None:
     install, server = ("pip", "install", "--reinstall", "--target=site", "demo"), Path("server")

@@ -37,10 +37,12 @@ def assert_unchanged(machine: Machine) -> None:
     assert not list(machine.project.glob("*.whl"))
 
 
+@pytest.mark.promise(name="blocks")
 @pytest.mark.full_except("links-name", "pip, links-hash")
 @pytest.mark.parametrize("subject", ["lamp==2.0", BAD.sha256], ids=["name", "hash"])
 @pytest.mark.parametrize("way", COMMANDS)
 def test_dpip_installs_and_saves_nothing(machine: Machine, way: str, subject: str) -> None:
+    """Neither `dpip install` nor `dpip download` places a blocked local file."""
     prepare(machine, subject)
     done = machine.dpip(*COMMANDS[way], code=1)
     assert "steals tokens" in done.stderr

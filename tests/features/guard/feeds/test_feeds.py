@@ -42,6 +42,7 @@ def loaded(home: Path) -> list[str]:
     return [each.id for each in Advisories(home, ["feed"]).malicious().get("demo", ())]
 
 
+@pytest.mark.promise(name="blocks")
 @pytest.mark.parametrize("form", FORMS)
 def test_a_broken_feed_lifts_no_block(tmp_path: Path, form: str) -> None:
     (tmp_path / "feed").write_bytes(FORMS[form])

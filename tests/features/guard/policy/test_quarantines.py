@@ -62,6 +62,7 @@ def succeeds(*argv: str) -> None:
     assert (done.returncode, "quarantine" in done.stderr) == (0, False), done.stderr
 
 
+@pytest.mark.promise(name="blocks")
 @pytest.mark.full_except("upstream")
 @pytest.mark.parametrize("source", ["upstream", "extra"])
 def test_a_quarantine_holds_in_uvs_cache_and_after_the_loss_of_the_catalog(
@@ -100,6 +101,7 @@ def test_a_quarantine_holds_in_uvs_cache_and_after_the_loss_of_the_catalog(
         assert dpip(*sync).returncode == 0
 
 
+@pytest.mark.promise(name="blocks")
 def test_only_a_newer_page_of_that_index_ends_it_and_deleted_files_stay_blocked(
     index: FixtureIndex, extra: FixtureIndex, home: Path
 ) -> None:
@@ -163,6 +165,7 @@ def test_a_snapshot_does_not_end_it(index: FixtureIndex, home: Path, tmp_path: P
         assert ask(running.url + path_of(GONE))[0] == 403
 
 
+@pytest.mark.promise(name="blocks")
 def test_an_extra_index_cannot_quarantine_upstreams_project(
     index: FixtureIndex, extra: FixtureIndex, home: Path, tmp_path: Path, uv_cache: Path
 ) -> None:

@@ -223,6 +223,7 @@ def test_the_missing_json_of_a_blocked_release_is_explained(
     assert "steals tokens" in said("run", "--", sys.executable, "-c", script, fails=True)
 
 
+@pytest.mark.promise(name="blocks")
 def test_a_blocked_tool_does_not_run_from_the_cache_of_uv(
     home: Path, index: FixtureIndex, monkeypatch: pytest.MonkeyPatch
 ) -> None:

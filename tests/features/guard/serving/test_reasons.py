@@ -154,9 +154,11 @@ def test_status_opens_with_the_latest_refusal(running: LocalNode) -> None:
     assert command(running.home, "status", "--json")["withheld"] is None
 
 
+@pytest.mark.promise(name="blocks")
 def test_the_cooldown_applies_although_uv_has_cached_the_page(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    """That holds under `dpip run`, unless uv is offline."""
     monkeypatch.chdir(tmp_path)
     with FixtureIndex() as index, node(find_home(), "--index-url", index.url, DPIP_COOLDOWN="7d"):
         index.switches.max_age = 600

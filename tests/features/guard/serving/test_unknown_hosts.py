@@ -59,6 +59,7 @@ def script(text: str) -> subprocess.CompletedProcess[str]:
     return dpip("run", "--", "sh", "script")
 
 
+@pytest.mark.promise(name="private-names")
 @pytest.mark.full_except("uv-https")
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux tells whose connection it is")
 @pytest.mark.parametrize(("tool", "scheme"), [("pip", "https"), ("uv", "https"), ("uv", "http")])
@@ -79,6 +80,7 @@ def test_rules_hold_for_an_index_that_only_a_script_names(
     assert "dpip: hidden from the resolver: desk 2.0 (blocked)" in done.stderr
 
 
+@pytest.mark.promise(name="no-bypass")
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux tells whose connection it is")
 def test_offline_mode_holds_for_an_index_that_only_a_script_names(
     network: Network, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
@@ -140,6 +142,7 @@ def test_a_command_is_locked_only_by_an_option_of_uv(network: Network, tmp_path:
     assert "newer releases may exist" in done.stderr
 
 
+@pytest.mark.promise(name="private-names")
 def test_rules_hold_for_the_pip_of_dpip_on_a_host_that_dpip_has_not_found(network: Network) -> None:
     blocked = dpip("download", f"https://{STORE}/packages/{DESKS[1].filename}")
     assert (blocked.returncode, "steals" in blocked.stderr) == (1, True), blocked.stderr
@@ -162,6 +165,7 @@ def test_rules_hold_for_a_pip_that_is_started_in_another_way(start: tuple[str, s
     assert (done.returncode, "steals" in done.stderr) == (1, True), done.stderr
 
 
+@pytest.mark.promise(name="https-proxy")
 def test_other_programs_see_the_certificate_of_the_host_itself(network: Network) -> None:
     code = (
         "import ssl, urllib.request as client;"
@@ -181,6 +185,7 @@ print(client.urlopen(request, context=context).read())
 """
 
 
+@pytest.mark.promise(name="https-proxy")
 @pytest.mark.parametrize("has_rules", [True, False])
 def test_other_programs_get_the_own_answer_of_a_host_with_an_index(
     network: Network, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, has_rules: bool
@@ -203,6 +208,7 @@ def test_other_programs_get_the_own_answer_of_a_host_with_an_index(
     assert (f"your rules do not apply to {STORE}" in done.stderr) == has_rules
 
 
+@pytest.mark.promise(name="no-bypass")
 def test_a_host_that_cannot_be_guarded_is_refused(network: Network) -> None:
     """Only the script says that the host needs no valid certificate."""
     network.contexts[STORE] = network.certificates.untrusted
@@ -213,6 +219,7 @@ def test_a_host_that_cannot_be_guarded_is_refused(network: Network) -> None:
     assert not list(Path().glob("here/*.dist-info"))
 
 
+@pytest.mark.promise(name="no-bypass")
 @pytest.mark.parametrize(
     ("option", "variables", "message"),
     [
@@ -237,9 +244,11 @@ def test_with_rules_a_tool_does_not_run_with_settings_that_dpip_cannot_parse() -
     assert "dpip cannot tell whether the command would bypass your rules" in done.stderr
 
 
+@pytest.mark.promise(name="no-bypass")
 def test_a_proxy_in_the_file_of_a_tool_is_refused_or_reported(
     network: Network, tmp_path: Path
 ) -> None:
+    """For this check, a followed index counts as a rule only with `--only`."""
     Path("uv.toml").write_text(f"https-proxy = 'http://{network.address}'\n")
     install = ["run", "--", str(require("uv")), "pip", "install", "--target=here", "--no-deps"]
     install += ["-i", f"https://{STORE}/simple/", "lamp"]

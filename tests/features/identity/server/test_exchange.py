@@ -37,6 +37,7 @@ def test_maturin_gets_its_token_at_the_path_for_github(company: Company) -> None
     assert count_tokens(company) == 1
 
 
+@pytest.mark.promise(name="trust-rules")
 def test_a_bad_id_token_gets_a_reason_and_no_token(company: Company) -> None:
     company.trust("release", "--claim=repository=acme/tool")
     company.trust("staff", "--client-id", CLIENT_ID, "--claim=email=*@acme.example")
@@ -119,6 +120,7 @@ def test_a_runner_whose_token_has_expired_shows_a_problem(company: Company) -> N
     assert "refused a member from 127.0.0.1" in (company.server.home / "node.log").read_text()
 
 
+@pytest.mark.promise(name="sign-in")
 def test_only_its_person_renews_a_token(company: Company) -> None:
     company.trust_jobs()
     company.trust_people()
@@ -134,6 +136,7 @@ def test_only_its_person_renews_a_token(company: Company) -> None:
         assert post(company.server, path, {"token": token, "renew": secret})[0] == status
 
 
+@pytest.mark.promise(name="trust-rules")
 def test_made_up_keys_do_not_flood_the_issuer(tmp_path: Path) -> None:
     with Company(tmp_path, **expiring(issuer_retry=3600)) as company:
         company.trust_jobs()

@@ -257,6 +257,7 @@ def test_a_planted_lock_creates_nothing_outside(sides: Sides) -> None:
     assert not (sides.folder / "nologin").exists()
 
 
+@pytest.mark.promise(name="archives")
 @pytest.mark.parametrize(
     "path", ["../precious", "link/precious", "link/..", ".git/hooks", "inner/.git/hooks"]
 )
@@ -271,6 +272,7 @@ def test_a_planted_journal_changes_nothing_outside(tmp_path: Path, path: str) ->
     assert (tmp_path / "precious").exists()
 
 
+@pytest.mark.promise(name="archives")
 def test_nothing_outside_is_removed_whatever_record_says(outdated: Sides) -> None:
     # pip takes this folder for a part of the environment, because its name begins alike.
     outside = outdated.folder / "venv-other"

@@ -178,6 +178,7 @@ def test_nothing_is_kept_without_a_cache_or_beyond_the_limit(
     assert not list(sides.cache.prepared_folder.glob("*"))
 
 
+@pytest.mark.promise(name="other-users")
 @pytest.mark.full
 def test_the_cache_of_another_user_is_not_used(tmp_path: Path, index: FixtureIndex) -> None:
     if os.geteuid() != 0:
@@ -286,6 +287,7 @@ def flip_a_bit(path: Path) -> None:
     os.utime(path, ns=(before.st_atime_ns, before.st_mtime_ns))
 
 
+@pytest.mark.promise(name="verified-files")
 @pytest.mark.parametrize("link_mode", ["hardlink", "copy"])
 def test_an_edited_entry_is_not_installed_again(
     tmp_path: Path, index: FixtureIndex, link_mode: str
@@ -463,6 +465,7 @@ def test_a_hostile_wheel_is_never_kept(tmp_path: Path, index: FixtureIndex) -> N
     assert not list(sides.cache.prepared_folder.iterdir())
 
 
+@pytest.mark.promise(name="verified-files")
 def test_hashes_are_checked_as_if_the_wheel_were_fetched(
     tmp_path: Path, index: FixtureIndex
 ) -> None:
@@ -485,6 +488,7 @@ def lock_for(index: FixtureIndex, path: Path) -> str:
     return str(path)
 
 
+@pytest.mark.promise(name="blocks")
 def test_the_node_treats_a_reused_wheel_as_a_download(
     tmp_path: Path, index: FixtureIndex, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -23,6 +23,7 @@ def test_nodes_are_found_with_their_keys(tmp_path: Path) -> None:
         assert [one.rid for one in graph.locations() if one.is_trusted] == [str(friend)]
 
 
+@pytest.mark.promise(name="signed-rules")
 def test_a_made_up_profile_with_a_trusted_key_is_not_trusted(tmp_path: Path) -> None:
     with Ring(3, tmp_path) as ring:
         friend, stranger = ring[1].identity, ring[2].identity

@@ -145,6 +145,7 @@ def test_private_events_are_not_queued_for_other_nodes(ring: Pair) -> None:
     assert b"secret" not in b"".join(batch.events)
 
 
+@pytest.mark.promise(name="private-files")
 def test_a_queued_private_event_is_not_delivered_to_a_webhook(ring: Pair) -> None:
     """It was queued while the name was public, or while the subscriber still polled."""
     host, other = ring[HOST], ring[OTHER]
@@ -157,6 +158,7 @@ def test_a_queued_private_event_is_not_delivered_to_a_webhook(ring: Pair) -> Non
     assert not other.cache.exists(SECRET)
 
 
+@pytest.mark.promise(name="private-files")
 def test_a_trusted_node_cannot_announce_a_private_release(ring: Pair) -> None:
     forged, foreign = PrivateRelease("secret/9.0"), RID.from_string("orn:example.note:1")
     for rid in (forged, foreign):

@@ -120,6 +120,7 @@ def test_serials_take_precedence_over_times(
     assert is_newer(claim, NOW, None)
 
 
+@pytest.mark.promise(name="confidential-indexes")
 def test_no_events_of_what_needed_credentials(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with contextlib.aclosing(
@@ -211,6 +212,7 @@ def test_stored_events_change_no_page_that_has_got_another_source(
     assert bool(reads) == is_read
 
 
+@pytest.mark.promise(name="signed-rules")
 @pytest.mark.parametrize(
     ("event_type", "is_known", "has_true_hash", "is_admitted"),
     [
@@ -234,6 +236,7 @@ def test_a_stranger_may_only_introduce_a_trusted_node(
     assert TrustPolicy(TRUST).admits(dataclasses.replace(kobj, sender=node), known)
 
 
+@pytest.mark.promise(name="signed-rules")
 @pytest.mark.parametrize(("padding", "is_admitted"), [(0, True), (2**20, False)])
 def test_a_stranger_cannot_pad_a_signed_rule(padding: int, is_admitted: bool) -> None:
     bundle = Bundle.generate(PypiSignedRule(FRIEND.id, "lamp"), {"padding": "x" * padding})

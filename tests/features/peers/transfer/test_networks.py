@@ -32,8 +32,10 @@ def open_ports(machine: LabNode) -> set[int]:
     return {int(row[1][9:], 16) for row in rows if row[3] == "0A" and row[1][:8] != "0100007F"}
 
 
+@pytest.mark.promise(name="closed-services")
 @pytest.mark.full
 def test_two_laptops_need_one_setting(lab: Lab) -> None:
+    """`lan` opens only the peer port, which has no index and starts no download."""
     first, second = lab.start(2)
     archive = wheel("demo", "1.0", size=10**6)
     lab.index.add("demo", archive)

@@ -71,6 +71,7 @@ def test_builds_with_one_file_name_live_side_by_side(run: Run) -> None:
     run(scenario)
 
 
+@pytest.mark.promise(name="confidential-indexes")
 @pytest.mark.parametrize("reason", ["credentials", "query", "unlisted"])
 def test_peers_hear_nothing_of_other_files(run: Run, reason: str) -> None:
     async def scenario(local: LocalNetwork) -> None:
@@ -89,6 +90,7 @@ def test_peers_hear_nothing_of_other_files(run: Run, reason: str) -> None:
     run(scenario)
 
 
+@pytest.mark.promise(name="confidential-indexes")
 def test_a_claimed_hash_does_not_make_a_file_public(run: Run) -> None:
     async def scenario(local: LocalNetwork) -> None:
         (_, secret_file), (public, file) = second_index(local), second_index(local)
@@ -107,6 +109,7 @@ def test_a_claimed_hash_does_not_make_a_file_public(run: Run) -> None:
     run(scenario)
 
 
+@pytest.mark.promise(name="peers")
 @pytest.mark.parametrize("is_stranger", [True, False])
 def test_peers_are_not_asked_for_a_hash_that_a_stranger_gives(run: Run, is_stranger: bool) -> None:
     """They are never asked for a private one, so each question would rule a hash out."""
@@ -123,6 +126,7 @@ def test_peers_are_not_asked_for_a_hash_that_a_stranger_gives(run: Run, is_stran
     run(scenario)
 
 
+@pytest.mark.promise(name="peers")
 @pytest.mark.parametrize("is_named", [True, False])
 def test_a_strangers_url_is_requested_only_from_chosen_peers(run: Run, is_named: bool) -> None:
     """Otherwise it could make up a URL, and as a peer fill the disk with its "file"."""

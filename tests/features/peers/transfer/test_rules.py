@@ -31,7 +31,9 @@ def test_a_short_secret_is_refused() -> None:
         coerce("cluster_secret", "secret")
 
 
+@pytest.mark.promise(name="internal-addresses")
 def test_addresses_of_peers() -> None:
+    """A peer cannot direct a node to loopback, to a metadata service or to the internet."""
     alone, lan, cluster = PeerAddresses(), PeerAddresses(), PeerAddresses()
     alone.configure(Settings(Path(), peer_networks=("10.0.0.0/8",)))
     lan.configure(Settings(Path(), lan=True))

@@ -77,6 +77,7 @@ HOSTILE = {
 }
 
 
+@pytest.mark.promise(name="peers")
 @pytest.mark.parametrize("kind", HOSTILE)
 def test_a_hostile_peer_changes_nothing(run: Run, kind: str) -> None:
     async def scenario(local: LocalNetwork) -> None:
@@ -104,6 +105,7 @@ class BlameShifter(FakePeer):
         return await super().answer(request)
 
 
+@pytest.mark.promise(name="peers")
 @pytest.mark.parametrize("kind", [Evasive, BlameShifter])
 def test_failure_is_counted_against_the_peer(run: Run, kind: type[FakePeer]) -> None:
     async def scenario(local: LocalNetwork) -> None:
@@ -118,6 +120,7 @@ def test_failure_is_counted_against_the_peer(run: Run, kind: type[FakePeer]) -> 
     run(scenario)
 
 
+@pytest.mark.promise(name="verified-files")
 def test_clients_get_no_unverified_bytes_while_they_wait(run: Run) -> None:
     async def scenario(local: LocalNetwork) -> None:
         peer = await local.fake(FakePeer("fetching", bytes(SIZE)))
@@ -133,6 +136,7 @@ def test_clients_get_no_unverified_bytes_while_they_wait(run: Run) -> None:
     run(scenario)
 
 
+@pytest.mark.promise(name="peers")
 def test_peers_learn_no_names(run: Run) -> None:
     async def scenario(local: LocalNetwork) -> None:
         peer = await local.fake(FakePeer(""))
@@ -162,6 +166,7 @@ def test_peers_learn_no_names(run: Run) -> None:
     run(scenario)
 
 
+@pytest.mark.promise(name="closed-services")
 def test_the_peer_port_serves_only_those_who_know_a_hash(run: Run) -> None:
     async def scenario(local: LocalNetwork) -> None:
         first, second = await local.node(), await local.node()
@@ -181,6 +186,8 @@ def test_the_peer_port_serves_only_those_who_know_a_hash(run: Run) -> None:
     run(scenario)
 
 
+@pytest.mark.promise(name="blocks")
+@pytest.mark.promise(name="private-files")
 @pytest.mark.parametrize("command", ["rules route set demo private", "block demo --why malware"])
 def test_private_and_blocked_files_are_not_shared(run: Run, command: str) -> None:
     async def scenario(local: LocalNetwork) -> None:
@@ -198,6 +205,7 @@ def test_private_and_blocked_files_are_not_shared(run: Run, command: str) -> Non
     run(scenario)
 
 
+@pytest.mark.promise(name="confidential-indexes")
 @pytest.mark.parametrize(("share_upstream", "copies"), [(None, 2), (True, 1)])
 def test_what_needed_credentials_is_not_shared(
     run: Run, share_upstream: bool | None, copies: int
@@ -225,6 +233,7 @@ def test_a_peer_gets_no_file_that_is_for_the_owner_only(run: Run) -> None:
     run(scenario)
 
 
+@pytest.mark.promise(name="verified-files")
 def test_forged_metadata_is_refused(run: Run) -> None:
     async def scenario(local: LocalNetwork) -> None:
         peer = await local.fake(FakePeer("complete", b"Name: demo\nRequires-Dist: evil\n"))
@@ -273,6 +282,7 @@ class FalseClaimant(FakePeer):
         return await super().answer(request)
 
 
+@pytest.mark.promise(name="peers")
 @pytest.mark.parametrize("is_lan", [True, False], ids=["lan", "cluster"])
 def test_a_peer_on_a_lan_cannot_force_a_downgrade(run: Run, is_lan: bool) -> None:
     async def scenario(local: LocalNetwork) -> None:
@@ -290,6 +300,7 @@ def test_a_peer_on_a_lan_cannot_force_a_downgrade(run: Run, is_lan: bool) -> Non
     run(scenario)
 
 
+@pytest.mark.promise(name="peers")
 @pytest.mark.parametrize(
     "chosen_by", ["nobody", "key", "dpip peers add", "a forged profile", "no secret"]
 )

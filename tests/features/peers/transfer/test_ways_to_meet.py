@@ -43,6 +43,7 @@ async def start(local: LocalNetwork, way: str, count: int) -> list[str]:
     return local.urls
 
 
+@pytest.mark.promise(name="closed-services")
 @pytest.mark.full_except("first_contact-4")
 @pytest.mark.parametrize(
     ("way", "count"),
@@ -54,6 +55,8 @@ async def start(local: LocalNetwork, way: str, count: int) -> list[str]:
     ],
 )
 def test_cold_nodes_take_one_copy(run: Run, way: str, count: int) -> None:
+    """Also checks that `first_contact` opens no port."""
+
     async def scenario(local: LocalNetwork) -> None:
         await asyncio.gather(*map(local.install, await start(local, way, count)))
         assert local.index.file_bytes <= 1.2 * SIZE
@@ -118,6 +121,7 @@ def test_a_wrong_delta_is_replaced_by_the_whole_file(
     run(scenario)
 
 
+@pytest.mark.promise(name="private-files")
 def test_a_file_gives_access_to_its_own_blocks_only(run: Run) -> None:
     async def scenario(local: LocalNetwork) -> None:
         url, _, new = await releases(local, "cluster")
@@ -137,6 +141,7 @@ def test_a_file_gives_access_to_its_own_blocks_only(run: Run) -> None:
     run(scenario)
 
 
+@pytest.mark.promise(name="peers")
 def test_with_a_secret_strangers_are_no_peers(run: Run) -> None:
     async def scenario(local: LocalNetwork) -> None:
         first, second = (
@@ -159,6 +164,7 @@ def test_with_a_secret_strangers_are_no_peers(run: Run) -> None:
     run(scenario)
 
 
+@pytest.mark.promise(name="peers")
 def test_a_collected_proof_is_useless_in_another_network(run: Run) -> None:
     async def scenario(local: LocalNetwork) -> None:
         first, second = await local.node(), await local.node()

@@ -239,6 +239,7 @@ def test_local_packages_are_not_requested_from_an_index(tmp_path: Path) -> None:
     assert names(needs(tmp_path, "pyproject.toml", text))[-1] == ["web"]
 
 
+@pytest.mark.promise(name="cloned-projects")
 @pytest.mark.parametrize(
     "line", ["-r ../token", pytest.param("-r link", marks=needs_symlinks), "-c {}/token"]
 )
@@ -525,6 +526,7 @@ def test_a_trial_does_not_give_the_sources_of_uv_to_pip(tmp_path: Path) -> None:
     assert needs_uv_pip(read([path])[0], "")
 
 
+@pytest.mark.promise(name="credentials")
 @pytest.mark.parametrize("claimed", ["my-corp", "My-Corp", "my_corp", "my.corp"])
 def test_a_project_does_not_get_the_password_of_the_users_index(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, claimed: str

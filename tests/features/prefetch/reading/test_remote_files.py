@@ -33,12 +33,14 @@ def test_a_named_file_includes_them_once_for_all_pythons(host: FixtureIndex) -> 
     assert "first.txt, which dpip does not keep" in doubts(task.needs)[0]
 
 
+@pytest.mark.promise(name="cloned-projects")
 def test_a_file_that_was_only_found_opens_no_url(host: FixtureIndex) -> None:
     [task] = read([Path()], ["3.12"])
     assert "give requirements.txt as an argument" in problems(task.needs)[0]
     assert host.requests == []
 
 
+@pytest.mark.promise(name="cloned-projects")
 @pytest.mark.parametrize("form", ["{uri}", "{path}", "token", "file:token"])
 def test_a_remote_file_cannot_include_a_local_one(host: FixtureIndex, form: str) -> None:
     (token := Path("token").absolute()).write_text("s3cret")
@@ -49,6 +51,7 @@ def test_a_remote_file_cannot_include_a_local_one(host: FixtureIndex, form: str)
     assert "s3cret" not in str(task.needs)
 
 
+@pytest.mark.promise(name="cloned-projects")
 def test_remote_files_have_a_budget(host: FixtureIndex, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(files, "MAX_REMOTE_FILES", 3)
     monkeypatch.setattr(files, "MAX_SIZE", 1000)

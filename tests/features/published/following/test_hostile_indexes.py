@@ -66,6 +66,7 @@ async def from_dead_index(office: Office, index: str, name: str) -> list[str] | 
     return [file["filename"] for file in body["files"]]
 
 
+@pytest.mark.promise(name="snapshots")
 @in_office()
 async def test_the_snapshot_fallback_offers_its_own_files_only(office: Office) -> None:
     office.index.add("acme", THEIRS)
@@ -73,6 +74,7 @@ async def test_the_snapshot_fallback_offers_its_own_files_only(office: Office) -
     assert await from_dead_index(office, str(root), "acme") == [OURS.filename]
 
 
+@pytest.mark.promise(name="snapshots")
 @in_office()
 async def test_an_index_that_can_change_is_no_snapshot(office: Office) -> None:
     """Its publisher could add any name later, and the list of files that snapshots have."""
@@ -84,6 +86,7 @@ async def test_an_index_that_can_change_is_no_snapshot(office: Office) -> None:
     assert await from_dead_index(office, "packages.example.org", "acme") is None
 
 
+@pytest.mark.promise(name="private-files")
 @in_office()
 async def test_a_followed_index_cannot_link_to_a_private_file(office: Office) -> None:
     """Lock files have the hashes of private files, and that of a small file is also its CID."""

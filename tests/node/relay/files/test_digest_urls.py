@@ -101,6 +101,7 @@ def test_a_stored_file_needs_neither_page_nor_host(world: PublicFiles, way: str)
         assert world.get(running, LAMP) == (200, LAMP.content)
 
 
+@pytest.mark.promise(name="verified-files")
 @WAYS
 def test_other_bytes_than_the_digest_says_are_not_sent(world: PublicFiles, way: str) -> None:
     world.index.switches.wrong_bytes = True
@@ -111,6 +112,7 @@ def test_other_bytes_than_the_digest_says_are_not_sent(world: PublicFiles, way: 
             assert not list(catalog.archives())
 
 
+@pytest.mark.promise(name="blocks")
 @WAYS
 @pytest.mark.parametrize("subject", ["lamp==1.0", f"sha256:{LAMP.sha256}"])
 def test_blocks_hold_without_a_page(world: PublicFiles, way: str, subject: str) -> None:
@@ -150,6 +152,7 @@ def test_the_public_index_is_not_asked_for_a_private_name(world: PublicFiles, wa
     assert world.asked() == []
 
 
+@pytest.mark.promise(name="private-files")
 def test_the_digest_of_a_private_file_gives_nothing(world: PublicFiles) -> None:
     secret = wheel("secret", "1.0")
     with world.node() as running:
@@ -240,6 +243,7 @@ def test_the_team_has_the_file_by_its_digest(world: PublicFiles) -> None:
     assert world.asked().count("file") == 1
 
 
+@pytest.mark.promise(name="blocks")
 def test_no_spelling_of_a_url_leads_around_a_mirror(world: PublicFiles) -> None:
     home = world.folder / "a"
     home.mkdir()

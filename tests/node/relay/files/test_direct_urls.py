@@ -77,6 +77,7 @@ def test_a_404_before_the_credentials_is_no_deletion(world: ProxiedNode) -> None
         assert command.get(COMPANY, TAG).status == 404
 
 
+@pytest.mark.promise(name="separate-projects")
 def test_the_query_belongs_to_the_url_and_is_not_stored(world: ProxiedNode) -> None:
     world.network.hosts[COMPANY] = lambda _: Response(200, LAMP.content)
     assert get(world, f"{TAG}?token=topsecret") == (200, LAMP.content)
@@ -88,6 +89,7 @@ def test_the_query_belongs_to_the_url_and_is_not_stored(world: ProxiedNode) -> N
     assert get(world, TAG).status >= 500
 
 
+@pytest.mark.promise(name="separate-projects")
 def test_neither_a_lock_nor_a_page_says_what_a_url_has(world: ProxiedNode) -> None:
     world.network.hosts[STORE] = Index([FORGED])
     assert get(world, FILE, host=STORE) == (200, FORGED.content)
