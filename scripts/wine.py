@@ -1,7 +1,7 @@
 """Run CPython for Windows under Wine, with dpip from this clone: `scripts/wine.py -m pytest`.
 
 `.ci/peers/windows` downloads what is needed, and calls this script with `--prepare`. No program of
-Wine outlives a run. The workarounds here are for gaps of Wine 8, not of dpip: see
+Wine outlives a run. The workarounds here are for gaps of Wine 8, not of dpip. See also
 docs/development/platforms.md.
 """
 

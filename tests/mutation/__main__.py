@@ -3,6 +3,15 @@
 The tests are collected once, and run once to see which mutants each of them reaches. Then a fork
 of this process runs a few of those tests for each mutant. Results are appended to a
 journal, so a later run tries only new tests and new mutants. See docs/development/tests.md.
+
+A mutant drops an operand of `and` or `or`, a guard, a call, an item of a list or a condition in
+SQL; or it moves a boundary. Only tests of the basic level count, and only those that are not random
+and start no other program than git. So code for PostgreSQL, S3 or Windows shows survivors that the
+full level may well notice. A test that hangs counts as having noticed.
+
+mutmut and Cosmic Ray were rejected for two reasons. This script drops single operands of a
+condition, also in SQL. And it runs a test only if the mutant changes a value in it, which is what
+makes tests with a whole node affordable.
 """
 
 from __future__ import annotations

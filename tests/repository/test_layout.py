@@ -9,7 +9,7 @@ import pytest
 from tests.lib.programs import ROOT
 
 TESTS = ROOT / "tests"
-# The kit, the folders that ARCHITECTURE.md lists, and the suites that each store has to pass.
+# The kit, the folders that docs/development/tests.md lists, and the suites for each store.
 WITHOUT_PACKAGE = (
     "air_gap", "attacks", "combinations", "contract", "docs", "faults", "ipfs/conformance", "lib",
     "mutation", "parity", "release", "repository", "servers",
