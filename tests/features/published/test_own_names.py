@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import json
 import os
 import shutil
 import time
 from collections.abc import Iterator
+from dataclasses import replace
+from datetime import UTC, datetime
 from pathlib import Path
 from unittest.mock import patch
 
@@ -20,6 +23,7 @@ from tests.lib.nodes import node
 from tests.lib.waiting import until
 from tests.lib.wheels import wheel
 
+from dpip.features.mirror import mirror
 from dpip.features.published import ipfs_content, tree
 from dpip.features.published.own_index import renew
 from dpip.ipfs import CID, MemoryBlockstore, car, ipns
@@ -97,6 +101,97 @@ def test_a_restored_mirror_moves_nobody_back(
         assert not sync(home)["published"]["behind"]
         assert is_offered("2.0")
         assert not rpc.is_pinned(CID.parse(newest.removeprefix("/ipfs/")))
+
+
+def release_now(upstream: FixtureIndex, version: str) -> None:
+    now = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%S.%fZ")
+    upstream.add("demo", replace(wheel("demo", version), upload_time=now))
+
+
+def versions(kubo: scratch.Kubo, head: dict, name: str = "demo") -> list[str]:
+    return json.loads(get(f"{kubo.gateway}{head['root']}/{name}/index.json"))["versions"]
+
+
+@pytest.mark.parametrize("with_dependencies", [False, True])
+def test_a_restored_mirror_keeps_what_has_come_and_dropped_out_since(
+    upstream: FixtureIndex, home: Path, kubo: scratch.Kubo, tmp_path: Path, with_dependencies: bool
+) -> None:
+    more = {"latest": 1, "with-dependencies": with_dependencies}
+    mirror.write(home, mirror.read(home).table | more)
+    sync(home)
+    run(home, "node", "backup", str(backup := tmp_path / "backup.tar"))
+    upstream.add("wick", wheel("wick", "1.0"))
+    upstream.add("demo", wheel("demo", "2.0", requires=["wick"]))
+    sync(home)
+    upstream.add("demo", wheel("demo", "3.0"))
+    sync(home)
+    restore(home, backup)
+    upstream.add("demo", wheel("demo", "4.0"))
+    with node(home, DPIP_PAGE_MAX_AGE="0") as restored:
+        restored.ask("/simple/demo/")
+        head = ask(home, "mirror", "sync")["published"]
+    assert versions(kubo, head) == ["1.0", "2.0", "3.0", "4.0"]
+    if with_dependencies:
+        assert versions(kubo, head, "wick") == ["1.0"]
+
+
+@pytest.mark.parametrize("blocked", ["1.0", "2.0"])
+def test_a_restored_mirror_does_not_publish_what_was_blocked_since(
+    upstream: FixtureIndex, home: Path, kubo: scratch.Kubo, tmp_path: Path, blocked: str
+) -> None:
+    sync(home)
+    run(home, "node", "backup", str(backup := tmp_path / "backup.tar"))
+    release_now(upstream, "2.0")
+    sync(home)
+    run(home, *(block := ("block", f"demo=={blocked}", "--why", "malware")))
+    newest = sync(home)["published"]["root"]
+    restore(home, backup)
+    refused = ask(home, "mirror", "sync", code=1)
+    assert refused["published"]["root"] == newest
+    assert f"has left out demo-{blocked}-" in refused["round"]["problems"][0]
+    run(home, *block)
+    assert not (head := sync(home)["published"])["behind"]
+    assert blocked not in versions(kubo, head)
+
+
+def test_a_restored_mirror_does_not_drop_a_project_that_was_added_since(
+    upstream: FixtureIndex, home: Path, kubo: scratch.Kubo, tmp_path: Path
+) -> None:
+    sync(home)
+    run(home, "node", "backup", str(backup := tmp_path / "backup.tar"))
+    upstream.add("wick", wheel("wick", "1.0"))
+    mirror.write(home, rules := mirror.read(home).table | {"allow": ["demo", "wick"]})
+    sync(home)
+    restore(home, backup)
+    [problem] = ask(home, "mirror", "sync", code=1)["round"]["problems"]
+    assert "the newer index has wick-1.0-" in problem
+    mirror.write(home, rules)
+    assert versions(kubo, sync(home)["published"], "wick") == ["1.0"]
+
+
+def test_a_backup_from_before_the_first_publication_goes_on_under_the_same_name(
+    upstream: FixtureIndex, home: Path, kubo: scratch.Kubo, tmp_path: Path
+) -> None:
+    run(home, "ipfs", "key", "list")
+    run(home, "node", "backup", str(backup := tmp_path / "backup.tar"))
+    head = sync(home)["published"]
+    restore(home, backup)
+    with node(home) as restored:
+        restored.run_tasks("IPFS daemon")
+        assert f"a newer version of the index {head['name']}" in str(ask(home, "status"))
+    kubo.run("repo", "gc")
+    assert versions(kubo, head) == ["1.0"]
+    release_now(upstream, "2.0")
+    later = sync(home)["published"]
+    assert (later["name"], versions(kubo, later)) == (head["name"], ["1.0", "2.0"])
+
+
+def test_a_block_leaves_the_index_when_the_node_starts(home: Path) -> None:
+    head = sync(home)["published"]
+    run(home, "block", "demo", "--why", "malware")
+    with node(home) as publisher:
+        publisher.run_tasks("blocks in a mirror's index")
+    assert ask(home, "index", "list")[0]["root"] != head["root"]
 
 
 def test_an_expired_record_is_newer_too_until_the_owner_says_otherwise(

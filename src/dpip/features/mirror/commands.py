@@ -41,8 +41,8 @@ from dpip.features.mirror.rules.config import requirements_files
 from dpip.features.mirror.sync import queue
 from dpip.features.mirror.sync.sync import SyncLimits
 from dpip.features.mirror.sync_node import node_for_sync
-from dpip.features.published.own_index import head_status
-from dpip.home import Home
+from dpip.features.published.own_index import head_status, mirror_key
+from dpip.home import Home, prepare
 from dpip.store.catalog.tombstones import Reason
 from dpip.store.databases import Databases
 
@@ -188,6 +188,9 @@ def _init(config: Settings, args: argparse.Namespace) -> int:
             " the two apart, add --home DIR",
             "Make it a mirror?",
         )
+    if args.publish:
+        prepare(config.home)
+        mirror_key(config, args.publish)  # Not at the first sync: each backup must have the key.
     path = mirror.write(config.home, given)
     input_copies.save(Home(config.home), configured.inputs.texts)
     if args.index_url:

@@ -15,7 +15,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Mapping
+    from collections.abc import Iterable, Iterator, Mapping, Sequence
 
     from dpip.features.mirror.rules.scope import Closure, MirrorScope
     from dpip.simple.model import Project
@@ -80,6 +80,27 @@ def with_leavers(
         name, _, file = entry.partition("/")
         whole[name] = whole.get(name, frozenset()) | {file}
     return whole
+
+
+def keep_all(catalog: Catalog, scope: MirrorScope, pages: Sequence[Project], now: float) -> Closure:
+    """Let files stay that the mirror has had, though its catalog knows nothing of that. Blocks.
+
+    Returns those that `with_leavers` must get as a part of the closure `before`.
+    """
+    if scope.config.filters.latest is not None:
+        for page in pages:
+            before = _read(catalog, _OF_PAGE + page.name)
+            since = {file.filename: now for file in page.files} | before
+            _saved(catalog, _OF_PAGE + page.name, before, since)
+            # A client may have asked for the page since the restore.
+            for file in catalog.files(page.name)[:1]:
+                catalog.expire_page_of(file).result()
+    if not (pages and scope.config.with_dependencies):
+        return {}
+    before = _read(catalog, _OF_CLOSURE)
+    since = {f"{page.name}/{file.filename}": now for page in pages for file in page.files}
+    _saved(catalog, _OF_CLOSURE, before, since | before)
+    return {page.name: frozenset(file.filename for file in page.files) for page in pages}
 
 
 def _read(catalog: Catalog, key: str) -> Since:

@@ -23,6 +23,7 @@ from dpip.base.files.output import OutputFile
 from dpip.base.files.text import read_text
 from dpip.features.mirror import input_copies, leaving
 from dpip.features.mirror.answers import SYNC, WITHHELD_FILES
+from dpip.features.mirror.catching_up import CatchingUp
 from dpip.features.mirror.dependency_closure import find_closure
 from dpip.features.mirror.required import MirrorInputs, read_inputs
 from dpip.features.mirror.rules.config import is_pattern, parse_config, requirements_files
@@ -37,6 +38,7 @@ from dpip.features.mirror.sync.queue import SyncQueue, coverage
 from dpip.features.mirror.sync.sync import SyncLimits, SyncRound
 from dpip.features.published.kubo import KuboUnavailable
 from dpip.features.published.own_index import head_status, publish_mirror
+from dpip.features.published.own_names import IndexBehind
 from dpip.home import Home, prepare
 from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store.databases import Databases
@@ -246,8 +248,11 @@ def sync(
     """
     configured = read(settings.home)
     input_copies.save(Home(settings.home), configured.inputs.texts)
+    catching_up = CatchingUp(settings, configured.selection.publish)
     with Databases(settings.home) as databases:
-        problems, notes = _store_closure(settings, node, configured, databases.catalog)
+        scope = scope_of(configured, databases.catalog)
+        regained = leaving.keep_all(databases.catalog, scope, catching_up.added, time.time())
+        problems, notes = _store_closure(settings, node, configured, databases.catalog, regained)
         done = _sync_in_node(node, limits, progress)
         sys.stderr.writelines(f"note: {note}\n" for note in notes)
         # With `recheck`, a restored mirror may not have asked about any project.
@@ -262,7 +267,10 @@ def sync(
         try:
             # A project without a solution holds up no other.
             is_up_to_date = has_asked_all and replace(covered, problems=[]).complete
-            publish_mirror(settings, key, is_up_to_date=is_up_to_date)
+            check = partial(catching_up.check, key, scope, is_up_to_date=is_up_to_date)
+            publish_mirror(settings, key, check)
+        except IndexBehind as error:
+            done.problems.append(f"{error.message}; {error.hint}")
         except KuboUnavailable as error:
             done.problems.append(error.message)
         except DpipError as error:
@@ -322,7 +330,11 @@ def _without_usable_release(node: Admin, selection: MirrorConfig, catalog: Catal
 
 
 def _store_closure(
-    settings: Settings, node: Admin, configured: ConfiguredMirror, catalog: Catalog
+    settings: Settings,
+    node: Admin,
+    configured: ConfiguredMirror,
+    catalog: Catalog,
+    regained: Closure,
 ) -> tuple[list[str], list[str]]:
     """Resolve and store the dependencies of a mirror's projects; return error messages and notes.
 
@@ -340,6 +352,7 @@ def _store_closure(
     except DpipError as error:
         return [f"dependencies: {error.message}"], []
     before, rules = scope_of(configured, catalog).closure, _fingerprint(configured, {})
+    before = {**before, **{name: x.union(before.get(name, ())) for name, x in regained.items()}}
     keep = math.inf if problems else configured.selection.keep
     is_by_owner = not problems and catalog.get_mark(CLOSURE_RULES) != rules
     closure = leaving.with_leavers(

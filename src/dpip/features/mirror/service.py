@@ -7,7 +7,7 @@ import contextlib
 from typing import TYPE_CHECKING
 
 from dpip.features.mirror import mirror
-from dpip.features.published.own_index import head_status, publish_mirror
+from dpip.features.published.own_index import has_other_rules, head_status, publish_mirror
 from dpip.features.published.own_names import IndexBehind
 from dpip.node.interfaces.service import Service
 from dpip.node.lifecycle import RELOAD_INTERVAL
@@ -18,12 +18,12 @@ if TYPE_CHECKING:
 
 
 class MirrorService(Service):
-    """Publishes a mirror again when the node's rules have changed."""
+    """Publishes a mirror again when the node's rules have changed, also while it was down."""
 
     def __init__(self, core: NodeCore, guard: Guard) -> None:
         self._core = core
         self._policy = guard.policy
-        self._published = self._policy.version
+        self._published: int | None = None
 
     def start(self, url: str) -> None:
         """Start the background task."""
@@ -43,5 +43,6 @@ class MirrorService(Service):
             if not self._core.stored.home.published_names():
                 return
             key = mirror.read(settings.home).selection.publish
-            if key and head_status(settings, key):
-                publish_mirror(settings, key, is_up_to_date=False)
+            head = head_status(settings, key) if key else None
+            if key and head and has_other_rules(settings, head["name"]):
+                publish_mirror(settings, key)

@@ -27,6 +27,7 @@ from dpip.features.published.exits import HomeExits, guard_of, withheld_names
 from dpip.features.published.indexes import UNFINISHED, Subscription, ipns_names
 from dpip.features.published.ipfs_content import keys, records
 from dpip.features.published.own_names import names_behind
+from dpip.features.published.publish import create_state
 from dpip.home import Home
 from dpip.ipc.process import read_record
 from dpip.ipfs import (
@@ -48,7 +49,7 @@ from dpip.store.archives.pin_names import PUBLISHED, UNLISTED, WHOLE, is_foreign
 from dpip.store.databases import Databases
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Iterable, Iterator
 
     from dpip.features.guard.policy.policy import Guard
     from dpip.ipfs import CID, Blockstore
@@ -118,11 +119,28 @@ def update_daemon(settings: Settings, done: str) -> None:
             )
 
 
-def fetch_own_record(settings: Settings, name: str) -> None:
-    """Store the daemon's record of one of the home's names, if it answers and that is newer."""
+def fetch_own_records(settings: Settings, *names: str) -> None:
+    """Store the daemon's newer records of the home's indexes and of `names`, if it answers."""
     if settings.kubo:
         with contextlib.closing(client(settings)) as kubo, contextlib.suppress(IpfsError):
-            _store_newer_records(settings, _engine(settings, kubo, MemoryBlockstore()), name)
+            _store_newer_records(settings, _engine(settings, kubo, MemoryBlockstore()), *names)
+
+
+@contextlib.contextmanager
+def ending(settings: Settings, name: str) -> Iterator[None]:
+    """Tell the daemon that the home forgets an index on purpose. Raises KuboUnavailable."""
+    if not settings.kubo:
+        yield
+        return
+    with contextlib.closing(client(settings)) as kubo, FileLock(Home(settings.home).kubo_lock):
+        try:
+            _engine(settings, kubo, MemoryBlockstore()).forget_record(name)
+        except IpfsError as error:
+            raise KuboUnavailable(
+                f"cannot release the index {name}: {error}",
+                hint="start the IPFS daemon, or unset the setting kubo, and repeat this command",
+            ) from None
+        yield
 
 
 def release_all(settings: Settings) -> None:
@@ -135,10 +153,18 @@ def release_all(settings: Settings) -> None:
                 raise KuboUnavailable(f"cannot release the pins of this key: {error}") from None
 
 
-def _store_newer_records(settings: Settings, engine: KuboEngine, name: str) -> None:
-    for raw in engine.records_of(name):
-        with contextlib.suppress(InvalidRecord):
-            records(settings).put(parse_name(name), raw, None)
+def _store_newer_records(settings: Settings, engine: KuboEngine, *names: str) -> None:
+    home = Home(settings.home)
+    for name in engine.own_names():
+        try:
+            records(settings).get(parse_name(name))
+        except NotFound:
+            # The home was restored from a backup that is older than its first publication.
+            create_state(home.published_index(name))
+    for name in {*home.published_names(), *names}:
+        for raw in engine.records_of(name):
+            with contextlib.suppress(InvalidRecord):
+                records(settings).put(parse_name(name), raw, None)
 
 
 def _engine(settings: Settings, kubo: Kubo, store: Blockstore) -> KuboEngine:
@@ -210,8 +236,7 @@ class KuboConnection:
 
     def _sync(self) -> None:
         began = time.monotonic()
-        for name in Home(self._settings.home).published_names():
-            _store_newer_records(self._settings, self._engine, name)
+        _store_newer_records(self._settings, self._engine)
         state = self._state()
         self._engine.sync(self._holdings())
         self._synced, now = state, time.monotonic()

@@ -31,8 +31,13 @@ from dpip.cache.exits import Recipient, Restriction, refusal
 from dpip.features.published import ipfs_content, kubo
 from dpip.features.published.exits import SHARE_HINT, HomeExits, NotPublic, publication_restrictions
 from dpip.features.published.indexes import UNFINISHED
-from dpip.features.published.own_names import IndexBehind, describe_behind, newer_record
-from dpip.features.published.publish import Publisher, project_change
+from dpip.features.published.own_names import (
+    IndexBehind,
+    later_record,
+    newer_record,
+    refuse_if_behind,
+)
+from dpip.features.published.publish import Publisher, project_change, stored_cursor
 from dpip.home import Home
 from dpip.ipfs import ipns
 from dpip.ipfs.errors import NotFound
@@ -87,7 +92,7 @@ def publish(
     *,
     only_changed: bool = False,
     for_strangers: bool = False,
-    replaces_newer: bool = False,
+    replaces_newer: Callable[[CID], object] | None = None,
     lifetime: int | None = None,
     progress: ShowProgress = lambda *_: None,
     clock: Callable[[], int] = time.time_ns,
@@ -96,18 +101,21 @@ def publish(
 
     `lifetime` is that of this and later heads, in nanoseconds. Raises KuboUnavailable, and
     AlreadyRunning if another publication of this index is running. `for_strangers` raises NotPublic
-    if nothing says whether upstream is public. Without `replaces_newer`, raises IndexBehind rather
-    than move followers back (`own_names.py`).
+    if nothing says whether upstream is public. Raises IndexBehind rather than move followers back
+    (`own_names.py`), unless `replaces_newer` is given, and does not raise that for the new root.
     """
     name, records, now = key.name.encode("k"), ipfs_content.records(settings), clock()
 
-    kubo.fetch_own_record(settings, name)
+    kubo.fetch_own_records(settings, name)
 
     def check(root: CID) -> None:
         # At the last moment: a peer may bring that record while the projects are written.
-        newer = newer_record(settings, name)
-        if newer is not None and newer.value != f"/ipfs/{root}" and not replaces_newer:
-            raise IndexBehind(f"nothing is published: {describe_behind(name)}")
+        later = later_record(settings, name)
+        if later is not None and later.value != f"/ipfs/{root}":
+            if replaces_newer is None:
+                refuse_if_behind(settings, name)
+            else:
+                replaces_newer(root)
 
     def pin(root: CID) -> None:
         archives.pins.add(root, PUBLISHED + name + UNFINISHED)
@@ -152,7 +160,7 @@ def publish(
 def end(settings: Settings, name: str) -> None:
     """Stop publishing under an IPNS name, and release its pins. Raises as `publish` does."""
     state = Home(settings.home).published_index(name)
-    with _locked(settings, name), opened(settings.home) as archives:
+    with _locked(settings, name), kubo.ending(settings, name), opened(settings.home) as archives:
         # The record first: a node renews each one for which it has the key.
         ipfs_content.records(settings).remove(ipns.parse_name(name))
         for suffix in ("", UNFINISHED, UNLISTED):
@@ -218,9 +226,11 @@ def _changes(
     split: bool,
 ) -> Iterator[ProjectChange]:
     """Yield the catalog's changes since the last publication."""
-    # A route or a block changes no page, so with other rules all projects are examined.
-    catalog, rules = databases.catalog, hashlib.sha256(exits.rules_state().encode()).hexdigest()
-    cursor, prefix = publisher.cursor(), f"{TREE_VERSION}:{catalog.epoch}:{rules[:16]}:"
+    catalog, cursor, prefix = (
+        databases.catalog,
+        publisher.cursor(),
+        _cursor_prefix(databases, exits),
+    )
     last = 0
     if cursor.startswith(prefix):
         last = int(cursor.removeprefix(prefix))
@@ -235,6 +245,19 @@ def _changes(
             progress(max(total, done), done, name)
             yield project_change(catalog, archives, name, exits, f"{prefix}{seq}", split=split)
             last, done = seq, done + 1
+
+
+def _cursor_prefix(databases: Databases, exits: HomeExits) -> str:
+    # A route or a block changes no page, so with other rules all projects are examined.
+    rules = hashlib.sha256(exits.rules_state().encode()).hexdigest()
+    return f"{TREE_VERSION}:{databases.catalog.epoch}:{rules[:16]}:"
+
+
+def has_other_rules(settings: Settings, name: str) -> bool:
+    """Return whether a block or a route has changed since the home has published an index."""
+    with Databases(settings.home) as databases, opened(settings.home) as archives:
+        prefix = _cursor_prefix(databases, HomeExits(settings, databases, archives))
+    return not stored_cursor(Home(settings.home).published_index(name)).startswith(prefix)
 
 
 def renew(settings: Settings, blocks: WritableBlockstore, now: int) -> list[ipns.Record]:
@@ -269,17 +292,24 @@ def _renewed(
     return ipns.renew(key, kept, now) if ipns.republish_due(kept, now) else kept
 
 
-def publish_mirror(settings: Settings, key_name: str, *, is_up_to_date: bool) -> None:
-    """Publish what a sync has changed. The key is created at the first time."""
+def mirror_key(settings: Settings, key_name: str) -> PrivateKey:
+    """Return the key of a mirror, which is created if it does not exist."""
     keys = ipfs_content.keys(settings)
     with ipfs_errors():
         try:
-            key = keys.find(key_name)
+            return keys.find(key_name)
         except NotFound:
             if key_name.startswith("k51"):
                 raise
-            key = keys.generate(key_name)
-    sys.stderr.write(publish(settings, key, only_changed=True, replaces_newer=is_up_to_date).note)
+            return keys.generate(key_name)
+
+
+def publish_mirror(
+    settings: Settings, key_name: str, replaces_newer: Callable[[CID], object] | None = None
+) -> None:
+    """Publish what a sync has changed. Raises as `publish` does."""
+    key = mirror_key(settings, key_name)
+    sys.stderr.write(publish(settings, key, only_changed=True, replaces_newer=replaces_newer).note)
 
 
 def head_status(settings: Settings, key_name: str) -> dict[str, Any] | None:

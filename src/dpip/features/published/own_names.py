@@ -34,14 +34,27 @@ class IndexBehind(DpipError):
     )
 
 
-def newer_record(settings: Settings, name: str) -> ipns.Record | None:
-    """Return the record of one of the home's own names, if the home is behind it."""
+def later_record(settings: Settings, name: str) -> ipns.Record | None:
+    """Return the record of an own name if it was published after the home's head, with any root."""
     with contextlib.suppress(NotFound):
         record = records(settings).get(parse_name(name))
-        root, sequence = stored_head(Home(settings.home).published_index(name))
-        if record.sequence > sequence and record.value != f"/ipfs/{root}":
+        if record.sequence > stored_head(Home(settings.home).published_index(name))[1]:
             return record
     return None
+
+
+def newer_record(settings: Settings, name: str) -> ipns.Record | None:
+    """Return the record of one of the home's own names, if the home is behind it."""
+    if (record := later_record(settings, name)) is None:
+        return None
+    root, _ = stored_head(Home(settings.home).published_index(name))
+    return None if record.value == f"/ipfs/{root}" else record
+
+
+def refuse_if_behind(settings: Settings, name: str) -> None:
+    """Raise IndexBehind if the home is behind one of its names."""
+    if newer_record(settings, name):
+        raise IndexBehind(f"nothing is published: {describe_behind(name)}")
 
 
 def names_behind(settings: Settings) -> list[str]:

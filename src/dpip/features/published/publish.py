@@ -306,6 +306,18 @@ def stored_head(state: Path) -> tuple[CID | None, int]:
     return root and CID(root), sequence
 
 
+def stored_cursor(state: Path) -> str:
+    """Return `Publisher.cursor`, without waiting for the lock."""
+    with contextlib.closing(open_database(state, FORMAT)[0]) as database:
+        return str(database.execute("SELECT cursor FROM head").fetchone()[0])
+
+
+def create_state(state: Path) -> None:
+    """Make a home the publisher of an index, of which it has no version yet."""
+    state.parent.mkdir(parents=True, exist_ok=True)
+    open_database(state, FORMAT)[0].close()
+
+
 def _slots(name: str) -> bytes:
     """Return a sort key that orders names like the root's HAMT."""
     return unixfs.hash_name(name).to_bytes(8, "big")

@@ -101,6 +101,15 @@ class KuboEngine:
         """Send parts and records again in the next `sync`: the network forgets records."""
         self._sent.clear()
 
+    def own_names(self) -> list[str]:
+        """Return the names whose records this owner has left in the daemon. Raises IpfsError."""
+        held = self._kubo.files_ls(self._held) if self.is_known() else []
+        return [name for name, _, what in (x.partition("@") for x in held) if what == _RECORD]
+
+    def forget_record(self, name: str) -> None:
+        """Take a name out of `own_names`. Raises IpfsError."""
+        self._kubo.files_rm(f"{self._held}/{name}@{_RECORD}")
+
     def records_of(self, name: str) -> list[bytes]:
         """Return the unverified records that the daemon has of an own name. Raises IpfsError."""
         found = []
@@ -163,8 +172,8 @@ class KuboEngine:
         for entry in held:
             name, _, root = entry.partition("@")
             if root == _RECORD:
-                if name not in wanted.indexes:
-                    yield partial(self._kubo.files_rm, f"{self._held}/{entry}")
+                if name not in wanted.indexes and name not in wanted.ahead:
+                    yield partial(self.forget_record, name)
             elif name in unsent or name in wanted.ahead:
                 needed.add(CID.parse(root).to_v1())
             elif root not in map(str, wanted.indexes.get(name, ())):

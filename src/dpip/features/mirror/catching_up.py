@@ -1,0 +1,90 @@
+"""How a restored mirror takes over from the newer index under its name.
+
+A sync alone would not do. It misses the releases that have come and dropped out since the backup,
+which lock files name. And it brings back those that were blocked since. So the sync keeps the files
+of the newer index, and publishes only if nothing shows that the owner has changed a rule since.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import sys
+from dataclasses import replace
+from typing import TYPE_CHECKING
+
+from dpip.base.errors import DpipError
+from dpip.features.published import kubo
+from dpip.features.published.newer_index import NewerIndex
+from dpip.features.published.own_index import mirror_key
+from dpip.features.published.own_names import IndexBehind, later_record, refuse_if_behind
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from dpip.features.mirror.rules.scope import MirrorScope
+    from dpip.ipfs import CID
+    from dpip.settings import Settings
+    from dpip.simple.model import Project
+
+NAMED_FILES = 10
+
+
+class CatchingUp:
+    """One sync of a mirror that publishes itself with `key`. Does nothing unless it is behind."""
+
+    def __init__(self, settings: Settings, key: str | None) -> None:
+        self._settings = settings
+        self._newer: NewerIndex | None = None
+        self.added: list[Project] = []
+        """The files that have come since, by project."""
+        # The publication reports a key that cannot be used.
+        with contextlib.suppress(DpipError):
+            if key:
+                self._compare(settings, mirror_key(settings, key).name.encode("k"))
+
+    def _compare(self, settings: Settings, name: str) -> None:
+        kubo.fetch_own_records(settings, name)
+        # Even one with the same root: a release may have come, and have been blocked.
+        if record := later_record(settings, name):
+            newer = NewerIndex(settings, name, record)
+            try:
+                self.added, self._newer = newer.added(), newer
+            except DpipError as error:
+                # A peer brings only the record.
+                sys.stderr.write(
+                    f"note: cannot compare this mirror with the newer index: {error.message}\n"
+                )
+
+    def check(self, key: str, scope: MirrorScope, root: CID, *, is_up_to_date: bool) -> None:
+        """Raise IndexBehind if publishing `root` would undo what has happened since."""
+        if not is_up_to_date:
+            refuse_if_behind(self._settings, mirror_key(self._settings, key).name.encode("k"))
+        if self._newer is None:
+            return
+        force = f"to publish it as it is, run `dpip index publish --key {key} --force`"
+        if withdrawn := self._newer.withdrawn(root):
+            raise IndexBehind(
+                f"nothing is published: the newer index has left out {_listed(withdrawn)},"
+                " perhaps because of a block",
+                hint=f"repeat that with `dpip block`, or in mirror.toml, and sync again; {force}",
+            )
+        if lost := [name for page in self.added for name in _excluded(scope, page)]:
+            raise IndexBehind(
+                f"nothing is published: the newer index has {_listed(lost)}, which the rules of"
+                " this mirror exclude",
+                hint=f"repeat your changes of mirror.toml, and sync again; {force}",
+            )
+
+
+def _excluded(scope: MirrorScope, page: Project) -> list[str]:
+    """Return the files that a rule excludes for good. `deny` is taken to be meant."""
+    if scope.config.denies(page.name) or scope.config.with_dependencies:
+        return []
+    if scope.excludes(page.name):
+        return [file.filename for file in page.files]
+    return list(replace(scope.config.filters, latest=None).excludes(page))
+
+
+def _listed(filenames: Sequence[str]) -> str:
+    more = len(filenames) - NAMED_FILES
+    return ", ".join(filenames[:NAMED_FILES]) + (f" and {more:,} more" if more > 0 else "")
