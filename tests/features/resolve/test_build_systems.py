@@ -56,17 +56,28 @@ def test_isolated_is_no_way_around_rules(resolve, command, arguments):
     assert "which --isolated would ignore" in said
 
 
-def test_a_read_only_cache_is_read(resolve):
-    pins = resolve("desk --cache-dir kept").out
+def with_read_only_cache(*argv):
     paths = [Path("kept"), *Path("kept").rglob("*")]
     for path in paths:
         path.chmod(0o555)
     try:
-        done = dpip_without_root("resolve", "desk", "--offline", "--cache-dir", "kept")
+        return dpip_without_root("resolve", *argv, "--cache-dir", "kept")
     finally:
         for path in paths:
             path.chmod(0o755)
+
+
+def test_a_read_only_cache_is_read(resolve):
+    pins = resolve("desk --cache-dir kept").out
+    done = with_read_only_cache("desk", "--offline")
     assert (done.stdout, done.stderr) == (pins, "")
+
+
+def test_a_read_only_cache_needs_no_room_for_a_download(resolve):
+    resolve("lamp --cache-dir kept")
+    resolve.index.switches.metadata = resolve.index.switches.ranges = False
+    done = with_read_only_cache("desk")
+    assert ("desk==2.0" in done.stdout, done.stderr) == (True, "")
 
 
 @pytest.mark.parametrize("name", ["out.txt", "pylock.toml", "out.json"])

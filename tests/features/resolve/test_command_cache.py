@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import io
+import json
 import os
 import subprocess
 import sys
@@ -375,6 +376,26 @@ def test_a_result_through_a_node_ends_with_its_pages(
     now = time.time()
     monkeypatch.setattr(time, "time", lambda: now + 61)
     assert asks(with_node, "lib")
+
+
+def test_a_result_through_a_node_ends_when_a_feed_is_due(
+    index: FixtureIndex, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    now = time.time()
+    record = {"id": "MAL-1", "affected": [{"package": {"ecosystem": "PyPI", "name": "other"}}]}
+    (tmp_path / "feed.json").write_text(json.dumps(record))
+    monkeypatch.setenv("DPIP_OSV_FEEDS", str(tmp_path / "feed.json"))
+    monkeypatch.setenv("DPIP_PAGE_MAX_AGE", "300")
+    with index, node(Path(os.environ["DPIP_HOME"]), "--index-url", index.url):
+        monkeypatch.setenv("PIP_INDEX_URL", index.url)
+        assert asks(index, "app")
+        # This page is 200 seconds younger than the feed.
+        index.add("desk", wheel("desk", "1.0"))
+        monkeypatch.setattr(time, "time", lambda: now + 200)
+        assert asks(index, "desk")
+        assert not asks(index, "desk")
+        monkeypatch.setattr(time, "time", lambda: now + 400)
+        assert asks(index, "desk")
 
 
 def test_a_result_through_a_node_ends_with_a_cooldown(

@@ -207,7 +207,7 @@ def test_each_key_of_the_reference_that_changes_a_result_is_named(resolve: Resol
     assert said.count(IGNORED) == 1
     serious = set(re.findall(r"([\w-]+) in uv.toml", said))
     others = keys - serious - {"universal"}
-    assert all(re.search("build|config-settings|proxy|host", key) for key in others)
+    assert all(re.search("build|config-settings|no-proxy|host", key) for key in others)
     write("uv.toml", "".join(f'{key} = "x"\n' for key in others))
     assert set(re.findall(r"([\w-]+) in uv.toml", resolve("r.in").err)) == others
 

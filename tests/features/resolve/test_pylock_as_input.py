@@ -92,3 +92,12 @@ def test_a_lock_for_one_platform_is_no_input_for_another(resolve, command):
     more = " -m lamp -o a.pyz" if command == "pack" else ""
     line = f"-r pylock.toml --python-platform windows{more}"
     assert "is only for sys_platform == 'linux'" in resolve(line, command=command, code=2).err
+
+
+def test_a_lock_for_newer_pythons_is_no_input_for_an_older_one(resolve):
+    resolve.index.add("lamp", wheel("lamp", "1.0"))
+    resolve("lamp --universal --python-version 3.12 -o pylock.toml")
+    assert "lamp==1.0" in resolve("-r pylock.toml --python-version 3.13").out
+    said = resolve("-r pylock.toml --python-version 3.11", code=2).err
+    assert "pylock.toml needs Python >=3.12, not 3.11" in said
+    assert "lamp==1.0" in resolve("lamp -c pylock.toml --python-version 3.11").out

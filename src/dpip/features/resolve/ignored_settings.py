@@ -1,8 +1,8 @@
 """Stops a resolve if it would ignore a setting of pip or uv that changes the result.
 
 The error names the options that have the effect of each setting. One is passed over if the command
-has that effect already, so following the advice ends the error. Settings that are only for builds
-or connections give a warning: without them a command fails, but chooses no other version.
+has that effect already, so following the advice ends the error. Some settings for builds and
+connections give a warning: without them a command fails, but chooses no other version.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ _FOR_BUILDS_OR_CONNECTIONS = frozenset(
     {"build-constraint-dependencies", "config-settings", "config-settings-package"}
     | {"extra-build-dependencies", "extra-build-variables"}
     | {"no-build-isolation", "no-build-isolation-package"}
-    | {"allow-insecure-host", "http-proxy", "https-proxy", "no-proxy"}
+    | {"allow-insecure-host", "no-proxy"}
 )
 
 

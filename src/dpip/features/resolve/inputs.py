@@ -356,7 +356,7 @@ def _name_to_exclude(text: str) -> str:
 
 
 def _check_python(options: ResolveOptions, path: str, requires_python: str) -> None:
-    """Raise UsageError if a project or script does not support the Python to resolve for."""
+    """Raise UsageError if a project, script or lock does not support the Python to resolve for."""
     asked = target(options.environment_python or options.python_version, None)
     if not asked.admits_python(requires_python):
         raise UsageError(

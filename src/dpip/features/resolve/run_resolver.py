@@ -109,8 +109,8 @@ def open_resolver(
         cache = ResolveCache(
             None if options.no_cache else _database_in(directory), warn=options.warn
         )
-        if options.no_cache:
-            # Downloads and built wheels are a cache too.
+        # Downloads and built wheels are a cache too. Offline, the old ones are all that there is.
+        if options.no_cache or not (config.offline or os.access(directory, os.W_OK)):
             parent = builds_folder(directory)
             temporary = tempfile.TemporaryDirectory("", "dpip-", parent, ignore_cleanup_errors=True)
             directory = Path(stack.enter_context(temporary))

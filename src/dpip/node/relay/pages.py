@@ -240,10 +240,9 @@ class RelayedPages:
                 request.http, page, partial(encoded, request, page)
             )
         answer = relayed_page(request, page, response)
-        # The rules of a team, of a feed or of other servers may be due at any moment.
-        settings = self._settings
-        has_own_rules_only = not (settings.team or settings.osv_feeds or settings.database_url)
-        if request.context.is_own_command and has_own_rules_only and not page.is_stale:
+        # The rules of a team or of other servers are due for each command.
+        has_shared_rules = self._settings.team or self._settings.database_url
+        if request.context.is_own_command and not (has_shared_rules or page.is_stale):
             answer.headers[FRESH_FOR] = str(max(0, int(page.fresh_for)))
         return answer
 

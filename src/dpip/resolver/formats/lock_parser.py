@@ -340,6 +340,7 @@ class Pylock(msgspec.Struct, rename="kebab"):
     """A pylock.toml."""
 
     lock_version: str = ""
+    requires_python: str = ""
     environments: list[str] = []
     packages: list[PylockPackage] = []
     extras: list[str] = []

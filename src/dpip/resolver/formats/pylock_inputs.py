@@ -52,6 +52,8 @@ def add_pylock(
     listed += [replace(each, origin=origin) for each in read.requirements]
     if lock.environments and not constraints:
         inputs.locked_for[shown] = lock.environments
+    if lock.requires_python and not constraints:
+        inputs.requires_python[shown] = lock.requires_python
     inputs.find_links += read.find_links
     inputs.written |= read.written
     return [

@@ -11,6 +11,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
+from math import inf
 from typing import TYPE_CHECKING
 
 from dpip.base.secrets.url_secrets import hide_secrets
@@ -71,6 +72,11 @@ class OverdueFeeds:
             self._outage_seen_at = 0.0
         elif was_awaited or self._is_in_outage():
             self._outage_seen_at = time.time()
+
+    def due_in(self, interval: float) -> float:
+        """Return the seconds until the first feed is to be fetched again."""
+        oldest = min(self.fetched_at.values(), default=inf)
+        return oldest + min(interval, MAX_FEED_AGE / 2) - time.time()
 
     def warnings(self) -> list[str]:
         """Return a sentence about each overdue feed."""

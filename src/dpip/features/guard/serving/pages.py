@@ -70,6 +70,9 @@ class WithheldFiles:
         if not request.is_for_explanation:
             guard.activity.requests[page.name] += 1
         rules_version = guard.policy.version
+        feeds_due_in = guard.policy.overdue_feeds.due_in(guard.policy.settings.page_max_age)
+        if feeds_due_in < page.fresh_for:
+            page = replace(page, fresh_for=feeds_due_in)
         if not (rules := guard.rules(page.name)):
             return page
         if (known := self._decision(page, rules_version)) is None:
