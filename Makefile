@@ -208,7 +208,7 @@ test-outside: $(STAMP) ## checks: Run the tests that need PyPI
 	$(BIN)/python -m pytest -q -m outside
 
 # Networks of twenty processes, and ten minutes of a team's servers being killed;
-# then one node under load and faults: see docs/reliability.md.
+# then one node under load and faults: see docs/development/reliability.md.
 MINUTES ?= 60
 CLIENTS ?= 4
 SEED ?= 1

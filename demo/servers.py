@@ -104,7 +104,7 @@ def show(cluster: Cluster, index: FixtureIndex) -> None:
         for line in lines:
             if line.startswith(("status:", "  database:")):
                 say(f"  {line}")
-    say("\nTo set this up for your team, read docs/how-to/several-servers.md.")
+    say("\nTo set this up for your team, read docs/manual/several-servers.md.")
 
 
 def main() -> int:

@@ -1,5 +1,5 @@
 # A dpip node on every machine of a cluster. Pods install from http://packages.dpip:4747/simple/.
-# Checked against the Kubernetes schemas; untried in a cluster. See docs/how-to/deploy.md.
+# Checked against the Kubernetes schemas; untried in a cluster. See docs/manual/servers.md.
 apiVersion: v1
 kind: Namespace
 metadata:

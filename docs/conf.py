@@ -1,7 +1,7 @@
 """Sphinx configuration of the documentation site: `make docs-site`.
 
 The source folder is the repository, so that links to files outside `docs/` work on the site as they
-do in a clone. `index.md` lists guides by name, in the order of need, and other pages by pattern.
+do in a clone. `index.md` lists chapters by name, in the order of need, and other pages by pattern.
 """
 
 import runpy

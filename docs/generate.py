@@ -6,6 +6,7 @@ checks that no row is missing.
 
 from __future__ import annotations
 
+import argparse
 import ast
 import fnmatch
 import importlib
@@ -13,12 +14,14 @@ import inspect
 import pkgutil
 import re
 import sys
+import tomllib
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import dpip
-from dpip import settings
+from dpip import command_table, settings
 from dpip.base.errors import DpipError
+from dpip.cli.command_tree import all_parsers
 from dpip.command_table import COMMANDS
 from dpip.features.guard.guarantees import GUARANTEES, Cell, Outcome, Way
 
@@ -94,6 +97,29 @@ def commands() -> list[str]:
     return [_row(f"`dpip {name}`", summary) for name, (_, summary) in sorted(COMMANDS.items())]
 
 
+def option_sections() -> list[str]:
+    """Return a section for each command that has arguments or options of its own."""
+    sections = []
+    for name, parser in sorted(all_parsers(command_table).items()):
+        rows = [
+            f"- {_spelling(action)}: {_help(action)}"
+            for action in parser._actions  # noqa: SLF001 - argparse has no public list of them
+            if action.help != argparse.SUPPRESS and not _is_common(action, name)
+        ]
+        if rows:
+            sections.append("\n".join([f"## dpip {name}\n", *rows, ""]))
+    return sections
+
+
+def limit_sections() -> list[str]:
+    """Return a section for each table of `limits.toml`."""
+    sections = []
+    for title, limits in tomllib.loads((PAGES.parent / "limits.toml").read_text("utf-8")).items():
+        rows = [_row(what, _limit(constant, *unit)) for constant, (what, *unit) in limits.items()]
+        sections.append("\n".join([f"## {title}\n", "| what | limit |", "|---|--:|", *rows, ""]))
+    return sections
+
+
 def guarantees() -> list[str]:
     """Return a row for each rule and source."""
     rows = dict.fromkeys((cell.rule, cell.source) for cell in GUARANTEES)
@@ -113,6 +139,8 @@ GENERATED = {
     "errors": _table(errors, "slug", "exit code", "what happened", "what to do"),
     "commands": _table(commands, "command", "does"),
     "guarantees": _table(guarantees, "rule", "the file comes from", *Way),
+    "options": option_sections,
+    "limits": limit_sections,
     "settings": setting_sections,
     "python-api": api_sections,
 }
@@ -127,6 +155,41 @@ def main() -> int:
         text = "\n".join(parts())
         path.write_text(f"{before}{BEGIN}{text}\n{END}{rest.partition(END)[2]}", "utf-8")
     return 0
+
+
+def _is_common(action: argparse.Action, command: str) -> bool:
+    if action.nargs == argparse.PARSER:
+        return True  # Each subcommand has a section.
+    return action.dest in {"help", "home"} or (action.dest == "verbose" and command != "resolve")
+
+
+def _spelling(action: argparse.Action) -> str:
+    """Return an option as in `--help`: `-r`, `--requirement FILE`."""
+    value = str(action.metavar or "|".join(map(str, action.choices or ())) or action.dest.upper())
+    value = {0: "", "?": f"[{value}]", "*": f"[{value} …]", "+": f"{value} …"}.get(
+        action.nargs, value
+    )
+    *short, long = action.option_strings or [""]
+    return ", ".join(f"`{each}`" for each in [*short, f"{long} {value}".strip()])
+
+
+def _help(action: argparse.Action) -> str:
+    assert action.help, f"{action.dest} has no help"
+    # Outside code, these would be Markdown.
+    return re.sub(
+        r"`.*?`|[*<]", lambda x: x[0] if x[0][0] == "`" else f"\\{x[0]}", action.help % vars(action)
+    )
+
+
+def _limit(constant: str, unit: str = "") -> str:
+    module, _, name = constant.partition(":")
+    name, _, field = name.partition(".")
+    found = getattr(importlib.import_module(f"dpip.{module}"), name)
+    value = getattr(found(), field) if field else found
+    for larger, size in (("GiB", 2**30), ("MiB", 2**20), ("KiB", 2**10)):
+        if unit == "bytes" and value % size == 0:
+            return f"{value // size:,} {larger}"
+    return f"{value:,} {unit}".strip()
 
 
 def _place_in_api(public: Any) -> tuple[bool, str, int]:

@@ -1,5 +1,5 @@
 # For .github/workflows/. Installs from a team server and publishes to it, without a stored secret
-# and without dpip. Set SERVER and SERVER_HOST, and add the rules of docs/how-to/trusted-publishing.md.
+# and without dpip. Set SERVER and SERVER_HOST, and add the rules of docs/manual/signing-in.md#ci-without-stored-secrets.
 # Its commands are tested with an imitation of GitHub's ID tokens; untried on GitHub.
 name: test and publish
 on: push

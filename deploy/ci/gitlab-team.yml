@@ -1,6 +1,6 @@
 # For .gitlab-ci.yml. Installs from a team server and publishes to it, without a stored secret and
 # without dpip. Replace packages.example, also in PACKAGES_EXAMPLE_ID_TOKEN, by which name uv finds
-# the token. Then add the rules of docs/how-to/trusted-publishing.md.
+# the token. Then add the rules of docs/manual/signing-in.md#ci-without-stored-secrets.
 # Its commands are tested with an imitation of GitLab's ID tokens; untried on GitLab.
 variables:
   SERVER: https://packages.example:4748

@@ -1,6 +1,6 @@
 # A team's server: two dpip servers behind nginx, with PostgreSQL and your bucket.
 # Tested with Docker Compose on podman; untried with a Docker engine.
-# See docs/how-to/several-servers.md for the variables, which come from your shell or from .env.
+# See docs/manual/several-servers.md for the variables, which come from your shell or from .env.
 #
 #   docker compose run --rm dpip-1 node migrate     # once, to create the team
 #   docker compose up --detach

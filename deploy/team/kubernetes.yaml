@@ -1,6 +1,6 @@
 # A team's server: two pods without a lasting disk, on your PostgreSQL and your bucket.
 # Checked against the Kubernetes schemas; untried in a cluster.
-# It needs the secret "dpip-team" and a created team: see docs/how-to/several-servers.md.
+# It needs the secret "dpip-team" and a created team: see docs/manual/several-servers.md.
 apiVersion: v1
 kind: Service
 metadata:

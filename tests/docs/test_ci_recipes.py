@@ -42,7 +42,7 @@ def text_of(page: str) -> str:
 
 def block(page: str, section: str, number: int = 0) -> str:
     """Return the commands of a block in a section of a page."""
-    text = text_of(page).split(f"\n## {section}\n")[1]
+    text = re.split(rf"\n###? {section}\n", text_of(page))[1]
     return str(re.findall(r"(?s)```sh\n(.*?)```", text.partition("\n## ")[0])[number])
 
 
@@ -57,10 +57,10 @@ def workflows(*, for_team: bool) -> dict[str, str]:
     return {x.name: x.read_text("utf-8") for x in paths if ("-team" in x.name) == for_team}
 
 
-CI = "tutorials/ci.md"
-INVITED, INVITED_WITH_CACHE = (block("how-to/team.md", "CI runners", number) for number in (0, 1))
-SIGNED_IN = block("how-to/trusted-publishing.md", "Install")
-WITHOUT_DPIP = block("how-to/docker.md", "CI and images without dpip")
+CI = "manual/ci.md"
+INVITED, INVITED_WITH_CACHE = (block("manual/teams.md", "CI runners", number) for number in (0, 1))
+SIGNED_IN = block("manual/signing-in.md", "Install in a job")
+WITHOUT_DPIP = block(CI, "CI and images without dpip")
 [WITHOUT_CACHE] = re.findall(
     r"`(dpip install --no-cache-dir.*?)`", (ROOT / "docs" / CI).read_text()
 )
@@ -76,8 +76,8 @@ IN_TEAM = workflows(for_team=True) | {
     "team.md-cache-uv": INVITED_WITH_CACHE,
     "trusted-publishing.md": with_pip(SIGNED_IN),
     "trusted-publishing.md-uv": SIGNED_IN,
-    "docker.md": f"{VENV}{WITHOUT_DPIP}.venv/bin/pip install -r requirements.txt",
-    "docker.md-uv": f"{WITHOUT_DPIP}uv sync --locked",
+    "without-dpip": f"{VENV}{WITHOUT_DPIP}.venv/bin/pip install -r requirements.txt",
+    "without-dpip-uv": f"{WITHOUT_DPIP}uv sync --locked",
 }
 
 
@@ -166,7 +166,7 @@ def project(tmp_path: Path, public: PublicIndex, company: Company | None, recipe
         variables["CURL_CA_BUNDLE"] = variables["SSL_CERT_FILE"]
         if recipe.startswith("team.md"):
             variables["DPIP_TEAM"] = company.run("server", "invite", "ci")
-        if recipe.startswith("docker.md"):
+        if recipe.startswith("without-dpip"):
             add_token = ("private", "token", "add", "ci", "--read-only")
             variables["NODE_TOKEN"] = company.run("server", *add_token)
         names.append("acme-tool")

@@ -7,28 +7,23 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from tests.docs.tutorial import GUIDES, TUTORIALS, follow
+from tests.docs.tutorial import MANUAL, follow
 from tests.lib.programs import INSTALLED_DPIP, ROOT, require
 
 pytestmark = [pytest.mark.process, pytest.mark.timeout(400)]
 
-CLUSTER = GUIDES / "cluster.md"
-ORDER = (
-    TUTORIALS / "laptop.md",
-    GUIDES / "team.md",
-    GUIDES / "private-packages.md",
-    TUTORIALS / "ci.md",
-    GUIDES / "snapshots.md",
-    GUIDES / "published-index.md",
-)
+CLUSTER = MANUAL / "clusters.md"
+ORDER = [
+    MANUAL / f"{name}.md"
+    for name in ("first-steps", "teams", "private-packages", "ci", "snapshots", "ipfs")
+]
 
 
 @pytest.mark.timeout(1200)
 @pytest.mark.full
 def test_the_tutorials_run_one_after_another_on_the_same_homes(tmp_path: Path) -> None:
-    guides = [page for page in GUIDES.glob("*.md") if "## Tutorial" in page.read_text("utf-8")]
-    # Installing needs the real index: see tests/release/test_wheels.py.
-    assert {*TUTORIALS.glob("*.md"), *guides} == {TUTORIALS / "install.md", CLUSTER, *ORDER}
+    chapters = {page for page in MANUAL.glob("*.md") if "## Tutorial" in page.read_text("utf-8")}
+    assert chapters == {CLUSTER, *ORDER}
     done = follow(ORDER, tmp_path, INSTALLED_DPIP, require("uv"))
     assert done.returncode == 0, done.stdout
     assert "Left http://packages.example:4747" in done.stdout

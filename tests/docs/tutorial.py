@@ -1,6 +1,6 @@
 """Follow tutorials word by word, on machines that have nothing but dpip, uv and Python.
 
-A tutorial is the section "Tutorial" of a guide, or all of a page that has no such section.
+A tutorial is the section "Tutorial" of a chapter, or all of a page that has no such section.
 Every `sh` block is run unchanged, and must print what a `text` block after it shows, where "…"
 stands for anything. A first line such as `# On the server` chooses the machine, and a second line
 can say that one "is switched off". In commands, `k51…` and `alice.example:…` are as last printed.
@@ -26,8 +26,7 @@ from tests.lib import programs
 from tests.lib.lan import LanMachine, Network
 from tests.lib.wheels import wheel
 
-TUTORIALS = programs.ROOT / "docs" / "tutorials"
-GUIDES = programs.ROOT / "docs" / "how-to"
+MANUAL = programs.ROOT / "docs" / "manual"
 STEP = re.compile(r"```sh\n(.*?)```(?:\s*```text\n(.*?)```)?", re.DOTALL)
 SHORTENED, COMPLETE = (re.compile(rf"(k51|alice\.example:){end}") for end in ("…", r"\w+"))
 UNSHARE = ["unshare", "--map-root-user", "--net", "--pid", "--mount-proc", "--kill-child"]

@@ -75,7 +75,7 @@ def install(engine: Engine, server: str, names: str) -> None:
 
 
 def test_the_dockerfile_of_the_guide_keeps_its_cache(buildah: list[str], tmp_path: Path) -> None:
-    guide = (programs.ROOT / "docs/how-to/install.md").read_text("utf-8")
+    guide = (programs.ROOT / "docs/manual/installing.md").read_text("utf-8")
     (tmp_path / "Dockerfile").write_text(guide.partition("```dockerfile\n")[2].partition("```")[0])
     (tmp_path / "requirements.txt").write_text("six")
     with FixtureIndex() as index:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import importlib.util
 import re
 from pathlib import Path
@@ -22,7 +23,9 @@ def generator() -> Any:
     return module
 
 
-@pytest.mark.parametrize("page", ["errors", "settings", "commands", "python-api"])
+@pytest.mark.parametrize(
+    "page", ["errors", "settings", "commands", "options", "limits", "python-api"]
+)
 def test_reference_tables_are_complete(page: str) -> None:
     rows = generator().GENERATED[page]
     text = (REFERENCE / f"{page}.md").read_text("utf-8")
@@ -30,37 +33,46 @@ def test_reference_tables_are_complete(page: str) -> None:
     assert not missing, f"run `make docs`: docs/reference/{page}.md lacks {missing}"
 
 
+@functools.cache
+def anchors_of(page: Path) -> list[str]:
+    text = re.sub(r"(?ms)^```.*?^```", "", page.read_text("utf-8"))
+    headings = re.findall(r"(?m)^#+ (.+)$", text)
+    return [re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-") for heading in headings]
+
+
+def leads_somewhere(path: Path, anchor: str) -> bool:
+    return path.exists() and (not anchor or path.suffix != ".md" or anchor in anchors_of(path))
+
+
 def test_every_link_leads_somewhere() -> None:
-    pages = [*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md")]
+    pages = [*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md"), ROOT / "benchmarks/results.md"]
     broken = [
-        f"{page.relative_to(ROOT)}: {target}"
+        f"{page.relative_to(ROOT)}: {target}#{anchor}"
         for page in pages
-        for target in re.findall(r"\]\((?!https:)([^)#:]+)[^)]*\)", page.read_text("utf-8"))
-        if not (page.parent / target).exists()
+        for target, anchor in re.findall(r"\]\(([^)#:]*)(?:#([^)]*))?\)", page.read_text("utf-8"))
+        if not leads_somewhere(page.parent / target if target else page, anchor)
     ]
     assert not broken
 
 
-def test_every_guide_is_on_the_first_page_and_in_the_menu() -> None:
+def test_every_chapter_is_on_the_first_page_and_in_the_menu() -> None:
     page = (ROOT / "docs" / "index.md").read_text("utf-8")
-    guides = sorted(path.stem for path in (ROOT / "docs" / "how-to").glob("*.md"))
-    assert sorted(re.findall(r"(?m)^how-to/(.+)$", page)) == guides
-    assert [name for name in guides if f"](how-to/{name}.md)" not in page] == []
+    chapters = sorted(path.stem for path in (ROOT / "docs" / "manual").glob("*.md"))
+    assert sorted(re.findall(r"(?m)^manual/(.+)$", page)) == chapters
+    assert [name for name in chapters if f"](manual/{name}.md)" not in page] == []
 
 
-def test_every_pointer_to_the_design_names_a_heading() -> None:
-    headings = re.findall(r"(?m)^#+ (.+)$", (ROOT / "docs" / "design.md").read_text("utf-8"))
-    anchors = {re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-") for heading in headings}
-    assert len(anchors) == len(headings)
-    paths = [*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md")]
-    paths += [path for folder in ("src", "tests") for path in (ROOT / folder).rglob("*.py")]
-    pointers = [
-        (path.name, anchor)
-        for path in paths
-        for anchor in re.findall(r"design\.md#([\w-]+)", path.read_text("utf-8"))
-    ]
-    assert pointers
-    assert not [(name, anchor) for name, anchor in pointers if anchor not in anchors]
+def test_every_pointer_in_a_message_or_a_comment_leads_somewhere() -> None:
+    design = anchors_of(ROOT / "docs" / "design.md")
+    assert len(set(design)) == len(design)
+    paths = [ROOT / "Makefile", ROOT / "compose.yaml", ROOT / ".ci" / "run"]
+    for folder in ("src", "tests", "benchmarks", "demo", "deploy", "scripts", ".github"):
+        found = (ROOT / folder).rglob("*")
+        paths += [x for x in found if x.suffix in {".py", ".html", ".yml", ".yaml", ".conf"}]
+    pointer = re.compile(r"(?<![\w/])(docs/[\w/-]{2,}\.md)(?:#([\w-]+))?")
+    pointers = [(x.name, *each) for x in paths for each in pointer.findall(x.read_text("utf-8"))]
+    assert len(pointers) > 50
+    assert not [each for each in pointers if not leads_somewhere(ROOT / each[1], each[2])]
 
 
 @pytest.mark.parametrize("page", ["ARCHITECTURE.md", "docs/development/code.md"])
@@ -101,9 +113,7 @@ def test_every_cell_of_the_comparison_has_its_evidence() -> None:
         assert [backed.get(tool) for tool in tools] == cells, feature
 
 
-@pytest.mark.parametrize(
-    "filename", ["reference/security-tests.md", "original-documents.md", "reference/comparison.md"]
-)
+@pytest.mark.parametrize("filename", ["original-documents.md", "reference/comparison.md"])
 def test_every_promise_of_a_page_has_its_test(filename: str) -> None:
     page = (ROOT / "docs" / filename).read_text("utf-8")
     named = set(re.findall(r"`(test_\w+)`", page))

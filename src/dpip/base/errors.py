@@ -14,7 +14,7 @@ from dpip.base.secrets.url_secrets import hide_secrets, show_in_full
 Side = Literal["ours", "theirs"]
 
 FAULT_NOTICE = (
-    "This is a fault of dpip {version}. To report it, see docs/how-to/troubleshooting.md in its"
+    "This is a fault of dpip {version}. To report it, see docs/manual/troubleshooting.md in its"
     " source code."
 )
 """The line after a traceback."""

@@ -5,7 +5,7 @@ module checks their values, and turns them into `Inputs`.
 
 Each key of uv is obeyed, or has no effect on a resolution, or is named in `Inputs.ignored`
 because it would change the result. Any other gives a warning, so new keys do not pass in silence.
-docs/reference/project-files.md lists them.
+docs/manual/resolving.md#project-files lists them.
 """
 
 from __future__ import annotations

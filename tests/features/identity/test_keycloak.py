@@ -47,7 +47,7 @@ REALM = {
             "credentials": [{"type": "password", "value": "secret"}],
         }
     ],
-    # As in docs/how-to/sign-in.md.
+    # As in docs/manual/signing-in.md.
     "clients": [
         {
             "clientId": "dpip",

@@ -1,4 +1,4 @@
-"""The event API of a node: the bot of `docs/how-to/events.md`, and who learns private names."""
+"""The event API of a node: the bot of `docs/manual/events.md`, and who learns private names."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ if TYPE_CHECKING:
 
 pytestmark = pytest.mark.process
 
-GUIDE = (ROOT / "docs" / "how-to" / "events.md").read_text("utf-8")
+GUIDE = (ROOT / "docs" / "manual" / "events.md").read_text("utf-8")
 (PROGRAM,) = re.findall(r"```python\n(.*?)```", GUIDE, re.DOTALL)
 (CONFIG,) = re.findall(r"```yaml\n(.*?)```", GUIDE, re.DOTALL)
 

@@ -10,5 +10,5 @@ TEAM = f"https://{TEAM_HOST}/python"
 
 def code_in(guide: str, section: str, language: str) -> str:
     """Return the first block in a language below a heading of a guide."""
-    text = (ROOT / "docs" / "how-to" / guide).read_text("utf-8").partition(f"## {section}\n")[2]
+    text = (ROOT / "docs" / "manual" / guide).read_text("utf-8").partition(f"## {section}\n")[2]
     return text.split(f"```{language}\n")[1].partition("```")[0]

@@ -56,7 +56,7 @@ async def test_past_the_proxy_links_have_no_path(office: Office) -> None:
 @in_office(public_url=PUBLIC)
 async def test_the_page_has_the_lines_for_an_image_build(office: Office) -> None:
     page = (await get(office, f"{PUBLIC}/"))[2]
-    guide = (ROOT / "docs/how-to/docker.md").read_text("utf-8")
+    guide = (ROOT / "docs/manual/ci.md").read_text("utf-8")
     assert guide.partition("```dockerfile\n")[2].partition("\n\n")[0] in page
     assert f"_ARTIFACT_BASE_URL={PUBLIC}/upstream/" in (await get(office, f"{PUBLIC}/uv.sh"))[2]
     # Any other key would stop an older uv.

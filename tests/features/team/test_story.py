@@ -195,7 +195,7 @@ class Story:
     def build_image(self, *, extra: str = "") -> str:
         """Carry out the Dockerfile of the guide, where only the team server can be reached."""
         builder, fails = self.builder, bool(extra)
-        guide = ("docker.md", "Docker builds")
+        guide = ("ci.md", "Docker builds")
         self.server.run(code_in(*guide, "sh").splitlines()[0])
         builder.run(f"install -D {self.server.home}/netrc /run/secrets/netrc")
         (builder.project / "requirements.txt").write_text(f"lamp\ndesk\n{extra and 'demo==1.1'}")

@@ -55,7 +55,7 @@ class UnverifiedIndex(UpstreamUnavailable):
     slug = "unverified-index"
     # For 403 and 404, uv shows its own message in place of ours.
     http_status = 409
-    default_hint = "see docs/how-to/company-network.md"
+    default_hint = "see docs/manual/company-networks.md"
 
 
 class PageClient:

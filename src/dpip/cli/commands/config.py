@@ -45,7 +45,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     put = actions.add_parser("set", help="Set a setting")
     unset = actions.add_parser("unset", help="Reset a setting to its default")
     for action in (get, put, unset):
-        action.add_argument("name")
+        action.add_argument("name", help="A setting, as `dpip config list` shows them")
     put.add_argument("value", nargs="+", help="Such as on, 10GB or 7 days; lists have commas")
     add_json(listing, get)
 

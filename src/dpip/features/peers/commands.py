@@ -39,7 +39,9 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     actions = parser.add_subparsers(dest="action", metavar="COMMAND")
     actions.add_parser("list", help="List the known peers (default)")
     add = actions.add_parser("add", help="Connect to a peer")
-    add.add_argument("argument", metavar="URL|RID@URL")
+    add.add_argument(
+        "argument", metavar="URL|RID@URL", help="The peer's address; an RID fixes its key"
+    )
     remove = actions.add_parser(
         "remove", help="Disconnect from a peer and ignore it until it is added again"
     )

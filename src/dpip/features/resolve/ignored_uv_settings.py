@@ -1,8 +1,8 @@
 """Finds the settings that `uv pip compile` would obey, and `dpip resolve` does not.
 
 dpip obeys uv's settings only for a project among its inputs: users of pip-compile would not expect
-more. `ignored_settings.py` decides what follows for the others, and docs/reference/project-files.md
-has the rules for users.
+more. `ignored_settings.py` decides what follows for the others, and
+docs/manual/resolving.md#project-files has the rules for users.
 """
 
 from __future__ import annotations
@@ -90,8 +90,8 @@ def find(
         yield Ignored("index", ", ".join(places), _how_to_add(indexes, given))
     replacing = list(_replacing(merged, UvSettings(own, {}, is_for_pip=True), given))
     for setting in merged.in_force:
-        # The reader of projects passes over `offline`, because prefetch has to download.
-        is_left = setting.file not in own or setting.key == "offline"
+        # The reader of projects passes over these, because prefetch connects as the node does.
+        is_left = setting.file not in own or setting.key in {"offline", "http-proxy", "https-proxy"}
         if is_left and setting.key not in irrelevant:
             advice = next((text for each, text in replacing if each == setting), "")
             if advice := _advice(setting, given, args) or advice:

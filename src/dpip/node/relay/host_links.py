@@ -172,7 +172,7 @@ class HostLinks:
         elif of_team:
             hint = f"name the team's index in the project: {of_team}"
         else:
-            hint = "name the node as an index, see docs/how-to/private-packages.md"
+            hint = "name the node as an index, see docs/manual/private-packages.md"
         return NotOnThisIndex(message, hint=hint)
 
     def with_uploads(self, request: HostRequest, project: Project, links: Links) -> Links:

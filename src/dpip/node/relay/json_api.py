@@ -87,7 +87,7 @@ class RelayedJson:
             host = request.location.partition("/")[0]
             raise NoVulnerabilityData(
                 f"{name} has a route, so {host} is not asked about it",
-                hint="run the program without dpip, or see docs/how-to/bad-releases.md for an audit"
+                hint="run the program without dpip, or see docs/manual/rules.md for an audit"
                 " that reveals no names",
             )
         raise OtherSource("this project has another source")

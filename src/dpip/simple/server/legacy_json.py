@@ -59,7 +59,7 @@ class NoVulnerabilityData(DpipError):
     slug = "no-vulnerability-data"
     # Not 404, after which pip-audit skips a package and reports no vulnerabilities.
     http_status = 403
-    default_hint = "ask the index itself, or audit offline; see docs/how-to/bad-releases.md"
+    default_hint = "ask the index itself, or audit offline; see docs/manual/rules.md"
 
 
 class JsonResponses:

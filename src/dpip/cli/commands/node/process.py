@@ -57,7 +57,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     )
     restore = commands.add_parser("restore", help="Restore a backup into an empty data directory")
     for command in (backup, restore):
-        command.add_argument("file", type=Path, metavar="FILE")
+        command.add_argument("file", type=Path, metavar="FILE", help="The backup, a tar file")
     add_json(run, start, restart, stop, backup, restore)
 
 

@@ -28,22 +28,24 @@ if TYPE_CHECKING:
     from dpip.features.published.commands.ipfs.output import Actions
     from dpip.ipfs.ipns import Keystore
 
+_NAME_HELP = "The key's name on this node"
+
 
 def declare(actions: Actions) -> None:
     """Declare the commands."""
     keys = group(actions, "key", "Manage the keys that sign published indexes")
     parser = action(keys, "gen", gen, "Create an Ed25519 key")
-    parser.add_argument("name")
+    parser.add_argument("name", help=_NAME_HELP)
     parser = action(keys, "list", list_, "List the keys")
     parser.add_argument("-l", "--long", action="store_true", help="Also show their IPNS names")
     parser = action(keys, "import", import_, "Import a key from a file in either of Kubo's formats")
-    parser.add_argument("name")
-    parser.add_argument("file", type=Path)
+    parser.add_argument("name", help=_NAME_HELP)
+    parser.add_argument("file", type=Path, help="The file with the key")
     parser = action(keys, "export", export, "Export a key to a file that only you can read")
-    parser.add_argument("name")
-    parser.add_argument("-o", "--output", type=Path)
+    parser.add_argument("name", help=_NAME_HELP)
+    parser.add_argument("-o", "--output", type=Path, metavar="FILE", help="Where to write it")
     parser = action(keys, "rm", remove, "Delete a key permanently")
-    parser.add_argument("name")
+    parser.add_argument("name", help=_NAME_HELP)
     add_yes(parser, "before the index that the key signs ends")
 
 

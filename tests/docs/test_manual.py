@@ -1,4 +1,4 @@
-"""The how-to pages name settings and keys that are there."""
+"""The chapters name settings and keys that are there."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from tests.lib.programs import ROOT
 from dpip import settings
 from dpip.features.mirror.rules.config import KINDS
 
-PAGES = sorted((ROOT / "docs" / "how-to").glob("*.md"))
+PAGES = sorted((ROOT / "docs" / "manual").glob("*.md"))
 
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda path: path.stem)
@@ -22,6 +22,6 @@ def test_settings_are_known(page: Path) -> None:
 
 
 def test_every_key_of_a_mirror_has_a_row() -> None:
-    page = (ROOT / "docs" / "reference" / "mirror.md").read_text("utf-8")
+    page = (ROOT / "docs" / "manual" / "mirrors.md").read_text("utf-8")
     for key in KINDS:
         assert f"`{key}`" in page, key
