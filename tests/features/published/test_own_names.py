@@ -186,6 +186,34 @@ def test_a_backup_from_before_the_first_publication_goes_on_under_the_same_name(
     assert (later["name"], versions(kubo, later)) == (head["name"], ["1.0", "2.0"])
 
 
+def test_a_restored_mirror_waits_for_its_daemon(
+    upstream: FixtureIndex, home: Path, kubo: scratch.Kubo, tmp_path: Path
+) -> None:
+    first = sync(home)["published"]
+    run(home, "node", "backup", str(backup := tmp_path / "backup.tar"))
+    release_now(upstream, "2.0")
+    sync(home)
+    restore(home, backup)
+    with patch.dict(os.environ, DPIP_KUBO="http://127.0.0.1:9"), node(home):
+        refused = ask(home, "mirror", "sync", code=1)
+    assert refused["published"]["sequence"] == first["sequence"]
+    with node(home):
+        head = ask(home, "mirror", "sync", "--recheck", "1h")["published"]
+    assert versions(kubo, head) == ["1.0", "2.0"]
+
+
+def test_an_index_that_has_ended_without_its_daemon_stays_ended(
+    home: Path, kubo: scratch.Kubo
+) -> None:
+    name = sync(home)["published"]["name"]
+    run(home, "config", "unset", "kubo")
+    run(home, "index", "remove", name, "--yes")
+    run(home, "config", "set", "kubo", kubo.api)
+    with node(home) as publisher, KuboClient(kubo.api) as rpc:
+        publisher.run_tasks("IPFS daemon")
+        assert (ask(home, "index", "list"), mounted(rpc, name)) == ([], None)
+
+
 def test_a_block_leaves_the_index_when_the_node_starts(home: Path) -> None:
     head = sync(home)["published"]
     run(home, "block", "demo", "--why", "malware")

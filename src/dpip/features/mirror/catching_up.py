@@ -8,7 +8,6 @@ of the newer index, and publishes only if nothing shows that the owner has chang
 from __future__ import annotations
 
 import contextlib
-import sys
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
@@ -16,7 +15,12 @@ from dpip.base.errors import DpipError
 from dpip.features.published import kubo
 from dpip.features.published.newer_index import NewerIndex
 from dpip.features.published.own_index import mirror_key
-from dpip.features.published.own_names import IndexBehind, later_record, refuse_if_behind
+from dpip.features.published.own_names import (
+    IndexBehind,
+    describe_behind,
+    later_record,
+    newer_record,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -35,6 +39,8 @@ class CatchingUp:
     def __init__(self, settings: Settings, key: str | None) -> None:
         self._settings = settings
         self._newer: NewerIndex | None = None
+        self._why_not_compared = "it was found only during the sync"
+        self.is_behind = False
         self.added: list[Project] = []
         """The files that have come since, by project."""
         # The publication reports a key that cannot be used.
@@ -46,22 +52,26 @@ class CatchingUp:
         kubo.fetch_own_records(settings, name)
         # Even one with the same root: a release may have come, and have been blocked.
         if record := later_record(settings, name):
-            newer = NewerIndex(settings, name, record)
+            newer, self.is_behind = NewerIndex(settings, name, record), True
             try:
                 self.added, self._newer = newer.added(), newer
             except DpipError as error:
-                # A peer brings only the record.
-                sys.stderr.write(
-                    f"note: cannot compare this mirror with the newer index: {error.message}\n"
-                )
+                self._why_not_compared = f"it cannot be read: {error.message}"
 
     def check(self, key: str, scope: MirrorScope, root: CID, *, is_up_to_date: bool) -> None:
         """Raise IndexBehind if publishing `root` would undo what has happened since."""
-        if not is_up_to_date:
-            refuse_if_behind(self._settings, mirror_key(self._settings, key).name.encode("k"))
+        # A peer brings only the record, so without a daemon the sync is all that can be done.
+        has_all = is_up_to_date and (self._newer is not None or not self._settings.kubo)
+        force = f"to publish it as it is, run `dpip index publish --key {key} --force`"
+        name = mirror_key(self._settings, key).name.encode("k")
+        if not has_all and newer_record(self._settings, name):
+            why = self._why_not_compared if is_up_to_date else "the sync is incomplete"
+            raise IndexBehind(
+                f"nothing is published: {describe_behind(name)}, and {why}",
+                hint=f"sync again; {force}",
+            )
         if self._newer is None:
             return
-        force = f"to publish it as it is, run `dpip index publish --key {key} --force`"
         if withdrawn := self._newer.withdrawn(root):
             raise IndexBehind(
                 f"nothing is published: the newer index has left out {_listed(withdrawn)},"

@@ -63,6 +63,8 @@ CLOSURE_RULES = "rules of the closure"
 """Key of the fingerprint of the rules for which they were resolved."""
 LAST_SYNC = "last sync"
 """Key in the catalog of the fingerprint of the rules at the last sync, with its problems."""
+PUBLISHING_WAIT = 3600.0
+"""Seconds for which a sync waits for another publication of its index."""
 
 
 class NoMirror(DpipError):
@@ -248,15 +250,22 @@ def sync(
     """
     configured = read(settings.home)
     input_copies.save(Home(settings.home), configured.inputs.texts)
-    catching_up = CatchingUp(settings, configured.selection.publish)
+    catching_up, is_resolved = CatchingUp(settings, configured.selection.publish), True
+    if catching_up.is_behind:
+        limits = replace(limits, recheck=0)
     with Databases(settings.home) as databases:
         scope = scope_of(configured, databases.catalog)
         regained = leaving.keep_all(databases.catalog, scope, catching_up.added, time.time())
-        problems, notes = _store_closure(settings, node, configured, databases.catalog, regained)
+        try:
+            problems, notes = _store_closure(
+                settings, node, configured, databases.catalog, regained
+            )
+        except DpipError as error:
+            problems, notes, is_resolved = [f"dependencies: {error.message}"], [], False
         done = _sync_in_node(node, limits, progress)
         sys.stderr.writelines(f"note: {note}\n" for note in notes)
         # With `recheck`, a restored mirror may not have asked about any project.
-        has_asked_all = not (done.problems or limits.recheck)
+        has_asked_all = is_resolved and not (done.problems or limits.recheck)
         problems += _without_usable_release(node, configured.selection, databases.catalog)
         done.problems += problems
         last_sync = [scope_of(configured, databases.catalog).fingerprint, done.problems]
@@ -268,7 +277,9 @@ def sync(
             # A project without a solution holds up no other.
             is_up_to_date = has_asked_all and replace(covered, problems=[]).complete
             check = partial(catching_up.check, key, scope, is_up_to_date=is_up_to_date)
-            publish_mirror(settings, key, check)
+            # The node may be taking a blocked release out of the index.
+            patient = settings.timeouts._replace(publishing_lock=PUBLISHING_WAIT)
+            publish_mirror(settings._replace(timeouts=patient), key, check)
         except IndexBehind as error:
             done.problems.append(f"{error.message}; {error.hint}")
         except KuboUnavailable as error:
@@ -338,19 +349,17 @@ def _store_closure(
 ) -> tuple[list[str], list[str]]:
     """Resolve and store the dependencies of a mirror's projects; return error messages and notes.
 
-    If resolving fails, even for one project, the last resolved dependencies stay.
+    If resolving fails, even for one project, the last resolved dependencies stay. Raises DpipError
+    if it fails for all.
     """
     if not configured.selection.with_dependencies:
         return [], []
-    try:
-        closure, problems, elsewhere = find_closure(
-            settings,
-            configured.selection,
-            configured.inputs.installs,
-            withheld=partial(_withheld, node),
-        )
-    except DpipError as error:
-        return [f"dependencies: {error.message}"], []
+    closure, problems, elsewhere = find_closure(
+        settings,
+        configured.selection,
+        configured.inputs.installs,
+        withheld=partial(_withheld, node),
+    )
     before, rules = scope_of(configured, catalog).closure, _fingerprint(configured, {})
     before = {**before, **{name: x.union(before.get(name, ())) for name, x in regained.items()}}
     keep = math.inf if problems else configured.selection.keep

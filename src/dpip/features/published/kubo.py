@@ -47,9 +47,11 @@ from dpip.ipfs.remote import server_url
 from dpip.store.archives.content_store import StoreDamaged, ipfs_errors, opened
 from dpip.store.archives.pin_names import PUBLISHED, UNLISTED, WHOLE, is_foreign_pin
 from dpip.store.databases import Databases
+from dpip.store.state.restores import unchecked_indexes
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
+    from collections.abc import Iterable
+    from pathlib import Path
 
     from dpip.features.guard.policy.policy import Guard
     from dpip.ipfs import CID, Blockstore
@@ -126,21 +128,23 @@ def fetch_own_records(settings: Settings, *names: str) -> None:
             _store_newer_records(settings, _engine(settings, kubo, MemoryBlockstore()), *names)
 
 
-@contextlib.contextmanager
-def ending(settings: Settings, name: str) -> Iterator[None]:
-    """Tell the daemon that the home forgets an index on purpose. Raises KuboUnavailable."""
-    if not settings.kubo:
-        yield
-        return
-    with contextlib.closing(client(settings)) as kubo, FileLock(Home(settings.home).kubo_lock):
-        try:
-            _engine(settings, kubo, MemoryBlockstore()).forget_record(name)
-        except IpfsError as error:
-            raise KuboUnavailable(
-                f"cannot release the index {name}: {error}",
-                hint="start the IPFS daemon, or unset the setting kubo, and repeat this command",
-            ) from None
-        yield
+def require_own_records(settings: Settings) -> None:
+    """Raise KuboUnavailable if a restored home has not learnt from its daemon what is published."""
+    if settings.kubo and unchecked_indexes(Home(settings.home)).exists():
+        raise KuboUnavailable(
+            "nothing is published: this node was restored, and its IPFS daemon, which may have a"
+            " newer index, does not answer",
+            hint="start the daemon; to replace its index in any case, use `index publish --force`",
+        )
+
+
+def note_end(home: Home, name: str) -> None:
+    """Record that a home has forgotten an index on purpose, so that the daemon may release it."""
+    _end_mark(home, name).touch()
+
+
+def _end_mark(home: Home, name: str) -> Path:
+    return home.published_index(name).with_suffix(".ended")
 
 
 def release_all(settings: Settings) -> None:
@@ -160,11 +164,13 @@ def _store_newer_records(settings: Settings, engine: KuboEngine, *names: str) ->
             records(settings).get(parse_name(name))
         except NotFound:
             # The home was restored from a backup that is older than its first publication.
-            create_state(home.published_index(name))
+            if not _end_mark(home, name).exists():
+                create_state(home.published_index(name))
     for name in {*home.published_names(), *names}:
         for raw in engine.records_of(name):
             with contextlib.suppress(InvalidRecord):
                 records(settings).put(parse_name(name), raw, None)
+    unchecked_indexes(home).unlink(missing_ok=True)
 
 
 def _engine(settings: Settings, kubo: Kubo, store: Blockstore) -> KuboEngine:

@@ -92,7 +92,8 @@ def publish(
     *,
     only_changed: bool = False,
     for_strangers: bool = False,
-    replaces_newer: Callable[[CID], object] | None = None,
+    force: bool = False,
+    check_takeover: Callable[[CID], object] | None = None,
     lifetime: int | None = None,
     progress: ShowProgress = lambda *_: None,
     clock: Callable[[], int] = time.time_ns,
@@ -101,21 +102,24 @@ def publish(
 
     `lifetime` is that of this and later heads, in nanoseconds. Raises KuboUnavailable, and
     AlreadyRunning if another publication of this index is running. `for_strangers` raises NotPublic
-    if nothing says whether upstream is public. Raises IndexBehind rather than move followers back
-    (`own_names.py`), unless `replaces_newer` is given, and does not raise that for the new root.
+    if nothing says whether upstream is public. Without `force`, raises IndexBehind rather than move
+    followers back (`own_names.py`). `check_takeover` decides that instead, from the new root.
     """
     name, records, now = key.name.encode("k"), ipfs_content.records(settings), clock()
 
     kubo.fetch_own_records(settings, name)
+    if not force:
+        kubo.require_own_records(settings)
 
     def check(root: CID) -> None:
         # At the last moment: a peer may bring that record while the projects are written.
         later = later_record(settings, name)
-        if later is not None and later.value != f"/ipfs/{root}":
-            if replaces_newer is None:
-                refuse_if_behind(settings, name)
-            else:
-                replaces_newer(root)
+        if force or later is None or later.value == f"/ipfs/{root}":
+            return
+        if check_takeover is None:
+            refuse_if_behind(settings, name)
+        else:
+            check_takeover(root)
 
     def pin(root: CID) -> None:
         archives.pins.add(root, PUBLISHED + name + UNFINISHED)
@@ -160,7 +164,8 @@ def publish(
 def end(settings: Settings, name: str) -> None:
     """Stop publishing under an IPNS name, and release its pins. Raises as `publish` does."""
     state = Home(settings.home).published_index(name)
-    with _locked(settings, name), kubo.ending(settings, name), opened(settings.home) as archives:
+    with _locked(settings, name), opened(settings.home) as archives:
+        kubo.note_end(Home(settings.home), name)
         # The record first: a node renews each one for which it has the key.
         ipfs_content.records(settings).remove(ipns.parse_name(name))
         for suffix in ("", UNFINISHED, UNLISTED):
@@ -305,11 +310,11 @@ def mirror_key(settings: Settings, key_name: str) -> PrivateKey:
 
 
 def publish_mirror(
-    settings: Settings, key_name: str, replaces_newer: Callable[[CID], object] | None = None
+    settings: Settings, key_name: str, check_takeover: Callable[[CID], object] | None = None
 ) -> None:
     """Publish what a sync has changed. Raises as `publish` does."""
     key = mirror_key(settings, key_name)
-    sys.stderr.write(publish(settings, key, only_changed=True, replaces_newer=replaces_newer).note)
+    sys.stderr.write(publish(settings, key, only_changed=True, check_takeover=check_takeover).note)
 
 
 def head_status(settings: Settings, key_name: str) -> dict[str, Any] | None:

@@ -307,9 +307,10 @@ def stored_head(state: Path) -> tuple[CID | None, int]:
 
 
 def stored_cursor(state: Path) -> str:
-    """Return `Publisher.cursor`, without waiting for the lock."""
+    """Return `Publisher.cursor`, without waiting for the lock; "" until its changes are signed."""
+    query = "SELECT iif(EXISTS (SELECT 1 FROM pending), '', cursor) FROM head"
     with contextlib.closing(open_database(state, FORMAT)[0]) as database:
-        return str(database.execute("SELECT cursor FROM head").fetchone()[0])
+        return str(database.execute(query).fetchone()[0])
 
 
 def create_state(state: Path) -> None:

@@ -106,10 +106,6 @@ class KuboEngine:
         held = self._kubo.files_ls(self._held) if self.is_known() else []
         return [name for name, _, what in (x.partition("@") for x in held) if what == _RECORD]
 
-    def forget_record(self, name: str) -> None:
-        """Take a name out of `own_names`. Raises IpfsError."""
-        self._kubo.files_rm(f"{self._held}/{name}@{_RECORD}")
-
     def records_of(self, name: str) -> list[bytes]:
         """Return the unverified records that the daemon has of an own name. Raises IpfsError."""
         found = []
@@ -173,7 +169,7 @@ class KuboEngine:
             name, _, root = entry.partition("@")
             if root == _RECORD:
                 if name not in wanted.indexes and name not in wanted.ahead:
-                    yield partial(self.forget_record, name)
+                    yield partial(self._kubo.files_rm, f"{self._held}/{entry}")
             elif name in unsent or name in wanted.ahead:
                 needed.add(CID.parse(root).to_v1())
             elif root not in map(str, wanted.indexes.get(name, ())):

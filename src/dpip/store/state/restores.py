@@ -10,7 +10,9 @@ from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from datetime import datetime
+    from pathlib import Path
 
+    from dpip.home import Home
     from dpip.store.state.state import State
 
 MEMBERS_MARK = "members"
@@ -39,6 +41,11 @@ def note_restore(
         backup_created.timestamp() if is_server and backup_created else None,
     )
     return is_server
+
+
+def unchecked_indexes(home: Home) -> Path:
+    """Return the file that a restored home has until its IPFS daemon has shown its records."""
+    return home.published_indexes / "restored"
 
 
 def is_waiting(state: State) -> bool:

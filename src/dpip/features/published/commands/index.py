@@ -109,7 +109,7 @@ def _publish(config: settings.Settings, args: argparse.Namespace) -> tuple[Any, 
             config,
             key,
             for_strangers=args.serve is not None,
-            replaces_newer=(lambda _: None) if args.force else None,
+            force=args.force,
             lifetime=_lifetime(args.lifetime),
             progress=progress.show,
         )
