@@ -87,6 +87,7 @@ def test_a_later_job_without_the_secret_gets_no_private_package(
         machine.dpip("join", "--store-token", "--no-service", **secret)
         machine.call(*pip, "acme-tool")
         assert "config.toml" in files_with(team_token, machine.home)
+        assert "uv.toml" in files_with("proxy-index", machine.home)
 
     machine.dpip("join", **secret)
     assert "acme-tool" in machine.dpip("download", "acme-tool", **secret).stdout

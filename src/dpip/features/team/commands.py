@@ -201,7 +201,7 @@ def _join(args: argparse.Namespace) -> Result:
     if plan.setup is not _Setup.NONE:
         is_new = plan.setup is _Setup.NEW
         record.is_for_team = record.is_for_team or is_new
-        uv_method = _uv_method(args.uv, plan)
+        uv_method = _uv_method(args, plan)
         as_service = is_new and plan.stores_token and not args.no_service
         if loaded.team and not plan.stores_token:
             _restore_user_files(record)
@@ -326,12 +326,12 @@ def _switch_index_back(home: Path, record: SetupRecord) -> None:
             record.index_of_team = []
 
 
-def _uv_method(chosen: str | None, plan: _JoinPlan) -> UvConfigMethod | None:
+def _uv_method(args: argparse.Namespace, plan: _JoinPlan) -> UvConfigMethod | None:
     """Return how `dpip join` sets up uv; None for the default of `dpip setup`."""
-    if chosen:
-        return UvConfigMethod(chosen)
+    if args.uv:
+        return UvConfigMethod(args.uv)
     # The later steps of a job read no startup file, so plain uv would bypass the rules there.
-    is_job = not plan.stores_token or (plan.signed_in and plan.signed_in.is_job)
+    is_job = args.store_token or not plan.stores_token or (plan.signed_in and plan.signed_in.is_job)
     return UvConfigMethod.FILE if is_job else None
 
 
