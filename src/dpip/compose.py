@@ -187,7 +187,7 @@ def _server_extensions(core: NodeCore, features: Features) -> ServerExtensions:
     identity = features.identity
     web = features.web
     sync = NodeSync(core, published.followed, guard.guard)
-    watch = WatchService(core, guard.guard)
+    watch = WatchService(core, guard.guards)
 
     def owner_choices() -> OwnerChoices:
         return OwnerChoices(

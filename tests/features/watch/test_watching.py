@@ -2,10 +2,14 @@
 
 import json
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 import pytest
-from tests.lib.nodes import dpip, node
+from tests.features.private.old_index import import_archives
+from tests.lib.fixture_index import FixtureIndex
+from tests.lib.nodes import dpip, node, node_process
+from tests.lib.clock import WallClock
 from tests.lib.wheels import wheel
 
 from dpip.base.pip.indexes import public_index_url
@@ -42,15 +46,36 @@ def lock(folder: Path, name: str, *archives, index: str = "") -> str:
     return str(folder / name)
 
 
-def report(home: Path, file: str) -> tuple[int, list[tuple[str, str]]]:
-    done = dpip("peers", "events", "-r", file, "--json", DPIP_HOME=str(home))
+def report(home: Path, file: str, **environ: str) -> tuple[int, list[tuple[str, str]]]:
+    done = dpip("peers", "events", "-r", file, "--json", DPIP_HOME=str(home), **environ)
     assert done.returncode in {0, 1, 9}, done.stderr
     lines = map(json.loads, done.stdout.splitlines())
     return done.returncode, [(x["kind"], f"{x['name']} {x['version']}") for x in lines]
 
 
-@pytest.mark.parametrize("name", LOCKS)
-def test_each_kind_of_change(index, tmp_path, name):
+def follow(monkeypatch, home: Path, file: str, *steps):
+    """Run `--follow`, which looks at the pages after each step, and ends after the last."""
+    remaining = iter(steps)
+
+    def pause():
+        if (step := next(remaining, None)) is None:
+            raise KeyboardInterrupt
+        step()
+
+    monkeypatch.setattr(commands, "_pause", pause)
+    monkeypatch.setattr(commands, "INTERVAL", 0.0)
+    return dpip("peers", "events", "-r", file, "--follow", DPIP_HOME=str(home))
+
+
+@pytest.fixture
+def company():
+    """A project's own index, which the node does not know."""
+    with FixtureIndex() as started:
+        yield started
+
+
+def with_each_change(index):
+    """Fill an index, and return the locked files. One of them is still to be blocked."""
     names = "blocked", "deleted", "gone", "newer", "quarantined", "same", "yanked"
     locked = {each: wheel(each, "1.0") for each in names}
     for each in ("blocked", "newer", "quarantined", "same"):
@@ -61,59 +86,164 @@ def test_each_kind_of_change(index, tmp_path, name):
     index.add("newer", wheel("newer", "3.0", requires_python=">=3.12"))
     index.add("same", wheel("same", "2.0", yanked=""))
     index.status["quarantined"] = "quarantined", "malware"
-    file, home = lock(tmp_path / "room", name, *locked.values()), tmp_path / "home"
+    return locked.values()
+
+
+EACH_CHANGE = [
+    ("blocked", "blocked 1.0"),
+    ("deleted", "deleted 1.0"),
+    ("deleted", "gone 1.0"),
+    ("released", "newer 1.1"),
+    ("quarantined", "quarantined 1.0"),
+    ("yanked", "yanked 1.0"),
+]
+
+
+@pytest.mark.parametrize("name", LOCKS)
+def test_each_kind_of_change(index, tmp_path, name):
+    file, home = lock(tmp_path / "room", name, *with_each_change(index)), tmp_path / "home"
     with node(home, "--index-url", index.url):
         dpip("block", "blocked==1.0", "--why", "steals", DPIP_HOME=str(home)).check_returncode()
-        assert report(home, file) == (
-            1,
-            [
-                ("blocked", "blocked 1.0"),
-                ("deleted", "deleted 1.0"),
-                ("deleted", "gone 1.0"),
-                ("released", "newer 1.1"),
-                ("quarantined", "quarantined 1.0"),
-                ("yanked", "yanked 1.0"),
-            ],
-        )
+        assert report(home, file) == (1, EACH_CHANGE)
         text = dpip("peers", "events", "-r", file, DPIP_HOME=str(home)).stdout
     assert "newer 1.1 is released (locked: 1.0)\n" in text
     assert "yanked 1.0 is yanked: broken\n" in text
 
 
 @pytest.mark.parametrize("name", LOCKS)
-def test_a_name_of_another_index_is_not_sent_upstream(index, tmp_path, name):
-    file = lock(tmp_path / "room", name, LAMP, index="https://acme.example/simple/")
-    with node(tmp_path / "home", "--index-url", index.url):
-        assert report(tmp_path / "home", file) == (9, [("unchecked", "lamp 1.0")])
+def test_each_kind_of_change_in_a_team(team, tmp_path, name):
+    file = lock(tmp_path / "room", name, *with_each_change(team.index))
+    team.run("server", "block", "blocked==1.0", "--why", "steals")
+    assert report(team.nodes["alice"].home, file) == (1, EACH_CHANGE)
+
+
+@pytest.mark.parametrize("name", LOCKS)
+def test_each_kind_of_change_of_a_private_package(team, tmp_path, name):
+    names = "acme-blocked", "acme-deleted", "acme-newer", "acme-yanked"
+    locked = [wheel(each, "1.0") for each in names]
+    import_archives(team.nodes["server"].home, *locked, wheel("acme-newer", "1.1"))
+    private = f"{team.nodes['server'].url}/private/"
+    file = lock(tmp_path / "room", name, *locked, index=private)
+    team.run("server", "block", "acme-blocked==1.0", "--why", "leaks")
+    team.run("server", "private", "delete", "acme-deleted==1.0")
+    team.run("server", "private", "yank", "acme-yanked==1.0")
+    assert report(team.nodes["alice"].home, file) == (
+        1,
+        [
+            ("blocked", "acme-blocked 1.0"),
+            ("deleted", "acme-deleted 1.0"),
+            ("released", "acme-newer 1.1"),
+            ("yanked", "acme-yanked 1.0"),
+        ],
+    )
+    assert not team.index.count("/simple/acme")
+
+
+@pytest.mark.parametrize("name", LOCKS)
+def test_each_kind_of_change_on_the_index_of_the_project(index, company, tmp_path, name):
+    file = lock(tmp_path / "room", name, *with_each_change(company), index=company.url)
+    Path(file).write_text(Path(file).read_text().replace("--extra-index-url", "--index-url"))
+    index.add("same", wheel("same", "99.0"))
+    with node(home := tmp_path / "home", "--index-url", index.url):
+        dpip("block", "blocked==1.0", "--why", "steals", DPIP_HOME=str(home)).check_returncode()
+        assert report(home, file) == (1, EACH_CHANGE)
+    assert not index.requests
+
+
+@pytest.mark.parametrize("named_by", ["file", "pip", "uv"])
+def test_upstream_hears_only_of_what_an_extra_index_lacks(index, company, tmp_path, named_by):
+    company.add("lamp", LAMP, wheel("lamp", "1.1"))
+    index.add("lamp", wheel("lamp", "99.0"))
+    index.add("desk", desk := wheel("desk", "1.0"), wheel("desk", "2.0"))
+    in_file = company.url if named_by == "file" else ""
+    file = lock(tmp_path / "room", "requirements.txt", LAMP, desk, index=in_file)
+    environ = {"PIP_EXTRA_INDEX_URL": company.url} if named_by == "pip" else {}
+    if named_by == "uv":
+        (tmp_path / "room" / "uv.toml").write_text(f"[[index]]\nurl = '{company.url}'\n")
+    newer = "released", "desk 2.0"
+    with node(home := tmp_path / "home", "--index-url", index.url, DPIP_PAGE_MAX_AGE="0"):
+        assert report(home, file, **environ) == (0, [newer, ("released", "lamp 1.1")])
+        del company.projects["lamp"]
+        assert report(home, file, **environ) == (1, [newer, ("deleted", "lamp 1.0")])
+        company.switches.status = 503
+        code, lines = report(home, file, **environ)
+        assert (code, {kind for kind, _ in lines}) == (9, {"unchecked"})
     assert not index.count("/simple/lamp")
 
 
-@pytest.mark.parametrize(
-    "files",
-    [
-        {
-            "pylock.toml": "lock-version = '1.0'\n[[packages]]\nname = 'lamp'\nversion = '1.0'\n"
-            f"wheels = [{{ url = 'https://acme.example/{LAMP.filename}',"
-            f" hashes = {{ sha256 = '{LAMP.sha256}' }} }}]\n"
-        },
-        {
-            "requirements.txt": "lamp==1.0,<2\n",
-            "uv.toml": "[[index]]\nurl = 'https://acme.example/simple/'\n",
-        },
-    ],
-    ids=["files", "settings"],
-)
-def test_nor_is_one_whose_index_the_lock_does_not_name(index, tmp_path, files):
-    (tmp_path / "room").mkdir()
-    for name, text in files.items():
-        (tmp_path / "room" / name).write_text(text)
+def test_an_index_gets_the_credentials_that_its_tool_would_send(index, company, tmp_path):
+    company.add("lamp", LAMP, wheel("lamp", "2.0"))
+    url, company.switches.credentials = company.url, ("ada", "s3cret-w0rd")
+    file = lock(tmp_path / "room", "uv.lock", LAMP, index=url)
+    with (tmp_path / "room" / "pyproject.toml").open("a") as project:
+        project.write(f"[[tool.uv.index]]\nname = 'acme'\nurl = '{url}'\n")
+    login = {"UV_INDEX_ACME_USERNAME": "ada", "UV_INDEX_ACME_PASSWORD": "s3cret-w0rd"}
+    newer = 0, [("released", "lamp 2.0")]
+    with node(home := tmp_path / "home", "--index-url", index.url, DPIP_PAGE_MAX_AGE="0"):
+        refused = dpip("peers", "events", "-r", file, DPIP_HOME=str(home))
+        assert (refused.returncode, "status 401; add credentials" in refused.stdout) == (9, True)
+        assert report(home, file, **login) == newer
+        with_variable = url.replace("://", "://ada:${ACME_TOKEN}@")
+        file = lock(tmp_path / "hall", "requirements.txt", LAMP, index=with_variable)
+        assert report(home, file, ACME_TOKEN="s3cret-w0rd") == newer
+    assert not index.requests
+
+
+def test_a_name_without_a_known_index_is_not_sent_upstream(index, company, tmp_path):
+    (file := tmp_path / "pylock.toml").write_text(
+        "lock-version = '1.0'\n[[packages]]\nname = 'lamp'\nversion = '1.0'\n"
+        f"wheels = [{{ url = '{company.origin}/{LAMP.filename}',"
+        f" hashes = {{ sha256 = '{LAMP.sha256}' }} }}]\n"
+    )
     index.add("lamp", LAMP)
-    file, home = str(tmp_path / "room" / next(iter(files))), tmp_path / "home"
-    with node(home, "--index-url", index.url):
-        assert report(home, file) == (9, [("unchecked", "lamp 1.0")])
-        assert not index.count("/simple/lamp")
+    with node(home := tmp_path / "home", "--index-url", index.url):
+        assert report(home, str(file)) == (9, [("unchecked", "lamp 1.0")])
+        assert not (index.requests or company.requests)
         dpip("rules", "route", "set", "lamp", "upstream", DPIP_HOME=str(home)).check_returncode()
+        assert report(home, str(file)) == (0, [])
+
+
+def test_paths_and_urls_are_not_looked_up(running_node, index, company, tmp_path):
+    (tmp_path / "wheels").mkdir()
+    (tmp_path / "wheels" / LAMP.filename).write_bytes(LAMP.content)
+    index.add("desk", wheel("desk", "1.0"), wheel("desk", "2.0"))
+    (file := tmp_path / "requirements.txt").write_text(
+        f"--find-links {tmp_path / 'wheels'}\nlamp==1.0\ndesk==1.0\n"
+        f"rug @ {company.origin}/rug-1.0-py3-none-any.whl\n"
+    )
+    assert report(running_node.home, str(file)) == (0, [("released", "desk 2.0")])
+    assert [seen.path for seen in index.requests + company.requests] == ["/simple/desk/"]
+
+
+def test_the_block_of_one_file_names_that_file(running_node, index, tmp_path):
+    index.add("lamp", LAMP)
+    file = lock(tmp_path / "room", "uv.lock", LAMP)
+    dpip("block", LAMP.sha256, "--why", "steals").check_returncode()
+    assert f"blocked: its file {LAMP.filename}, by " in dpip("peers", "events", "-r", file).stdout
+
+
+@pytest.mark.parametrize("is_upstream", [True, False], ids=["upstream", "own-index"])
+def test_300_packages_cost_one_conditional_request_each_in_an_interval(
+    index, company, tmp_path, monkeypatch, is_upstream
+):
+    source, home = index if is_upstream else company, tmp_path / "home"
+    locked = [wheel(f"lamp{number}", "1.0") for number in range(300)]
+    for number, archive in enumerate(locked):
+        source.add(f"lamp{number}", archive)
+    source.switches.max_age = 600  # as PyPI says, which is longer than `page_max_age`
+    file = lock(tmp_path / "room", "uv.lock", *locked, index="" if is_upstream else company.url)
+    counts, clock = [], WallClock(tmp_path / "clock")
+
+    def wait(seconds):
+        counts.append(len(source.requests))
+        clock.advance(seconds / 3600)
+
+    with node_process(home, "--index-url", index.url, PYTHONPATH=str(clock.folder)):
+        done = follow(monkeypatch, home, file, *(partial(wait, x) for x in (400, 400, 0)))
+        # A second watcher shares the pages.
         assert report(home, file) == (0, [])
+    assert (done.stdout, counts, len(source.requests)) == ("", [300, 300, 600], 600)
+    assert all("if-none-match" in seen.headers for seen in source.requests[300:])
 
 
 def test_neither_an_outage_nor_the_filter_of_a_mirror_is_a_deletion(index, tmp_path):
@@ -147,27 +277,40 @@ def test_following_reports_each_change_once(index, tmp_path, monkeypatch):
     index.add("lamp", LAMP, wheel("lamp", "2.0"))
     index.add("desk", desk := wheel("desk", "1.0", yanked="wobbles"))
     file, home = lock(tmp_path / "room", "requirements.txt", LAMP), tmp_path / "home"
-    steps = iter(
-        [
+    with node(home, "--index-url", index.url):
+        done = follow(
+            monkeypatch,
+            home,
+            file,
             lambda: None,
             lambda: Path(file).write_text("<<<<<<< ours\n"),
             lambda: lock(tmp_path / "room", "requirements.txt", LAMP, desk),
             lambda: dpip("block", "lamp==1.0", "--why", "steals", DPIP_HOME=str(home)),
             lambda: None,
-        ]
-    )
-
-    def pause():
-        if (step := next(steps, None)) is None:
-            raise KeyboardInterrupt
-        step()
-
-    monkeypatch.setattr(commands, "_pause", pause)
-    with node(home, "--index-url", index.url):
-        done = dpip("peers", "events", "-r", file, "--follow", DPIP_HOME=str(home))
+        )
     assert [line.partition(":")[0] for line in done.stdout.splitlines()] == [
         "lamp 2.0 is released (locked",
         "desk 1.0 is yanked",
         "lamp 1.0 is blocked",
     ]
     assert "its earlier contents are watched" in done.stderr
+
+
+def test_following_reports_an_outage_once_and_then_what_came_meanwhile(
+    index, company, tmp_path, monkeypatch
+):
+    company.add("lamp", LAMP, wheel("lamp", "2.0"))
+    file, home = lock(tmp_path / "room", "uv.lock", LAMP, index=company.url), tmp_path / "home"
+
+    def recover():
+        company.switches.status = None
+        company.projects["lamp"][0] = replace(LAMP, yanked="flickers")
+
+    with node(home, "--index-url", index.url, DPIP_PAGE_MAX_AGE="0"):
+        down = partial(setattr, company.switches, "status", 503)
+        done = follow(monkeypatch, home, file, down, down, recover, recover)
+    assert done.stdout.splitlines() == [
+        "lamp 2.0 is released (locked: 1.0)",
+        "lamp 1.0 could not be checked: its index does not answer",
+        "lamp 1.0 is yanked: flickers",
+    ]

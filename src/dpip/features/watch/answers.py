@@ -7,6 +7,12 @@ from typing import Literal, NamedTuple, TypedDict
 from dpip.ipc.admin import AdminCommand, AdminQuery
 
 Kind = Literal["released", "yanked", "deleted", "quarantined", "blocked", "unchecked"]
+NO_ANSWER = "its index does not answer"
+
+
+def page_url(index: str, name: str) -> str:
+    """Return the URL of a project's page on the index with a key in the catalog."""
+    return f"{index.partition('#')[0]}{name}/"
 
 
 class LockedRelease(NamedTuple):
@@ -19,7 +25,13 @@ class LockedRelease(NamedTuple):
     python: str = ""
     """The oldest version that the project supports; empty if it does not say."""
     indexes: tuple[str, ...] = ()
-    """Other places than PyPI and the node from which it may come."""
+    """Other indexes than the node's from which it may come, by their keys in the catalog."""
+    is_on_default_index: bool = True
+    """Whether the node's own index comes after those."""
+    searches_all: bool = False
+    """Whether the next index counts if one has the project, but not this release."""
+    unknown_place: str = ""
+    """A further place from which it may come, and which is no index that can be asked."""
 
 
 class LockFinding(TypedDict):
@@ -32,5 +44,13 @@ class LockFinding(TypedDict):
     reason: str
 
 
-CHECK_LOCKED: AdminCommand[list[LockFinding]] = AdminCommand("check_locked")
+class LockCheck(TypedDict):
+    """The findings about some releases. They are complete only if no page is due."""
+
+    findings: list[LockFinding]
+    due: list[list[str]]
+    """The pages of other indexes that the command has to request, each as index and name."""
+
+
+CHECK_LOCKED: AdminCommand[LockCheck] = AdminCommand("check_locked")
 RULES_VERSION: AdminQuery[str] = AdminQuery("rules_version")

@@ -20,9 +20,12 @@ from dpip.features.peers.commands import print_events
 from dpip.features.team.status import ensure_current
 from dpip.features.watch.answers import CHECK_LOCKED, RULES_VERSION
 from dpip.features.watch.findings import describe, finding
-from dpip.features.watch.locks import read_releases
+from dpip.features.watch.locks import read_locked
+from dpip.features.watch.other_indexes import request_pages
+from dpip.client.proxy.own_commands import HomeNode
 from dpip.ipc.admin import Admin
 from dpip.projects.files import ProjectFiles
+from dpip.store.catalog.file_records import UNVERIFIED
 
 if TYPE_CHECKING:
     import argparse
@@ -38,7 +41,9 @@ BATCH = 32
 POLL = 2.0
 """Seconds between looks at the files and at the version of the node's rules."""
 INTERVAL = 60.0
-"""Seconds between looks at the pages. The node asks their index only for those that are stale."""
+"""Seconds between looks at the pages. The node asks their index only for those that are stale.
+
+It is shorter if `page_max_age` is."""
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -69,7 +74,7 @@ def run(args: argparse.Namespace) -> int:
     with users.unregistering(config.home):
         if args.follow:
             _follow(watched, config, as_json=args.json)
-        findings = _check(Admin(config.home, ensure_current(config)), watched.releases)
+        findings = watched.check(Admin(config.home, ensure_current(config)))
     _print(findings, as_json=args.json)
     if not (findings or args.json):
         print_summary(f"Nothing has happened to {counted(len(watched.releases), 'locked release')}")
@@ -84,6 +89,7 @@ class _WatchedFiles:
         self._paths = paths
         self._config = config
         self._states: dict[Path, object] = {}
+        self._logins: dict[str, str] = {}
         self.releases = self._read()
 
     def reread(self) -> bool:
@@ -101,24 +107,38 @@ class _WatchedFiles:
     def _read(self) -> list[LockedRelease]:
         files = ProjectFiles()
         states: dict[Path, object] = {path: file_state(str(path)) for path in self._paths}
-        releases = [x for path in self._paths for x in read_releases(path, files, self._config)]
+        locked = [read_locked(path, files, self._config) for path in self._paths]
         self._states = {path: file_state(str(path)) for path in files.texts} | states
-        return sorted(set(releases))
+        self._logins = {root: url for each in locked for root, url in each.logins.items()}
+        return sorted({release for each in locked for release in each.releases})
 
+    def check(self, admin: Admin) -> list[LockFinding]:
+        """Return what has happened to the releases. Raises DpipError if the node does not say."""
+        findings: list[LockFinding] = []
+        for start in range(0, len(self.releases), BATCH):
+            try:
+                findings += self._check(admin, self.releases[start : start + BATCH])
+            except DpipError as error:
+                if not start:
+                    raise
+                # What was found before must not be lost.
+                findings += (finding("unchecked", x, error.message) for x in self.releases[start:])
+                break
+        # Several files may lock the same release.
+        return list({describe(found): found for found in findings}.values())
 
-def _check(admin: Admin, releases: Sequence[LockedRelease]) -> list[LockFinding]:
-    findings: list[LockFinding] = []
-    for start in range(0, len(releases), BATCH):
-        try:
-            findings += admin.post(CHECK_LOCKED, releases=releases[start : start + BATCH])
-        except DpipError as error:
-            if not start:
-                raise
-            # What was found before must not be lost.
-            findings += (finding("unchecked", x, error.message) for x in releases[start:])
-            break
-    # Several files may lock the same release.
-    return list({describe(found): found for found in findings}.values())
+    def _check(self, admin: Admin, releases: Sequence[LockedRelease]) -> list[LockFinding]:
+        since = time.time()
+        requested: dict[str, str] = {}
+        while True:
+            answer = admin.post(CHECK_LOCKED, releases=releases, requested=requested, since=since)
+            if not answer["due"]:
+                return answer["findings"]
+            node = HomeNode(self._config, admin.node)
+            for index in {index for index, _ in answer["due"]}:
+                names = {name for of_index, name in answer["due"] if of_index == index}
+                login = self._logins.get(index.removesuffix(UNVERIFIED), "")
+                requested |= request_pages(node, index, names, login)
 
 
 def _follow(watched: _WatchedFiles, config: Settings, *, as_json: bool) -> None:
@@ -131,8 +151,8 @@ def _follow(watched: _WatchedFiles, config: Settings, *, as_json: bool) -> None:
             admin = admin or Admin(config.home, ensure_current(config))
             before, version = version, admin.get(RULES_VERSION)
             if watched.reread() or version != before or time.monotonic() >= due:
-                known = _report_new(known, _check(admin, watched.releases), as_json=as_json)
-                due, failure = time.monotonic() + INTERVAL, ""
+                known = _report_new(known, watched.check(admin), as_json=as_json)
+                due, failure = time.monotonic() + min(INTERVAL, config.page_max_age), ""
         except DpipError as error:
             if error.message != failure:
                 sys.stderr.write(f"warning: {error.message}; dpip keeps trying\n")
