@@ -118,6 +118,24 @@ def test_resolve_says_that_the_network_is_gone(
     assert "hint: The upstream index does not answer." in done.stderr
 
 
+@pytest.mark.parametrize("named_by", ["option", "variable", "file"])
+def test_nothing_is_called_offline_if_the_index_of_the_command_has_answered(
+    environ: dict[str, str], index: FixtureIndex, named_by: str
+) -> None:
+    assert dpip("node", "start", **environ).returncode == 0
+    index.stop()
+    assert "not available offline" in dpip("download", "demo", **environ).stderr
+    with FixtureIndex() as company:
+        company.add("lamp", wheel("lamp", "1.0"))
+        options = ["-i", company.url] if named_by == "option" else []
+        variables = {"PIP_INDEX_URL": company.url} if named_by == "variable" else {}
+        line = f"--index-url {company.url}\n" if named_by == "file" else ""
+        for wanted in ("lamp>5", f"lamp==1.0 --hash=sha256:{'0' * 64}"):
+            Path("requirements.txt").write_text(line + wanted)
+            done = dpip("download", *options, "-r", "requirements.txt", **environ | variables)
+            assert (done.returncode, "offline" in done.stderr) == (1, False), done.stderr
+
+
 def test_an_offline_node_says_once_what_it_lacks(environ: dict[str, str]) -> None:
     assert dpip("node", "start", "--offline", **environ).returncode == 0
     [line] = reasons(environ, "download", "demo")

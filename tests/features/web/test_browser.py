@@ -131,3 +131,14 @@ def test_the_browser_runs_no_other_script(page: Page) -> None:
     })"""
     for properties in ({"text": "resolve('ran')"}, {"src": "/static/app.js?other"}):
         assert page.evaluate(inject, properties) == "enforce"
+
+
+def test_back_from_a_result_shows_the_search(page: Page) -> None:
+    page.goto("/")
+    page.keyboard.type("/invoi")
+    expect(page.locator("#found .lead")).to_have_text("1 project on this node for “invoi”")
+    page.locator("#found").get_by_role("link", name="acme-billing").click()
+    expect(page.locator("h1")).to_have_text("acme-billing 2.4.0")
+    page.go_back()
+    expect(page.get_by_role("searchbox")).to_have_value("invoi")
+    expect(page.get_by_role("link", name="acme-billing")).to_be_visible()

@@ -24,7 +24,6 @@ from tests.lib.nodes import LocalNode, dpip, node
 from tests.lib.stand_ins import recorded_calls
 from tests.lib.timeouts import expiring
 from tests.lib.uploading import token, upload
-from tests.lib.waiting import until
 from tests.lib.wheels import sdist
 from tests.node.seeded import download, release
 
@@ -307,23 +306,6 @@ def test_a_tag_in_a_sentence_loses_no_text(sentence: str) -> None:
     page = to_html(f"{sentence}\n\nThe end.\n", "text/markdown")
     assert html.escape(sentence) in page
     assert "The end." in page
-
-
-@pytest.mark.process
-def test_a_command_is_shown_only_where_it_works(tmp_path: Path) -> None:
-    with (
-        FixtureIndex() as index,
-        node(tmp_path, "--index-url", index.url, DPIP_COOLDOWN="5200 weeks") as running,
-    ):
-        index.add("young", release("young", "1.0"))
-        assert text(running, "/simple/young/")
-        until(lambda: running.node.stored.catalog.page_record("young"))
-        page = text(running, "/project/young/1.0/")
-        assert (">cooldown<" in page, "pip install" in page) == (True, False)
-        assert "mirror init --home" in text(running, "/mirror")
-        (tmp_path / "mirror.toml").write_text("[mirror]\nlatest = 0\n")
-        assert "latest must be at least 1" in text(running, "/mirror")
-        assert ask(running.url, "/project/young/", Via="proxy").status == 403
 
 
 @pytest.mark.process

@@ -6,6 +6,8 @@ import socket
 from typing import TYPE_CHECKING
 
 import msgspec
+from packaging.tags import parse_tag
+from packaging.utils import parse_wheel_filename
 
 from dpip.base.http.addresses import is_loopback
 from dpip.features.guard.copies.environments import installations
@@ -15,6 +17,7 @@ from dpip.simple.names import version_in
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterator, Mapping
+    from pathlib import Path
 
     from dpip.features.guard.answers import (
         HoldingJson,
@@ -113,12 +116,17 @@ class Inventory:
             if archive is not None:
                 yield self._holding(releases[file.key], "stored", file.filename, archive.stored_at)
 
-        wanted = [subject]
-        if subject.sha256:
-            # Installed packages do not record the hash of their archive.
-            wanted = list(releases.values())
-        for folder, version, since in installations(self._settings.home, name):
-            if any(each.covers(version) for each in wanted):
+        for folder, version, since, info in installations(self._settings.home, name):
+            is_copy = subject.covers(version)
+            if subject.sha256:
+                # Installed packages do not record the hash of their archive.
+                of_version = (file for file in files if releases[file.key].covers(version))
+                # A wheel can lie about its tags, so one that the node has had always counts.
+                is_copy = any(
+                    guard.catalog.archive(file.sha256) or _may_be_from(info, file.filename)
+                    for file in of_version
+                )
+            if is_copy:
                 yield self._holding(Subject(name, version), "installed", folder, since)
 
         for key, client, since in self.history.downloads(releases):
@@ -126,3 +134,14 @@ class Inventory:
 
     def _holding(self, release: Subject, kind: str, where: str, since: float) -> Holding:
         return Holding(self._settings.name, socket.gethostname(), str(release), kind, where, since)
+
+
+def _may_be_from(info: Path, filename: str) -> bool:
+    """Return False if the tags in a metadata folder are those of another wheel."""
+    try:
+        tags = parse_wheel_filename(filename)[3]
+        lines = (info / "WHEEL").read_text("utf-8").lower().splitlines()
+        own = [parse_tag(line[4:].strip()) for line in lines if line.startswith("tag:")]
+    except (OSError, ValueError):
+        return True
+    return not own or any(tags & each for each in own)

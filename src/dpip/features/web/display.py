@@ -13,6 +13,8 @@ from dpip.base.times import moment
 from dpip.base.units import counted, format_ago, format_size
 from dpip.cache.files.traffic import HOUR
 from dpip.features.guard.rules import issuer_name
+from dpip.cache.files.sources import ORIGIN
+from dpip.simple.routing import DEFAULT_SOURCE, TEAM
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping
@@ -24,6 +26,7 @@ BAR_HOURS = 3
 _ORIGINS = {
     "upstream": "from upstream",
     "peer": "from a peer",
+    "team": "from the team server",
     "upload": "uploaded",
     "disk": "found on disk",
     "pip-cache": "from pip's cache",
@@ -95,6 +98,14 @@ def axis_top(value: int) -> int:
     return next(step * power for step in (1, 2, 3, 4, 6, 8, 10) if step * power >= value)
 
 
+def origin_of(origin: str, source: str) -> str:
+    """Return where a stored file has come from. `source` is that of its project."""
+    if origin == ORIGIN and source != DEFAULT_SOURCE:
+        # It has come from its URL, which is not upstream's.
+        return _ORIGINS[TEAM] if source == TEAM else "from the index of its route"
+    return _ORIGINS.get(origin, origin)
+
+
 def peer_name(peer: PeerStatus) -> str:
     """Return what a node of the KOI network calls itself, and the address of any other peer."""
     if not peer.rid:
@@ -109,7 +120,7 @@ FILTERS: dict[str, Callable[..., Any]] = {
     "issuer": issuer_name,
     "moment": moment,
     "number": "{:,}".format,
-    "origin": lambda origin: _ORIGINS.get(origin, origin),
+    "origin": origin_of,
     "peer_name": peer_name,
     "percent": lambda part, whole: round(100 * part / whole, 1) if whole else 0,
     "quote": shlex.quote,

@@ -25,7 +25,7 @@ from dpip.simple.provenance import Provenance
 from dpip.simple.routing import project_of
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Callable, Iterable, Iterator
 
     from packaging.metadata import RawMetadata
 
@@ -80,6 +80,11 @@ class ReleaseView:
     metadata_key: str
     """The key of the file that `metadata` describes; empty if there is none."""
     needs: list[DependencyRow]
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether there is nothing to show: no release, and no status that says why."""
+        return not self.versions and self.project.status == "active"
 
     @property
     def requirement(self) -> str:
@@ -203,6 +208,15 @@ class ReleaseReader:
         if key not in self._unpacked:
             self._unpacked[key] = _unpack(file, archive)
         return self._unpacked[key]
+
+
+def all_versions(releases: Iterable[ReleaseView]) -> list[VersionRow]:
+    """Return the versions of upstream's page and of the uploads beside it, the newest first."""
+    rows: dict[str, VersionRow] = {}
+    for row in (row for release in releases for row in release.versions):
+        first = rows.setdefault(row.version, row)
+        rows[row.version] = first._replace(filenames=first.filenames | row.filenames)
+    return sorted(rows.values(), key=lambda row: _order(row.version), reverse=True)
 
 
 def _unpack(file: File, archive: StoredArchive) -> bytes | None:

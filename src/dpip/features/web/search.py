@@ -52,7 +52,7 @@ _DDL = f"""
 CREATE TABLE projects (
   id INTEGER PRIMARY KEY, name TEXT UNIQUE, source TEXT, version TEXT DEFAULT '',
   summary TEXT DEFAULT '', origin TEXT DEFAULT '', stored_at REAL DEFAULT 0,
-  metadata_key TEXT DEFAULT '', text TEXT, priority INTEGER,
+  metadata_key TEXT DEFAULT '', is_empty INTEGER DEFAULT 0, text TEXT, priority INTEGER,
   is_public INTEGER AS (source='{DEFAULT_SOURCE}')
 );
 CREATE INDEX unread ON projects (priority) WHERE priority>0;
@@ -95,6 +95,7 @@ class SearchResult(NamedTuple):
     stored_at: float = 0
     metadata_key: str = ""
     """The key of the file from which the summary and the requirements were read."""
+    is_empty: bool = False
 
 
 _COLUMNS = ", ".join(SearchResult._fields)
@@ -215,7 +216,9 @@ class SearchIndex:
         while rows := self._catalog.read(_NAMES, start, prefix + "~"):
             for name, source in rows:
                 if name == project_of(name) and visitor.may_see(routes, name, source):
-                    yield self._result(name, source) or SearchResult(name, source)
+                    result = self._result(name, source) or SearchResult(name, source)
+                    if not result.is_empty:
+                        yield result
             start = name + "!"
 
     def _visible(self, visitor: Visitor, names: Iterable[str]) -> Iterator[SearchResult]:
@@ -224,7 +227,7 @@ class SearchIndex:
         for page in map(self._catalog.page_record, names):
             if not page or page.absent or not visitor.may_see(routes, page.name, page.source):
                 continue
-            if result := self._result(page.name, page.source):
+            if (result := self._result(page.name, page.source)) and not result.is_empty:
                 yield result
 
     def _result(self, name: str, source: str) -> SearchResult | None:
@@ -260,10 +263,11 @@ class SearchIndex:
             origin=origin,
             stored_at=stored_at,
             metadata_key=release.metadata_key,
+            is_empty=release.is_empty and not self._index.routes().extends(release.name),
         )
         keywords = _printable(" ".join(release.metadata.get("keywords", [])))
         self._database.execute(
-            f"INSERT INTO projects ({_COLUMNS}, text, priority) VALUES (?,?,?,?,?,?,?,?,0)",
+            f"INSERT INTO projects ({_COLUMNS}, text, priority) VALUES (?,?,?,?,?,?,?,?,?,0)",
             (*result, normalize(f"{release.name} {result.summary} {keywords}")),
         )
         is_public = release.source == DEFAULT_SOURCE

@@ -27,7 +27,7 @@ from dpip.features.team.overview import about_members
 from dpip.features.team.status import rules_age
 from dpip.features.web.display import plot_week
 from dpip.features.web.readme import ReadmeRenderer
-from dpip.features.web.releases import ReleaseReader
+from dpip.features.web.releases import ReleaseReader, all_versions
 from dpip.features.web.search import Query, SearchIndex
 from dpip.features.web.visitors import may_describe
 from dpip.simple.names import normalize
@@ -41,6 +41,7 @@ if TYPE_CHECKING:
     from dpip.features.guard.service import GuardService
     from dpip.features.peers.service import PeersService
     from dpip.features.team.service import TeamService
+    from dpip.features.web.search import SearchResult
     from dpip.features.web.visitors import Visitor
     from dpip.node.core import NodeCore
     from dpip.simple.model import File
@@ -94,15 +95,15 @@ class Views:
         core = self._core
         health = await core.problems.describe(detailed=visitor.is_owner)
         problems = health.get("problems", [])
-        values = {"problems": problems, **_address(url)}
+        values = {"problems": problems, **self._address(url, visitor)}
         values["uv_files"] = await self.run(_uv_files, url, core.defaults.public_hosts)
         values["first_uv"] = FIRST_UV_TEXT
-        values["needs_token"] = not self._core.access.serves_strangers
+        as_member = self._team.as_member
+        team = as_member.membership.describe() if as_member else None
+        values["upload_url"] = team["url"] if team and visitor.is_member else url
         values["sign_in_url"] = await self.run(self._sign_in_url, url)
         if visitor.is_reader:
             alarms, members = [], []
-            as_member = self._team.as_member
-            team = as_member.membership.describe() if as_member else None
             # The page must also open on a damaged home: it says what is wrong.
             with suppress(DpipError):
                 alarms = await self.run(self._guard.alarm_monitor.alarms)
@@ -114,6 +115,7 @@ class Views:
                 recent = await self.run(self._search.recent, visitor, RECENT_PROJECTS)
             values |= {
                 "recent": recent,
+                "blocked": await self.run(self._blocked, recent),
                 "alarms": alarms,
                 "team": team and {**team, "rules": rules_age(team)},
                 "members": sum(member.is_invited for member in members),
@@ -142,7 +144,7 @@ class Views:
         return "search", {
             "query": query.text,
             "is_continued": bool(query.start),
-            "blocked": await self.run(self._blocked, [each.name for each in results[:PAGE_SIZE]]),
+            "blocked": await self.run(self._blocked, results[:PAGE_SIZE]),
             "only_private": query.only_private,
             "results": results[:PAGE_SIZE],
             "following": results[PAGE_SIZE].name if len(results) > PAGE_SIZE else "",
@@ -154,11 +156,11 @@ class Views:
         """Show a release. A hidden project is answered like one that is not stored."""
         if not visitor.is_admitted:
             visitor.require_reader()
-        name, release = project_of(normalize(name)), None
+        name = project_of(normalize(name))
         # An extended project may have nothing but uploads here, or this version only among them.
-        for page in await self.run(self._visible, visitor, [name, uploads_of(name)]):
-            if release is None:
-                release = await self.run(self._releases.read, page, version)
+        pages = await self.run(self._visible, visitor, [name, uploads_of(name)])
+        found = [await self.run(self._releases.read, page, version) for page in pages]
+        release = next((each for each in found if each and not each.is_empty), None)
         if release is None:
             lacks = "does not have" if visitor.is_reader else "has no public package"
             raise ProjectNotFound(
@@ -169,6 +171,11 @@ class Views:
         if visitor.is_reader and self._core.index.routes().extends(name):
             of_uploads = await self.run(self._guard.guard.decisions, uploads_of(name))
             notices += [notice for notice in of_uploads if notice not in notices]
+        lists = [
+            each or await self.run(self._releases.read, page)
+            for page, each in zip(pages, found, strict=True)
+        ]
+        versions = all_versions(filter(None, lists))
         withheld = {one.filename: one.kind for one in notices if one.kind in WITHHELD}
         needs = [need.name for need in release.needs]
         readme, is_complete = await asyncio.gather(
@@ -177,22 +184,23 @@ class Views:
         # A lock file must have the address of the team server, not that of a member's own.
         team_index = self._core.defaults.team_index_of(name)
         private = PrivatePackages(self._core.stored.state)
-        is_blocked = bool(await self.run(self._blocked, [name]))
+        is_blocked = "" in withheld
+        required_by = await self.run(self._search.required_by, visitor, name, MAX_ROWS + 1)
         return "project", {
             "readme": readme,
-            "required_by": await self.run(self._search.required_by, visitor, name, MAX_ROWS + 1),
+            "required_by": required_by,
+            "blocked": await self.run(self._blocked, required_by),
+            "versions": versions,
             "most": MAX_ROWS,
             "is_complete": is_complete,
             "private_index": team_index or f"{url}/private/",
-            "is_member": self._team.as_member is not None,
-            "needs_token": not self._core.access.serves_strangers,
             "release": release,
             "warnings": release.warnings,
             "notices": [notice for notice in notices if visitor.may_see_notice(notice.kind)],
             # A version with a single blocked file can still be installed.
             "withheld": {
                 row.version: NoticeKind.BLOCKED if is_blocked else withheld[min(row.filenames)]
-                for row in release.versions
+                for row in versions
                 if is_blocked or row.filenames <= withheld.keys()
             },
             "withheld_files": withheld,
@@ -200,12 +208,29 @@ class Views:
             "uploaders": await self.run(private.uploaders, name) if visitor.is_reader else {},
             "publishers": await self.run(self._releases.publishers, release),
             "known": await self.run(self._visible, visitor, needs),
-            **_address(url),
+            **self._address(url, visitor),
         }
 
-    def _blocked(self, names: Iterable[str]) -> set[str]:
-        """Return the projects that are blocked whole."""
-        return {name for name in names if self._guard.guard.rules(name).block()}
+    def _blocked(self, results: Iterable[SearchResult]) -> set[str]:
+        """Return the projects that are blocked whole, or in the version that a list shows."""
+        rules = self._guard.guard.rules
+        return {each.name for each in results if rules(each.name).block(each.version)}
+
+    def _address(self, url: str, visitor: Visitor) -> dict[str, Any]:
+        """Return the node's URL, and what tools need for it."""
+        parts = urlsplit(url)
+        is_local = parts.hostname in {"localhost", "127.0.0.1", "::1"}
+        is_closed = not self._core.access.serves_strangers
+        return {
+            "url": url,
+            "host": parts.hostname,
+            "is_local": is_local,
+            # pip would refuse it for the lack of HTTPS.
+            "insecure_host": "" if is_local or parts.scheme == "https" else parts.netloc,
+            "is_closed": is_closed,
+            # At its public URL, the node does not recognise its own machine.
+            "needs_token": visitor.needs_token or (is_closed and visitor.is_at_node and not is_local),
+        }
 
     def _sign_in_url(self, url: str) -> str:
         """Return the URL for `dpip join` if people can sign in here, and else ""."""
@@ -218,10 +243,11 @@ class Views:
     async def network(self, visitor: Visitor) -> View:
         """Show upstream and the peers, those first that have sent most."""
         visitor.require_reader()
-        upstream = self._core.index.upstream
+        upstream, as_member = self._core.index.upstream, self._team.as_member
         return "network", {
             "peers": sorted(self._peers.report(), key=lambda peer: -peer.size),
             "upstream": upstream.url if visitor.is_owner else "",
+            "team": as_member.membership.describe() if as_member else None,
             "upstream_fails": upstream.health.failure is not None,
         }
 
@@ -307,11 +333,3 @@ def _uv_files(url: str, hosts: PublicHosts) -> dict[str, str]:
         return _uv_texts(url, hosts)
     except PipMissing:
         return {}
-
-
-def _address(url: str) -> dict[str, Any]:
-    """Return the node's URL, and its host if pip would refuse it for the lack of HTTPS."""
-    parts = urlsplit(url)
-    is_local = parts.hostname in {"localhost", "127.0.0.1", "::1"}
-    insecure_host = "" if is_local or parts.scheme == "https" else parts.netloc
-    return {"url": url, "is_local": is_local, "insecure_host": insecure_host}

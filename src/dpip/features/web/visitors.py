@@ -6,9 +6,11 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
+from dpip.base.handlers.requests import client_address
+from dpip.base.http.addresses import is_loopback
 from dpip.base.secrets.url_secrets import bare_url
 from dpip.features.guard.rules import WITHHELD
-from dpip.node.access.sessions import is_owner
+from dpip.node.access.sessions import is_owner, member_of_session
 from dpip.simple.routing import DEFAULT_SOURCE
 
 if TYPE_CHECKING:
@@ -38,11 +40,23 @@ class Visitor:
     Everybody sees whether the node is ready. Readers also see packages, and the node's activity:
     traffic, alarms, peers, members and rules. The owner also sees details of problems. Strangers
     are admitted to the public packages if they may also install them.
+
+    The last three fields grant nothing. They say which commands would work for the visitor: those of
+    a member, whose tools `dpip join` has set up, those for the node's own machine, and those
+    without a token.
     """
 
     is_reader: bool
     is_owner: bool
     is_admitted: bool = True
+    is_member: bool = False
+    is_at_node: bool = False
+    needs_token: bool = False
+
+    @property
+    def runs_node(self) -> bool:
+        """Whether the visitor is likely to have a shell on the node's machine."""
+        return self.is_owner or self.is_at_node
 
     def may_see(self, routes: Routes, name: str, source: str) -> bool:
         """Return whether a project is visible, given the source of its stored page."""
@@ -62,9 +76,20 @@ class Visitor:
 
 def identify(core: NodeCore, request: Request) -> Visitor:
     """Return the permissions of a request."""
-    is_reader = core.access.readers.is_allowed(request)
-    is_admitted = core.access.is_admitted(request)
-    return Visitor(is_reader, is_reader and is_owner(core.owner, request), is_admitted)
+    access, readers = core.access, core.access.readers
+    is_reader, is_local = readers.is_allowed(request), readers.is_local(request)
+    owns = is_reader and is_owner(core.owner, request)
+    has_joined = is_reader and not owns and member_of_session(core.owner, request) is not None
+    is_at_node = is_local and is_loopback(client_address(request)) and not has_joined
+    is_open = access.serves_strangers or (is_local and not core.index.is_restricted())
+    return Visitor(
+        is_reader,
+        owns,
+        access.is_admitted(request),
+        is_member=has_joined or ((owns or is_at_node) and bool(core.settings.team)),
+        is_at_node=is_at_node,
+        needs_token=not (is_open or readers.is_allowed_by_address(request)),
+    )
 
 
 def may_describe(index: Index, source: str, key: str) -> bool:

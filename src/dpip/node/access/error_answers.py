@@ -7,11 +7,13 @@ such an error, so handlers raise their errors, and the monitor turns them into r
 from __future__ import annotations
 
 import math
+from html import escape
 from typing import TYPE_CHECKING
 
 import msgspec
 
 from dpip.base.errors import DpipError
+from dpip.base.handlers.requests import base_path, header
 from dpip.base.handlers.responses import NOT_CACHED, ErrorResponse
 from dpip.base.http.errors import OWN_ERROR
 from dpip.base.secrets.url_secrets import hide_urls
@@ -25,6 +27,18 @@ if TYPE_CHECKING:
 
 MAX_RETRY_AFTER = 60
 """The most seconds that a client is told to wait."""
+_OF_BROWSER = "text/html,application/xhtml+xml"
+"""How the header Accept begins when a person opens a link. No package tool sends that."""
+_PAGE = """<!DOCTYPE html>
+<html lang="en">
+<meta name="viewport" content="width=device-width, initial-scale=1">
+<meta name="color-scheme" content="light dark">
+<title>dpip</title>
+<h1>{message}</h1>
+<p>{hint}</p>
+<p><a href="{root}/">Go to this node's page</a></p>
+</html>
+"""
 
 
 class PoetryCredentialsRequired(DpipError):
@@ -36,11 +50,16 @@ class PoetryCredentialsRequired(DpipError):
 
 
 def error_response(
-    error: DpipError, *, for_owner: bool, public_hosts: Container[str] = ()
+    error: DpipError,
+    *,
+    for_owner: bool,
+    public_hosts: Container[str] = (),
+    request: Request | None = None,
 ) -> ErrorResponse:
     """Return an error as JSON, or as text if its own headers say so. No cache may keep it.
 
-    `public_hosts` are the names of the hosts that everybody may be told.
+    `public_hosts` are the names of the hosts that everybody may be told. If `request` is from a
+    person with a browser, the error is a page.
     """
     message, hint = error.message, error.hint
     if not (for_owner or error.has_public_urls):
@@ -51,7 +70,13 @@ def error_response(
         headers["www-authenticate"] = 'Basic realm="dpip"'
     if error.retry_after is not None:
         headers["retry-after"] = str(min(max(1, math.ceil(error.retry_after)), MAX_RETRY_AFTER))
-    if headers["content-type"].startswith("text/plain"):
+    if request is not None and (header(request, b"accept") or "").startswith(_OF_BROWSER):
+        headers["content-type"] = "text/html; charset=utf-8"
+        headers["content-security-policy"] = "default-src 'none'; frame-ancestors 'none'"
+        texts = {"message": message, "hint": hint, "root": base_path(request)}
+        page = _PAGE.format_map({name: escape(text) for name, text in texts.items()})
+        body = page.encode(errors="replace")
+    elif headers["content-type"].startswith("text/plain"):
         body = (f"{message} ({error.slug})\n" + (f"hint: {hint}\n" if hint else "")).encode()
     else:
         body = msgspec.json.encode({"error": error.slug, "message": message, "hint": hint})

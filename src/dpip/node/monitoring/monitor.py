@@ -16,6 +16,7 @@ from dpip.ipc.relay_protocol import PASS_THROUGH
 from dpip.node.access.access_control import HostNotAllowed
 from dpip.node.access.error_answers import error_response, stopping_poetry
 from dpip.simple.repository import UpstreamInvalid, UpstreamUnavailable
+from dpip.simple.server import STALE
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -28,6 +29,7 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 _LONGEST_PATH = 200
+_STALE = {(name.encode(), value.encode()) for name, value in STALE.items()}
 
 
 class InternalError(DpipError):
@@ -65,13 +67,14 @@ class RequestMonitor:
         began, status = time.perf_counter(), 0
         path = request["path"][:_LONGEST_PATH]
         refused: DpipError | None = None
-        broke_off = False
+        broke_off = is_stale = False
 
         # Only what is sent tells whether a response has begun, and which status koinode gave it.
         async def noting(message: Message) -> None:
-            nonlocal status
+            nonlocal status, is_stale
             if message["type"] == "http.response.start":
                 status = message["status"]
+                is_stale = not _STALE.isdisjoint(message.get("headers", ()))
             await send(message)
 
         async def deliver(response: Response) -> None:
@@ -106,7 +109,9 @@ class RequestMonitor:
             segment = path[1:].partition("/")[0]
             route = segment if segment in self._routes else "other"
             self._stats.count(route, status, seconds, failed=failed)
-            self._stats.recent.add(request, began, refused, is_passed_on=status == PASS_THROUGH)
+            self._stats.recent.add(
+                request, began, refused, is_passed_on=status == PASS_THROUGH, is_stale=is_stale
+            )
 
     def _note_broken_off(self, path: str, error: DpipError) -> None:
         self._stats.errors.labels(error.slug).inc()
@@ -117,9 +122,10 @@ class RequestMonitor:
         is_owner = self._is_owner(request)
         is_of_upstream = isinstance(error, UpstreamInvalid | UpstreamUnavailable)
         # To find out where PyPI is may start a pip, so other errors do without.
+        hosts: frozenset[str] = frozenset()
         if self._public_hosts and is_of_upstream and not is_owner:
-            return error_response(error, for_owner=False, public_hosts=await self._public_hosts())
-        return error_response(error, for_owner=is_owner)
+            hosts = await self._public_hosts()
+        return error_response(error, for_owner=is_owner, public_hosts=hosts, request=request)
 
     def _note_error(self, asked: str, response: ErrorResponse) -> None:
         """Count an error response, and log it unless it is the client's fault."""

@@ -72,6 +72,14 @@ class PackageRequest:
     """The Python for which the tool installs, such as "3.12", if its User-Agent says so."""
     command: str = ""
     """Its `COMMAND_ID`, if it has come through a proxy."""
+    is_stale: bool = False
+    """Whether it has got a stored page, because its index has not answered."""
+
+    @property
+    def has_met_outage(self) -> bool:
+        """Whether its host has not answered, or the node cannot tell."""
+        is_unavailable = self.error is not None and self.error[0] in UNAVAILABLE
+        return self.is_stale or self.is_passed_on or is_unavailable
 
     @property
     def file_of(self) -> str | None:
@@ -94,7 +102,13 @@ class RecentRequests:
         self._requests: deque[PackageRequest] = deque(maxlen=MAX_REQUESTS)
 
     def add(
-        self, request: Request, began: float, error: DpipError | None, *, is_passed_on: bool = False
+        self,
+        request: Request,
+        began: float,
+        error: DpipError | None,
+        *,
+        is_passed_on: bool = False,
+        is_stale: bool = False,
     ) -> None:
         """Remember a request, unless it is for something else or from another web site."""
         path: str = request["path"]
@@ -110,7 +124,7 @@ class RecentRequests:
         python = match[1] if match else ""
         client, command = client_address(request), request.headers.get(COMMAND_ID, "")[:20]
         self._requests.append(
-            PackageRequest(began, client, path, strings, is_passed_on, python, command)
+            PackageRequest(began, client, path, strings, is_passed_on, python, command, is_stale)
         )
 
     def since(self, began: float, client: str, command: str = "") -> list[PackageRequest]:
@@ -266,6 +280,10 @@ class Refusals:
             projects = ["pip"]
         errors = {each.error for each in refused(requests) if each.project in projects}
         is_closed = upstream.is_offline or self._index.has_snapshots()
+        # pip looks for a new version of itself after each command, on any index.
+        asked = [each for each in requests if each.page_of != "pip" or "pip" in projects]
+        if asked and not (is_closed or any(each.has_met_outage for each in asked)):
+            return ""  # The command has other indexes than upstream, and they have answered.
         if errors and errors <= UNKNOWN and not (files or is_closed):
             return ""  # The command's own index has answered that it has no such project.
         # No download would bring what a rule withholds.

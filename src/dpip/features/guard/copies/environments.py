@@ -78,8 +78,8 @@ def remember_environments(home: Path, folders: Iterable[Path]) -> set[Path]:
     return environments
 
 
-def installations(home: Path, name: str) -> Iterator[tuple[str, str, float]]:
-    """Yield environment, version and time of installation wherever a project is installed now."""
+def installations(home: Path, name: str) -> Iterator[tuple[str, str, float, Path]]:
+    """Yield environment, version, time and metadata folder wherever a project is installed now."""
     for record in sorted(Home(home).environments.glob("*")):
         with contextlib.suppress(OSError):
             folder = Path(os.fsdecode(record.read_bytes()))
@@ -90,7 +90,7 @@ def installations(home: Path, name: str) -> Iterator[tuple[str, str, float]]:
                         project, version, info / "METADATA"
                     )
                     if declared_name == name:
-                        yield str(folder), declared_version, info.stat().st_mtime
+                        yield str(folder), declared_version, info.stat().st_mtime, info
 
 
 def installed(folder: Path) -> Iterator[tuple[str, str, Path]]:

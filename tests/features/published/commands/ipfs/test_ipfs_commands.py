@@ -87,6 +87,7 @@ def test_keys(run: Run, tmp_path: Path) -> None:
     run("key", "export", "mine", "-o", target)
     assert target.stat().st_mode & 0o077 == 0
     assert run("key", "import", "copy", target) == name
+    assert run("key", "import", "of-pem", settings.find_home() / "keys/mine.pem") == name
     run("key", "rm", "copy")
     assert "no key" in run("key", "export", "copy", code=1)
     inside = settings.find_home() / "keys/mine.pem"
