@@ -24,6 +24,7 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
 
+from demo.bot import LocalIndex, write_bot
 from demo.meter import LIMIT, Meter
 
 if TYPE_CHECKING:
@@ -125,12 +126,12 @@ class Machine:
         say(f"{self.folder.name}$ dpip {' '.join(argv)}")
         return self.output(*argv)
 
-    def remove_upstream(self) -> None:
-        """Give pip and the node an index that does not exist, and no other."""
+    def remove_upstream(self, other: str = NO_INDEX) -> None:
+        """Give pip and the node one other index, by default one that does not exist."""
         self.environ.pop("PIP_EXTRA_INDEX_URL", None)
-        self.environ |= dict.fromkeys(("DPIP_INDEX_URL", "PIP_INDEX_URL"), NO_INDEX)
+        self.environ |= dict.fromkeys(("DPIP_INDEX_URL", "PIP_INDEX_URL"), other)
         self.environ["PIP_CONFIG_FILE"] = os.devnull
-        say(f"{self.folder.name}$ export DPIP_INDEX_URL={NO_INDEX} PIP_INDEX_URL=$DPIP_INDEX_URL")
+        say(f"{self.folder.name}$ export DPIP_INDEX_URL={other} PIP_INDEX_URL=$DPIP_INDEX_URL")
 
     @contextmanager
     def node(self, *options: str) -> Iterator[None]:
@@ -150,6 +151,28 @@ class Machine:
                 if not self.url:
                     raise DemoError(f"the node did not start:\n{log.read_text().strip()}")
                 yield
+            finally:
+                process.terminate()
+
+    @contextmanager
+    def background(self, program: str, *argv: str) -> Iterator[Callable[[str], str | None]]:
+        """Run dpip or Python; yield a function that finds a line of its output by its start."""
+        say(f"{self.folder.name}$ {program} {' '.join(argv)} &")
+        command, log = DPIP if program == "dpip" else [sys.executable], self.folder / program
+        with (
+            log.open("w") as output,
+            subprocess.Popen(
+                [*command, *argv], cwd=self.folder, env=self.environ, stdout=output, stderr=output
+            ) as process,
+        ):
+
+            def line(start: str) -> str | None:
+                if process.poll() is not None:
+                    raise DemoError(f"`{program} {' '.join(argv)}` has ended:\n{log.read_text()}")
+                return next((x for x in log.read_text().splitlines() if x.startswith(start)), None)
+
+            try:
+                yield line
             finally:
                 process.terminate()
 
@@ -286,6 +309,33 @@ def outlive(b: Machine, c: Machine, name: str) -> None:
         result(f"{size(c.metric('dpip_archive_bytes'))} came from B, under the signature of A")
 
 
+def watch(machine: Machine) -> None:
+    """Let the bot of the manual hear of a release in a watched lock file."""
+    heading("8. W watches a lock file, and its bot hears of a release on a small local index")
+    with ExitStack() as stack:
+        index = stack.enter_context(LocalIndex())
+        index.release("lamp", "1.0")
+        machine.remove_upstream(index.url)
+        # By default, a page is asked for every five minutes.
+        machine.environ["DPIP_PAGE_MAX_AGE"] = "1"
+        stack.enter_context(machine.node())
+        (machine.folder / "requirements.txt").write_text("lamp==1.0\n")
+        machine.output("peers", "events", "-r", "requirements.txt")
+        write_bot(machine.folder, machine.ask("peers", "status")["rid"], machine.url)
+        heard = stack.enter_context(machine.background("python", "-u", "bot.py"))
+        wait_for("the bot", lambda: any(p["we_tell"] == "approved" for p in machine.ask("peers")))
+        # A block arrives after all earlier events, so the bot then knows the locked release.
+        wait_for("the page", lambda: find_event(machine, "orn:pypi.project:lamp"))
+        machine.show("block", "lamp==0.9", "--why", "flickers")
+        result("bot: " + wait_for("the block", partial(heard, "block:")))
+        command = "dpip", "peers", "events", "--follow", "-r", "requirements.txt"
+        reported = stack.enter_context(machine.background(*command))
+        say("lamp 1.1 is released")
+        index.release("lamp", "1.1")
+        result("command: " + wait_for("the report", partial(reported, "lamp 1.1")))
+        result("bot: " + wait_for("the event", partial(heard, "new release:")))
+
+
 def head(machine: Machine) -> str | None:
     """Return the root of the index that a machine follows, if it knows one."""
     return next((row["root"] for row in machine.ask("index", "list") if row["root"]), None)
@@ -351,13 +401,14 @@ def main() -> int:
     try:
         with ExitStack() as stack:
             scratch = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="dpip-demo-")))
-            a, b, c, plain, closed = (Machine(scratch / name) for name in "ABCPX")
+            a, b, c, plain, watcher, closed = (Machine(scratch / name) for name in "ABCPWX")
             resolve(a)
             with ExitStack() as node_a:
                 install_fast(plain, a, node_a)
                 carry(a, closed)
                 name = share(a, b, stack)
             outlive(b, c, name)
+            watch(watcher)
     except (DemoError, OSError) as error:
         # A terminal interrupts commands and nodes too, and steps then fail.
         if not SIGNALS:

@@ -92,6 +92,8 @@ def test_the_demo_from_start_to_end_with_a_small_index(index: FixtureIndex, tmp_
     assert "received orn:ipns.name:k51" in done.stdout
     assert done.stdout.count("flask-3.0 needed-1.0") == 4
     assert done.stdout.count("s into the next environment") == 2
+    assert "command: lamp 1.1 is released (locked: 1.0)\n" in done.stdout
+    assert "bot: new release: lamp 1.1\n" in done.stdout
     assert "X$ dpip snapshot use flask.car" in done.stdout
     downloads = [request.path for request in index.requests if request.path.endswith(".whl")]
     # Two are those of plain pip, which caches nothing from an index without TLS.

@@ -1,4 +1,4 @@
-"""The event API of a node: the bot of `docs/how-to/events.md`, and who learns private names."""
+"""The event API of a node: the bot of `docs/manual/events.md`, and who learns private names."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ if TYPE_CHECKING:
 
 pytestmark = pytest.mark.process
 
-GUIDE = (ROOT / "docs" / "how-to" / "events.md").read_text("utf-8")
+GUIDE = (ROOT / "docs" / "manual" / "events.md").read_text("utf-8")
 (PROGRAM,) = re.findall(r"```python\n(.*?)```", GUIDE, re.DOTALL)
 (CONFIG,) = re.findall(r"```yaml\n(.*?)```", GUIDE, re.DOTALL)
 
@@ -132,6 +132,13 @@ def cause_public_events(office: AnyNode, index: FixtureIndex, printed: Callable[
     assert filenames(office.url, "flask")
     until(lambda: "new release: flask 3.2.0\n" in printed())
     assert "new release: flask 3.1.0" not in printed()
+    # Nobody asks for the page but the command that watches a lock file.
+    (locked := office.home.parent / "requirements.txt").write_text("flask==3.1.0\n")
+    index.projects["flask"][0] = wheel("flask", "3.1.0", yanked="breaks")
+    index.add("flask", wheel("flask", "3.3.0"))
+    assert dpip("peers", "events", "-r", str(locked), DPIP_HOME=str(office.home)).returncode == 1
+    until(lambda: "new release: flask 3.3.0\n" in printed())
+    until(lambda: "yanked: flask-3.1.0-py3-none-any.whl\n" in printed())
     command(office, "index", "publish")
     until(lambda: re.search(r"new head: k51\w+ /ipfs/baf", printed()))
 

@@ -7,6 +7,7 @@ command that the page gains is run too, unless it is in NOT_RUN.
 import re
 import shlex
 import sys
+from pathlib import Path
 
 import pytest
 from playwright.sync_api import sync_playwright
@@ -40,7 +41,7 @@ def network(tmp_path):
     if not is_supported():
         absent("namespaces", "they need Linux and root")
     programs = {name: require(name) for name in ("uv", "poetry", "twine")}
-    programs |= {"dpip": INSTALLED_DPIP, "python3": type(tmp_path)(sys.executable)}
+    programs |= {"dpip": INSTALLED_DPIP, "python3": Path(sys.executable)}
     with Network(tmp_path, programs).connected() as connected:
         for name in ("lamp", "jupyterlab", "worm"):
             connected.index.add(name, wheel(name, "1.0"))
@@ -75,10 +76,10 @@ def server(network):
     machine = prepare(network.machine(TEAM_HOST.removesuffix(".example")))
     tool = wheel("acme-tool", "1.0")
     (machine.project / tool.filename).write_bytes(tool.content)
-    machine.run(
-        f"dpip config set host 0.0.0.0; dpip config set public_url {SERVER}; dpip node restart;"
-        f" dpip private upload {tool.filename}; dpip install lamp worm; dpip block worm --why bites"
-    )
+    machine.run(f"dpip config set host 0.0.0.0; dpip config set public_url {SERVER}")
+    token = machine.dpip("private", "token", "add", "first").stdout.strip()
+    machine.run(f"twine upload --repository-url {SERVER}/legacy/ -u __token__ -p {token} *.whl")
+    machine.run("dpip install lamp worm; dpip block worm --why bites")
     until(lambda: "worm" in machine.attempt("dpip status").stdout)
     return machine
 

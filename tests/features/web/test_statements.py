@@ -161,7 +161,7 @@ def test_an_upload_beside_upstreams_files_is_among_the_versions(running_node, in
 def test_an_error_is_a_page_for_a_person_and_json_for_a_tool(running_node, index):
     index.add("lamp", LAMP)
     assert running_node.ask("/simple/lamp/").status == 200
-    index.stop()
+    index.switches.status = 503
     wrong = {"Via": "proxy", "Authorization": "Basic X190b2tlbl9fOndyb25n"}
     for path, headers in (
         ("/sign-in", wrong),
