@@ -67,7 +67,7 @@ MAX_RATIO = 3
 MAX_MEMORY = 300
 """Megabytes of the server."""
 MAX_GROWTH = (2 * 32 + 16 + 16 + 25 + 20) * 2**20
-"""Bytes on the disk: the sum of the quotas in docs/reference/koi-net.md. They are for profiles and
+"""Bytes on the disk: the sum of the quotas in docs/reference/limits.md. They are for profiles and
 their updates, events that wait in either direction, signatures, and the write-ahead log."""
 MAX_IDLE_CPU = 5
 """Percent of one processor. A node's periodic tasks take about one."""

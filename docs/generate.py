@@ -184,7 +184,8 @@ def _help(action: argparse.Action) -> str:
 def _limit(constant: str, unit: str = "") -> str:
     module, _, name = constant.partition(":")
     name, _, field = name.partition(".")
-    found = getattr(importlib.import_module(f"dpip.{module}"), name)
+    package = "" if module.startswith("koinode.") else "dpip."
+    found = getattr(importlib.import_module(package + module), name)
     value = getattr(found(), field) if field else found
     for larger, size in (("GiB", 2**30), ("MiB", 2**20), ("KiB", 2**10)):
         if unit == "bytes" and value % size == 0:

@@ -134,11 +134,11 @@ def cause_public_events(office: AnyNode, index: FixtureIndex, printed: Callable[
     assert "new release: flask 3.1.0" not in printed()
     # Nobody asks for the page but the command that watches a lock file.
     (locked := office.home.parent / "requirements.txt").write_text("flask==3.1.0\n")
-    index.projects["flask"][0] = wheel("flask", "3.1.0", yanked="breaks")
+    index.projects["flask"][0] = wheel("flask", "3.1.0", yanked="")
     index.add("flask", wheel("flask", "3.3.0"))
     assert dpip("peers", "events", "-r", str(locked), DPIP_HOME=str(office.home)).returncode == 1
     until(lambda: "new release: flask 3.3.0\n" in printed())
-    until(lambda: "yanked: flask-3.1.0-py3-none-any.whl\n" in printed())
+    until(lambda: "yanked: flask/flask-3.1.0-py3-none-any.whl\n" in printed())
     command(office, "index", "publish")
     until(lambda: re.search(r"new head: k51\w+ /ipfs/baf", printed()))
 
@@ -155,6 +155,8 @@ def test_the_bot_of_the_guide_prints_all_events(office: AnyNode, index: FixtureI
         command(office, "block", "acme-tool==0.9", "--why", "leaks")
         until(lambda: "block: acme-tool==0.9 leaks\n" in printed())
         until(lambda: printed().count("private release:") == 2)
+        command(office, "private", "yank", "acme-tool==1.0")
+        until(lambda: "yanked: acme-tool/1.0\n" in printed())
         assert sorted(re.findall("private release: (.*)", printed())) == [
             "acme-tool 0.9",
             "acme-tool 1.0",

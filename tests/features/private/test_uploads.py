@@ -146,3 +146,10 @@ def test_what_is_refused_is_not_kept(running: AnyNode, built: Path) -> None:
     assert "400" in refused.stdout + refused.stderr
     assert built.name in (refused.stdout + refused.stderr).rpartition("HTTPError")[2]
     assert sorted(whole.rglob("*.*")) == [path for path in before if path.is_file()]
+
+
+@pytest.mark.parametrize("path", ["/simple/", "/private/", "/"])
+def test_an_upload_to_another_path_is_told_the_right_one(running_node: AnyNode, path: str) -> None:
+    form = "multipart/form-data; boundary=a"
+    answer = running_node.ask(path, method="POST", body=b"--a--", Content_Type=form)
+    assert (answer.status, "/legacy/" in answer.json()["message"]) == (405, True)

@@ -6,10 +6,11 @@ from functools import partial
 from pathlib import Path
 
 import pytest
+from tests.features.peers.processes import stored_rids
 from tests.features.private.old_index import import_archives
-from tests.lib.fixture_index import FixtureIndex
-from tests.lib.nodes import dpip, node, node_process
 from tests.lib.clock import WallClock
+from tests.lib.fixture_index import FixtureIndex, IndexHandler
+from tests.lib.nodes import dpip, node, node_process
 from tests.lib.wheels import wheel
 
 from dpip.base.pip.indexes import public_index_url
@@ -198,7 +199,7 @@ def test_a_name_without_a_known_index_is_not_sent_upstream(index, company, tmp_p
     index.add("lamp", LAMP)
     with node(home := tmp_path / "home", "--index-url", index.url):
         assert report(home, str(file)) == (9, [("unchecked", "lamp 1.0")])
-        assert not (index.requests or company.requests)
+        assert index.requests + company.requests == []
         dpip("rules", "route", "set", "lamp", "upstream", DPIP_HOME=str(home)).check_returncode()
         assert report(home, str(file)) == (0, [])
 
@@ -256,11 +257,41 @@ def test_neither_an_outage_nor_the_filter_of_a_mirror_is_a_deletion(index, tmp_p
         assert report(home, file) == (0, [("released", "lamp 2.0")])
 
 
-def test_a_release_in_its_cooldown_is_no_news(index, tmp_path):
-    index.add("lamp", LAMP, wheel("lamp", "2.0"))
-    file = lock(tmp_path / "room", "uv.lock", LAMP)
+@pytest.mark.parametrize("is_upstream", [True, False])
+def test_a_release_in_its_cooldown_is_no_news(index, company, tmp_path, is_upstream):
+    (index if is_upstream else company).add("lamp", LAMP, wheel("lamp", "2.0"))
+    file = lock(tmp_path / "room", "uv.lock", LAMP, index="" if is_upstream else company.url)
     with node(tmp_path / "home", "--index-url", index.url, DPIP_COOLDOWN="5200 weeks"):
         assert report(tmp_path / "home", file) == (0, [])
+
+
+def test_a_malware_feed_and_a_route_count_and_no_events_are_turned_on(index, company, tmp_path):
+    index.add("lamp", LAMP)
+    company.add("acme", acme := wheel("acme", "1.0"), wheel("acme", "2.0"))
+    affected = {"package": {"ecosystem": "PyPI", "name": "lamp"}, "versions": ["1.0"]}
+    (feed := tmp_path / "feed.json").write_text(json.dumps({"id": "MAL-1", "affected": [affected]}))
+    file, home = lock(tmp_path / "room", "requirements.txt", LAMP, acme), tmp_path / "home"
+    with node(home, "--index-url", index.url, DPIP_OSV_FEEDS=str(feed)) as running:
+        dpip("rules", "route", "set", "acme", company.url, DPIP_HOME=str(home)).check_returncode()
+        assert report(home, file) == (1, [("released", "acme 2.0"), ("blocked", "lamp 1.0")])
+        running.wait_until_idle()
+        assert not any("pypi.project" in rid for rid in stored_rids(home))
+    assert not index.count("/simple/acme")
+
+
+def test_an_index_may_redirect_to_another_for_what_it_lacks(running_node, index, tmp_path):
+    class Redirecting(IndexHandler):
+        def answer(self):
+            self.send(303, "text/plain", b"", {"Location": index.origin + self.path})
+
+    class Company(FixtureIndex):
+        def handler(self):
+            return Redirecting
+
+    index.add("lamp", LAMP, wheel("lamp", "2.0"))
+    with Company() as company:
+        file = lock(tmp_path / "room", "poetry.lock", LAMP, index=company.url)
+        assert report(running_node.home, file) == (0, [("released", "lamp 2.0")])
 
 
 @pytest.mark.parametrize("name", LOCKS)

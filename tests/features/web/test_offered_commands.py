@@ -85,7 +85,7 @@ def server(network):
 
 
 def offered(machine, link, paths, **options):
-    """Open a link in a browser on a machine; return label and text of the commands on some pages."""
+    """Open a link in a browser on a machine; return the labels and commands of some pages."""
     wrapper = machine.home / "chromium"
     argv = shlex.join([*machine.launcher, str(require("chromium"))])
     wrapper.write_text(f'#!/bin/sh\nexec {argv} --no-proxy-server "$@"\n')
@@ -123,7 +123,8 @@ def run_all(commands, machine, server, other=None):
     """Run the commands in the page's order, with its words in capitals filled in."""
     token = server.dpip("private", "token", "add", "of-the-test").stdout.strip()
     machine.environ["TWINE_PASSWORD"] = token
-    words = {"TOKEN": token, "NAME": "newcomer", "HOST": "lab.example"}
+    words = {"TOKEN": token, "NAME": "newcomer", "HOST": "lab.example", "NETWORK": "10.0.0.0/8"}
+    words = {"THIS-HOST": f"{machine.home.name}.example", **words}
     words["INVITATION"] = server.dpip("invite", "of-the-page").stdout.strip()
     dockerfile = ""
     # Joining is the alternative to the other commands, and would make them work for its own reason.
@@ -153,7 +154,6 @@ def run_all(commands, machine, server, other=None):
 def test_as_the_owner(network, server):
     link = server.dpip("node", "open", "--print").stdout.strip().replace(TEAM_HOST, "127.0.0.1")
     lab = network.machine("lab")
-    lab.run("dpip node start")
     shown = run_all(offered(server, link, PAGES), server, server, other=lab)
     for part in ("dpip setup", "rules dismiss", "mirror sync", "peers add", "invite", "twine"):
         assert part in shown

@@ -174,7 +174,9 @@ def test_an_error_is_a_page_for_a_person_and_json_for_a_tool(running_node, index
         assert (shown.status, shown.headers["content-type"][:9]) == (of_tool.status, "text/html")
         assert (b'<a href="/">' in shown.body, b"<script" in shown.body) == (True, False)
     # So that the browser asks again.
-    assert "Basic" in running_node.ask("/sign-in", Accept=BROWSER, **wrong).headers["www-authenticate"]
+    assert (
+        "Basic" in running_node.ask("/sign-in", Accept=BROWSER, **wrong).headers["www-authenticate"]
+    )
 
 
 def test_a_project_without_a_release_is_in_no_list(running_node, index):

@@ -305,12 +305,22 @@ def test_a_hostile_readme_is_harmless(kind: str, attack: str) -> None:
 
 @pytest.mark.parametrize(
     "sentence",
-    ["It injects a <script> tag.", "Run tool <object> <path>", "A Vec<String>", "<style> is a tag"],
+    [
+        *("It injects a <script> tag.", "Run tool <object> <path>", "A Vec<String>"),
+        *("<style> is a tag", "<path>", "<title> is another", "<textarea> too", "<!-- begins one"),
+    ],
 )
 def test_a_tag_in_a_sentence_loses_no_text(sentence: str) -> None:
     page = to_html(f"{sentence}\n\nThe end.\n", "text/markdown")
     assert html.escape(sentence) in page
     assert "The end." in page
+
+
+@pytest.mark.parametrize("tag", ["template id=a", "iframe src=a", "textarea rows=1", "svg width=1"])
+@pytest.mark.parametrize("start", ["", "Some text "])
+def test_an_element_that_is_not_closed_takes_no_later_section(start: str, tag: str) -> None:
+    page = to_html(f"{start}<{tag}>\n\n# Usage\n", "text/markdown")
+    assert "<h3>Usage</h3>" in page or "# Usage" in page
 
 
 @pytest.mark.process

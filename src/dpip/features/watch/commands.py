@@ -16,13 +16,13 @@ from dpip.cli.output import print_result
 from dpip.cli.streams import print_summary
 from dpip.cli.text import printable
 from dpip.client.node import users
+from dpip.client.proxy.own_commands import HomeNode
 from dpip.features.peers.commands import print_events
 from dpip.features.team.status import ensure_current
 from dpip.features.watch.answers import CHECK_LOCKED, RULES_VERSION
 from dpip.features.watch.findings import describe, finding
 from dpip.features.watch.locks import read_locked
 from dpip.features.watch.other_indexes import request_pages
-from dpip.client.proxy.own_commands import HomeNode
 from dpip.ipc.admin import Admin
 from dpip.projects.files import ProjectFiles
 from dpip.store.catalog.file_records import UNVERIFIED

@@ -11,9 +11,9 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from dpip.base.times import moment
 from dpip.base.units import counted, format_ago, format_size
+from dpip.cache.files.sources import ORIGIN
 from dpip.cache.files.traffic import HOUR
 from dpip.features.guard.rules import issuer_name
-from dpip.cache.files.sources import ORIGIN
 from dpip.simple.routing import DEFAULT_SOURCE, TEAM
 
 if TYPE_CHECKING:

@@ -16,6 +16,7 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from markdown_it.token import Token
+    from markdown_it.utils import EnvType
 
 MAX_HTML = 2**20
 MAX_MEMORY = 512 * 2**20
@@ -33,6 +34,7 @@ _DROPPED = {
 """The further tags that READMEs really use. Their content stays."""
 _WITH_CONTENT = {"object", "script", "style"}
 """These are removed with their content."""
+_TAG = re.compile(r"</?([A-Za-z][\w-]*+)[^<>]*+>?")
 _DOCUTILS = {
     "_disable_config": True,
     "file_insertion_enabled": False,
@@ -52,7 +54,7 @@ def to_html(text: str, content_type: str) -> str:
         markdown = MarkdownIt().enable(["table", "strikethrough"])
         markdown.add_render_rule("html_inline", _inline_tag)
         markdown.add_render_rule("html_block", _block_of_tags)
-        html = markdown.render(text)
+        html = markdown.render(text, {"closed": set(re.findall(r"</([\w-]+)", text.lower()))})
     else:
         from docutils.core import publish_parts  # noqa: PLC0415 - slow
 
@@ -66,19 +68,30 @@ def to_html(text: str, content_type: str) -> str:
 def _inline_tag(_renderer: object, tokens: Sequence[Token], number: int, *_: object) -> str:
     """Keep as text what only looks like HTML, as in "Vec<String>" or "run tool <object>"."""
     tag = tokens[number].content
-    name = re.match(r"</?([\w-]+)", tag)
-    if name is None or name[1].lower() in _TAGS | _DROPPED:
+    match = _TAG.match(tag)
+    if match is None or match[1].lower() in _TAGS | _DROPPED:
         return tag
-    is_meant_as_html = "=" in tag and name[1].lower() not in _WITH_CONTENT
-    return tag if is_meant_as_html else escape(tag)
+    # The parser would take all that follows for the content of such a tag as <template id=x>.
+    is_meant_as_html = "=" in tag and match[1].lower() not in _WITH_CONTENT
+    return "" if is_meant_as_html else escape(tag)
 
 
-def _block_of_tags(_renderer: object, tokens: Sequence[Token], number: int, *_: object) -> str:
-    """Keep as text a block with an element that is never closed, and would take all the rest."""
+def _block_of_tags(
+    _renderer: object, tokens: Sequence[Token], number: int, _options: object, env: EnvType
+) -> str:
+    """Keep as text what is never closed, and so is no element, or would take all the rest."""
     block = tokens[number].content
     lower = block.lower()
     is_open = any(f"<{name}" in lower and f"</{name}" not in lower for name in _WITH_CONTENT)
-    return f"<pre>{escape(block)}</pre>" if is_open else block
+    if is_open or lower.rfind("<!--") > lower.rfind("-->"):
+        return f"<pre>{escape(block)}</pre>"
+
+    def kept(tag: re.Match[str]) -> str:
+        if (name := tag[1].lower()) in _TAGS | _DROPPED | _WITH_CONTENT:
+            return tag[0]
+        return "" if "=" in tag[0] or name in env["closed"] else escape(tag[0])
+
+    return _TAG.sub(kept, block)
 
 
 def _clean(html: str) -> str:

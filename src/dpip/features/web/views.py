@@ -229,7 +229,8 @@ class Views:
             "insecure_host": "" if is_local or parts.scheme == "https" else parts.netloc,
             "is_closed": is_closed,
             # At its public URL, the node does not recognise its own machine.
-            "needs_token": visitor.needs_token or (is_closed and visitor.is_at_node and not is_local),
+            "needs_token": visitor.needs_token
+            or (is_closed and visitor.is_at_node and not is_local),
         }
 
     def _sign_in_url(self, url: str) -> str:

@@ -41,8 +41,8 @@ class Visitor:
     traffic, alarms, peers, members and rules. The owner also sees details of problems. Strangers
     are admitted to the public packages if they may also install them.
 
-    The last three fields grant nothing. They say which commands would work for the visitor: those of
-    a member, whose tools `dpip join` has set up, those for the node's own machine, and those
+    The last three fields grant nothing. They say which commands would work for the visitor: those
+    of a member, whose tools `dpip join` has set up, those for the node's own machine, and those
     without a token.
     """
 
