@@ -172,7 +172,7 @@ def test_as_a_member(network, server, whose):
         commands = [(label, text.replace("TOKEN", own)) for label, text in commands]
     shown = run_all(commands, alice, server, other=lab)
     assert "pip install lamp==1.0" in shown
-    for harmful in ("pip config set", "pip install -i", "--default-index", "dpip invite"):
+    for harmful in ("global.index-url", "pip install -i", "--default-index", "dpip invite"):
         assert harmful not in shown
 
 
