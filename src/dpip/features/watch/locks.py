@@ -40,7 +40,7 @@ if TYPE_CHECKING:
     from dpip.settings import Settings
 
 
-class LockedFile(NamedTuple):
+class WatchedLock(NamedTuple):
     """What a file pins, and the URLs with credentials of its indexes, by their roots."""
 
     releases: list[LockedRelease]
@@ -58,7 +58,7 @@ class _Pin(NamedTuple):
     """Pages of --find-links, and hosts of files."""
 
 
-def read_locked(path: Path, files: ProjectFiles, settings: Settings) -> LockedFile:
+def read_locked(path: Path, files: ProjectFiles, settings: Settings) -> WatchedLock:
     """Return what a file pins, for all environments. Raises UsageError."""
     is_for_pip = tool_of(path).reads_pip_settings
     of_pip = install_settings("", os.environ) if is_for_pip else ()
@@ -97,7 +97,7 @@ def read_locked(path: Path, files: ProjectFiles, settings: Settings) -> LockedFi
     for url in written:
         if (root := index_root(url)) and (login := split_credentials(url)[1]) and "${" not in url:
             logins[root] = login
-    return LockedFile(releases, {root: _with_login(root, *x) for root, x in logins.items()})
+    return WatchedLock(releases, {root: _with_login(root, *x) for root, x in logins.items()})
 
 
 def _is_default_index(url: str, own: OwnUrls) -> bool:
