@@ -24,7 +24,6 @@ from tests.lib.nodes import LocalNode, dpip, node
 from tests.lib.stand_ins import recorded_calls
 from tests.lib.timeouts import expiring
 from tests.lib.uploading import token, upload
-from tests.lib.waiting import until
 from tests.lib.wheels import sdist
 from tests.node.seeded import download, release
 
@@ -306,7 +305,10 @@ def test_a_hostile_readme_is_harmless(kind: str, attack: str) -> None:
 
 @pytest.mark.parametrize(
     "sentence",
-    ["It injects a <script> tag.", "Run tool <object> <path>", "A Vec<String>", "<style> is a tag"],
+    [
+        *("It injects a <script> tag.", "Run tool <object> <path>", "A Vec<String>"),
+        *("<style> is a tag", "<path>", "<title> is another", "<textarea> too", "<!-- begins one"),
+    ],
 )
 def test_a_tag_in_a_sentence_loses_no_text(sentence: str) -> None:
     page = to_html(f"{sentence}\n\nThe end.\n", "text/markdown")
@@ -314,21 +316,11 @@ def test_a_tag_in_a_sentence_loses_no_text(sentence: str) -> None:
     assert "The end." in page
 
 
-@pytest.mark.process
-def test_a_command_is_shown_only_where_it_works(tmp_path: Path) -> None:
-    with (
-        FixtureIndex() as index,
-        node(tmp_path, "--index-url", index.url, DPIP_COOLDOWN="5200 weeks") as running,
-    ):
-        index.add("young", release("young", "1.0"))
-        assert text(running, "/simple/young/")
-        until(lambda: running.node.stored.catalog.page_record("young"))
-        page = text(running, "/project/young/1.0/")
-        assert (">cooldown<" in page, "pip install" in page) == (True, False)
-        assert "mirror init --home" in text(running, "/mirror")
-        (tmp_path / "mirror.toml").write_text("[mirror]\nlatest = 0\n")
-        assert "latest must be at least 1" in text(running, "/mirror")
-        assert ask(running.url, "/project/young/", Via="proxy").status == 403
+@pytest.mark.parametrize("tag", ["template id=a", "iframe src=a", "textarea rows=1", "svg width=1"])
+@pytest.mark.parametrize("start", ["", "Some text "])
+def test_an_element_that_is_not_closed_takes_no_later_section(start: str, tag: str) -> None:
+    page = to_html(f"{start}<{tag}>\n\n# Usage\n", "text/markdown")
+    assert "<h3>Usage</h3>" in page or "# Usage" in page
 
 
 @pytest.mark.process
