@@ -152,15 +152,15 @@ def _as_route_of_another_project(world: Deliveries, liar: Liar) -> Iterator[str]
     yield "lamp\n"
 
 
-def _as_former_team(world: Deliveries, liar: Liar, *, runs_leave: bool = True) -> Iterator[str]:
+def _as_former_team(world: Deliveries, liar: Liar, *, is_stored: bool = True) -> Iterator[str]:
     page = liar.page("lamp")[1].decode()
     member = world.join_team("{}", page, f"{world.upstream.url}lamp/")
     yield "lamp\n"
     member.stop()
     invitation = os.environ.pop("DPIP_TEAM")
-    if runs_leave:
+    if is_stored:
         assert dpip("config", "set", "team", invitation).returncode == 0
-        assert "Left" in dpip("leave").stdout
+    assert "Left" in dpip("leave").stdout
     world.start_node()
 
 
@@ -173,7 +173,7 @@ WAYS: dict[str, Callable[[Deliveries, Liar], Iterator[str]]] = {
     "former-route": _as_former_route,
     "other-route": _as_route_of_another_project,
     "former-team": _as_former_team,
-    "team-by-variable": partial(_as_former_team, runs_leave=False),
+    "team-by-variable": partial(_as_former_team, is_stored=False),
 }
 
 

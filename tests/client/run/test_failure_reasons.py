@@ -68,7 +68,7 @@ def test_a_project_or_a_version_that_a_mirror_excludes(environ: dict[str, str]) 
         '[mirror]\nallow = ["demo"]\n[mirror.versions]\ndemo = "<2"\n'
     )
     for command in ("resolve", "download", "download"):
-        [line] = reasons(environ, command, "other")
+        [line] = reasons(environ, command, "--no-deps", "other")
         assert "'other' is not mirrored: not on the list; see mirror.toml" in line
     uv = str(require("uv"))
     for argv in (["download"], ["run", "--", uv, "pip", "install", "--target", "t"]):
@@ -109,12 +109,12 @@ def test_resolve_says_that_the_network_is_gone(
     environ: dict[str, str], index: FixtureIndex
 ) -> None:
     assert dpip("node", "start", "--offline", **environ).returncode == 0
-    [line] = reasons(environ, "resolve", "demo")
+    [line] = reasons(environ, "resolve", "--no-deps", "demo")
     assert "'demo' is not stored, and the node is offline" in line
     dpip("node", "stop")
     assert dpip("node", "start", **environ).returncode == 0
     index.stop()
-    done = dpip("resolve", "--refresh", "demo", **environ)
+    done = dpip("resolve", "--no-deps", "--refresh", "demo", **environ)
     assert "hint: The upstream index does not answer." in done.stderr
 
 
@@ -151,7 +151,7 @@ def test_a_long_list_of_hosts_without_a_proxy_is_no_failure(environ: dict[str, s
 
 def test_no_reason_is_made_up(environ: dict[str, str]) -> None:
     assert reasons(environ, "download", "demo==3.0") == []
-    assert reasons(environ, "resolve", "demo==3.0") == []
+    assert reasons(environ, "resolve", "--no-deps", "demo==3.0") == []
     failing = [sys.executable, "-c", "raise SystemExit(3)"]
     assert reasons(environ, "run", "--", *failing) == []
 

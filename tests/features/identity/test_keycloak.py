@@ -191,5 +191,5 @@ def test_a_person_from_the_first_day_to_the_last(company: Company, keycloak: str
     disable_alice(keycloak)
     company.let_tokens_expire()
     done = company.attempt("laptop", *install, str(company.folder / "friday"))
-    assert done.returncode == 0, "the laptop keeps its packages"
+    assert done.returncode == 6, "the laptop could never learn of another block"
     assert "sign in again" in done.stderr

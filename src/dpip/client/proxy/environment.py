@@ -268,7 +268,8 @@ def proxy_variables(
         changed |= dict.fromkeys(_HTTP_VARIABLES, url)
     # Exempt loopback from the proxy, so that `dpip run -- pytest` reaches its local servers. Do not
     # if an index is local, such as devpi at localhost:3141: tools would bypass the node.
-    has_local_index = any(index.host in _LOOPBACK for index in indexes)
+    # A node that listens on all addresses is there too.
+    has_local_index = any(index.host in {*_LOOPBACK, "0.0.0.0", "::"} for index in indexes)
     exempt = [] if has_local_index else [*_LOOPBACK]
     if not must_see_all:
         # A program with a proxy setting of its own, such as git with `http.proxy`, never reaches
