@@ -257,6 +257,13 @@ def repair_install(command: Sequence[str], environ: Mapping[str, str]) -> bool:
     return repair(command, environ)
 
 
+def prepare_install(command: Sequence[str], environ: Mapping[str, str]) -> None:
+    """Use the time in which the node starts for the first steps of `run_install`."""
+    from dpip.features.install.commands import get_ready
+
+    get_ready(command, environ)
+
+
 def run_install(command: Sequence[str], session: NodeSession, *, use_pip: bool) -> int:
     """Do the job of `PYTHON -m pip install …` or `download …`, and return its exit code."""
     from dpip.features.install.commands import run

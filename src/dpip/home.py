@@ -285,7 +285,7 @@ _ONLY_OF_DPIP = (
 )  # fmt: skip
 """Any of these shows that a folder is a home, even if that has lost most of its files."""
 _OF_COMMANDS = (
-    "resolve/*resolve-*.sqlite", "resolve/mentioned-pip-*", "bytecode/*-*.v2",
+    "resolve/*resolve-*.sqlite", "resolve/mentioned-*", "bytecode/*-*.v2",
     "bytecode/prepared-v[0-9]*", "guard/osv-*", "changes/*.change", "ipns/*.ipns-record",
 )  # fmt: skip
 """Patterns for what a command may write into a home in which no node has run yet."""

@@ -34,7 +34,10 @@ class Timeouts(NamedTuple):
     preview: float = 5.0
     """For a trusted source to send that preview. Then clients go on waiting without one."""
     storing: float = 3.0
-    """For a verified file to be stored. Then clients get its last byte, or its command ends."""
+    """For a verified file to be stored. Then clients get its last byte."""
+    storing_for_command: float = 50.0
+    """For the files that a command has got to be stored, which takes long for gigabytes on a slow
+    disk. Then it ends with a warning. It stays below the time that a command waits for its node."""
     object_store: float = 5.0
     """For an object store to respond. Then the file is requested from upstream."""
     bucket_check: float = 60.0

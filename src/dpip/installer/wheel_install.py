@@ -500,7 +500,7 @@ class Installation:
             self._folders.add(folder)
 
 
-def write_file(path: str, pieces: Iterable[bytes], mode: int = 0) -> None:
+def write_file(path: str, pieces: Iterable[bytes | memoryview], mode: int = 0) -> None:
     """Create a file, which has the permissions in `mode` whatever the umask is.
 
     An old one is deleted, not opened: it may be a link to Python itself, or a hard link that other

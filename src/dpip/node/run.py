@@ -103,6 +103,7 @@ async def _run_as_process(build: Callable[[], Node], on_ready: Callable[[str], N
     node = build()
     # The collector need not visit modules and parts again and again.
     gc.freeze()
+    gc.enable()
 
     def stop() -> None:
         node.core.restarts = False

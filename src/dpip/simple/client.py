@@ -22,7 +22,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import hashlib
 import http.client
 import math
 import re
@@ -666,7 +665,4 @@ def _page_validators(response: PageResponse) -> Validators:
     """Return the validators of a page. One without gets an ETag, so that it is not stored anew."""
     if _has_validators(response):
         return replace(_validators(response.headers), sender=response.sender)
-    # Besides the body, two things change what a page says: its serial, and the base of its links.
-    serial = response.headers.get("x-pypi-last-serial")
-    digest = hashlib.sha256(ascii((response.url, serial)).encode() + response.body)
-    return Validators(f'{_OWN_ETAG}{digest.hexdigest()[:32]}"', sender=response.sender)
+    return Validators(f'{_OWN_ETAG}{response.digest[:32]}"', sender=response.sender)

@@ -136,7 +136,7 @@ class Validators:
     """Who has passed the response on; empty if it came from the index itself."""
 
 
-class PageResponse(msgspec.Struct, frozen=True):
+class PageResponse(msgspec.Struct, frozen=True, dict=True):
     """Status, `HEADERS` and decompressed body of the response from `url`.
 
     An index may answer differently if the request accepts JSON, or has credentials.
@@ -201,10 +201,17 @@ class PageResponse(msgspec.Struct, frozen=True):
         """Seconds for which the index allows caches to use the response (RFC 9111)."""
         return caching.max_age(self.headers)
 
-    @property
+    @cached_property
     def own_etag(self) -> str:
         """An ETag made from the body, for a page whose index has sent none that counts."""
         return self.etag_of_body or etag_of(self.body)
+
+    @cached_property
+    def digest(self) -> str:
+        """A SHA-256 of all that the page says: its body, its serial, and the base of its links."""
+        digest = hashlib.sha256(ascii((self.url, self.headers.get("x-pypi-last-serial"))).encode())
+        digest.update(self.body)
+        return digest.hexdigest()
 
     def without_body(self) -> PageResponse:
         """Return all that it takes to answer "not modified"."""

@@ -6,10 +6,13 @@ import asyncio
 import errno
 import hashlib
 import random
+import threading
+from typing import Any
 
 import pytest
 from tests.cache.files.downloading import wait_idle
 from tests.cache.homes import Mirror
+from tests.lib.waiting import PATIENCE
 
 from dpip.cache.files.downloads import Waiter
 from dpip.cache.files.files import FileOptions, Files
@@ -81,6 +84,36 @@ def test_a_command_gets_a_file_before_it_is_stored(mirror: Mirror, ending: str) 
 
     asyncio.run(story())
     assert mirror.index.asked[record.url] == 1
+
+
+@pytest.mark.parametrize("waits_for", [3600, 0])
+def test_a_command_waits_for_a_slow_disk_or_says_that_it_has_not(
+    mirror: Mirror, monkeypatch: pytest.MonkeyPatch, waits_for: int
+) -> None:
+    may_write, put = threading.Event(), mirror.archives.put
+
+    def put_slowly(*arguments: Any) -> object:
+        assert may_write.wait(PATIENCE)
+        return put(*arguments)
+
+    monkeypatch.setattr(mirror.archives, "put", put_slowly)
+    mirror.download_with(hash_check=0, quiet_tools=0, storing=0, storing_for_command=waits_for)
+
+    async def story() -> None:
+        assert await receive(files_for(mirror, locked(mirror), Waiter.COMMAND)) == DATA
+        ending = asyncio.create_task(mirror.downloader.store_now())
+        for _ in range(20):
+            await asyncio.sleep(0)
+        assert ending.done() == (not waits_for)
+        may_write.set()
+        await ending
+        if waits_for:
+            assert mirror.catalog.archive(SHA256) is not None
+        await wait_idle(mirror.downloader)
+
+    asyncio.run(story())
+    reasons = [failure.reason for failure in mirror.catalog.failures.since(0)]
+    assert reasons == ([] if waits_for else ["the disk has not taken it within 0 seconds"])
 
 
 def test_a_file_is_stored_first_if_another_client_has_joined(mirror: Mirror) -> None:

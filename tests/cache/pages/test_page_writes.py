@@ -67,6 +67,22 @@ def test_a_request_about_a_project_ends_only_its_postponement() -> None:
     asyncio.run(story())
 
 
+def test_a_command_ends_after_all_pages_that_its_tool_has_read() -> None:
+    async def story() -> None:
+        store = Store()
+        with store.writes.answering():
+            store.add("only-locked")
+            store.may_end.clear()
+            store.add("read", is_needed=True)
+            ending = asyncio.create_task(store.writes.finish_one())
+            assert (await store.settled(), ending.done()) == (["read"], False)
+            store.may_end.set()
+            await ending
+            assert store.writes.is_postponed("only-locked")
+
+    asyncio.run(story())
+
+
 def test_a_node_that_never_pauses_stores_pages_too() -> None:
     async def story() -> None:
         store = Store(longest=0)

@@ -14,6 +14,7 @@ from tests.store.archives.cache_entries import write_entry
 
 from dpip.installer.wheel_install import FLAT, PIECE, InstallPlan, PlannedFile
 from dpip.store.archives.prepared_wheel import (
+    LARGE,
     EntryManifest,
     EntryWriter,
     FilesChanged,
@@ -83,7 +84,7 @@ def test_a_file_that_others_can_write_is_not_linked(tmp_path: Path) -> None:
         extracted(tmp_path / "lamp")
 
 
-@pytest.mark.parametrize("size", [4, PIECE - len("lamp"), 2 * PIECE + 1])
+@pytest.mark.parametrize("size", [4, PIECE - len("lamp"), 2 * PIECE + 1, LARGE + 1])
 @pytest.mark.parametrize("is_cut", [False, True])
 def test_the_checksum_shows_any_edit_of_copies(tmp_path: Path, size: int, is_cut: bool) -> None:
     folder = entry(tmp_path, "copy", content=noise(size))

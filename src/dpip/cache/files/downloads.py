@@ -217,17 +217,33 @@ class Downloader:
         return any(each.key == key and each.is_released for each in self._for_commands)
 
     async def store_now(self) -> None:
-        """Store the files that the tools of any command have got, and wait a while for that."""
+        """Store the files that the tools of any command have got, and wait for that.
+
+        A container may end with its command. So a disk that takes too long counts as a failure.
+        """
+        seconds = self.timeouts.storing_for_command
+        if not await self.store_within(seconds):
+            error = DpipError(
+                f"the disk has not taken it within {seconds:g} seconds",
+                hint="the node goes on with it for as long as it runs",
+            )
+            self.catalog.failures.note("file", error)
+
+    async def store_within(self, seconds: float) -> bool:
+        """Begin to store these files; return whether that has ended after some seconds."""
         self._until_received.end()
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(self.timeouts.storing):
+        try:
+            async with asyncio.timeout(seconds):
                 for download in [each for each in self._for_commands if each.is_released]:
                     with contextlib.suppress(DpipError):
                         await download.wait_finished()
+        except TimeoutError:
+            return False
+        return True
 
     async def close(self) -> None:
         """Cancel all downloads and end their threads; the partial files stay, to be resumed."""
-        await self.store_now()
+        await self.store_within(self.timeouts.storing)
         while self._tasks:
             for task in self._tasks:
                 task.cancel()

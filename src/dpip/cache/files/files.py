@@ -271,8 +271,8 @@ class Files:
         return self._edition(key, stored)
 
     async def store_now(self) -> None:
-        """Store the files that the tools of commands have got, see `Downloader.store_now`."""
-        await self._downloader.store_now()
+        """Store the files that the tools of commands have got, and wait a while for that."""
+        await self._downloader.store_within(self._downloader.timeouts.storing)
 
     async def unstored(self, key: str, filename: str, *, must_ask: bool) -> UnstoredFile | None:
         """Return a file that only a download could bring, to read parts of it from its host.

@@ -151,8 +151,13 @@ class PageWrites:
             await asyncio.wait(tuple(tasks))
 
     async def finish_one(self) -> None:
-        """Wait for the pages of one project, if any are waiting. That shows if storing works."""
-        await self.finish(next(iter(self._tasks), ""))
+        """Wait for the pages that tools have read, which they need again offline.
+
+        Of the postponed ones, those of one project are enough to show if storing works.
+        """
+        read = [name for name in self._tasks if not self.is_postponed(name)]
+        for name in read or list(self._tasks)[:1]:
+            await self.finish(name)
 
     async def finish_all(self) -> None:
         """Wait until all pages are in the catalog."""

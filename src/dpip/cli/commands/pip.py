@@ -89,7 +89,10 @@ def run_raw(argv: Sequence[str], command_table: CommandTable) -> int:
 
     wants_no_cache = name == "install" and call.has("no-cache-dir")
     home_for_no_cache = without_new_home() if wants_no_cache else nullcontext()
-    run_pip = partial(run_through_node, command, _WITHOUT_NODE, command_table, launch)
+    meanwhile = command_table.prepare_install if name in INSTALLS else None
+    run_pip = partial(
+        run_through_node, command, _WITHOUT_NODE, command_table, launch, meanwhile=meanwhile
+    )
     with in_own_directories(command_table), home_for_no_cache:
         try:
             return run_pip(

@@ -64,7 +64,7 @@ from dpip.settings import (
 )
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
+    from collections.abc import Callable, Mapping, Sequence
     from pathlib import Path
 
     from dpip.ipc.answers import ReportedError
@@ -134,12 +134,17 @@ def wait_for(home: Path, seconds: float | None = None) -> RunningNode | None:
 
 
 def start(
-    settings: Settings, flags: Sequence[str] = (), environ: Mapping[str, str] | None = None
+    settings: Settings,
+    flags: Sequence[str] = (),
+    environ: Mapping[str, str] | None = None,
+    *,
+    meanwhile: Callable[[], None] | None = None,
 ) -> RunningNode:
     """Start a node in the background and return once it answers.
 
     `flags` are additional arguments of `dpip node run`; `environ` is the node's environment, by
     default that of this process, so that it has the same index as with `dpip node run`.
+    `meanwhile` is called while the node loads its modules, which takes about a second.
     Raises the error that the node reported, or StartFailed.
     """
     options = ["--background", "--home", str(settings.home), *flags]
@@ -158,6 +163,8 @@ def start(
         )
         # The node prints "ready URL" once it listens, or else an error as JSON, and ends.
         with announcing_slow_start():
+            if meanwhile is not None:
+                meanwhile()
             line = _first_line(child, Timeouts.from_environment().node_start)
         if line is None:
             # The node is not killed: plain pip and uv may need it, and a new one is no faster.

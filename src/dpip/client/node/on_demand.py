@@ -103,7 +103,7 @@ class SettingsDiffer(DpipError):
     )
 
 
-def ensure_running(settings: Settings) -> RunningNode:
+def ensure_running(settings: Settings, meanwhile: Callable[[], None] | None = None) -> RunningNode:
     """Return a node that has the settings of this command, starting it if necessary.
 
     If a node is running, there are three cases:
@@ -116,6 +116,8 @@ def ensure_running(settings: Settings) -> RunningNode:
     If the configured port is taken, for example by another user's node, a free port is used. But
     after `dpip setup`, pip and uv would still ask the configured port, so PortTaken is raised. Also
     raises NodeInUse, SettingsDiffer, and the errors of `start` and `stop`.
+
+    `meanwhile` is that of `start`, for a home that has no node.
     """
     home, variables = settings.home, variable_digests(os.environ)
     with register_and_lock(home) as has_other_users:
@@ -125,7 +127,7 @@ def ensure_running(settings: Settings) -> RunningNode:
             node = _wait_until_caught_up(home, node, with_pages=not has_other_users)
         if node is None:
             _check_settings_for_new_node(settings)
-            return _start_for_command(settings)
+            return _start_for_command(settings, meanwhile)
 
         # Case 1. After an upgrade of dpip, the old node will do while another install needs it.
         if node.variables == variables and (has_other_users or node.has_our_code()):
@@ -147,9 +149,11 @@ def ensure_running(settings: Settings) -> RunningNode:
         return _start_for_command(settings)
 
 
-def _start_for_command(settings: Settings) -> RunningNode:
+def _start_for_command(
+    settings: Settings, meanwhile: Callable[[], None] | None = None
+) -> RunningNode:
     environ = node_environment.for_command(os.environ, variables_after_setup(settings.home))
-    return _start_on_any_port(settings, environ)
+    return _start_on_any_port(settings, environ, meanwhile)
 
 
 def stop_for_restart(
@@ -335,11 +339,13 @@ def node_with_full_environ(settings: Settings) -> Iterator[RunningNode]:
         yield node
 
 
-def _start_on_any_port(settings: Settings, environ: Mapping[str, str]) -> RunningNode:
+def _start_on_any_port(
+    settings: Settings, environ: Mapping[str, str], meanwhile: Callable[[], None] | None = None
+) -> RunningNode:
     """Start an automatic node: on the configured port, or on a free one if that is taken."""
     try:
         try:
-            return start(settings, environ=environ)
+            return start(settings, environ=environ, meanwhile=meanwhile)
         except PortTaken:
             if has_fixed_port(settings.home) and not _is_port_used_by_same_home(settings):
                 raise

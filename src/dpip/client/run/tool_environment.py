@@ -78,7 +78,7 @@ from dpip.tools.pip_cache import cache_folders
 from dpip.tools.uv import UV, fewer_downloads
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterator, Mapping, Sequence
+    from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 
     from dpip.client.proxy.report import ProxyReport
     from dpip.ipc.answers import ProxyPlan
@@ -130,6 +130,7 @@ def open_node_session(
     additions: ToolAdditions,
     *,
     node_use: NodeUse = NodeUse.IF_POSSIBLE,
+    meanwhile: Callable[[Sequence[str], Mapping[str, str]], None] | None = None,
 ) -> Iterator[NodeSession | None]:
     """Yield the `NodeSession` with which the command `argv` uses the node.
 
@@ -140,7 +141,8 @@ def open_node_session(
     `fallback_message`, and yield None. But if the user has rules or settings that only the node
     applies, raise the error instead.
 
-    If `node_use` lets dpip skip the node, the session has no `routing`.
+    If `node_use` lets dpip skip the node, the session has no `routing`. `meanwhile` is called with
+    `argv` and the command's variables while a node starts.
     """
     settings = load_settings(for_node=True)
     # A pip reads the pip.conf of its own environment, even if that environment is not active.
@@ -155,7 +157,8 @@ def open_node_session(
             and temporary_home.is_temporary()
             and not temporary_home.is_worth_a_node(command, settings)
         )
-        node = None if skips_node else _ask_node(command, settings, additions)
+        work = partial(meanwhile, argv, user_environ) if meanwhile else None
+        node = None if skips_node else _ask_node(command, settings, additions, work)
     except DpipError as error:
         if node_use is NodeUse.REQUIRED:
             raise
@@ -231,9 +234,14 @@ def open_node_session(
 # Asking the node
 
 
-def _ask_node(command: ToolCommand, settings: Settings, additions: ToolAdditions) -> _NodeFacts:
+def _ask_node(
+    command: ToolCommand,
+    settings: Settings,
+    additions: ToolAdditions,
+    meanwhile: Callable[[], None] | None,
+) -> _NodeFacts:
     """Find or start the node, and ask it about a command. Raises DpipError."""
-    link = _link_to_node(settings, additions)
+    link = _link_to_node(settings, additions, meanwhile)
     indexes = extra_indexes(command)
     with link.announcing_waits() as wait_notices:
         plan = queries.proxy_plan(
@@ -270,12 +278,14 @@ def _ask_what_was_prefetched(
     return answer["has_additions"], answer["indirect_repositories"]
 
 
-def _link_to_node(settings: Settings, additions: ToolAdditions) -> NodeLink:
+def _link_to_node(
+    settings: Settings, additions: ToolAdditions, meanwhile: Callable[[], None] | None
+) -> NodeLink:
     """Find or start the node, and let the features check it. Raises DpipError."""
     if temporary_home.is_temporary():
         node = temporary_home.start_node(settings)
     else:
-        node = on_demand.ensure_running(settings)
+        node = on_demand.ensure_running(settings, meanwhile)
     for check in additions.node_checks(settings):
         check(settings, node)
     return NodeLink(settings, node, partial(may_go_without_node, settings, additions))

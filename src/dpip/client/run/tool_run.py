@@ -48,6 +48,7 @@ def run_through_node(
     variables: Mapping[str, str] | None = None,
     report: ProxyReport | None = None,
     node_use: NodeUse = NodeUse.IF_POSSIBLE,
+    meanwhile: Callable[[Sequence[str], Mapping[str, str]], None] | None = None,
 ) -> int:
     """Run a command in an environment that uses the node; returns its exit code.
 
@@ -60,6 +61,7 @@ def run_through_node(
         variables: Additional environment variables for a command that uses the node.
         report: Receives the notes about the node's answers, for a caller that needs them.
         node_use: How much `launch` depends on the node.
+        meanwhile: Gets the command and its variables if a node has to start, while it does.
     """
     parsed = ToolCommand(command, Path.cwd(), os.environ)
     for tool in TOOLS:
@@ -77,7 +79,13 @@ def run_through_node(
     start = launch or _run_behind_proxy
     locks_before = _lock_texts(parsed)
     with open_node_session(
-        arguments, fallback_message, variables, report, additions, node_use=node_use
+        arguments,
+        fallback_message,
+        variables,
+        report,
+        additions,
+        node_use=node_use,
+        meanwhile=meanwhile,
     ) as session:
         began = time.time()
         if session and not session.routing and any(x.has("isolated") for x in parsed.calls):

@@ -15,10 +15,13 @@ from __future__ import annotations
 
 import sys
 from contextlib import closing, suppress
+from importlib import import_module
 from typing import TYPE_CHECKING
 
 from dpip.base import debug_log
 from dpip.base.units import OFF
+from dpip.client.run.node_session import NodeSession
+from dpip.features.install.mentions import is_first_mention
 from dpip.features.install.pip_command import decision, known_pips
 from dpip.features.install.pip_command.environment import (
     ExaminedCommand,
@@ -30,18 +33,23 @@ from dpip.features.install.pip_command.environment import (
 from dpip.features.install.pip_command.options import FallbackToPip, parse_arguments, with_settings
 from dpip.features.install.placing.signals import Stopped, stopping_on_signals
 from dpip.features.install.running_pip.with_pip import KeptBuilds, run_pip
-from dpip.home import Home
-from dpip.settings import find_home
 from dpip.tools.calls import pip_call
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
-    from dpip.client.run.node_session import NodeSession
     from dpip.features.install.pip_command.options import PipOptions
 
 USE_PIP = "DPIP_USE_PIP"
 """The variable that means the same as `--use-pip`."""
+
+
+def get_ready(argv: Sequence[str], environ: Mapping[str, str]) -> None:
+    """Do the first steps of `run`, which need no node, while one starts."""
+    command = PipCommand(argv, NodeSession(environ))
+    with suppress(FallbackToPip, OSError):
+        PythonProbe(command, parse_arguments(command.arguments)).keep_for_later()
+    import_module("dpip.features.install.fast_path")
 
 
 def run(argv: Sequence[str], session: NodeSession, *, use_pip: bool = False) -> int:
@@ -118,16 +126,11 @@ def _examine(command: PipCommand, arguments: PipOptions, probe: PythonProbe) -> 
 def _mention_once(version: str, environ: Mapping[str, str]) -> None:
     """Tell the user that their pip is too new, once for each release of pip."""
     release = ".".join(map(str, release_of_pip(version)))
-    marker_file = Home(find_home(environ=environ)).resolver_cache / f"mentioned-pip-{release}"
-    with suppress(OSError):
-        if marker_file.exists():
-            return
-        marker_file.parent.mkdir(exist_ok=True)
-        marker_file.touch()
-    sys.stderr.write(
-        f"dpip: pip {version} is too new for this version of dpip, so pip does the installs."
-        " Upgrade dpip to make them faster.\n"
-    )
+    if is_first_mention(f"pip-{release}", environ):
+        sys.stderr.write(
+            f"dpip: pip {version} is too new for this version of dpip, so pip does the installs."
+            " Upgrade dpip to make them faster.\n"
+        )
 
 
 def _print_if_verbose(line: str, command: PipCommand, examined: ExaminedCommand | None) -> None:

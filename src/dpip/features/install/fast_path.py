@@ -57,6 +57,7 @@ from dpip.features.install.choosing.distributions import installed_in
 from dpip.features.install.choosing.fetching import PipFetcher, progress
 from dpip.features.install.choosing.requirements import WantedPackages
 from dpip.features.install.choosing.wheels import UnsafeWheel, read_wheel
+from dpip.features.install.mentions import is_first_mention
 from dpip.features.install.pip_command import decision
 from dpip.features.install.pip_command.environment import python_version
 from dpip.features.install.pip_command.option_names import Option
@@ -360,6 +361,9 @@ class _Job:
                 for line in messages.conflicts(afterwards, new, self._pip.markers):
                     self._add_message(line, ERROR)
             self._place_trees(transaction, trees, choices, destination)
+            advice = preparation.advice() if options.verbosity >= INFO else ""
+            if advice and is_first_mention("link-mode", self._command.environ):
+                self._add_message(advice, WARNING)
         is_root = os.name == "posix" and user_id() == 0
         warns_about_root = options.get(Option.ROOT_USER_ACTION) != "ignore"
         if is_root and warns_about_root and not self._python.is_virtual:

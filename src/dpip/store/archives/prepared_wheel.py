@@ -20,10 +20,10 @@ from __future__ import annotations
 import contextlib
 import functools
 import hashlib
-import io
 import os
 import sys
 import time
+from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
@@ -39,6 +39,7 @@ from dpip.installer.wheel_install import (
 )
 
 if TYPE_CHECKING:
+    import io
     from collections.abc import Callable, Generator, Iterable, Iterator
 
 FORMAT = 3
@@ -47,6 +48,10 @@ FORMAT = 3
 _READ = os.O_RDONLY | getattr(os, "O_BINARY", 0) | getattr(os, "O_NONBLOCK", 0)
 _FICLONE = 0x40049409
 """The request of `ioctl` for a clone on Linux. `fcntl` has this name only from Python 3.12 on."""
+LARGE = 2**24
+"""Bytes of a wheel's files from which they are compressed and decompressed in a second thread. An
+install of a few such wheels would otherwise wait for one core, while the others are idle."""
+_READ_AHEAD = 4 * PIECE
 _UNREADABLE = (OSError, ValueError, zstandard.ZstdError, msgspec.DecodeError)
 
 
@@ -96,8 +101,12 @@ def decompress(data: bytes) -> bytes:
     return plain
 
 
-def _compressor() -> zstandard.ZstdCompressor:
-    return zstandard.ZstdCompressor(level=1, write_checksum=True)
+def _compressor(*, threads: int = 0) -> zstandard.ZstdCompressor:
+    return zstandard.ZstdCompressor(level=1, write_checksum=True, threads=threads)
+
+
+def _is_large(plan: InstallPlan) -> bool:
+    return sum(file.size for file in plan.files) >= LARGE
 
 
 class EntryWriter:
@@ -112,7 +121,7 @@ class EntryWriter:
         manifest.modified = int(time.time()) - 1
         self._size = 0
         self._is_whole = True
-        self._stream = _compressor().compressobj()
+        self._stream = _compressor(threads=int(_is_large(manifest.plan))).compressobj()
         # As in the manifest, the name ties the data to its entry.
         self._pending = [manifest.name.encode()]
         self._pending_size = 0
@@ -247,29 +256,41 @@ class PreparedWheel:
                 if digest.digest() != self.manifest.hashes[number]:
                     raise FilesChanged(f"{file.name} has another hash")
 
-    def _contents(self) -> Iterator[tuple[PlannedFile, Iterable[bytes]]]:
+    def _contents(self) -> Iterator[tuple[PlannedFile, Iterable[memoryview]]]:
         """Yield each file with its part of the data, and then check the checksum."""
+        rest = memoryview(b"")
 
-        def read(size: int) -> bytes:
-            try:
-                if len(piece := stream.read(size)) == size:
-                    return piece
-            except _UNREADABLE:
-                pass
-            raise FilesChanged("its data cannot be read")
+        def take(size: int) -> Iterator[memoryview]:
+            nonlocal rest
+            while size:
+                if not (rest := rest or memoryview(next(pieces, b""))):
+                    raise FilesChanged("its data cannot be read")
+                part, rest = rest[:size], rest[size:]
+                size -= len(part)
+                yield part
 
+        with contextlib.closing(self._decompressed()) as pieces:
+            if b"".join(take(len(self.manifest.name))) != self.manifest.name.encode():
+                raise FilesChanged("its data is that of another wheel")
+            for file in self._files:
+                yield file, take(file.size)
+            if rest or next(pieces, b""):
+                raise FilesChanged("its data is too long")
+
+    def _decompressed(self) -> Generator[bytes]:
+        """Yield the data in pieces. If it is large, the next one is made while one is used."""
         with _reading("its data"), _open(f"{self.folder}/data") as data:
             # Data that is cut off has no checksum that could be wrong.
             self._check_data(os.fstat(data.fileno()))
             frame = zstandard.ZstdDecompressor().stream_reader(data, PIECE)
-            stream = io.BufferedReader(frame, PIECE)
-            if read(len(self.manifest.name)) != self.manifest.name.encode():
-                raise FilesChanged("its data is that of another wheel")
-            for file in self._files:
-                starts = range(0, file.size, PIECE)
-                yield file, (read(min(PIECE, starts.stop - start)) for start in starts)
-            if stream.read(1):
-                raise FilesChanged("its data is too long")
+            if not _is_large(self.manifest.plan):
+                yield from iter(lambda: frame.read(PIECE), b"")
+                return
+            with ThreadPoolExecutor(1) as thread:
+                coming = thread.submit(frame.read, _READ_AHEAD)
+                while piece := coming.result():
+                    coming = thread.submit(frame.read, _READ_AHEAD)
+                    yield piece
 
     def _link(self, file: PlannedFile, source: str, path: str, new: os.stat_result) -> None:
         os.link(source, path)

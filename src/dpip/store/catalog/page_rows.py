@@ -7,6 +7,8 @@ import secrets
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, NamedTuple
 
+import msgspec
+
 from dpip.simple.codecs import file_keys
 from dpip.simple.model import Project
 from dpip.store.catalog import arrivals, metadata_keys, pinned_elsewhere, tombstones
@@ -44,10 +46,7 @@ INSERT INTO pages (index_url, name, revision, value) VALUES (?,?,?,?)
 ON CONFLICT (name, index_url) DO UPDATE SET revision=excluded.revision, value=excluded.value
 """
 # One statement for a whole page: each one takes Python's global lock from the event loop.
-_LIST = """
-REPLACE INTO listings (page, prefix, size)
-SELECT ?, json_extract(value, '$[0]'), json_extract(value, '$[1]') FROM json_each(?)
-"""
+_LIST = "REPLACE INTO listings (page, prefix, size) SELECT ?, key, value FROM json_each(?)"
 _UNLIST = "DELETE FROM listings WHERE page=? AND prefix IN (SELECT value FROM json_each(?))"
 _RELIST = f"""
 UPDATE OR REPLACE listings SET prefix=? WHERE prefix=? AND page=(SELECT id FROM pages {OF_PAGE})
@@ -165,14 +164,20 @@ def _compare(
 def _update_listings(connection: sqlite3.Connection, change: _PageChange, number: int) -> None:
     """Update the table that leads from a file's key to the page with the row `number`."""
     before, after = change.old_files, change.new_files
-    prefixes = [key_prefix(key) for key, _ in before.keys() - after.keys()]
-    connection.execute(_UNLIST, (number, json.dumps(prefixes)))
-    to_list = after.keys() - before.keys()
     if change.gone:
+        prefixes = [key_prefix(key) for key, _ in before.keys() - after.keys()]
+        connection.execute(_UNLIST, (number, json.dumps(prefixes)))
         # A file that stays may have the same content, and so the same key, as one that is gone.
-        to_list = set(after)
-    sizes = sorted((key_prefix(key), after[key, filename].size or 0) for key, filename in to_list)
-    connection.execute(_LIST, (number, json.dumps(sizes)))
+        before = {}
+    new = {pair: file for pair, file in after.items() if pair not in before} if before else after
+    _list(connection, number, new)
+
+
+def _list(connection: sqlite3.Connection, number: int, files: dict[tuple[str, str], File]) -> None:
+    sizes = {key_prefix(key): file.size or 0 for (key, _), file in files.items()}
+    # SQLite inserts rows fastest in the order of their keys.
+    in_order = {prefix: sizes[prefix] for prefix in sorted(sizes)}
+    connection.execute(_LIST, (number, msgspec.json.encode(in_order).decode()))
 
 
 def _update_records(connection: sqlite3.Connection, change: _PageChange) -> None:
@@ -285,8 +290,7 @@ def restore_page(
         rows = records_in(connection.execute(FILES_OF_PROJECT, page))
         files = _by_key_and_name(with_known_facts(project, rows))
         number = _put_page(connection, page, new_revision(), value)
-        sizes = [(key_prefix(key), file.size or 0) for (key, _), file in files.items()]
-        connection.execute(_LIST, (number, json.dumps(sizes)))
+        _list(connection, number, files)
     if project or record.absent:
         connection.execute(_PUT_RECORD, (index_url, *record))
 

@@ -50,7 +50,8 @@ _decoder = msgspec.msgpack.Decoder(tuple[PageResponse | None, Project | None])
 
 def encode_value(project: Project, response: PageResponse | None = None) -> bytes:
     """Return the value of a page. `response` is what `project` was decoded from."""
-    response = response and msgspec.structs.replace(response, cookies=())
+    if response and response.cookies:
+        response = msgspec.structs.replace(response, cookies=())
     value = msgspec.msgpack.encode((response, None if response else project))
     value = zstandard.ZstdCompressor(level=1, write_checksum=True).compress(value)
     if response is None:

@@ -21,7 +21,7 @@ from tests.features.install.sides import Sides, Twins, mounted
 from tests.lib import programs
 from tests.lib.fixture_index import FixtureIndex, IndexHandler
 from tests.lib.nodes import dpip, node
-from tests.lib.stand_ins import recorded_calls
+from tests.lib.stand_ins import raising, recorded_calls
 from tests.lib.waiting import PATIENCE, until
 from tests.lib.wheels import noise, wheel
 
@@ -257,6 +257,28 @@ def test_verbose_names_the_link_mode(tmp_path: Path, index: FixtureIndex) -> Non
     assert "link mode" not in output("-q")
     assert "dpip: link mode: hardlink\n" in output()
     assert "link mode: copy, because the cache is turned off" in output("--no-cache-dir")
+
+
+def test_a_large_copy_names_the_link_mode_once(
+    tmp_path: Path, index: FixtureIndex, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(reuse, "clone", raising(OSError("this file system has no clones")))
+    sides = environment(tmp_path, index, "clone")
+
+    def is_advised(*options: str, **variables: str) -> bool:
+        sides.reset()
+        output = sides.by_dpip("install", *options, "bulb", **variables).output
+        return "`dpip config set link_mode hardlink`" in output
+
+    monkeypatch.setattr(reuse, "LARGE_COPY", 10)
+    assert not is_advised(), "nothing comes from the cache, as in each new container"
+    assert not is_advised("-qq")
+    assert not is_advised(DPIP_LINK_MODE="copy")
+    with patch.object(os, "link", raising(OSError("another file system"))):
+        assert not is_advised()
+    with patch.object(reuse, "LARGE_COPY", 10**6):
+        assert not is_advised()
+    assert [is_advised(), is_advised()] == [True, False]
 
 
 def test_dpip_does_not_write_through_a_link(tmp_path: Path, index: FixtureIndex) -> None:
@@ -521,10 +543,9 @@ def held_back(filename: str, then: Callable[[], object] = lambda: None) -> Itera
     compiled, in_time = threading.Event(), []
     compile_, answer = Compiler.bytecode, IndexHandler.do_GET
 
-    def compile_and_tell(*arguments: Any) -> dict[str, bytes]:
-        bytecode = compile_(*arguments)
+    def compile_and_tell(*arguments: Any) -> Iterator[tuple[str, bytes]]:
+        yield from compile_(*arguments)
         compiled.set()
-        return bytecode
 
     def answer_late(handler: IndexHandler) -> None:
         if handler.path.endswith(filename):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import argparse
 import contextlib
+import gc
 import os
 import shlex
 import sys
@@ -117,6 +118,8 @@ def _add_settings(command: argparse.ArgumentParser) -> None:
 def _run_node(config: settings.Settings, flags: dict[str, Any], args: argparse.Namespace) -> int:
     # Other users may have access to the home, but not to what the node writes.
     before = os.umask(0o077)
+    # The imports make many objects and no garbage. `run_node` turns the collector on again.
+    gc.disable()
     try:
         # Before the slow imports, because the lock tells other commands to wait for this node.
         with locked_home(config):
@@ -126,6 +129,7 @@ def _run_node(config: settings.Settings, flags: dict[str, Any], args: argparse.N
             command_table: CommandTable = args.command_table
             return run_node(config, Launch(flags, args.background), command_table.node_builder())
     finally:
+        gc.enable()
         os.umask(before)
 
 

@@ -10,7 +10,7 @@ Python, except for two parts, which are filled in for each environment:
   the source instead (PEP 552). The workers always write the hash, and the time replaces it later.
 - The code has the path of its source. The workers compile with a placeholder instead of the path.
 
-A package takes two steps. `Compiler.bytecode` returns the bytecode of all its sources with the
+A package takes two steps. `Compiler.bytecode` yields the bytecode of all its sources with the
 placeholder, from the cache or from the workers. `Compiler.for_source` then fills in both parts for
 one file, and the caller writes it. `Compiler.compile` does all that for what pip has installed.
 
@@ -143,7 +143,7 @@ class Compiler:
         scripts = {name for name in sources if name.startswith("../")}
         key = digest_of(paths, scripts)
         try:
-            for name, code in self.bytecode(key, paths, scripts).items():
+            for name, code in self.bytecode(key, paths, scripts):
                 # The path is not normalized, because pip's bytecode keeps a `..` in it too.
                 content = self.for_source(code, key, os.path.join(files.base, name), sources[name])
                 _write_or_remove(files.add_bytecode(name, self._facts.suffix), content)
@@ -156,11 +156,11 @@ class Compiler:
         paths: Mapping[str, str],
         uncached_sources: Collection[str],
         before_storing: Callable[[], object] = lambda: None,
-    ) -> dict[str, bytes]:
-        """Return the bytecode of each source by name, from the cache or newly compiled.
+    ) -> Iterator[tuple[str, bytes]]:
+        """Yield the name and the bytecode of each source, from the cache or newly compiled.
 
-        Sources with a syntax error are left out. Pass each result to `for_source` before writing
-        it. Raises OSError.
+        The workers go on while the caller writes the first files. Sources with a syntax error are
+        left out. Pass each result to `for_source` before writing it. Raises OSError.
 
         Args:
             key: The cache key, a SHA-256 that covers all sources except `uncached_sources`. It also
@@ -176,16 +176,19 @@ class Compiler:
         missing = [name for name in paths if name in uncached_sources or name not in stored]
         batches = list(_in_batches({name: os.stat(paths[name]).st_size for name in missing}))
         tasks = [self._workers.compile([paths[name] for name in names], key) for names in batches]
-        compiled: dict[str, bytes] = {}
+        # The bytecode of a source with a syntax error is empty.
+        cached = (name for name in paths if name not in uncached_sources)
+        yield from ((name, stored[name]) for name in cached if stored.get(name))
+        new = {}
         for names, task in zip(batches, tasks, strict=True):
-            compiled.update(zip(names, task.result(), strict=True))
-        new = {name: compiled[name] for name in missing if name not in uncached_sources}
+            for name, code in zip(names, task.result(), strict=True):
+                if name not in uncached_sources:
+                    new[name] = code
+                if code:
+                    yield name, code
         if new and self._stores_bytecode:
             before_storing()
             self._cache.put_bytecode(key, self._facts.identity, stored | new)
-        stored |= compiled
-        # The bytecode of a source with a syntax error is empty.
-        return {name: stored[name] for name in paths if stored[name]}
 
     def for_source(self, code: bytes, placeholder: str, path: str, source: os.stat_result) -> bytes:
         """Return a complete .pyc file: fill in the path of its source, and its time and size."""

@@ -17,7 +17,7 @@ import subprocess
 import sys
 from importlib.util import find_spec
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, ClassVar, NamedTuple
 
 import msgspec
 
@@ -30,7 +30,7 @@ from dpip.features.install.pip_command.options import FallbackToPip
 from dpip.settings import find_home
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
+    from collections.abc import Hashable, Mapping, Sequence
 
     from dpip.client.run.node_session import NodeSession
     from dpip.features.install.pip_command.options import PipOptions
@@ -174,6 +174,8 @@ class ExaminedCommand(NamedTuple):
 class PythonProbe:
     """Starts `probe.py` in the user's Python, in the background. `answer` waits for the result."""
 
+    _kept: ClassVar[dict[Hashable, subprocess.Popen[bytes]]] = {}
+
     def __init__(self, command: PipCommand, options: PipOptions) -> None:
         # These are the arguments of pip's `get_supported`, which returns the compatible tags.
         tag_arguments = {
@@ -185,13 +187,18 @@ class PythonProbe:
         # The docstring of `probe.py` explains this argument.
         question = json.dumps({"pip": command.pip_folder, "tags": json.dumps(tag_arguments)})
         code = Path(__file__).with_name("probe.py").read_text("utf-8") + "\nmain()"
-        self._process = subprocess.Popen(
+        self._key = command.python, question, frozenset(command.environ.items())
+        self._process = self._kept.pop(self._key, None) or subprocess.Popen(
             with_safe_path(command.python, "-c", code, question),
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=subprocess.DEVNULL,
             env=command.environ,
         )
+
+    def keep_for_later(self) -> None:
+        """Leave the process to the next probe that would start the very same one."""
+        self._kept[self._key] = self._process
 
     def answer(self) -> PythonFacts:
         """Wait for the probe and return its report. Raises FallbackToPip if it has failed."""

@@ -122,6 +122,11 @@ class Preparation:
         """Return how files get from the cache into the destination, for the user."""
         return self._reuse.describe_link_mode()
 
+    def advice(self) -> str:
+        """Return what the user may want to know about the link mode after `finish`, or ""."""
+        wheels = self._chosen_wheels.values()
+        return self._reuse.advice(wheel.prepared for wheel in wheels if wheel.prepared)
+
     def is_prepared(self, file: CandidateFile) -> bool:
         """Return whether the cache has a prepared wheel for a file."""
         return self._reuse.find(file) is not None

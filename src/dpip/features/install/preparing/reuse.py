@@ -26,6 +26,7 @@ from dpip import __version__, settings
 from dpip.base import debug_log
 from dpip.base.errors import DpipError
 from dpip.base.system.files import inherited_ownership
+from dpip.base.units import format_size
 from dpip.client.node import queries
 from dpip.client.run.temporary_home import is_temporary
 from dpip.features.install.choosing.wheels import encode_metadata
@@ -35,7 +36,7 @@ from dpip.store.archives.install_cache import InstallCache, entry_name
 from dpip.store.archives.prepared_wheel import EntryManifest, EntryWriter, clone, is_like_new
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Iterable, Iterator
     from pathlib import Path
 
     from dpip.features.install.choosing.distributions import PackageMetadata
@@ -46,6 +47,8 @@ if TYPE_CHECKING:
 
 MIN_FREE_BYTES = 2**28
 """The bytes that must stay free on the disk after adding an entry, so the install can finish."""
+LARGE_COPY = 10**9
+"""The bytes that an install must copy from the cache before the user is told of hard links."""
 
 
 class WheelReuse:
@@ -72,6 +75,7 @@ class WheelReuse:
         """The link mode in use: the configured one if it works for this destination."""
         if self._is_enabled and self._supports_link_mode(configured_mode, folder):
             self.link_mode = configured_mode
+        self._folder = folder
         self._may_write_cache = may_write_cache and self._is_enabled
         self._key = _key(examined, scheme, folder, self.link_mode)
         # People use --force-reinstall to repair an environment, whose damage may have come from the
@@ -94,14 +98,16 @@ class WheelReuse:
         with suppress(OSError), self.cache.temporary_folder() as temporary:
             (temporary / "probe").write_bytes(b"probe")
             link_or_clone = os.link if link_mode == "hardlink" else clone
-            link_or_clone(str(temporary / "probe"), str(folder / "probe"))
+            # A clone that has failed leaves an empty file, so each mode has a name of its own.
+            probe = folder / f"probe-{link_mode}"
+            link_or_clone(str(temporary / "probe"), str(probe))
             if link_mode == "clone":
                 return True
             # A link does not get the group or access control list that a folder gives to new files.
             # So hard links are used only if they look like the files that pip would create there.
             _, cache_acl = inherited_ownership(temporary)
             _, folder_acl = inherited_ownership(folder)
-            return cache_acl == folder_acl and is_like_new((folder / "probe").stat(), folder.stat())
+            return cache_acl == folder_acl and is_like_new(probe.stat(), folder.stat())
         return False
 
     def describe_link_mode(self) -> str:
@@ -113,6 +119,20 @@ class WheelReuse:
             return "copy, because the cache is turned off or cannot be used"
         verb = "cloned" if configured_mode == "clone" else "linked"
         return f"copy, because files cannot be {verb} from {self._settings.home} to the destination"
+
+    def advice(self, used: Iterable[PreparedWheel]) -> str:
+        """Return a line about hard links if they would have spared a large copy, or else ""."""
+        size = sum(file.size for prepared in used for file in prepared.manifest.plan.files)
+        # Whoever has chosen a link mode knows the setting.
+        has_no_clones = (self._settings.link_mode, self.link_mode) == ("clone", "copy")
+        if size <= LARGE_COPY or not has_no_clones:
+            return ""
+        if not self._supports_link_mode("hardlink", self._folder):
+            return ""
+        return (
+            f"dpip: copied {format_size(size)} from the cache. `dpip config set link_mode hardlink`"
+            " saves that time and space, but an edit of a file then reaches all environments."
+        )
 
     def find(self, file: CandidateFile) -> PreparedWheel | None:
         """Return the prepared wheel for a file, if the cache has one that fits this install."""

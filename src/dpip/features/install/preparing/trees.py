@@ -29,7 +29,7 @@ from dpip.installer.wheel_install import Installation, PlannedFile, to_record_pa
 from dpip.store.archives.prepared_wheel import FilesChanged
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Iterable, Iterator
     from pathlib import Path
 
     from dpip.features.install.bytecode.workers import Workers
@@ -198,7 +198,7 @@ class TreeWriter:
         key, bytecode = self._compile(wheel, paths, scripts)
         # This is the path of site-packages after the tree has been moved, with a final separator.
         final_site = os.path.join(self._root, *layout.site.split("/"), "")
-        for name, code in bytecode.items():
+        for name, code in bytecode:
             path = bytecode_path(sources[name], self._pyc_suffix)
             status = os.stat(paths[name])
             # This is the source's path from site-packages, such as "../../../bin/tool.py". It is
@@ -217,7 +217,7 @@ class TreeWriter:
 
     def _compile(
         self, wheel: NewWheel, paths: dict[str, str], scripts: set[str]
-    ) -> tuple[str, dict[str, bytes]]:
+    ) -> tuple[str, Iterator[tuple[str, bytes]]]:
         """Return the key of a wheel in the compiler's cache, and the bytecode of each source.
 
         That cache (`bytecode.py`) is apart from the prepared wheels. `paths` maps the name of each
