@@ -209,6 +209,7 @@ def test_no_secret_in_the_error_of_a_trial_is_kept(world: AirGap) -> None:
     assert PASSWORD.encode() not in stored
 
 
+@pytest.mark.promise(name="blocks")
 def test_a_block_applies_to_a_recorded_repository_of_another_name(world: AirGap) -> None:
     world.forge.commit("maker/furniture", sources_of(Wheel("bench", "1.0", "git")))
     connected = world.connected("connected")
@@ -226,7 +227,7 @@ def test_a_recording_outlives_the_password_in_its_command(world: AirGap) -> None
 
 
 def test_the_guide_builds_source_archives_beforehand(world: AirGap) -> None:
-    guide = (ROOT / "docs/how-to/snapshots.md").read_text().replace("/media/usb", "../..")
+    guide = (ROOT / "docs/manual/snapshots.md").read_text().replace("/media/usb", "../..")
     section = guide.partition("### Without a compiler")[2]
     build, install, *_ = re.findall("(?s)```sh\n(.*?)```", section)
     connected = world.connected("connected")

@@ -27,6 +27,7 @@ from dpip.features.published.exits import HomeExits, guard_of, withheld_names
 from dpip.features.published.indexes import UNFINISHED, Subscription, ipns_names
 from dpip.features.published.ipfs_content import keys, records
 from dpip.features.published.own_names import names_behind
+from dpip.features.published.publish import create_state
 from dpip.home import Home
 from dpip.ipc.process import read_record
 from dpip.ipfs import (
@@ -46,9 +47,11 @@ from dpip.ipfs.remote import server_url
 from dpip.store.archives.content_store import StoreDamaged, ipfs_errors, opened
 from dpip.store.archives.pin_names import PUBLISHED, UNLISTED, WHOLE, is_foreign_pin
 from dpip.store.databases import Databases
+from dpip.store.state.restores import unchecked_indexes
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
+    from pathlib import Path
 
     from dpip.features.guard.policy.policy import Guard
     from dpip.ipfs import CID, Blockstore
@@ -118,11 +121,30 @@ def update_daemon(settings: Settings, done: str) -> None:
             )
 
 
-def fetch_own_record(settings: Settings, name: str) -> None:
-    """Store the daemon's record of one of the home's names, if it answers and that is newer."""
+def fetch_own_records(settings: Settings, *names: str) -> None:
+    """Store the daemon's newer records of the home's indexes and of `names`, if it answers."""
     if settings.kubo:
         with contextlib.closing(client(settings)) as kubo, contextlib.suppress(IpfsError):
-            _store_newer_records(settings, _engine(settings, kubo, MemoryBlockstore()), name)
+            _store_newer_records(settings, _engine(settings, kubo, MemoryBlockstore()), *names)
+
+
+def require_own_records(settings: Settings) -> None:
+    """Raise KuboUnavailable if a restored home has not learnt from its daemon what is published."""
+    if settings.kubo and unchecked_indexes(Home(settings.home)).exists():
+        raise KuboUnavailable(
+            "nothing is published: this node was restored, and its IPFS daemon, which may have a"
+            " newer index, does not answer",
+            hint="start the daemon; to replace its index in any case, use `index publish --force`",
+        )
+
+
+def note_end(home: Home, name: str) -> None:
+    """Record that a home has forgotten an index on purpose, so that the daemon may release it."""
+    _end_mark(home, name).touch()
+
+
+def _end_mark(home: Home, name: str) -> Path:
+    return home.published_index(name).with_suffix(".ended")
 
 
 def release_all(settings: Settings) -> None:
@@ -135,10 +157,20 @@ def release_all(settings: Settings) -> None:
                 raise KuboUnavailable(f"cannot release the pins of this key: {error}") from None
 
 
-def _store_newer_records(settings: Settings, engine: KuboEngine, name: str) -> None:
-    for raw in engine.records_of(name):
-        with contextlib.suppress(InvalidRecord):
-            records(settings).put(parse_name(name), raw, None)
+def _store_newer_records(settings: Settings, engine: KuboEngine, *names: str) -> None:
+    home = Home(settings.home)
+    for name in engine.own_names():
+        try:
+            records(settings).get(parse_name(name))
+        except NotFound:
+            # The home was restored from a backup that is older than its first publication.
+            if not _end_mark(home, name).exists():
+                create_state(home.published_index(name))
+    for name in {*home.published_names(), *names}:
+        for raw in engine.records_of(name):
+            with contextlib.suppress(InvalidRecord):
+                records(settings).put(parse_name(name), raw, None)
+    unchecked_indexes(home).unlink(missing_ok=True)
 
 
 def _engine(settings: Settings, kubo: Kubo, store: Blockstore) -> KuboEngine:
@@ -210,8 +242,7 @@ class KuboConnection:
 
     def _sync(self) -> None:
         began = time.monotonic()
-        for name in Home(self._settings.home).published_names():
-            _store_newer_records(self._settings, self._engine, name)
+        _store_newer_records(self._settings, self._engine)
         state = self._state()
         self._engine.sync(self._holdings())
         self._synced, now = state, time.monotonic()

@@ -109,7 +109,7 @@ def _publish(config: settings.Settings, args: argparse.Namespace) -> tuple[Any, 
             config,
             key,
             for_strangers=args.serve is not None,
-            replaces_newer=args.force,
+            force=args.force,
             lifetime=_lifetime(args.lifetime),
             progress=progress.show,
         )
