@@ -3,7 +3,7 @@
 This is the part `empty-caches` of `benchmarks.install`. As in a Docker build, each command begins
 with no cache, and dpip has to start its node. The same command then runs twice more, and the last
 run counts as the one with warm caches. Each environment is deleted after it was measured, because
-one with PyTorch has several gigabytes. That case needs about 30 GB of free disk space.
+one with PyTorch has several gigabytes. That case needs about 35 GB of free disk space.
 
 The part `new-machine` measures the install alone, where dpip has no data directory and no settings.
 """
@@ -30,7 +30,7 @@ COMPILING_UV, NO_CACHE = "uv pip install --compile-bytecode", "dpip install --no
 COMMANDS = (PLAIN_UV, COMPILING_UV, DEFAULT, "dpip install --no-compile")
 TARGETS = {
     NO_CACHE: {"httpie": 1.25, "web-service": 1.3},
-    DEFAULT: {"httpie": 1.8, "web-service": 1.35},
+    DEFAULT: {"httpie": 1.6, "web-service": 1.25},
 }
 """On a new machine, as a share of the time of a uv that compiles."""
 PROGRAMS = first_start.PROGRAMS | {"pytorch": Program("torch numpy", "torch", {})}
@@ -45,6 +45,8 @@ class Run(NamedTuple):
     """Megabytes on the disk."""
     with_cache: float
     """Megabytes of the environment and the cache together. Hard links count once."""
+    copy: float
+    """Seconds for `cp -r` of the environment: the floor for an install that makes copies."""
 
 
 def print_table(bench: Bench, names: list[str], rounds: int) -> None:
@@ -68,6 +70,10 @@ def print_table(bench: Bench, names: list[str], rounds: int) -> None:
             for command, measured in by_command.items():
                 columns = _columns(measured, of_uv=by_command[PLAIN_UV])
                 print(f"| {name} | {caches} | `{command}` | {columns} |", flush=True)
+        warm_runs = runs["warm"][DEFAULT]
+        share = median(run.install / run.copy for run in warm_runs)
+        seconds = median(run.copy for run in warm_runs)
+        print(f"| {name} | warm | `cp -r` | {seconds:.2f} s; dpip takes {share:.2f} of it | | | |")
 
 
 def _runs(bench: Bench, name: str, command: str, pins: Path) -> list[Run]:
@@ -77,7 +83,7 @@ def _runs(bench: Bench, name: str, command: str, pins: Path) -> list[Run]:
         # The node must not need the usual port, which the user's own node may have.
         Path(cache, "config.toml").write_text(f'port = 0\nindex_url = "{bench.index}"\n')
         try:
-            for _ in range(FILLING_ROUNDS + 1):
+            for number in range(FILLING_ROUNDS + 1):
                 install, first_import = first_start.install_and_import(
                     bench, command, pins, environment, cache, imports=PROGRAMS[name].imports
                 )
@@ -85,7 +91,9 @@ def _runs(bench: Bench, name: str, command: str, pins: Path) -> list[Run]:
                     first_start.megabytes(environment),
                     first_start.megabytes(environment, cache),
                 )
-                runs.append(Run(install, first_import, *sizes))
+                is_compared = command == DEFAULT and number == FILLING_ROUNDS
+                copy = _seconds_of_copy(environment) if is_compared else 0
+                runs.append(Run(install, first_import, *sizes, copy))
                 print(f"{name}: {command}: {runs[-1]}", file=sys.stderr)
                 shutil.rmtree(environment)
         finally:
@@ -93,6 +101,14 @@ def _runs(bench: Bench, name: str, command: str, pins: Path) -> list[Run]:
                 stop = [DPIP, "node", "stop", "--home", cache]
                 subprocess.run(stop, env=bench.environ, capture_output=True, check=False)
     return runs
+
+
+def _seconds_of_copy(environment: Path) -> float:
+    with tempfile.TemporaryDirectory(dir=environment.parent) as folder:
+        os.sync()
+        began = time.perf_counter()
+        subprocess.run(["cp", "-r", environment, folder], check=True)
+        return time.perf_counter() - began
 
 
 def _columns(runs: list[Run], *, of_uv: list[Run]) -> str:

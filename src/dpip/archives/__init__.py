@@ -7,7 +7,7 @@ store in another place is written with `check_names` and `RangeReader`.
 of `dpip.ipfs` reads its leaves from these stores, and takes archives apart with the other modules.
 """
 
-from dpip.archives.errors import InvalidArchive
+from dpip.archives.errors import InvalidArchive, MemberTooLarge
 from dpip.archives.range_reader import MIN_READ, RangeReader
 from dpip.archives.store import (
     ArchiveStore,
@@ -23,6 +23,7 @@ __all__ = [
     "ArchiveStore",
     "InvalidArchive",
     "LocalArchives",
+    "MemberTooLarge",
     "RangeReader",
     "RemoteStoreError",
     "StoredArchive",

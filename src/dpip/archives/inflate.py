@@ -144,7 +144,7 @@ def _pieces(read: Callable[[], bytes], budget: Budget) -> Iterator[bytes]:
             packed = read()
         if not packed:
             return
-    raise InvalidArchive("file has too many compressed streams")
+    raise InvalidArchive(f"file has more than {MAX_STREAMS:,} compressed streams")
 
 
 def _unpacker_for(start: bytes) -> Callable[[], _Unpacker] | None:

@@ -103,7 +103,10 @@ def read_head(read: Callable[[int], bytes]) -> bytes:
         if kind not in _EXTENDED:
             return head
         if kind in kinds or len(head) + size > MAX_HEAD:
-            raise InvalidArchive("tar member has a header that is too long")
+            raise InvalidArchive(
+                "tar member has a header that is too long: the limit is"
+                f" {MAX_HEAD // 2**20} MiB, and one extension of each kind"
+            )
         kinds.add(kind)
         head += read(_padded(size))
 

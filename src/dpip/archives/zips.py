@@ -31,7 +31,7 @@ from collections.abc import Generator
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, NamedTuple, Protocol, TypeVar
 
-from dpip.archives.errors import InvalidArchive
+from dpip.archives.errors import InvalidArchive, MemberTooLarge
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -237,7 +237,8 @@ def read_directory(size: int, *, strict: bool = True) -> Steps[CentralDirectory]
     # Before the directory is requested, because all of it is held in memory.
     if length > MAX_DIRECTORY or members > MAX_MEMBERS:
         raise InvalidArchive(
-            f"zip file has a central directory that is too large ({members:,} members)"
+            f"zip file has a central directory that is too large ({members:,} members): the limit"
+            f" is {MAX_MEMBERS:,} members, and {MAX_DIRECTORY // 2**20} MiB for their list"
         )
     entries = _entries((yield from tail.get(start, length)), start, members, strict=strict)
     return CentralDirectory(_placed(entries, start), start, tail)
@@ -411,7 +412,7 @@ def read_content(directory: CentralDirectory, entry: CentralEntry, limit: int) -
         InvalidArchive: It is too large, damaged, or neither stored nor deflated.
     """
     if max(entry.packed, entry.size) > limit:
-        raise InvalidArchive(f"zip member {entry.name!r} is larger than {limit:,} bytes")
+        raise MemberTooLarge(entry.name, limit)
     data = yield from directory.tail.get(entry.offset, entry.end - entry.offset)
     member = _member(entry, data[: len(data) - entry.packed], strict=True)
     _check_descriptor(entry, data[len(data) - member.after :] if member.after else b"")

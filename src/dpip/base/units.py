@@ -92,6 +92,20 @@ def format_size(count: float) -> str:
     return f"{count:,.1f} TB"
 
 
+def format_limit(count: int) -> str:
+    """Return a limit in bytes exactly, as in "16 MiB", "2 GB" or "1,234 bytes"."""
+    for unit, size in (
+        ("GiB", 2**30),
+        ("GB", 10**9),
+        ("MiB", 2**20),
+        ("MB", 10**6),
+        ("KiB", 2**10),
+    ):
+        if count and count % size == 0:
+            return f"{count // size} {unit}"
+    return f"{count:,} bytes"
+
+
 def format_duration(seconds: float) -> str:
     """Return a time as in "80 ms", "0.8 s", "12 s", "3 min 5 s" or "2 h 10 min"."""
     if seconds < 0.0995:

@@ -59,7 +59,7 @@ def checked_value(
     value = settings.coerce(name, text)
     if settings.has_unit(name) and 10**18 <= value < float("inf"):
         # It would be saved with more digits than are read.
-        raise UsageError(f"setting {name}: {text!r} is too large")
+        raise UsageError(f"setting {name}: {text!r} is too large: the limit is 18 digits")
     if name in {"private_readers", "trusted_proxies"}:
         parse_networks(value, name)
     for check in checks:

@@ -43,7 +43,10 @@ def refuse_hostile(files: ZippedWheel, *, windows: bool) -> None:
             elif top.endswith(".dist-info") and rest == "entry_points.txt":
                 bytes_left -= member.file_size
                 if bytes_left < 0:
-                    raise HostileWheel("its entry_points.txt is too large to be checked")
+                    raise HostileWheel(
+                        "its entry_points.txt is too large to be checked: the limit is"
+                        f" {MAX_ENTRY_POINTS // 2**20} MiB"
+                    )
                 for script in _script_names(_read_entry_points(files, member)):
                     path = not_the_interpreter(_staying_inside("bin", script, windows=windows))
                     if windows:
@@ -94,7 +97,10 @@ def _script_names(text: str) -> Iterator[str]:
         elif section in {"console_scripts", "gui_scripts"} and not line.startswith("#"):
             # Each equals sign makes the text before it be searched again. Real lines have one.
             if len(line) > _LONGEST_ENTRY_POINT or line.count("=") > _MOST_EQUALS_SIGNS:
-                raise HostileWheel("a line of its entry_points.txt is too long to be checked")
+                raise HostileWheel(
+                    "a line of its entry_points.txt is too long to be checked: the limit is"
+                    f" {_LONGEST_ENTRY_POINT:,} characters, and {_MOST_EQUALS_SIGNS} equals signs"
+                )
             for equals in re.finditer("=", line):
                 yield from _names_before_equals(line[: equals.start()].strip())
 

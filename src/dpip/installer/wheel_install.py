@@ -241,7 +241,7 @@ def read_text(files: ZippedWheel, name: str) -> str:
     if name not in files.sizes:
         return ""
     if files.sizes[name] > MAX_TEXT:
-        raise BadWheel(f"{name} is too large")
+        raise BadWheel(f"{name} is too large: the limit is {MAX_TEXT // 2**20} MiB")
     return files.read(name, files.sizes[name]).decode("utf-8", "replace")
 
 

@@ -11,6 +11,7 @@ from dpip.base.errors import UsageError
 from dpip.base.files.text import MAX_SIZE, decode, read_text
 from dpip.base.files.upwards import upwards
 from dpip.base.http.urls import is_on_web, path_of
+from dpip.base.units import format_limit
 from dpip.resolver.formats.toml_document import TomlDocument
 from dpip.tools.files import PROJECT_FILE
 from dpip.tools.uv_workspace import workspace_root
@@ -23,6 +24,7 @@ if TYPE_CHECKING:
 INCLUDE_COST = 2**14
 """What each included file counts besides its size: few small ones can include each other so often
 that reading them never ends."""
+_TOO_LARGE = f"it is larger than the limit of {format_limit(MAX_SIZE)}; use several smaller files"
 
 
 class ProjectFiles:
@@ -78,7 +80,7 @@ class ProjectFiles:
                 return decode(self._read_other(str(path) if name.startswith("file:") else name))
             if "://" not in name:
                 path.stat()
-            reason = "no regular file, or too large"
+            reason = _TOO_LARGE if is_path and path.is_file() else "it is no regular file"
         except (OSError, ValueError) as error:
             reason = getattr(error, "strerror", None) or str(error)
         raise UsageError(f"cannot read {name}: {reason}")
@@ -121,13 +123,17 @@ class ProjectFiles:
             elif self._confines_includes and not inside:
                 # The user has named the first file, which may be a pipe.
                 inside = folder_for_includes(location)
-            if size > MAX_SIZE:
-                raise UsageError("too many files are included")
-            content = self.text(location)
-            size += len(content) + INCLUDE_COST
-            if size > MAX_SIZE:
-                raise UsageError("too many files are included")
-            return content
+            if size <= MAX_SIZE:
+                content = self.text(location)
+                if len(content) > MAX_SIZE:
+                    raise UsageError(f"cannot read {location}: {_TOO_LARGE}")
+                is_first, size = not size, size + len(content) + INCLUDE_COST
+                if is_first or size <= MAX_SIZE:
+                    return content
+            raise UsageError(
+                f"too many files are included: the limit is {format_limit(MAX_SIZE)} together, and"
+                f" {MAX_SIZE // INCLUDE_COST:,} files; include each one only once"
+            )
 
         return text
 

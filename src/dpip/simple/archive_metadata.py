@@ -24,8 +24,9 @@ from packaging.utils import (
 )
 from packaging.version import InvalidVersion, Version
 
-from dpip.archives import InvalidArchive, read_tar, zips
+from dpip.archives import InvalidArchive, MemberTooLarge, read_tar, zips
 from dpip.base.errors import DpipError
+from dpip.base.units import format_limit
 from dpip.installer import wheel_install
 from dpip.installer.hostile_wheels import refuse_hostile
 from dpip.simple.filenames import is_safe_filename, parse_version, release_of
@@ -42,6 +43,8 @@ if TYPE_CHECKING:
 MAX_METADATA = 16 * 2**20
 MAX_UPLOADED_METADATA = 2 * 2**20
 """Bytes of an upload's metadata, which is kept in the database. Zip shrinks it a thousandfold."""
+TOO_MUCH_METADATA = f"over {format_limit(MAX_UPLOADED_METADATA)} of metadata"
+SHORTEN_DESCRIPTION = "shorten the project's description, for example by linking to its images"
 MAX_FIELD_LINES = 20_000
 """Lines before the description. Real packages have up to a few thousand, with a whole license."""
 MAX_REQUIRES_PYTHON = 2**10
@@ -200,7 +203,9 @@ def _zip_source(size: int, names: Collection[str], limit: int) -> Steps[dict[str
     directory = yield from zips.read_directory(size)
     yield from zips.read_members(directory)
     if sum(entry.size for entry in directory.entries) > limit:
-        raise InvalidArchive("decompresses to far more data than real archives")
+        raise InvalidArchive(
+            f"decompresses to far more data than real archives, over {format_limit(limit)}"
+        )
     contents: dict[str, bytes] = {}
     for entry in directory.entries:
         if (name := _top_name(entry.name)) in names:
@@ -216,8 +221,10 @@ def _top_name(path: str) -> str:
 
 
 def _put(contents: dict[str, bytes], name: str, content: bytes, size: int) -> None:
+    if size > MAX_METADATA:
+        raise MemberTooLarge(name, MAX_METADATA)
     if len(content) != size or contents.setdefault(name, content) != content:
-        raise InvalidArchive(f"{name} is truncated, too large or duplicate")
+        raise InvalidArchive(f"{name} is truncated or duplicate")
 
 
 # Validation of distribution files for uploads: name and version in the file name (PEP 427 for
@@ -271,20 +278,23 @@ def read_distribution(path: Path, filename: str) -> Distribution:
         metadata = _metadata(path, filename, version, is_wheel=is_wheel)
     except KeyError:
         raise DistributionInvalid(f"{filename} has no PKG-INFO") from None
+    except MemberTooLarge:
+        raise _too_much_metadata(filename) from None
     except (InvalidArchive, OSError) as why:
         raise DistributionInvalid(f"{filename} cannot be accepted: {why}") from None
     if len(metadata) > MAX_UPLOADED_METADATA:
-        raise DistributionInvalid(
-            f"{filename} has over {MAX_UPLOADED_METADATA // 2**20} MiB of metadata",
-            hint="shorten the project's description, for example by linking to its images",
-        )
+        raise _too_much_metadata(filename)
     if _has_too_many_fields(metadata):
         raise DistributionInvalid(
-            f"{filename} has over {MAX_FIELD_LINES:,} lines of metadata fields"
+            f"{filename} has over {MAX_FIELD_LINES:,} lines of metadata fields",
+            hint="name a long text, such as a license, by its file instead",
         )
     headers = HeaderParser().parsestr(_fields_in(metadata).decode("utf-8", "replace"))
     if len(str(headers.get("Requires-Python", ""))) > MAX_REQUIRES_PYTHON:
-        raise DistributionInvalid(f"{filename} has a Requires-Python that is too long")
+        raise DistributionInvalid(
+            f"{filename} has a Requires-Python of over {MAX_REQUIRES_PYTHON:,} characters",
+            hint="shorten it in the project, and build the file again",
+        )
     inside = canonicalize_name(str(headers.get("Name", "")))
     if inside != name or parse_version(str(headers.get("Version", ""))) != Version(version):
         raise DistributionInvalid(
@@ -294,6 +304,10 @@ def read_distribution(path: Path, filename: str) -> Distribution:
     return Distribution(
         filename, name, version, is_wheel, metadata, headers.get("Requires-Python") or None
     )
+
+
+def _too_much_metadata(filename: str) -> DistributionInvalid:
+    return DistributionInvalid(f"{filename} has {TOO_MUCH_METADATA}", hint=SHORTEN_DESCRIPTION)
 
 
 def _check_requirements(filename: str, headers: Message) -> None:

@@ -46,6 +46,7 @@ from dpip.base.http.urls import (
     redirected,
     without_credentials,
 )
+from dpip.base.units import format_limit
 from dpip.simple.codecs.project_list import HtmlListReader, JsonListReader
 from dpip.simple.model import MEDIA_PREFIX
 from dpip.simple.names import normalize, project_from_filename
@@ -561,7 +562,7 @@ async def _gather(chunks: AsyncIterator[bytes], limit: int, url: str) -> bytes:
     async for chunk in chunks:
         size += len(chunk)
         if size > limit:
-            raise UpstreamInvalid(f"{url} is larger than {limit} bytes")
+            raise UpstreamInvalid(f"{url} is larger than {format_limit(limit)}")
         parts.append(chunk)
     return b"".join(parts)
 

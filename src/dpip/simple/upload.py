@@ -20,7 +20,14 @@ from python_multipart.exceptions import ParseError
 from python_multipart.multipart import MultipartParser
 
 from dpip.base.errors import DpipError
-from dpip.simple.archive_metadata import Distribution, parse_filename, read_distribution
+from dpip.base.units import format_limit
+from dpip.simple.archive_metadata import (
+    SHORTEN_DESCRIPTION,
+    TOO_MUCH_METADATA,
+    Distribution,
+    parse_filename,
+    read_distribution,
+)
 from dpip.simple.names import normalize
 from dpip.simple.routing import PRIVATE, Routes
 
@@ -95,7 +102,11 @@ def boundary_of(content_type: str) -> bytes:
 
 def _checked_header(value: str) -> str:
     if len(value) > MAX_HEADER_BYTES or value.count(";") > MAX_PARAMETERS:
-        raise UploadInvalid("a header of the form is too long, or has too many parameters")
+        raise UploadInvalid(
+            "a header of the form is too long, or has too many parameters: the limit is"
+            f" {format_limit(MAX_HEADER_BYTES)}, and {MAX_PARAMETERS} parameters",
+            hint="use twine",
+        )
     return value
 
 
@@ -177,7 +188,10 @@ class _Reader:
     def _begin(self) -> None:
         self._count += 1
         if self._count > MAX_FIELDS:
-            raise UploadTooLarge(f"more than {MAX_FIELDS} fields")
+            raise UploadTooLarge(
+                f"the form has more than {MAX_FIELDS:,} fields",
+                hint="each classifier and each requirement is one; remove some from the project",
+            )
         self._headers, self._name = Message(), ""
         self._text.clear()
 
@@ -214,18 +228,26 @@ class _Reader:
         if self._name in KEPT_FIELDS:
             self._kept_bytes += len(part)
             if self._kept_bytes > MAX_KEPT_BYTES:
-                raise UploadTooLarge(f"the field {self._name!r} is too large")
+                raise UploadTooLarge(
+                    f"the field {self._name!r} is too large: the limit is"
+                    f" {format_limit(MAX_KEPT_BYTES)} for the name, hashes and attestations",
+                    hint="upload the file with fewer attestations",
+                )
             self._text += part
 
     def _spend(self, size: int) -> None:
         self._form_bytes += size
         if self._form_bytes > MAX_FORM_BYTES:
-            raise UploadTooLarge(f"the form is larger than {MAX_FORM_BYTES} bytes without its file")
+            # The fields repeat the file's metadata, so the lower limit for that is the one to meet.
+            raise UploadTooLarge(f"the upload has {TOO_MUCH_METADATA}", hint=SHORTEN_DESCRIPTION)
 
     def _write(self, part: memoryview) -> None:
         self._form.size += len(part)
         if self._form.size > self._limit:
-            raise UploadTooLarge(f"the file is larger than {self._limit} bytes")
+            raise UploadTooLarge(
+                f"the file is larger than {format_limit(self._limit)}",
+                hint="increase the server's setting max_file_size to allow it",
+            )
         self._hash.update(part)
         self._out.write(part)
 

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any
 from dpip.base.files import toml
 from dpip.base.files.text import MAX_SIZE, read_text, text_of
 from dpip.base.files.upwards import upwards
+from dpip.base.units import format_limit
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -46,7 +47,7 @@ def why_not_understood(path: Path) -> str:
         if not path.is_file():
             return ""
         if path.stat().st_size > MAX_SIZE:
-            return "it is too large"
+            return f"it is too large: the limit is {format_limit(MAX_SIZE)}"
         toml.parse(read_text(path))
     except OSError:
         return ""  # The tool cannot open it either.

@@ -172,7 +172,7 @@ async def test_a_page_brings_no_foreign_or_huge_files_and_no_false_dates(office:
     results = await run_import(office.server, old.url)
     tool = results["acme-tool"]
     assert (tool.left_out, tool.undated, tool.unverified) == ([GOOD.filename], 1, 2)
-    assert "too large" in results["acme-big"].problems[0]
+    assert "is larger than" in results["acme-big"].problems[0]
     for file in (await files_of(await office.member(), "acme-tool")).values():
         assert datetime.fromisoformat(file["upload-time"]) <= datetime.now(UTC)
 

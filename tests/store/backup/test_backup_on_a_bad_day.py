@@ -286,6 +286,21 @@ def test_a_terminated_backup_leaves_no_temporary_file(home: Path, nightly: Path)
     assert not list(nightly.parent.glob(".dpip-*"))
 
 
+@pytest.mark.process
+def test_the_next_backup_removes_what_a_killed_one_has_left(home: Path, nightly: Path) -> None:
+    program = (
+        "import os, pathlib, sys; from dpip.store.backup.writing import backup\n"
+        "die = lambda *step: 'verifying' in step and os._exit(9)\n"
+        "backup(*map(pathlib.Path, sys.argv[1:]), progress=die)"
+    )
+    subprocess.run([sys.executable, "-c", program, str(home), str(nightly)], check=False)
+    (left,) = nightly.parent.glob(".dpip-*")
+    if sys.platform == "win32":
+        os.utime(left, (0, 0))  # There, only its age tells.
+    backup(home, nightly.with_name("another night.tar"))
+    assert not left.exists()
+
+
 # Restoring
 
 

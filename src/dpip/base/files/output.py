@@ -1,8 +1,9 @@
 """Output files: atomic writes to paths that the user gave.
 
 A regular file is replaced atomically and keeps its mode and owner; after a failure or Ctrl-C it has
-its old content, without temporary files. Symbolic links are followed. Devices, pipes and
-open descriptors such as `/dev/stdout` are written to, never replaced.
+its old content, without temporary files. One that a kill has left goes with the next output in its
+folder. Symbolic links are followed. Devices, pipes and open descriptors such as `/dev/stdout` are
+written to, never replaced.
 
 In a folder such as /tmp, another user may have taken the name first, to read the output or to
 change it later. So their files, pipes and links are refused there, see `refuse_planted`.
@@ -15,7 +16,7 @@ import os
 import stat
 import sys
 
-from dpip.base.system import files
+from dpip.base.system import files, unfinished
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -235,7 +236,9 @@ class OutputFile:
             return False
         # An old file's mode is copied later. Windows has none to copy.
         mode = self._mode(0o666) if before is None or os.name == "nt" else 0o600
-        self._temporary = os.path.join(os.path.dirname(self._place), f".dpip-{os.urandom(8).hex()}")
+        folder = os.path.dirname(self._place)
+        unfinished.remove_abandoned(folder)
+        self._temporary = unfinished.new_path(folder)
         try:
             self._file = files.create(self._temporary, mode)
             if before is not None:

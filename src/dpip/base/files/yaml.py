@@ -20,7 +20,10 @@ def root_of(text: str, where: str) -> Any:
     from ruamel.yaml.error import YAMLError  # noqa: PLC0415 - the same
 
     if len(text) > MAX_TEXT:
-        raise UsageError(f"{where} is too large")
+        raise UsageError(
+            f"{where} is too large: the limit is {MAX_TEXT:,} characters",
+            hint="split it into several files",
+        )
     try:
         return YAML(typ="safe", pure=True).compose(text)
     except (YAMLError, RecursionError) as error:

@@ -25,7 +25,7 @@ from typing import IO, TYPE_CHECKING, NamedTuple
 from dpip.base.errors import DpipError
 from dpip.base.secrets.url_secrets import hide_secrets
 from dpip.base.system.programs import as_in_shell
-from dpip.base.units import format_size
+from dpip.base.units import format_limit, format_size
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
@@ -114,7 +114,7 @@ class _Limits(NamedTuple):
         if self.max_bytes is not None and _size_of(self.folder) > self.max_bytes:
             return f"the repository is larger than {format_size(self.max_bytes)}"
         if os.fstat(errors.fileno()).st_size > MAX_OUTPUT:
-            return "its host has sent too many messages"
+            return f"its host has sent more than {format_limit(MAX_OUTPUT)} of messages"
         return "it took too long" if time.monotonic() > self.deadline else ""
 
 
@@ -178,7 +178,9 @@ def _output_of(process: subprocess.Popen[bytes], exceeded: Callable[[], str]) ->
         try:
             assert process.stdout is not None
             if len(output := process.stdout.read(MAX_OUTPUT)) == MAX_OUTPUT:
-                raise RepositoryUnusable("it has too many files or tags")
+                raise RepositoryUnusable(
+                    f"its list of files or tags is over the limit of {format_limit(MAX_OUTPUT)}"
+                )
             process.wait()
             return output
         finally:

@@ -10,6 +10,7 @@ import msgspec
 from starlette.requests import ClientDisconnect
 
 from dpip.base.errors import DpipError
+from dpip.base.units import format_limit
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -85,7 +86,10 @@ async def read_body(request: Request, limit: int) -> bytes:
         async for piece in request.stream():
             body += piece
             if len(body) > limit:
-                raise BadRequest("the request is too large")
+                raise BadRequest(
+                    f"the request is too large: the limit is {format_limit(limit)}",
+                    hint="send less at a time",
+                )
     except ClientDisconnect:
         raise BadRequest("the request is incomplete") from None
     return bytes(body)

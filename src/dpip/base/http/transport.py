@@ -45,6 +45,7 @@ from dpip.base.http.urls import (
     without_credentials,
 )
 from dpip.base.timeouts import Timeouts
+from dpip.base.units import format_limit
 
 if TYPE_CHECKING:
     import socket
@@ -385,7 +386,7 @@ class Response:
         for chunk in chunks:
             body.write(chunk)
             if limit is not None and body.tell() > limit:
-                raise BadAnswer(f"{self.url}: the answer is larger than {limit:,} bytes")
+                raise BadAnswer(f"{self.url}: the answer is larger than {format_limit(limit)}")
         return body.getvalue()
 
     def _read(self, *, at_once: bool = False) -> bytes:

@@ -36,7 +36,7 @@ from dpip.ipfs import CID, DAG_PB, RAW
 from dpip.ipfs.disk import RestrictedBlockstore
 from dpip.ipfs.errors import ContentMismatch, InvalidBlock, NotFound
 from dpip.ipfs.unixfs import children, get
-from dpip.simple.repository import UpstreamInvalid
+from dpip.simple.repository import UpstreamInvalid, file_too_large
 from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store.archives.content_store import StoreDamaged
 from dpip.store.archives.owner_files import OwnerFiles, ReaderFiles
@@ -466,7 +466,7 @@ class PublicCopies:
                 digest.update(chunk)
                 size += len(chunk)
                 if size > self._settings.max_file_size:
-                    raise UpstreamInvalid(f"{record.filename} is too large")
+                    raise file_too_large(record.filename, self._settings.max_file_size)
         if digest.hexdigest() != record.key:
             raise UpstreamInvalid(f"{record.filename}: the SHA-256 differs from the index")
         # A source of the node's own index has sent the bytes, so they are not the owner's alone.

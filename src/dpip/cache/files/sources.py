@@ -16,7 +16,13 @@ from dpip.base.threads.storage import to_storage_thread
 from dpip.cache.files.fetchers import is_plain_http
 from dpip.simple.client import is_retryable
 from dpip.simple.page import Validators
-from dpip.simple.repository import FileNotFound, NotStored, UpstreamInvalid, UpstreamUnavailable
+from dpip.simple.repository import (
+    FileNotFound,
+    NotStored,
+    UpstreamInvalid,
+    UpstreamUnavailable,
+    file_too_large,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -285,7 +291,4 @@ class _OriginReader(BlobReader):
 
     def _check_size(self, size: int | None) -> None:
         if size is not None and size > self._request.max_size:
-            raise UpstreamInvalid(
-                f"{self._record.filename} is larger than {self._request.max_size} bytes",
-                hint="increase the setting max_file_size to allow it",
-            )
+            raise file_too_large(self._record.filename, self._request.max_size)

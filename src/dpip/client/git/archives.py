@@ -41,6 +41,7 @@ from dpip.base.git.program import (
     with_settings,
 )
 from dpip.base.git.sources import OBJECT_ID
+from dpip.base.units import format_limit
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
@@ -253,7 +254,9 @@ def _checked_tree(repository: Path, commit: str) -> list[_TreeEntry]:
         _mode, object_type, _id, size, *path = line.split(maxsplit=4)
         entries.append(_TreeEntry(object_type, int(size) if size.isdecimal() else 0, "".join(path)))
     if sum(entry.size for entry in entries) > MAX_CHECKOUT:
-        raise RepositoryUnusable("its files are too large")
+        raise RepositoryUnusable(
+            f"its files are larger than the limit of {format_limit(MAX_CHECKOUT)}"
+        )
     return entries
 
 

@@ -14,6 +14,7 @@ from dpip.base.http.async_transport import AsyncTransport
 from dpip.base.http.credentials import FixedCredentials
 from dpip.base.pip.config import connection_settings
 from dpip.base.timeouts import Timeouts
+from dpip.base.units import format_limit
 from dpip.cli.text import printable
 from dpip.features.identity.protocol import SignInFailed, SignInUnavailable
 from dpip.simple.client import ask, body
@@ -132,7 +133,10 @@ class JsonClient:
                 async for piece in body(response, url):
                     content += piece
                     if len(content) > MAX_RESPONSE:
-                        raise SignInUnavailable(f"the answer of {shown} is too large")
+                        raise SignInUnavailable(
+                            f"the answer of {shown} is too large: the limit is"
+                            f" {format_limit(MAX_RESPONSE)}"
+                        )
         except TimeoutError:
             raise SignInUnavailable(f"{shown} did not answer in time") from None
         except DpipError as error:

@@ -27,6 +27,7 @@ from dpip.simple.repository import (
     ProjectNotFound,
     UpstreamInvalid,
     UpstreamUnavailable,
+    file_too_large,
 )
 
 if TYPE_CHECKING:
@@ -118,8 +119,7 @@ class ImportSource:
                 with create(path, 0o600) as target:
                     async for chunk in stream.chunks:
                         if target.tell() + len(chunk) > self._max_file_size:
-                            hint = "raise the setting max_file_size"
-                            raise UpstreamInvalid(f"{file.filename} is too large", hint=hint)
+                            raise file_too_large(file.filename, self._max_file_size)
                         target.write(chunk)
                     target.flush()
                     await asyncio.to_thread(sync, target.fileno())
@@ -170,7 +170,12 @@ class ImportSource:
             index = await self._devpi_index(url)
             if index is None and url == waiting[0]:
                 return None
-            if index is None or len(waiting) > MAX_DEVPI_INDEXES:
+            if len(waiting) > MAX_DEVPI_INDEXES:
+                raise UsageError(
+                    f"{self.name} inherits from more than {MAX_DEVPI_INDEXES} indexes",
+                    hint="import from its bases, one at a time",
+                )
+            if index is None:
                 raise UsageError(f"cannot read {url}, which {self.name} inherits from")
             if index.type == "mirror":
                 self._mirrors.append(f"{url}/")

@@ -19,6 +19,7 @@ import msgspec
 from msgspec import structs
 
 from dpip.base.archive_suffixes import ARCHIVE_SUFFIXES
+from dpip.base.units import format_limit
 from dpip.features.published.tree import DIGESTS, FILE_LIST, JSON_PAGE, MAX_PAGE, PAGE
 from dpip.ipfs import unixfs
 from dpip.ipfs.errors import NoLink
@@ -95,7 +96,7 @@ def pages_in(store: Blockstore, folder: CID, name: str) -> dict[str, CID]:
 def decode(store: Blockstore, name: str, filename: str, cid: CID) -> Project:
     """Return one of `pages_in`, with its links as they are written. Raises as that does."""
     if unixfs.size(store, cid) > MAX_PAGE:
-        raise _unreadable(name, f"its page is larger than {MAX_PAGE} bytes")
+        raise _unreadable(name, f"its page is larger than {format_limit(MAX_PAGE)}")
     raw = b"".join(unixfs.read(store, cid))
     if filename == JSON_PAGE:
         return decode_json_page(raw)

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING
 
 from dpip.base.errors import UsageError
 from dpip.base.git.sources import REF_RECORD
+from dpip.base.units import format_limit
 from dpip.home import disk_errors
 from dpip.simple.page import PageRequest
 from dpip.simple.repository import ProjectNotFound
@@ -100,7 +101,10 @@ class RepositoryArchives:
         def move() -> None:
             with disk_errors(archives.scratch):
                 if (size := Path(path).stat().st_size) > self.max_file_size:
-                    raise UsageError("it is larger than the setting max_file_size allows")
+                    raise UsageError(
+                        f"it is larger than {format_limit(self.max_file_size)}; increase the"
+                        " setting max_file_size to allow it"
+                    )
                 arriving = archives.scratch / f"git-{os.urandom(8).hex()}"
                 shutil.move(path, arriving)
                 archives.put(arriving, sha256, filename)

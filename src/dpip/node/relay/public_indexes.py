@@ -222,7 +222,9 @@ class PublicIndexes:
         is_named = root in self._defaults.public_hosts.indexes
         if root not in self._roots and not is_named and len(self._roots) >= MAX_INDEXES:
             hint = "name this one as an index in the setting public_hosts"
-            raise UpstreamUnavailable("this node relays too many indexes", hint=hint)
+            raise UpstreamUnavailable(
+                f"this node relays {MAX_INDEXES:,} indexes, which is the limit", hint=hint
+            )
 
     def _is_relayed(self, url: str, own: HostPaths) -> bool:
         return self._defaults.is_public_url(url) and self._may_fetch(url, own)

@@ -96,7 +96,10 @@ def with_extras(
     seen = set(waiting)
     for name, markers in waiting:  # grows meanwhile
         if len(waiting) > len(parts) + MAX_VARIANTS:
-            raise BadProject(f"the extras of {own} include each other in too many ways")
+            raise BadProject(
+                f"the extras of {own} include each other in too many ways: the limit is"
+                f" {MAX_VARIANTS:,}"
+            )
         for each in parts.get(name, ()):
             both = markers | {each.requirement.marker} - {""}
             if each.requirement.name != own:

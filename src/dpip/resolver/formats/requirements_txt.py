@@ -287,7 +287,7 @@ class RequirementsReader(msgspec.Struct):
             chain = " → ".join(each.shown for each in self._open)
             raise BadLine(f"{file.shown} includes itself: {chain}")
         if len(self._open) == MAX_DEPTH:
-            raise BadLine("files are included too deeply")
+            raise BadLine(f"files are included too deeply: the limit is {MAX_DEPTH} levels")
         text = self.text_of(file.location)
         if text.lstrip().startswith("{"):
             raise BadLine(

@@ -118,7 +118,7 @@ def check_string(value: str) -> None:
             " is not printable ASCII"
         )
     if LONG_NUMBER.search(value):
-        raise InvalidMarker(f"the number in {value[:20]!r}… is too long")
+        raise InvalidMarker(f"the number in {value[:20]!r}… is too long: the limit is 640 digits")
 
 
 def check_strings(marker: str) -> None:
@@ -135,7 +135,9 @@ class _Parser:
         self.place = 0
         self.depth = 0
         if len(self.tokens) > MAX_TOKENS:
-            raise InvalidMarker(f"marker {text[:60]!r}… is too long")
+            raise InvalidMarker(
+                f"marker {text[:60]!r}… is too long: the limit is {MAX_TOKENS:,} words"
+            )
 
     def _tokens(self) -> list[tuple[str, str]]:
         tokens, place, text = [], 0, self.text.rstrip(" \t")
@@ -173,7 +175,10 @@ class _Parser:
         if self.accept("paren", "("):
             self.depth += 1
             if self.depth > MAX_DEPTH:
-                raise self.error("too many parentheses")
+                raise InvalidMarker(
+                    f"marker {self.text[:60]!r}… has too many parentheses: the limit is"
+                    f" {MAX_DEPTH} levels"
+                )
             node = self.disjunction()
             self.depth -= 1
             if not self.accept("paren", ")"):

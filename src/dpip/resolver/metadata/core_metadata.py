@@ -16,6 +16,7 @@ from collections import defaultdict
 import msgspec
 from packaging.version import Version
 
+from dpip.base.units import format_limit
 from dpip.resolver.errors import BadMetadata
 from dpip.simple.names import normalize
 
@@ -63,7 +64,10 @@ def parse(data: bytes, where: str) -> CoreMetadata:
     `where` names the file in errors.
     """
     if len(data) > MAX_SIZE:
-        raise BadMetadata(f"{where}: metadata of {len(data):,} bytes is too large")
+        raise BadMetadata(
+            f"{where}: metadata of {len(data):,} bytes is too large: the limit is"
+            f" {format_limit(MAX_SIZE)}"
+        )
     fields = _fields(data)
     single = {name: values[0] for name, values in fields.items()}
     for required in ("metadata-version", "name", "version"):

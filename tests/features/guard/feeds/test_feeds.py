@@ -99,7 +99,7 @@ def test_other_forms_of_a_feed_are_refused(tmp_path: Path) -> None:
 def test_a_feed_has_limits(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, limit: str) -> None:
     (tmp_path / "feed").write_bytes(FORMS["zip"])
     monkeypatch.setattr(feeds, limit, 400)
-    with pytest.raises(NoOsvData, match=r"too (large|many)"):
+    with pytest.raises(NoOsvData, match="larger than the limit of 400 bytes; use a feed"):
         feeds.update(tmp_path, "feed", Transport())
 
 

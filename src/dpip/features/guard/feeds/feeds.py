@@ -26,6 +26,7 @@ from dpip.base.http.urls import is_server_url, local_path
 from dpip.base.system.files import write_atomically
 from dpip.base.system.places import expand_home
 from dpip.base.times import parse_time
+from dpip.base.units import format_limit
 from dpip.features.guard.feeds.advisories import (
     FeedCopy,
     NoOsvData,
@@ -187,9 +188,16 @@ def _read_file(path: Path) -> bytes:
             "it is not a file; a feed is a ZIP or JSON file, or the URL of one, and a relative"
             " path starts at the data directory"
         )
-    if path.stat().st_size > MAX_FEED:
-        raise ValueError("the feed is too large")
+    _check_size("the feed", path.stat().st_size, MAX_FEED)
     return path.read_bytes()
+
+
+def _check_size(what: str, size: int, limit: int) -> None:
+    if size > limit:
+        raise ValueError(
+            f"{what} is larger than the limit of {format_limit(limit)}; use a feed with only the"
+            " records of PyPI, or split it into several"
+        )
 
 
 def _download(transport: Transport, url: str, known: str) -> tuple[str, bytes]:
@@ -200,6 +208,8 @@ def _download(transport: Transport, url: str, known: str) -> tuple[str, bytes]:
             return known, b""
         if response.status != 200:
             raise ValueError(f"HTTP {response.status}")
+        if re.fullmatch("[0-9]{1,18}", length := response.headers.get("content-length", "")):
+            _check_size("the feed", int(length), MAX_FEED)
         content = response.read(MAX_FEED)
         for given, asked in (("etag", "If-None-Match"), ("last-modified", "If-Modified-Since")):
             if validator := response.headers.get(given):
@@ -219,11 +229,13 @@ def _records_in(content: bytes) -> Iterable[bytes]:
 def _unzipped(content: bytes) -> Iterator[bytes]:
     with zipfile.ZipFile(io.BytesIO(content)) as archive:
         members = [each for each in archive.infolist() if each.filename.endswith(".json")]
-        if sum(member.file_size for member in members) > MAX_UNPACKED:
-            raise ValueError("the feed is too large")
+        _check_size("the unpacked feed", sum(each.file_size for each in members), MAX_UNPACKED)
         for member in members:
             if member.file_size > MAX_RECORD:
-                raise ValueError("a record is too large")
+                raise ValueError(
+                    f"the record {member.filename[:100]!r} is larger than the limit of"
+                    f" {format_limit(MAX_RECORD)}; remove it from the feed"
+                )
             # With other methods, `zipfile` may unpack far more than it is asked for.
             if member.compress_type not in {zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED}:
                 raise ValueError("the ZIP file is not compressed with deflate")
@@ -250,8 +262,7 @@ def _load(bodies: Iterable[bytes], validator: str) -> FeedCopy:
             if advisory.is_malicious:
                 loaded.malicious.append(advisory)
                 kept += size
-        if kept > MAX_KEPT:
-            raise ValueError("it has too many records about malware")
+        _check_size("what it says about malware", kept, MAX_KEPT)
     if loaded.invalid and not loaded.records:
         raise ValueError("it has no valid OSV record; a feed is a ZIP file, or one JSON value")
     return loaded

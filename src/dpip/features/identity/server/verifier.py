@@ -176,5 +176,7 @@ class IdTokenVerifier:
             raise jwt.MissingRequiredClaimError("sub")
         # It is stored. `encode` also refuses half a surrogate pair, which JSON can have.
         if len(claims["sub"].encode()) > MAX_SUBJECT:
-            raise jwt.InvalidTokenError("the claim sub is too long")
+            raise jwt.InvalidTokenError(
+                f"the claim sub is too long: the limit is {MAX_SUBJECT:,} bytes"
+            )
         return claims

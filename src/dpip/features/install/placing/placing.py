@@ -22,6 +22,7 @@ import tempfile
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from dpip.base.system import unfinished
 from dpip.base.system.files import create, replace
 from dpip.features.install.pip_command.options import FallbackToPip
 from dpip.features.install.placing.staging import ensure_folder
@@ -119,7 +120,8 @@ def save_downloads(files: Sequence[Path], folder: Path) -> None:
     Others may write to that folder, so nothing in it is read or opened again. No file gets its name
     before all are complete.
     """
-    copies = {file: folder / f".dpip-{os.urandom(8).hex()}" for file in files}
+    unfinished.remove_abandoned(str(folder))
+    copies = {file: Path(unfinished.new_path(str(folder))) for file in files}
     with ensure_folder(folder):
         try:
             for file, copy in copies.items():

@@ -32,6 +32,7 @@ from dpip.base.secrets.url_secrets import hide_secrets
 from dpip.base.system.places import PYTHON
 from dpip.base.system.programs import find_program
 from dpip.base.system.safe_path import with_safe_path
+from dpip.base.units import format_limit
 from dpip.client.proxy.report import ProxyReport
 from dpip.client.run.tool_environment import open_node_session
 from dpip.features.prefetch.fetching.fetch import plan_without_wheels
@@ -378,7 +379,10 @@ def _copy(task: InstallTask, target: Path) -> Path:
         else:
             size += Path(source).stat().st_size
         if size > MAX_COPY:
-            raise UsageError(f"{top} is too large to be copied")
+            raise UsageError(
+                f"{top} is too large to be copied: the limit is {format_limit(MAX_COPY)}",
+                hint="prefetch in a fresh clone, without data and build results",
+            )
         shutil.copy2(source, copy)
 
     copied = target / top.name

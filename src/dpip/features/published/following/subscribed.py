@@ -18,6 +18,7 @@ from itertools import islice
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from dpip.base.errors import DpipError
+from dpip.base.units import format_limit
 from dpip.features.published import project_page
 from dpip.features.published.project_page import SCHEME
 from dpip.features.published.tree import JSON_PAGE, PAGE
@@ -160,7 +161,7 @@ class PublishedIndex:
             links = unixfs.entries(self._store, unixfs.load(self._store, self.root()))
             names = [link.name for link in islice(links, MAX_PROJECTS + 1)]
             if len(names) > MAX_PROJECTS:
-                raise UpstreamInvalid(f"the index has more than {MAX_PROJECTS} projects")
+                raise UpstreamInvalid(f"the index has more than {MAX_PROJECTS:,} projects")
             return sorted(name for name in names if name != PAGE and is_valid_name(name))
 
         return await self._run(read)
@@ -240,7 +241,7 @@ class PublishedIndex:
                 yield ProjectEntry(name)
             return
         if size > MAX_ROOT_PAGE:
-            raise UpstreamInvalid(f"{url} is larger than {MAX_ROOT_PAGE} bytes")
+            raise UpstreamInvalid(f"{url} is larger than {format_limit(MAX_ROOT_PAGE)}")
         async with self.open_file(url) as listing:
             async for chunk in listing.chunks:
                 for entry in reader.feed(chunk):
@@ -266,7 +267,7 @@ class PublishedIndex:
         """Return a small file. Raises UpstreamInvalid if it is larger than `limit`."""
         cid, size = await self._locate(url)
         if size > limit:
-            raise UpstreamInvalid(f"{url} is larger than {limit} bytes")
+            raise UpstreamInvalid(f"{url} is larger than {format_limit(limit)}")
         if self.replicator and url.endswith(".metadata"):
             return await self._run(partial(self.replicator.keep_content, cid))
         return await self._run(lambda: b"".join(self._store.read_file(cid)))
