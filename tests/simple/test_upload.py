@@ -57,7 +57,7 @@ def test_form_limits(tmp_path: Path) -> None:
         parse(encode([], content=b"x" * 101), tmp_path / "f", limit=100)
     with pytest.raises(UploadTooLarge):
         parse(encode([("name", "b" * (MAX_KEPT_BYTES // 2))] * 3), tmp_path / "f", size=2**16)
-    with pytest.raises(UploadTooLarge, match="without its file"):
+    with pytest.raises(UploadTooLarge, match="over 2 MiB of metadata"):
         parse(encode([("a", "b" * (MAX_FORM_BYTES // 4))] * 5), tmp_path / "f", size=2**20)
 
 

@@ -556,6 +556,14 @@ def metadata_url(url: str) -> str:
     return f"{location}.metadata{mark}{query}"
 
 
+def file_too_large(filename: str, max_file_size: int) -> UpstreamInvalid:
+    """Return the refusal of a file because of that setting."""
+    return UpstreamInvalid(
+        f"{filename} is larger than {format_limit(max_file_size)}",
+        hint="increase the setting max_file_size to allow it",
+    )
+
+
 async def _gather(chunks: AsyncIterator[bytes], limit: int, url: str) -> bytes:
     parts: list[bytes] = []
     size = 0

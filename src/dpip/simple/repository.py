@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING, Protocol
 
 from dpip.base.errors import DpipError
 from dpip.base.http.errors import HostPaused
-from dpip.base.units import format_limit
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable
@@ -149,14 +148,6 @@ class NotStored(UpstreamUnavailable):
     # uv and poetry would retry any 5xx for many seconds.
     http_status = 404
     default_hint = "start the node without --offline and try again"
-
-
-def file_too_large(filename: str, max_file_size: int) -> UpstreamInvalid:
-    """Return the refusal of a file because of that setting."""
-    return UpstreamInvalid(
-        f"{filename} is larger than {format_limit(max_file_size)}",
-        hint="increase the setting max_file_size to allow it",
-    )
 
 
 class UpstreamInvalid(DpipError):

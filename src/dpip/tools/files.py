@@ -14,7 +14,6 @@ from typing import TYPE_CHECKING, Any
 from dpip.base.files import toml
 from dpip.base.files.text import MAX_SIZE, read_text, text_of
 from dpip.base.files.upwards import upwards
-from dpip.base.units import format_limit
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -47,7 +46,7 @@ def why_not_understood(path: Path) -> str:
         if not path.is_file():
             return ""
         if path.stat().st_size > MAX_SIZE:
-            return f"it is too large: the limit is {format_limit(MAX_SIZE)}"
+            return f"it is too large: the limit is {MAX_SIZE // 2**20} MiB"
         toml.parse(read_text(path))
     except OSError:
         return ""  # The tool cannot open it either.

@@ -36,7 +36,8 @@ from dpip.ipfs import CID, DAG_PB, RAW
 from dpip.ipfs.disk import RestrictedBlockstore
 from dpip.ipfs.errors import ContentMismatch, InvalidBlock, NotFound
 from dpip.ipfs.unixfs import children, get
-from dpip.simple.repository import UpstreamInvalid, file_too_large
+from dpip.simple.client import file_too_large
+from dpip.simple.repository import UpstreamInvalid
 from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store.archives.content_store import StoreDamaged
 from dpip.store.archives.owner_files import OwnerFiles, ReaderFiles

@@ -14,14 +14,13 @@ from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from dpip.base.threads.storage import to_storage_thread
 from dpip.cache.files.fetchers import is_plain_http
-from dpip.simple.client import is_retryable
+from dpip.simple.client import file_too_large, is_retryable
 from dpip.simple.page import Validators
 from dpip.simple.repository import (
     FileNotFound,
     NotStored,
     UpstreamInvalid,
     UpstreamUnavailable,
-    file_too_large,
 )
 
 if TYPE_CHECKING:

@@ -18,7 +18,7 @@ from dpip.base.http.pauses import Patience, Pauses
 from dpip.base.http.urls import index_root
 from dpip.base.pip.config import connection_settings
 from dpip.base.system.files import create, sync
-from dpip.simple.client import IndexClient, ask, body, check_not_busy, patiently
+from dpip.simple.client import IndexClient, ask, body, check_not_busy, file_too_large, patiently
 from dpip.simple.model import File, is_valid_name
 from dpip.simple.names import normalize
 from dpip.simple.repository import (
@@ -27,7 +27,6 @@ from dpip.simple.repository import (
     ProjectNotFound,
     UpstreamInvalid,
     UpstreamUnavailable,
-    file_too_large,
 )
 
 if TYPE_CHECKING:

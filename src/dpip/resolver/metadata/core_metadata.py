@@ -16,7 +16,6 @@ from collections import defaultdict
 import msgspec
 from packaging.version import Version
 
-from dpip.base.units import format_limit
 from dpip.resolver.errors import BadMetadata
 from dpip.simple.names import normalize
 
@@ -66,7 +65,7 @@ def parse(data: bytes, where: str) -> CoreMetadata:
     if len(data) > MAX_SIZE:
         raise BadMetadata(
             f"{where}: metadata of {len(data):,} bytes is too large: the limit is"
-            f" {format_limit(MAX_SIZE)}"
+            f" {MAX_SIZE // 2**20} MiB"
         )
     fields = _fields(data)
     single = {name: values[0] for name, values in fields.items()}

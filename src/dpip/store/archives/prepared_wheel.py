@@ -274,7 +274,7 @@ class PreparedWheel:
                 raise FilesChanged("its data is that of another wheel")
             for file in self._files:
                 yield file, take(file.size)
-            if rest or next(pieces, b""):
+            if rest or any(pieces):
                 raise FilesChanged("its data is too long")
 
     def _decompressed(self) -> Generator[bytes]:

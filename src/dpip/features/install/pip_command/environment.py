@@ -188,7 +188,8 @@ class PythonProbe:
         question = json.dumps({"pip": command.pip_folder, "tags": json.dumps(tag_arguments)})
         code = Path(__file__).with_name("probe.py").read_text("utf-8") + "\nmain()"
         self._key = command.python, question, frozenset(command.environ.items())
-        self._process = self._kept.pop(self._key, None) or subprocess.Popen(
+        kept = self._kept.pop(self._key, None)
+        self._process = kept or subprocess.Popen(
             with_safe_path(command.python, "-c", code, question),
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
