@@ -16,6 +16,8 @@ from dpip.base.units import format_limit
 from dpip.projects.files import ProjectFiles
 from dpip.simple.archive_metadata import MAX_METADATA, read_distribution
 
+pytestmark = pytest.mark.promise(name="availability")
+
 METADATA = b"Metadata-Version: 2.1\nName: small-thing\nVersion: 1.0\n\n"
 
 
