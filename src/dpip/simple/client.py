@@ -22,7 +22,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import hashlib
 import http.client
 import math
 import re
@@ -47,6 +46,7 @@ from dpip.base.http.urls import (
     redirected,
     without_credentials,
 )
+from dpip.base.units import format_limit
 from dpip.simple.codecs.project_list import HtmlListReader, JsonListReader
 from dpip.simple.model import MEDIA_PREFIX
 from dpip.simple.names import normalize, project_from_filename
@@ -556,13 +556,21 @@ def metadata_url(url: str) -> str:
     return f"{location}.metadata{mark}{query}"
 
 
+def file_too_large(filename: str, max_file_size: int) -> UpstreamInvalid:
+    """Return the refusal of a file because of that setting."""
+    return UpstreamInvalid(
+        f"{filename} is larger than {format_limit(max_file_size)}",
+        hint="increase the setting max_file_size to allow it",
+    )
+
+
 async def _gather(chunks: AsyncIterator[bytes], limit: int, url: str) -> bytes:
     parts: list[bytes] = []
     size = 0
     async for chunk in chunks:
         size += len(chunk)
         if size > limit:
-            raise UpstreamInvalid(f"{url} is larger than {limit} bytes")
+            raise UpstreamInvalid(f"{url} is larger than {format_limit(limit)}")
         parts.append(chunk)
     return b"".join(parts)
 
@@ -666,7 +674,4 @@ def _page_validators(response: PageResponse) -> Validators:
     """Return the validators of a page. One without gets an ETag, so that it is not stored anew."""
     if _has_validators(response):
         return replace(_validators(response.headers), sender=response.sender)
-    # Besides the body, two things change what a page says: its serial, and the base of its links.
-    serial = response.headers.get("x-pypi-last-serial")
-    digest = hashlib.sha256(ascii((response.url, serial)).encode() + response.body)
-    return Validators(f'{_OWN_ETAG}{digest.hexdigest()[:32]}"', sender=response.sender)
+    return Validators(f'{_OWN_ETAG}{response.digest[:32]}"', sender=response.sender)

@@ -46,7 +46,7 @@ def why_not_understood(path: Path) -> str:
         if not path.is_file():
             return ""
         if path.stat().st_size > MAX_SIZE:
-            return "it is too large"
+            return f"it is too large: the limit is {MAX_SIZE // 2**20} MiB"
         toml.parse(read_text(path))
     except OSError:
         return ""  # The tool cannot open it either.

@@ -63,7 +63,10 @@ def parse(data: bytes, where: str) -> CoreMetadata:
     `where` names the file in errors.
     """
     if len(data) > MAX_SIZE:
-        raise BadMetadata(f"{where}: metadata of {len(data):,} bytes is too large")
+        raise BadMetadata(
+            f"{where}: metadata of {len(data):,} bytes is too large: the limit is"
+            f" {MAX_SIZE // 2**20} MiB"
+        )
     fields = _fields(data)
     single = {name: values[0] for name, values in fields.items()}
     for required in ("metadata-version", "name", "version"):
