@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING, Any
 import dpip
 from dpip import command_table, settings
 from dpip.base.errors import DpipError
+from dpip.base.units import format_limit
 from dpip.cli.command_tree import all_parsers
 from dpip.command_table import COMMANDS
 from dpip.features.guard.guarantees import GUARANTEES, Cell, Outcome, Way
@@ -187,10 +188,7 @@ def _limit(constant: str, unit: str = "") -> str:
     package = "" if module.startswith("koinode.") else "dpip."
     found = getattr(importlib.import_module(package + module), name)
     value = getattr(found(), field) if field else found
-    for larger, size in (("GiB", 2**30), ("MiB", 2**20), ("KiB", 2**10)):
-        if unit == "bytes" and value % size == 0:
-            return f"{value // size:,} {larger}"
-    return f"{value:,} {unit}".strip()
+    return format_limit(value) if unit == "bytes" else f"{value:,} {unit}".strip()
 
 
 def _place_in_api(public: Any) -> tuple[bool, str, int]:

@@ -126,6 +126,6 @@ class NodeCore:
         `since` is in seconds since the epoch.
         """
         await self.downloader.store_now()
-        # All pages would take longer than the install.
-        await self.pages.writes.finish_one()
+        # All postponed pages would take longer than the install.
+        await self.pages.writes.finish_for_command()
         return sorted(map(str, self.stored.catalog.failures.since(since)))

@@ -74,7 +74,7 @@ def test_a_command_ends_after_all_pages_that_its_tool_has_read() -> None:
             store.add("only-locked")
             store.may_end.clear()
             store.add("read", is_needed=True)
-            ending = asyncio.create_task(store.writes.finish_one())
+            ending = asyncio.create_task(store.writes.finish_for_command())
             assert (await store.settled(), ending.done()) == (["read"], False)
             store.may_end.set()
             await ending

@@ -150,7 +150,7 @@ class PageWrites:
                 due.set()
             await asyncio.wait(tuple(tasks))
 
-    async def finish_one(self) -> None:
+    async def finish_for_command(self) -> None:
         """Wait for the pages that tools have read, which they need again offline.
 
         Of the postponed ones, those of one project are enough to show if storing works.
