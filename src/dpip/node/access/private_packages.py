@@ -129,7 +129,8 @@ class PackageAccess:
         if not self.readers.is_local(request) or self.readers.is_allowed(request):
             return
         # To find the socket is slow, and would mostly change nothing.
-        if self._admits_other_accounts and self.index.routes().sources == {DEFAULT_SOURCE}:
+        is_public = self.index.routes().sources == {DEFAULT_SOURCE}
+        if self._admits_other_accounts and is_public and "/private/" not in request["path"]:
             return
         # Not by the client's address, which another account may have a moment later.
         notes = request.get(CONNECTION_NOTES, {})
