@@ -55,7 +55,14 @@ def run_and_exit(table: CommandTable) -> NoReturn:
         # They make many objects and little garbage.
         gc.set_threshold(100_000)
         _exit_at_once(_main_on_terminals(table))
-    sys.exit(_main_on_terminals(table))
+    code = _main_on_terminals(table)
+    try:
+        if sys.stdout:
+            sys.stdout.flush()
+    except BrokenPipeError:
+        # Python would flush again, print the error, and exit with 120.
+        _exit_at_once(code)
+    sys.exit(code)
 
 
 def _main_on_terminals(table: CommandTable) -> int:

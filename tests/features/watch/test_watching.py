@@ -15,6 +15,8 @@ from tests.lib.wheels import wheel
 
 from dpip.base.pip.indexes import public_index_url
 from dpip.features.watch import commands
+from dpip.home import Home
+from dpip.ipc.process import read_record
 
 pytestmark = pytest.mark.process
 LOCKS = ["uv.lock", "poetry.lock", "requirements.txt"]
@@ -109,6 +111,7 @@ def test_each_kind_of_change(index, tmp_path, name):
         text = dpip("peers", "events", "-r", file, DPIP_HOME=str(home)).stdout
     assert "newer 1.1 is released (locked: 1.0)\n" in text
     assert "yanked 1.0 is yanked: broken\n" in text
+    assert "quarantined 1.0 is in quarantine: malware\n" in text
 
 
 @pytest.mark.parametrize("name", LOCKS)
@@ -315,7 +318,10 @@ def test_following_reports_each_change_once(index, tmp_path, monkeypatch):
             file,
             lambda: None,
             lambda: Path(file).write_text("<<<<<<< ours\n"),
+            lambda: None,
+            lambda: Path(file).write_text("lamp==1.0\ndesk==0"),  # half written
             lambda: lock(tmp_path / "room", "requirements.txt", LAMP, desk),
+            lambda: None,
             lambda: dpip("block", "lamp==1.0", "--why", "steals", DPIP_HOME=str(home)),
             lambda: None,
         )
@@ -345,3 +351,79 @@ def test_following_reports_an_outage_once_and_then_what_came_meanwhile(
         "lamp 1.0 could not be checked: its index does not answer",
         "lamp 1.0 is yanked: flickers",
     ]
+
+
+def answering(pages: dict[str, tuple[int, bytes]]) -> FixtureIndex:
+    """Return an index that has a fixed status and HTML for some projects."""
+
+    class Handler(IndexHandler):
+        def answer(self):
+            if (page := pages.get(self.path.split("/")[2])) is None:
+                return super().answer()
+            return self.send(page[0], "text/html", page[1])
+
+    class Index(FixtureIndex):
+        def handler(self):
+            return Handler
+
+    return Index()
+
+
+@pytest.mark.parametrize("is_upstream", [True, False])
+def test_a_page_to_sign_in_is_no_deletion(index, tmp_path, is_upstream):
+    sign_in = b"<title>Welcome</title><a href='/login?next=/simple/lamp/'>Sign in</a>"
+    pages = {"lamp": (200, sign_in), "desk": (200, b"<h1>Links for Desk</h1>")}
+    with answering(pages) as odd:
+        url = "" if is_upstream else odd.url
+        file = lock(tmp_path / "room", "uv.lock", LAMP, wheel("desk", "1.0"), index=url)
+        with node(home := tmp_path / "home", "--index-url", (odd if is_upstream else index).url):
+            assert report(home, file) == (1, [("deleted", "desk 1.0"), ("unchecked", "lamp 1.0")])
+
+
+def test_an_error_about_some_projects_hides_nothing_about_the_others(running_node, tmp_path):
+    locked = [wheel(f"lamp{number}", "1.0", yanked="") for number in range(30)]
+    with answering({f"lamp{number}": (500, b"") for number in range(0, 30, 2)}) as company:
+        for number, archive in enumerate(locked):
+            company.add(f"lamp{number}", archive)
+        file = lock(tmp_path / "room", "uv.lock", *locked, index=company.url)
+        text = dpip("peers", "events", "-r", file).stdout
+    assert (text.count("is yanked"), text.count("responded with status 500")) == (15, 15)
+
+
+def test_a_constraint_pins_what_is_required(running_node, index, tmp_path):
+    index.add("lamp", LAMP, wheel("lamp", "2.0"))
+    (tmp_path / "constraints.txt").write_text("Lamp==1.0\nunused==1.0\n")
+    (file := tmp_path / "requirements.txt").write_text("-c constraints.txt\nlamp>=1\n")
+    assert report(running_node.home, str(file)) == (0, [("released", "lamp 2.0")])
+
+
+@pytest.mark.parametrize("name", [*LOCKS, "pdm.lock"])
+def test_an_empty_file_is_no_good_news(tmp_path, name):
+    (file := tmp_path / name).touch()
+    done = dpip("peers", "events", "-r", str(file))
+    assert (done.returncode, name in done.stderr) == (2, True)
+
+
+def test_following_lets_others_stop_and_replace_the_node(index, tmp_path, monkeypatch):
+    index.add("lamp", LAMP)
+    file, home = lock(tmp_path / "room", "uv.lock", LAMP), tmp_path / "home"
+    for name, value in {"HOME": str(home), "PORT": "0", "INDEX_URL": index.url}.items():
+        monkeypatch.setenv(f"DPIP_{name}", value)
+    users, nodes = [], []
+
+    def stop():
+        users.extend(Home(home).node_users.glob("*.pid"))
+        dpip("node", "stop").check_returncode()
+
+    def a_minute_later():
+        nodes.append(read_record(home))
+        dpip("block", "lamp==1.0", "--why", "steals").check_returncode()
+        monkeypatch.setattr(commands, "GRACE", 0.0)
+
+    try:
+        done = follow(monkeypatch, home, file, stop, lambda: None, a_minute_later)
+    finally:
+        dpip("node", "stop")
+    assert (users, nodes) == ([], [None])
+    assert done.stderr.count("the node has stopped") == 1
+    assert done.stdout.startswith("lamp 1.0 is blocked")

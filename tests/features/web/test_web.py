@@ -316,6 +316,26 @@ def test_a_tag_in_a_sentence_loses_no_text(sentence: str) -> None:
     assert "The end." in page
 
 
+@pytest.mark.parametrize("start", ['<div align="center>', "<?php echo 1", "<![CDATA[", "<!DOCTYPE"])
+def test_a_quote_or_declaration_that_is_not_closed_takes_no_text(start: str) -> None:
+    assert "The end." in to_html(f"{start}\n\nThe end.\n", "text/markdown")
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        ".. versionadded:: 1.0\n   Dimming",
+        ".. code-block:: python\n   :caption: Example\n\n   Dimming()",
+        ":Feature: Dimming",
+        pytest.param("Dimming " * 2000, id="long-line"),
+    ],
+)
+def test_what_docutils_would_leave_out_keeps_its_text(text: str) -> None:
+    page = to_html(f"{text}\n\nThe *end*, see nowhere_.\n", "text/x-rst")
+    assert "Dimming" in page
+    assert "The <em>end</em>" in page
+
+
 @pytest.mark.parametrize("tag", ["template id=a", "iframe src=a", "textarea rows=1", "svg width=1"])
 @pytest.mark.parametrize("start", ["", "Some text "])
 def test_an_element_that_is_not_closed_takes_no_later_section(start: str, tag: str) -> None:

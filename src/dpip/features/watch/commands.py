@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip import settings
-from dpip.base.errors import DpipError, UsageError
+from dpip.base.errors import DpipError, NotRunning, UsageError
 from dpip.base.files.cache_directory import state as file_state
 from dpip.base.units import counted
 from dpip.cli.arguments import add_json
@@ -44,6 +44,8 @@ INTERVAL = 60.0
 """Seconds between looks at the pages. The node asks their index only for those that are stale.
 
 It is shorter if `page_max_age` is."""
+GRACE = 60.0
+"""Seconds for which a node stays as somebody has left it: stopped, or with other variables."""
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -71,9 +73,9 @@ def run(args: argparse.Namespace) -> int:
         print_events(config, args)
         return 0
     watched = _WatchedFiles(args.requirement, config)
+    if args.follow:
+        _follow(watched, config, as_json=args.json)
     with users.unregistering(config.home):
-        if args.follow:
-            _follow(watched, config, as_json=args.json)
         findings = watched.check(Admin(config.home, ensure_current(config)))
     _print(findings, as_json=args.json)
     if not (findings or args.json):
@@ -89,13 +91,16 @@ class _WatchedFiles:
         self._paths = paths
         self._config = config
         self._states: dict[Path, object] = {}
+        self._last_seen: dict[Path, object] = {}
         self._logins: dict[str, str] = {}
         self.releases = self._read()
 
     def reread(self) -> bool:
         """Return whether a file has changed. An invalid one, as during a merge, changes nothing."""
         states: dict[Path, object] = {path: file_state(str(path)) for path in self._states}
-        if states == self._states:
+        before, self._last_seen = self._last_seen, states
+        # A file that is still being written may be valid, and end in `lamp==1` for `lamp==1.10`.
+        if states == self._states or states != before:
             return False
         self._states = states
         try:
@@ -141,22 +146,52 @@ class _WatchedFiles:
                 requested |= request_pages(node, index, names, login)
 
 
+class _FollowedNode:
+    """The node of a command that runs for days, and so must not keep others from replacing it."""
+
+    def __init__(self, config: Settings) -> None:
+        self._config = config
+        self._lost_at: float | None = None
+        self._own = self._ensure()
+
+    def _ensure(self) -> Admin:
+        with users.unregistering(self._config.home):
+            return Admin(self._config.home, ensure_current(self._config))
+
+    def admin(self) -> Admin:
+        """Return the node that runs. Raises NotRunning, and the errors of `ensure_current`."""
+        running = Admin.find(self._config.home)
+        if running and running.node.pid == self._own.node.pid:
+            return running
+        # Starting one at once would get ahead of `dpip node restart`, and of its options.
+        if self._lost_at is None:
+            self._lost_at = time.monotonic()
+        elif time.monotonic() - self._lost_at >= GRACE:
+            self._lost_at = None
+            running = self._own = self._ensure()
+        if running is None:
+            raise NotRunning("the node has stopped, and will be started in a minute")
+        return running
+
+
 def _follow(watched: _WatchedFiles, config: Settings, *, as_json: bool) -> None:
     """Print each finding when it appears, until the user ends the command."""
-    admin: Admin | None = Admin(config.home, ensure_current(config))
+    node = _FollowedNode(config)
     known: dict[tuple[str, ...], LockFinding] = {}
     version, due, failure = "", 0.0, ""
     while True:
         try:
-            admin = admin or Admin(config.home, ensure_current(config))
+            admin = node.admin()
             before, version = version, admin.get(RULES_VERSION)
             if watched.reread() or version != before or time.monotonic() >= due:
-                known = _report_new(known, watched.check(admin), as_json=as_json)
+                with users.unregistering(config.home):
+                    findings = watched.check(admin)
+                known = _report_new(known, findings, as_json=as_json)
                 due, failure = time.monotonic() + min(INTERVAL, config.page_max_age), ""
         except DpipError as error:
             if error.message != failure:
                 sys.stderr.write(f"warning: {error.message}; dpip keeps trying\n")
-            admin, due, failure = None, 0.0, error.message
+            due, failure = 0.0, error.message
         _pause()
 
 

@@ -67,6 +67,8 @@ def read_locked(path: Path, files: ProjectFiles, settings: Settings) -> WatchedL
     pins = list((_of_requirements if project.lock is None else _of_lock)(project, needs.indexes))
     if not pins and project.lock is None:
         raise UsageError(f"{path} pins no release of an index", hint="name its lock file")
+    if not (pins or files.text(path).strip()):
+        raise UsageError(f"{path} is empty", hint="lock the project again")
 
     own, connection = own_urls(settings), connection_settings() if is_for_pip else None
     urls = {url for pin in pins for url in pin.indexes}
@@ -157,17 +159,28 @@ def _of_requirements(project: UserProject, indexes: Indexes) -> Iterator[_Pin]:
     for inputs, _ in project.requirements:
         if inputs.problems:
             raise UsageError(str(inputs.problems[0]))
+        constraints = [x for x in inputs.constraints if _version_in(x.requirement.specifier)]
         for given in inputs.requirements:
             wanted = given.requirement
             sources = sources_of(wanted.name, inputs.sources)
             is_local = inputs.no_index or wanted.name in linked
             if wanted.url or is_local or any(x.url for x in sources):
                 continue
-            if pinned := re.search(r"(?:^|,)\s*===?\s*([^\s,*]+)\s*(?:,|$)", wanted.specifier):
-                urls = [x.index for x in sources] or rule.indexes_for(wanted.name, asked)
-                yield _Pin(wanted.name, pinned[1], given.hashes, urls, () if sources else pages)
-            else:
+            pinning = [given]
+            if not _version_in(wanted.specifier):
+                pinning = [x for x in constraints if x.requirement.name == wanted.name]
+            if not pinning:
                 sys.stderr.write(f"note: {wanted.name} is not pinned, so it is not watched\n")
+            urls = [x.index for x in sources] or rule.indexes_for(wanted.name, asked)
+            for each in pinning:
+                version = _version_in(each.requirement.specifier)
+                yield _Pin(wanted.name, version, each.hashes, urls, () if sources else pages)
+
+
+def _version_in(specifier: str) -> str:
+    """Return the one version that a specifier pins, or ""."""
+    pinned = re.search(r"(?:^|,)\s*===?\s*([^\s,*]+)\s*(?:,|$)", specifier)
+    return pinned[1] if pinned else ""
 
 
 def _is_pypi(url: str) -> bool:

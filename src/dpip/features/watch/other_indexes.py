@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from contextlib import closing
 from functools import partial
 from typing import TYPE_CHECKING
@@ -22,6 +23,9 @@ if TYPE_CHECKING:
     from dpip.client.proxy.own_commands import HomeNode
 
 AT_ONCE = 8
+SLOW_FAILURE = 3.0
+"""Seconds. After such a failure the other pages are skipped, because hundreds of time-outs would
+hold back the report of a block. A quick one may be about one project alone."""
 
 
 def request_pages(node: HomeNode, index: str, names: Collection[str], login: str) -> dict[str, str]:
@@ -38,20 +42,30 @@ def request_pages(node: HomeNode, index: str, names: Collection[str], login: str
 
     def request(url: str) -> str:
         if failures:
-            # Hundreds of time-outs would hold back the report of a block.
             return failures[0]
+        start = time.monotonic()
         try:
             with transport.send(Request(url, {"Accept": ACCEPT})) as response:
-                if response.status in {401, 403}:
-                    return f"{root} responded with status {response.status}; {HOW_TO_AUTHENTICATE}"
-                if response.status < 500 and "warning" not in response.headers:
-                    return f"the node cannot keep the answer of {root} (status {response.status})"
+                is_stale = "warning" in response.headers
+                reason = NO_ANSWER if is_stale else _reason_of(response.status, root)
+                if response.status < 500 and not is_stale:
+                    return reason
         except DpipError as error:
-            failures.append(error.message)
-        failures.append(NO_ANSWER)
-        return failures[0]
+            reason = error.message
+        if time.monotonic() - start >= SLOW_FAILURE:
+            failures.append(reason)
+        return reason
 
     urls = [page_url(index, name) for name in names]
     with closing(Transport([login or root], connection, attempts=1, relay=relay)) as transport:
         reasons = in_parallel([partial(request, url) for url in urls], AT_ONCE)
     return dict(zip(urls, reasons, strict=True))
+
+
+def _reason_of(status: int, root: str) -> str:
+    if status == 200:
+        return f"{root} has sent no valid page of this project"
+    if status in {502, 503, 504}:  # These may be the node's own.
+        return NO_ANSWER
+    advice = f"; {HOW_TO_AUTHENTICATE}" if status in {401, 403} else ""
+    return f"{root} responded with status {status}{advice}"

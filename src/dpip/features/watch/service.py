@@ -19,6 +19,7 @@ from packaging.version import InvalidVersion, Version
 from dpip.base.errors import DpipError
 from dpip.base.files.cache_directory import MAX_LIFETIME
 from dpip.base.http.urls import DENIES_UNKNOWN_NAMES, NOT_FOUND, REDIRECTS, index_root
+from dpip.features.guard.rules import short_line
 from dpip.features.watch.answers import (
     CHECK_LOCKED,
     NO_ANSWER,
@@ -26,10 +27,11 @@ from dpip.features.watch.answers import (
     LockedRelease,
     page_url,
 )
-from dpip.features.watch.findings import files_of, finding, newer_release, yank_of
+from dpip.features.watch.findings import files_of, finding, is_project_page, newer_release, yank_of
 from dpip.node.for_commands.page_explanation import explain_page, outcomes
 from dpip.node.index.extended_pages import ExtendedPages
 from dpip.node.interfaces.service import Service
+from dpip.simple.filenames import release_of
 from dpip.simple.model import File
 from dpip.simple.page import PageRequest
 from dpip.simple.repository import ProjectExcluded, ProjectNotFound
@@ -48,6 +50,7 @@ if TYPE_CHECKING:
 
 AT_ONCE = 8
 REMEMBERED = 20_000
+OFFLINE = "the node is offline"
 
 
 @dataclass(frozen=True, slots=True)
@@ -173,7 +176,7 @@ class WatchService(Service):
         """Return the current answer of another index. Without one, its page becomes due."""
         settings = self._core.settings
         if settings.offline:
-            raise _Unchecked(NO_ANSWER)
+            raise _Unchecked(OFFLINE)
         if not settings.cache_extra_indexes:
             raise _Unchecked("it has another index; run `dpip config unset cache_extra_indexes`")
         await self._core.pages.writes.finish(name)
@@ -206,7 +209,9 @@ class WatchService(Service):
             if isinstance(error, ProjectExcluded) or core.settings.offline:
                 raise
             return [finding("deleted", locked)]
-        if page.is_stale or page.is_outage or core.settings.offline:
+        if core.settings.offline:
+            raise _Unchecked(OFFLINE)
+        if page.is_stale or page.is_outage:
             raise _Unchecked(NO_ANSWER)
         return await self._on_page(locked, page)
 
@@ -223,6 +228,7 @@ class WatchService(Service):
     async def _why_absent(self, locked: LockedRelease, page: Page) -> LockFinding | None:
         """Return a deletion, unless a step of the node has left it out, as a mirror's rules do."""
         doubt = None
+        await asyncio.to_thread(_require_project_page, page)
         if page.index_url == OWN_INDEX:
             explained = await explain_page(self._core, locked.name, OWN_INDEX, asks_upstream=True)
             known, doubt = explained.files, None if explained.is_current else explained.remark
@@ -236,6 +242,17 @@ class WatchService(Service):
         return finding("deleted", locked)
 
 
+def _require_project_page(page: Page) -> None:
+    """Raise _Unchecked for a page to sign in, which a proxy may send with the status 200."""
+    response = page.content.response
+    if response is None or response.is_json:
+        return
+    if any(release_of(file.filename) for file in response.decode(page.name).files):
+        return
+    if not is_project_page(response.body.decode(errors="replace"), page.name):
+        raise _Unchecked("its index has sent another web page, perhaps one to sign in")
+
+
 def _by_rules(guard: Guard, locked: LockedRelease) -> LockFinding | None:
     rules, stored = guard.rules(locked.name), guard.catalog.project(locked.name)
     files = [(x.filename, x.sha256 or "") for x in files_of(locked, stored.files if stored else ())]
@@ -244,8 +261,8 @@ def _by_rules(guard: Guard, locked: LockedRelease) -> LockFinding | None:
         for filename, sha256 in files:
             if notice := each.block(locked.version, filename, sha256):
                 reason = notice.message.partition(" is blocked ")[2]
-                if each is rules:
-                    return finding("quarantined", locked, reason)
+                if each is rules and rules.quarantine:
+                    return finding("quarantined", locked, short_line(rules.quarantine.reason))
                 if not each.block(locked.version):
                     reason = f"its file {filename or sha256}, {reason}"
                 return finding("blocked", locked, reason)

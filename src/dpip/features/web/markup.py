@@ -35,11 +35,14 @@ _DROPPED = {
 _WITH_CONTENT = {"object", "script", "style"}
 """These are removed with their content."""
 _TAG = re.compile(r"</?([A-Za-z][\w-]*+)[^<>]*+>?")
+_END = "\U0010fffd"
 _DOCUTILS = {
     "_disable_config": True,
     "file_insertion_enabled": False,
     "raw_enabled": False,
     "doctitle_xform": False,
+    "docinfo_xform": False,
+    "line_length_limit": MAX_HTML,
     "syntax_highlight": "none",
     "embed_stylesheet": False,
     "report_level": 5,
@@ -48,6 +51,7 @@ _DOCUTILS = {
 
 def to_html(text: str, content_type: str) -> str:
     """Return HTML without scripts, styles, forms, images, and links relative to the node."""
+    text = text.removeprefix("\ufeff")
     if content_type == "text/markdown":
         from markdown_it import MarkdownIt  # noqa: PLC0415 - slow
 
@@ -56,13 +60,29 @@ def to_html(text: str, content_type: str) -> str:
         markdown.add_render_rule("html_block", _block_of_tags)
         html = markdown.render(text, {"closed": set(re.findall(r"</([\w-]+)", text.lower()))})
     else:
-        from docutils.core import publish_parts  # noqa: PLC0415 - slow
-
-        html = publish_parts(text, writer="html4css1", settings_overrides=_DOCUTILS)["body"]
+        html = _of_restructured_text(text)
     # Badges leave empty links behind, and the page has headings of its own above these.
     html = re.sub(r"<a [^<>]*>\s*</a>", "", _clean(html[:MAX_HTML]))
     html = re.sub(r"<(/?)h([1-6])>", lambda tag: f"<{tag[1]}h{min(int(tag[2]) + 2, 6)}>", html)
     return _clean(html)
+
+
+def _of_restructured_text(text: str) -> str:
+    """Keep the source of what is not understood, such as a directive of Sphinx."""
+    from docutils import core, io, nodes  # noqa: PLC0415 - slow
+
+    tree = core.publish_doctree(text, settings_overrides=_DOCUTILS)
+    for message in list(tree.findall(nodes.system_message)):
+        if message["type"] in {"ERROR", "SEVERE"}:
+            message.parent.replace(message, list(message.findall(nodes.literal_block)))
+    parts = core.publish_parts(
+        tree,
+        source_class=io.DocTreeInput,
+        reader="doctree",
+        writer="html4css1",
+        settings_overrides=_DOCUTILS,
+    )
+    return str(parts["body"])
 
 
 def _inline_tag(_renderer: object, tokens: Sequence[Token], number: int, *_: object) -> str:
@@ -81,17 +101,15 @@ def _block_of_tags(
 ) -> str:
     """Keep as text what is never closed, and so is no element, or would take all the rest."""
     block = tokens[number].content
-    lower = block.lower()
-    is_open = any(f"<{name}" in lower and f"</{name}" not in lower for name in _WITH_CONTENT)
-    if is_open or lower.rfind("<!--") > lower.rfind("-->"):
-        return f"<pre>{escape(block)}</pre>"
 
     def kept(tag: re.Match[str]) -> str:
         if (name := tag[1].lower()) in _TAGS | _DROPPED | _WITH_CONTENT:
             return tag[0]
         return "" if "=" in tag[0] or name in env["closed"] else escape(tag[0])
 
-    return _TAG.sub(kept, block)
+    html = _TAG.sub(kept, block)
+    # A comment, a script or a quote that stays open takes the end mark with it.
+    return html if _END in _clean(html + _END) else f"<pre>{escape(block)}</pre>"
 
 
 def _clean(html: str) -> str:
