@@ -212,3 +212,18 @@ def test_a_port_and_a_flag_are_read_without_msgspec() -> None:
 def test_a_home_without_settings_is_read_without_msgspec() -> None:
     code = "import sys, dpip.settings as s; s.load(environ={}); sys.exit('msgspec' in sys.modules)"
     assert subprocess.run([sys.executable, "-c", code], check=False).returncode == 0
+
+
+@pytest.mark.skipif(sys.platform == "win32", reason="a closed pipe is another error there")
+def test_a_command_whose_reader_has_gone_ends_quietly() -> None:
+    reading, writing = os.pipe()
+    os.close(reading)
+    with os.fdopen(writing, "wb") as pipe:
+        done = subprocess.run(
+            [sys.executable, "-m", "dpip", "rules"],
+            stdout=pipe,
+            stderr=subprocess.PIPE,
+            env={**os.environ, "PYTHONUNBUFFERED": ""},
+            check=False,
+        )
+    assert (done.returncode, b"BrokenPipeError" in done.stderr) == (141, False)

@@ -57,6 +57,15 @@ def test_the_block_of_one_file_is_not_that_of_its_release(running_node, index):
     assert ">blocked<" not in page(running_node, "/search")
 
 
+def test_a_project_in_quarantine_offers_no_other_files(running_node, index):
+    index.add("lamp")
+    index.status["lamp"] = "quarantined", "malware"
+    running_node.ask("/simple/lamp/")
+    shown = page(running_node, "/project/lamp/")
+    assert "lamp is blocked by" in shown
+    assert "other files" not in shown
+
+
 def test_another_wheel_of_the_release_is_no_copy_of_a_blocked_file(machine, index):
     index.add("lamp", FOR_WINDOWS, LAMP)
     machine.dpip("install", "lamp")
