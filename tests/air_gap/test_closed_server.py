@@ -62,7 +62,7 @@ def test_a_member_installs_with_plain_tools(team: ClosedTeam) -> None:
 
 def test_an_image_installs_with_the_lines_of_the_guide(team: ClosedTeam) -> None:
     files, expected = team.locked("uv", *OF_INDEXES)
-    image = team.world.image(team.url)
+    image = team.world.image(team.server, team.url)
     image.write(files)
     image.run("uv sync --locked")
     assert image.installed() == expected

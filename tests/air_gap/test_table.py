@@ -77,7 +77,7 @@ def crossing(
             said=said,
             server=server,
             url=url,
-            image=world.image(url),
+            image=world.image(server, url),
         )
 
 

@@ -259,12 +259,14 @@ class AirGap(contextlib.ExitStack):
         member.run(f"dpip config set port {free_port()}; dpip join {invitation}")
         return member
 
-    def image(self, url: str) -> AirGapMachine:
+    def image(self, server: AirGapMachine, url: str) -> AirGapMachine:
         """Add a closed machine that uses a server as the guide's Dockerfile does, without dpip."""
         image = self.closed("image")
+        token = server.run("dpip private token add builds --read-only 2>/dev/null").strip()
         image.environ |= dict.fromkeys(("PIP_INDEX_URL", "PDM_PYPI_URL"), f"{url}/simple/")
         fetch = "python -c 'import sys, urllib.request as r; r.urlretrieve(*sys.argv[1:])'"
         image.run(f"""
+            echo "machine 127.0.0.1 login __token__ password {token}" > ~/.netrc
             mkdir -p ~/etc/uv
             {fetch} {url}/uv.toml ~/etc/uv/uv.toml
             {fetch} {url}/uv.sh ~/.bashrc

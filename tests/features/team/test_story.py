@@ -48,8 +48,8 @@ dependencies = {{lamp.source = "team", bulb.source = "team"}}
 NGINX = """
 master_process off; pid nginx.pid; events {{}}
 http {{
-  access_log access.log; client_body_temp_path .; proxy_temp_path .; fastcgi_temp_path .;
-  uwsgi_temp_path .; scgi_temp_path .;
+  access_log access.log; client_body_temp_path t; proxy_temp_path t; fastcgi_temp_path t;
+  uwsgi_temp_path t; scgi_temp_path t;
   {server}
 }}
 """

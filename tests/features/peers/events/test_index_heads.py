@@ -197,7 +197,13 @@ def test_head_received_over_koi_is_served(tmp_path: Path) -> None:
     """No gateway is configured: record and blocks come from peers."""
     with (
         FixtureIndex() as index,
-        node_process(tmp_path / "a", "--index-url", index.url, DPIP_PAGE_MAX_AGE="0") as a,
+        node_process(
+            tmp_path / "a",
+            "--index-url",
+            index.url,
+            DPIP_PAGE_MAX_AGE="0",
+            DPIP_SHARE_UPSTREAM="on",
+        ) as a,
     ):
         index.add("demo", wheel("demo", "1.0"))
         _take_in(a.url, "demo")

@@ -7,7 +7,7 @@ An index is named by its URL, and the node's own index by `OWN`. Archives by URL
 from __future__ import annotations
 
 from contextlib import contextmanager
-from functools import cache, lru_cache
+from functools import cache, cached_property, lru_cache
 from typing import TYPE_CHECKING, Protocol
 from urllib.parse import urlsplit
 
@@ -108,7 +108,7 @@ class StoredIndex:
         snapshots: SnapshotFiles | None = None,
         connection: ConnectionSettings | None = None,
     ) -> None:
-        self.connection = connection or connection_settings()
+        self._connection = connection
         self._snapshots = snapshots
         self._prefetched = prefetched
         self._index = index
@@ -120,6 +120,11 @@ class StoredIndex:
         self._page = lru_cache(MAX_PAGES)(self._read_page)
         self.project = cache(self._read_project)
         """Returns a project with the files that are stored."""
+
+    @cached_property
+    def connection(self) -> ConnectionSettings:
+        """The tool's settings. Not read in advance: that may start a Python with new packages."""
+        return self._connection or connection_settings()
 
     def has(self, file: CandidateFile) -> bool:
         """Return whether a file is stored."""
