@@ -263,7 +263,8 @@ class Story:
         assert "lamp-2.0" in self.alice.run("dpip download -d ~ lamp==2.0")
         output = self.carol.run("dpip download -d ~ lamp==2.0", fails=True)
         assert "refuses the invitation" in output
-        assert "demo-1.0" in self.carol.run("dpip download -d ~ demo")
+        # Her machine would never learn of another block.
+        assert "`dpip leave`" in self.carol.run("dpip download -d ~ demo", fails=True)
 
     def nothing_has_leaked(self) -> None:
         for machine in (*self.laptops, self.builder):
