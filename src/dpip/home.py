@@ -249,7 +249,8 @@ class Home:
 
     def published_names(self) -> list[str]:
         """Return the IPNS names under which this home publishes an index."""
-        return sorted(path.stem for path in self.published_indexes.glob("k*.sqlite3"))
+        names = (path.stem for path in self.published_indexes.glob("k*.sqlite3"))
+        return sorted(name for name in names if "." not in name)  # Not one that was set aside.
 
     def advisories(self, key: str) -> Path:
         """Return the copy of an OSV feed."""

@@ -64,6 +64,9 @@ def for_command(names: set[str], args: argparse.Namespace, table: CommandTable) 
     # Only root can install a unit of systemd, which then runs as the owner.
     needs_root = "node service" in names and sys.platform == "linux"
     if owner is not None and not needs_root and "completion" not in names:
+        # After a `chown` of root's data directory, the new owner cannot stop its node.
+        if "node stop" in names and _stop_node_of_root(home):
+            raise SystemExit(0)
         if "setup" in names and args.scope == "global":
             # The owner cannot write the system's files, and must not serve packages to all users.
             raise HomeOfAnotherUser(

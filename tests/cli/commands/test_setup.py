@@ -186,8 +186,8 @@ def test_a_refused_command_of_uv_says_what_works(user: Path, index: PublicIndex,
     Path("job.py").write_text("# /// script\n# dependencies = ['acme']\n# ///\nimport acme\n")
     Path("private.in").write_text("acme")
     own = {"job.py": "run", "--with acme python -m acme.__init__": "run"}
-    if way != "dpip-run":
-        # Behind the proxy alone, it is not refused.
+    if way == "plain":
+        # Behind the proxy, it is not refused.
         own["private.in"] = "pip compile"
     for arguments, subcommand in own.items():
         works(advice(f"{subcommand} {arguments}")[0].replace("...", arguments))
@@ -658,7 +658,7 @@ def test_undoing_leaves_the_setup_of_another_data_directory(user: Path, tmp_path
 def test_undoing_names_a_line_that_has_another_name_for_the_node(user: Path) -> None:
     assert dpip("setup").returncode == 0
     config = user / ".config/pip/pip.conf"
-    config.write_text(config.read_text().replace("@127.0.0.1", "@localhost"))
+    config.write_text(config.read_text().replace("127.0.0.1", "localhost"))
     assert f"{config}, line" in dpip("setup", "--undo").stderr
 
 

@@ -87,7 +87,9 @@ def test_a_failed_resolve_names_the_block_of_a_build_requirement(
     index.add("src", source("src", ["demo==2.0"]))
     command(home, "block", "demo==2.0", "--why", "steals tokens")
     for _ in range(2):
-        assert "steals tokens" in said("resolve", "src", fails=True)
+        done = dpip("resolve", "src")
+        assert done.returncode
+        assert "steals tokens" in done.stderr.partition("hint:")[2]
 
 
 def test_a_lock_through_the_proxy_and_a_packed_application(home: Path) -> None:

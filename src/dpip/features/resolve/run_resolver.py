@@ -115,6 +115,7 @@ def open_resolver(
             temporary = tempfile.TemporaryDirectory("", "dpip-", parent, ignore_cleanup_errors=True)
             directory = Path(stack.enter_context(temporary))
         stored = lru_cache(partial(_stored_repository, given))
+        resolver = None
         try:
             resolver = Resolver(config, cache, directory, began, progress, stored_repository=stored)
             yield stack.enter_context(closing(resolver))
@@ -125,6 +126,11 @@ def open_resolver(
                 from dpip.client.run.failure import failure_reason  # noqa: PLC0415 - rarely needed
 
                 error.hint = failure_reason(began) or error.hint
+            elif relay is not None and resolver and resolver.unmet_build_requirements:
+                from dpip.client.run.failure import no_solution_reason  # noqa: PLC0415 - the same
+
+                unmet = resolver.unmet_build_requirements
+                error.hint = no_solution_reason(unmet, began) or error.hint
             raise
         for line in warnings_of_node(resolver):
             options.warn(line)
