@@ -96,6 +96,7 @@ class FixtureIndex:
     provenance: dict[str, bytes] = field(default_factory=dict)
     """Provenance objects (PEP 740) by file name."""
     host: str = "127.0.0.1"
+    port: int = 0
 
     def add(self, name: str, *archives: Archive) -> None:
         """Release files of a project (or create it without files)."""
@@ -103,7 +104,7 @@ class FixtureIndex:
 
     def __enter__(self) -> Self:
         handler = type("Handler", (self.handler(),), {"fixture": self})
-        self._server = _Server((self.host, 0), handler)
+        self._server = _Server((self.host, self.port), handler)
         self._thread = threading.Thread(
             target=self._server.serve_forever, kwargs={"poll_interval": 0.02}, daemon=True
         )

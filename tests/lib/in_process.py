@@ -72,6 +72,12 @@ class NodeThread:
         threading.Thread(target=self._run, args=(flags, environ), name="node", daemon=True).start()
         self.url = self._ready.result()
 
+    @property
+    def periodic_tasks(self) -> list[str]:
+        """The names that `run_tasks` takes."""
+        self.wait_until_idle()
+        return list(self._supervisor.held)
+
     def run_tasks(self, *names: str) -> None:
         """Run one round of these periodic tasks, or of all, once the node is idle.
 

@@ -10,7 +10,7 @@ from dpip.cache.files.downloads import Downloader
 from dpip.cache.files.files import Files
 from dpip.cache.files.provenance import ProvenanceStore
 from dpip.cache.files.sources import BucketSource, OriginSource
-from dpip.ipfs.disk import SharedArchiveStore
+from dpip.ipfs.disk import SharedArchiveStore, packs_size
 from dpip.node.access.private_packages import PackageAccess
 from dpip.node.access.rule_checks import RuleChecks
 from dpip.node.access.team_sessions import owner_of
@@ -22,6 +22,7 @@ from dpip.node.http.certificate import ServerCertificate
 from dpip.node.http.stranger_budget import StrangerBudget
 from dpip.node.index.pages import Pages
 from dpip.node.maintenance.schedule import StoreMaintenance
+from dpip.store.archives.content_store import ipfs_errors
 
 if TYPE_CHECKING:
     from dpip.cache.files.sources import BlobSource
@@ -114,7 +115,11 @@ class NodeCore:
         # Upkeep
         self.losses: LossWatch = LossWatch(stored, self.files.damaged, self.stop)
         self.problems = KnownProblems(settings, stored, index, self.supervisor, self.losses)
-        self.maintenance = StoreMaintenance(settings, catalog)
+        self.maintenance = StoreMaintenance(settings, catalog, self._uncatalogued_size)
+
+    def _uncatalogued_size(self) -> int:
+        with ipfs_errors():
+            return packs_size(self.stored.blocks) + self.stored.contents.rebuilt_size
 
     async def _locate_upload(self, sha256: str) -> None:
         if self.index.private_files.is_private(sha256):

@@ -112,7 +112,7 @@ class TeamHoldings(TypedDict):
 
 GUARD_STATUS: AdminQuery[GuardStatus] = AdminQuery("guard_status")
 EXPLAIN: AdminQuery[RulesExplanation] = AdminQuery("explain")
-IS_PRIVATE: AdminQuery[bool] = AdminQuery("is_private")
+PRIVATE_SUBJECTS: AdminCommand[list[str]] = AdminCommand("private_subjects")
 DISMISS_ALARMS: AdminCommand[list[NoticeJson]] = AdminCommand("dismiss_alarms")
 WHO_HAS: AdminQuery[TeamHoldings] = AdminQuery("who_has")
 """`features/team/` answers this, because it asks the members."""

@@ -23,7 +23,7 @@ from dpip.features.guard.answers import (
     DISMISS_ALARMS,
     EXPLAIN,
     GUARD_STATUS,
-    IS_PRIVATE,
+    PRIVATE_SUBJECTS,
     GuardStatus,
     InstallWarnings,
     NoticeJson,
@@ -47,7 +47,7 @@ from dpip.features.guard.feeds.overdue import MAX_FEED_AGE, restart_after_sleep
 from dpip.features.guard.inventory import Holding, Inventory
 from dpip.features.guard.policy.events import SignedRuleEvents
 from dpip.features.guard.policy.policy import ClientActivity
-from dpip.features.guard.policy.store import add_ruling
+from dpip.features.guard.policy.store import add_rulings
 from dpip.features.guard.rules import (
     WITHHELD,
     Action,
@@ -114,7 +114,7 @@ class GuardService(Service, Explainer):
             GUARD_STATUS.handled_by(self.status),
             COOLDOWN.handled_by(self._cooldown),
             EXPLAIN.handled_by(self._explain),
-            IS_PRIVATE.handled_by(self._ask_is_private),
+            PRIVATE_SUBJECTS.handled_by(self._private_subjects),
             WARNINGS.handled_by(self._warnings),
             SUSPECTS.handled_by(self._suspects),
             FORBIDDEN_COPIES.handled_by(self._forbidden_copies),
@@ -122,7 +122,7 @@ class GuardService(Service, Explainer):
             DISMISS_ALARMS.handled_by(self._dismiss_alarms),
             SET_LOCKED_HASHES.handled_by(self._set_locked_hashes),
             # Also on a member, a block holds for plain uv when `dpip block` returns.
-            core.changes.operation(add_ruling, lambda _: self._sweeper.sweep_if_due()),
+            core.changes.operation(add_rulings, lambda _: self._sweeper.sweep_if_due()),
         ]
 
     def is_private(self, subject: Subject) -> bool:
@@ -290,8 +290,9 @@ class GuardService(Service, Explainer):
         dismissed = await asyncio.to_thread(self.alarm_monitor.dismiss, parsed)
         return list(map(notice_json, dismissed))
 
-    async def _ask_is_private(self, subject: str) -> bool:
-        return await asyncio.to_thread(self.is_private, Subject.parse(subject))
+    async def _private_subjects(self, subjects: list[str]) -> list[str]:
+        private = (each for each in subjects if self.is_private(Subject.parse(each)))
+        return await asyncio.to_thread(list, private)
 
     async def _warnings(self, since: str, client: str) -> InstallWarnings:
         """Return the warnings about files that the caller got since a time of `time.time`.

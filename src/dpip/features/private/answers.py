@@ -20,6 +20,13 @@ class TokenJson(TypedDict):
     expires: str | None
 
 
+class Deletion(TypedDict):
+    """The pages that have lost files, and how many of the files have been moved to the cache."""
+
+    pages: list[str]
+    released: int
+
+
 class NewToken(TokenJson):
     """A token that has just been made. Only now is its secret known."""
 

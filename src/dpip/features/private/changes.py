@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
@@ -25,8 +26,11 @@ from dpip.store.archives.content_store import open_uploads
 from dpip.store.archives.owner_files import ReaderFiles
 
 if TYPE_CHECKING:
-    from dpip.features.private.answers import NewToken
+    from dpip.features.private.answers import Deletion, NewToken
     from dpip.store.databases import Databases
+
+RELEASE_SECONDS = 2.0
+"""For moving files in one change: a node has to answer in time, and the command shows progress."""
 
 
 def add_token(
@@ -78,11 +82,20 @@ def add_upload(databases: Databases, path: str, project: str, filename: str, sha
     return uploads_of(project) if databases.routes().extends(project) else project
 
 
-def delete_uploads(databases: Databases, filenames: list[str], user: str) -> None:
-    """Delete uploaded files, all or none. Raises NoSuchFile."""
-    if filenames:
-        with open_uploads(databases.home.root).deleting(databases.state):
-            PrivatePackages(databases.state).delete(filenames, user)
+def delete_uploads(databases: Databases, filenames: list[str], user: str) -> Deletion:
+    """Delete uploaded files, all or none, and begin to `release_uploads`. Raises NoSuchFile."""
+    pages = PrivatePackages(databases.state).delete(filenames, user) if filenames else []
+    return {"pages": pages, "released": release_uploads(databases, filenames)}
+
+
+def release_uploads(databases: Databases, filenames: list[str]) -> int:
+    """Move the first files of deleted uploads to the cache; return how many there was time for."""
+    store, until = open_uploads(databases.home.root), time.monotonic() + RELEASE_SECONDS
+    for count, filename in enumerate(filenames, 1):
+        store.release(databases.state, filename)
+        if time.monotonic() >= until:
+            return count
+    return len(filenames)
 
 
 def extend_project(
@@ -135,8 +148,9 @@ def give_back_project(databases: Databases, project: str, user: str, delete: boo
     name = own_name(routes, project)
     if status_of(routes, name).is_only_upstreams:
         raise UsageError(f"{name} already comes from upstream alone", hint="check the name")
-    with open_uploads(databases.home.root).deleting(databases.state):
-        PrivatePackages(databases.state).give_back(name, user, delete=delete)
+    store = open_uploads(databases.home.root)
+    for filename in PrivatePackages(databases.state).give_back(name, user, delete=delete):
+        store.release(databases.state, filename)
     return uploads_of(name)
 
 

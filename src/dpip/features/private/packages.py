@@ -36,7 +36,7 @@ from dpip.simple.upload import FileExists, TokenPermissions, Upload, token_diges
 from dpip.store.state import owner_log
 from dpip.store.state.owner_log import Extended, Step
 from dpip.store.state.route_rows import SET_ROUTE
-from dpip.store.state.sql import SqlConnection, insert_into, upsert_into
+from dpip.store.state.sql import SqlConnection, in_parts, insert_into, placeholders, upsert_into
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Iterable, Sequence
@@ -155,8 +155,8 @@ def _parse_time(text: str) -> datetime:
     return datetime.now(UTC) if seconds is None else datetime.fromtimestamp(seconds, UTC)
 
 
-def _log(database: SqlConnection, entry: LogEntry) -> None:
-    database.execute(_ADD_LOG_ENTRY, (*astuple(entry), entry.filename))
+def _log(database: SqlConnection, *entries: LogEntry) -> None:
+    database.executemany(_ADD_LOG_ENTRY, [(*astuple(each), each.filename) for each in entries])
 
 
 _RELEASED = "SELECT sha256, filename, deleted FROM uploads WHERE project IN (?,?)"
@@ -378,9 +378,12 @@ class PrivatePackages:
         latest = {entry.subject: entry.detail for entry in self._state.logged(Step.EXTEND)}
         return latest.get(project) == Extended.WAS_PUBLIC
 
-    def give_back(self, project: str, user: str, *, delete: bool) -> None:
-        """Let a project come from upstream alone. Raises UsageError if it has files to `delete`."""
-        now, listed = format_time(datetime.now(UTC)), f"{_RELEASED} AND deleted=0"
+    def give_back(self, project: str, user: str, *, delete: bool) -> list[str]:
+        """Let a project come from upstream alone; return the names of the deleted files.
+
+        Raises UsageError if it has files, unless they are to be deleted.
+        """
+        listed = f"{_RELEASED} AND deleted=0"
         with self._state.transaction() as database:
             files = [row[1] for row in database.execute(listed, _pages(project)).fetchall()]
             if files and not delete:
@@ -389,12 +392,11 @@ class PrivatePackages:
                     hint=f"keep them beside upstream's with `dpip private extend {project}`, or"
                     " use --delete",
                 )
-            for filename in files:
-                database.execute("UPDATE uploads SET deleted=1 WHERE filename=?", (filename,))
-                _log(database, LogEntry(filename, now, "delete", user, ""))
+            _delete(database, files, user)
             _hand_over(database, project)
             owner_log.add(database, Step.GIVE_BACK, project, user)
             database.execute("DELETE FROM routes WHERE pattern=?", (uploads_of(project),))
+        return files
 
     # What is listed
 
@@ -425,6 +427,10 @@ class PrivatePackages:
     def has_project(self, project: str) -> bool:
         """Return whether files were ever uploaded for a normalized project name."""
         return bool(self._state.read("SELECT 1 FROM uploads WHERE project=? LIMIT 1", project))
+
+    def has_files(self) -> bool:
+        """Return whether any upload is not deleted."""
+        return bool(self._state.read("SELECT 1 FROM uploads WHERE deleted=0 LIMIT 1"))
 
     def projects(self) -> list[str]:
         """Return the names of all pages with uploads, sorted."""
@@ -549,15 +555,27 @@ class PrivatePackages:
                     changed.append(filename)
         return changed
 
-    def delete(self, filenames: list[str], user: str) -> None:
-        """Remove files from the index permanently, all or none. Raises NoSuchFile."""
-        statement = "UPDATE uploads SET deleted=1 WHERE filename=? AND deleted=0"
-        now = format_time(datetime.now(UTC))
+    def delete(self, filenames: list[str], user: str) -> list[str]:
+        """Remove files from the index permanently, all or none; return their pages.
+
+        Raises NoSuchFile.
+        """
         with self._state.transaction() as database:
-            for filename in filenames:
-                if not database.execute(statement, (filename,)).rowcount:
-                    raise NoSuchFile(f"private file {filename!r} not found")
-                _log(database, LogEntry(filename, now, "delete", user, ""))
+            return _delete(database, filenames, user)
+
+
+def _delete(database: SqlConnection, filenames: Sequence[str], user: str) -> list[str]:
+    now, pages = format_time(datetime.now(UTC)), set[str]()
+    for some in in_parts(filenames):
+        are_listed = f"deleted=0 AND filename IN ({placeholders(some)})"
+        query = f"SELECT filename, project FROM uploads WHERE {are_listed}"
+        page_of = dict(database.execute(query, some).fetchall())
+        if missing := [filename for filename in some if filename not in page_of]:
+            raise NoSuchFile(f"private file {missing[0]!r} not found")
+        database.execute(f"UPDATE uploads SET deleted=1 WHERE {are_listed}", some)
+        _log(database, *(LogEntry(filename, now, "delete", user, "") for filename in page_of))
+        pages.update(page_of.values())
+    return sorted(pages)
 
 
 def _concerns(entry: owner_log.LoggedStep, project: str) -> bool:

@@ -38,21 +38,25 @@ class UploadedFile(NamedTuple):
         return parse_version(self.version) or self.version
 
 
+def has_wildcard(pattern: str) -> bool:
+    """Return whether an argument is a shell pattern."""
+    return any(mark in pattern for mark in "*?[")
+
+
 def named_by(pattern: str, files: Iterable[UploadedFile]) -> list[UploadedFile]:
     """Return the files of `NAME==VERSION`, or those whose name or project matches a shell pattern.
 
     Raises UsageError if a pattern matches some projects, and files of others.
     """
     files = list(files)
-    has_wildcard = any(mark in pattern for mark in "*?[")
     if "==" in pattern:
-        if has_wildcard:
+        if has_wildcard(pattern):
             name, _, version = pattern.partition("==")
             raise UsageError(
                 f"{pattern!r} is not one release", hint=f"write {name!r} --version {version!r}"
             )
         return of_release(pattern, files)
-    if has_wildcard:
+    if has_wildcard(pattern):
         # The pattern is not normalized: `acme_core-*` means the files of acme-core, and must not
         # match the project acme-core-utils.
         of_projects = [file for file in files if fnmatchcase(file.project, pattern.lower())]

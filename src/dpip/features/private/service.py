@@ -19,6 +19,7 @@ from dpip.features.private.answers import (
     PUBLIC_NAMES,
     TOKEN_USES,
     UPSTREAM_HAS,
+    Deletion,
     ImportedProject,
     PublicNames,
     UpstreamHas,
@@ -94,7 +95,8 @@ class PrivateService(Service):
             operation(changes.add_token),
             operation(changes.remove_token),
             operation(yanks.yank_uploads, then=self._apply_own_yank),
-            operation(changes.delete_uploads, then=lambda _: self.reload()),
+            operation(changes.delete_uploads, then=self._apply_deletion),
+            operation(changes.release_uploads),
             # These return the name of the page that they have changed.
             operation(changes.add_upload, then=self.uploads.refresh),
             operation(changes.extend_project, then=self.uploads.refresh),
@@ -178,6 +180,10 @@ class PrivateService(Service):
             raise
         await self._apply_yank(result.release)
         return uncached_json(msgspec.to_builtins(result))
+
+    async def _apply_deletion(self, deletion: Deletion) -> None:
+        for page in deletion["pages"]:
+            await self.uploads.refresh(page)
 
     async def _apply_own_yank(self, fields: dict[str, object]) -> None:
         await self._apply_yank(msgspec.convert(fields, yanks.YankResult).release)

@@ -18,7 +18,16 @@ from .lost_index import reindex
 from .packs import packs_in_use
 from .pins import PARTIAL, ContentPin, Pins
 from .shared_store import SharedArchiveStore
-from .size_limit import KEEP, SETTLED, enforce_limit, plan_removal, remove_lost, store_size, trim
+from .size_limit import (
+    KEEP,
+    SETTLED,
+    enforce_limit,
+    packs_size,
+    plan_removal,
+    remove_lost,
+    store_size,
+    trim,
+)
 from .store import INDEX, Batch, DiskBlockstore
 
 __all__ = [
@@ -47,6 +56,7 @@ __all__ = [
     "compact",
     "enforce_limit",
     "packs_in_use",
+    "packs_size",
     "plan_removal",
     "reindex",
     "remove_lost",

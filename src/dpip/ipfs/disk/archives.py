@@ -124,6 +124,8 @@ class Archives:
         self.pins = Pins(store)
         self._rebuild_locks = tuple(threading.Lock() for _ in range(64))
         """The hash of an archive chooses one, so that their number does not grow with the store."""
+        self.rebuilt_size = 0
+        """Bytes of the complete files that `open` has rebuilt."""
         with store_errors(store.folder):
             self.files = LocalArchives(store.folder) if files is None else files
 
@@ -312,6 +314,7 @@ class Archives:
                 # It goes on if this caller leaves, so that the next attempt finds the file.
                 with stopping_when(lambda: False), store_errors(self.files.scratch):
                     whole = self._rebuild(archive)
+                self.rebuilt_size += whole.size
         now = int(self.store.clock())
         if now - archive.used >= NOTE:
             with self.store.index.write() as db:

@@ -140,8 +140,12 @@ def store_size(archives: Archives) -> int:
 
     All of `archives.files` are listed, so the time grows with their number.
     """
-    (packs,) = archives.store.index.read_one("SELECT COALESCE(SUM(size), 0) FROM packs")
-    return int(packs) + sum(file.size for file in archives.files)
+    return packs_size(archives.store) + sum(file.size for file in archives.files)
+
+
+def packs_size(store: DiskBlockstore) -> int:
+    """Return the size of the blocks on disk, in bytes."""
+    return int(store.index.read_one("SELECT COALESCE(SUM(size), 0) FROM packs")[0])
 
 
 def plan_removal(

@@ -9,9 +9,10 @@ import logging
 import shutil
 import sys
 import time
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from dpip.base.errors import DpipError
+from dpip.base.system.clock import is_recent
 from dpip.home import Home, disk_errors
 from dpip.node.maintenance.default_limit import limit_in_force, note_size
 from dpip.store.archives.content_store import hot_size_of, splits_archives, splits_cold_archives
@@ -20,6 +21,8 @@ from dpip.store.archives.partial_files import size_of_partial_files
 from dpip.store.catalog.absences import MAX_ABSENCES
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from dpip.ipc.answers import StoreUse
     from dpip.settings import Settings
     from dpip.store.catalog.catalog import Catalog
@@ -28,6 +31,10 @@ log = logging.getLogger(__name__)
 MAINTENANCE_INTERVAL = 1.0
 """Seconds between checks whether a round is due."""
 STOP_TIMEOUT = 5.0
+FULL_ROUND_AGE = 86400.0
+"""Seconds after which the next round lists the whole store again, for changes made by hand."""
+GROWTH_UNTIL_TRIM = 0.01
+"""Share by which a store with deduplication grows until its complete files are trimmed again."""
 
 
 class StoreMaintenanceFailed(DpipError):
@@ -37,20 +44,46 @@ class StoreMaintenanceFailed(DpipError):
     default_hint = "see `dpip node logs`"
 
 
+class _Counts(NamedTuple):
+    """The number of archives alone stays the same if one goes and one comes."""
+
+    archives: int
+    additions: int
+
+    def has_only_grown(self, before: _Counts) -> bool:
+        return self.archives - before.archives == self.additions - before.additions
+
+
+class _Measured(NamedTuple):
+    """When a full round has ended, and the size of the store then."""
+
+    at: float
+    size: int
+
+
 class StoreMaintenance:
     """Runs `dpip.node.maintenance.worker` in a separate process.
 
     A round is due when archives came or went and then none for `Timeouts.quiet_store`, once after
     the start, while the store is above its limit, and after many 404 answers have been stored.
+
+    Most rounds only add the new archives. A *full* one lists and measures the whole store, and
+    removes what does not fit. Between those, the size follows from the totals of the catalog, and
+    from `uncatalogued`, which returns a number that grows with all other bytes of the store.
     """
 
-    def __init__(self, settings: Settings, catalog: Catalog) -> None:
+    def __init__(
+        self, settings: Settings, catalog: Catalog, uncatalogued: Callable[[], int] = int
+    ) -> None:
         self._settings = settings
         self._catalog = catalog
-        self._seen, self._seen_at = (-1, -1), 0.0
-        self._done, self._done_at = (-1, -1), time.monotonic()
+        self._uncatalogued = uncatalogued
+        self._seen, self._seen_at = _Counts(-1, -1), 0.0
+        self._done, self._done_at = _Counts(-1, -1), time.monotonic()
         self._correction = 0
-        """What the archives take beyond their size in the catalog, after the last round."""
+        """What the archives take beyond `_counted_size`, by the last full round."""
+        self._measured: _Measured | None = None
+        """None after a start and after a failed round: a kill may have left files unrecorded."""
         self._protected = 0
         self._absences = 0
         """`Catalog.stored_absences` at the last round."""
@@ -66,29 +99,56 @@ class StoreMaintenance:
 
     async def run_if_due(self) -> None:
         """Run a round if one is due; cancelling this ends the round. Raises DpipError."""
-        # Their number alone stays the same if one goes and one comes.
-        archives = self._catalog.totals()["archives"], self._catalog.additions()
+        archives = _Counts(self._catalog.totals()["archives"], self._catalog.additions())
         now = time.monotonic()
         if archives != self._seen:
             self._seen, self._seen_at = archives, now
         timeouts = self._settings.timeouts
         is_quiet = archives != self._done and now - self._seen_at >= timeouts.quiet_store
         absences = self._catalog.stored_absences
-        is_due = is_quiet or absences - self._absences >= MAX_ABSENCES
-        if not is_due and now - self._done_at < timeouts.store_round:
+        has_many_absences = absences - self._absences >= MAX_ABSENCES
+        if not (is_quiet or has_many_absences) and now - self._done_at < timeouts.store_round:
             return
         use = await asyncio.to_thread(self.use)
-        if is_due or 0 < use["limit"] < use["size"]:
-            self._absences = absences
+        is_full_due = has_many_absences or (is_quiet and self._needs_full_round(archives, use))
+        if is_quiet and not is_full_due and not _is_over_limit(use):
+            await self._add_new(use["limit"])
+            self._done = archives
+            use = await asyncio.to_thread(self.use)  # Their chunks take space too.
+        if is_full_due or _is_over_limit(use):
+            self._absences, self._measured = absences, None
             result = await self._round(use["limit"])
-            self._correction = result["size"] - self._catalog.totals()["archive_bytes"]
             self._done, self._protected = archives, result["protected"]
-            await asyncio.to_thread(self._note_size)
+            await asyncio.to_thread(self._note_measurement, result["size"])
         self._done_at = time.monotonic()
+
+    def _needs_full_round(self, archives: _Counts, use: StoreUse) -> bool:
+        measured = self._measured
+        if measured is None or not is_recent(measured.at, FULL_ROUND_AGE):
+            return True
+        # The catalog cannot tell what a removal has freed, because archives share chunks.
+        if not archives.has_only_grown(self._done):
+            return True
+        until_trim = max(hot_size_of(self._settings), measured.size * (1 + GROWTH_UNTIL_TRIM))
+        return splits_cold_archives(self._settings) and use["size"] > until_trim
+
+    async def _add_new(self, limit: int) -> None:
+        measured, self._measured = self._measured, None
+        await self._round(limit, "only-new")
+        self._measured = measured
+        await asyncio.to_thread(self._note_size)
+
+    def _note_measurement(self, size: int) -> None:
+        self._correction = size - self._counted_size()
+        self._measured = _Measured(time.time(), self._size())
+        self._note_size()
+
+    def _counted_size(self) -> int:
+        return self._catalog.totals()["archive_bytes"] + self._uncatalogued()
 
     def _size(self) -> int:
         home, totals = self._settings.home, self._catalog.totals()
-        of_archives = max(0, totals["archive_bytes"] + self._correction)
+        of_archives = max(0, self._counted_size() + self._correction)
         # Installs fill their cache without telling the node, so it is measured each time.
         of_installs = sum(InstallCache(home).size())
         return of_archives + of_installs + totals["metadata_bytes"] + size_of_partial_files(home)
@@ -105,13 +165,14 @@ class StoreMaintenance:
             total, _, free = shutil.disk_usage(folder)
         return total, free
 
-    async def _round(self, limit: int) -> Any:
+    async def _round(self, limit: int, *flags: str) -> Any:
         process = await asyncio.create_subprocess_exec(
             sys.executable,
             "-P",
             "-m",
             "dpip.node.maintenance.worker",
             *arguments(self._settings, limit),
+            *flags,
             stdin=asyncio.subprocess.DEVNULL,
             stdout=asyncio.subprocess.PIPE,
             stderr=asyncio.subprocess.PIPE,
@@ -133,6 +194,10 @@ class StoreMaintenance:
             )
         log.info("store maintenance: %s", text)
         return json.loads(text)
+
+
+def _is_over_limit(use: StoreUse) -> bool:
+    return 0 < use["limit"] < use["size"]
 
 
 def arguments(settings: Settings, limit: int) -> list[str]:

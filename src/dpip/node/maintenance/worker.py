@@ -1,8 +1,9 @@
 """One round of content store maintenance, in a process of its own.
 
-`python -m dpip.node.maintenance.worker HOME HOT_SIZE STORE_SIZE [whole]`
+`python -m dpip.node.maintenance.worker HOME HOT_SIZE STORE_SIZE [whole] [split-cold] [only-new]`
 
-With `whole`, new archives are not split into chunks.
+With `whole`, new archives are not split into chunks; with `split-cold`, those beyond the hot size
+are. With `only-new`, the round adds the archives that the catalog names as new, and lists no others.
 
 This runs in a separate process with the lowest priority: splitting archives into chunks keeps all
 cores busy for seconds, and the node must go on answering. It may be killed at any time (see
@@ -14,61 +15,104 @@ from __future__ import annotations
 import json
 import signal
 import sys
+import threading
 import time
+from contextlib import suppress
 from dataclasses import asdict
 from pathlib import Path
+from typing import TYPE_CHECKING
 
-from dpip.base.errors import DpipError
+from dpip.base.errors import DiskFull, DpipError
 from dpip.base.system.processes import lower_priority
 from dpip.ipfs import disk
 from dpip.store import disk_reserve
 from dpip.store.archives import partial_and_metadata
-from dpip.store.archives.content_store import Limit, left_for_archives, maintain, opened
+from dpip.store.archives.content_store import Limit, add_new, left_for_archives, maintain, opened
 from dpip.store.archives.install_cache import InstallCache
 from dpip.store.archives.partial_files import delete_partial_files
+from dpip.store.catalog import new_archives
 from dpip.store.catalog.absences import MAX_ABSENCES
 from dpip.store.databases import Databases
 
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from dpip.ipfs.disk import Archives
+    from dpip.store.catalog.catalog import Catalog
+
 
 def main(
-    home: Path, hot_size: int, store_size: int, *, split: bool = True, split_cold: bool = False
+    home: Path,
+    hot_size: int,
+    store_size: int,
+    *,
+    split: bool = True,
+    split_cold: bool = False,
+    only_new: bool = False,
 ) -> int:
     """Maintain the store of a home, and print the result as JSON; returns the exit code."""
     lower_priority()
-    stopping: list[int] = []
-    signal.signal(signal.SIGTERM, lambda number, _: stopping.append(number))
+    stopping = threading.Event()
+    signal.signal(signal.SIGTERM, lambda *_: stopping.set())
+    stop = stopping.is_set
     # First, because on a full disk the databases may not open.
     delete_partial_files(home, time.time(), needs_room=False)
     try:
         with Databases(home) as databases, opened(home) as archives:
-            partial_and_metadata.trim_absences(databases, MAX_ABSENCES)
-            of_archives, install_cache = disk.store_size(archives), InstallCache(home)
-            partial_and_metadata.trim(
-                databases, store_size, of_archives + sum(install_cache.size()), time.time()
-            )
-            # Running downloads take no room from archives yet. One that is larger than the limit
-            # would push all of them out, and be removed itself a minute later.
-            metadata = partial_and_metadata.measure(databases).metadata
-            bytecode, _ = install_cache.trim(store_size, of_archives + metadata)
-            limit = Limit(databases, left_for_archives(store_size, bytecode, metadata))
-            limit.forget_lost(archives)
-            done = maintain(
-                archives,
-                hot_size,
-                limit=limit,
-                split=split,
-                split_cold=split_cold,
-                stop=lambda: bool(stopping),
-            )
+            if only_new:
+                result = {"taken": _add_named(databases.catalog, archives, stop, split=split)}
+            else:
+                with suppress(DiskFull):
+                    new_archives.forget_all(databases.catalog)
+                limit = _trim_all_but_archives(databases, archives, store_size)
+                limit.forget_lost(archives)
+                done = maintain(
+                    archives, hot_size, limit=limit, split=split, split_cold=split_cold, stop=stop
+                )
+                result = asdict(done)
     except DpipError as error:
         sys.stdout.write(json.dumps(error.as_dict()) + "\n")
         return error.exit_code
     disk_reserve.refill(home)
-    sys.stdout.write(json.dumps(asdict(done)) + "\n")
+    sys.stdout.write(json.dumps(result) + "\n")
     return 0
 
 
+def _add_named(
+    catalog: Catalog, archives: Archives, stop: Callable[[], bool], *, split: bool
+) -> int:
+    """Add the archives that the catalog names as new; return their number."""
+    hashes = new_archives.hashes(catalog)
+    found = (archives.files.find(sha256) for sha256 in hashes if archives.find(sha256) is None)
+    taken = add_new(archives, filter(None, found), stop, split=split)
+    if not stop():
+        new_archives.forget(catalog, hashes)
+    return taken
+
+
+def _trim_all_but_archives(databases: Databases, archives: Archives, store_size: int) -> Limit:
+    """Delete what is cheaper to lose than archives; return the limit that is left for those."""
+    partial_and_metadata.trim_absences(databases, MAX_ABSENCES)
+    of_archives, install_cache = disk.store_size(archives), InstallCache(databases.home.root)
+    partial_and_metadata.trim(
+        databases, store_size, of_archives + sum(install_cache.size()), time.time()
+    )
+    # Running downloads take no room from archives yet. One that is larger than the limit would
+    # push all of them out, and be removed itself a minute later.
+    metadata = partial_and_metadata.measure(databases).metadata
+    bytecode, _ = install_cache.trim(store_size, of_archives + metadata)
+    return Limit(databases, left_for_archives(store_size, bytecode, metadata))
+
+
 if __name__ == "__main__":
-    _, folder, *sizes = sys.argv[:4]
-    at_once, if_cold = "whole" not in sys.argv[4:], "split-cold" in sys.argv[4:]
-    sys.exit(main(Path(folder), *map(int, sizes), split=at_once, split_cold=if_cold))
+    _, folder, hot, limit_, *flags = sys.argv
+    sys.exit(
+        main(
+            Path(folder),
+            int(hot),
+            int(limit_),
+            split="whole" not in flags,
+            split_cold="split-cold" in flags,
+            only_new="only-new" in flags,
+        )
+    )

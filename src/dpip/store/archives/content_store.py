@@ -74,7 +74,7 @@ from dpip.store.sqlite import DatabaseTooNew
 from dpip.store.state.prefetched import prefetched_names, stored_hashes
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Callable, Iterable, Iterator
     from concurrent.futures import Future
     from pathlib import Path
 
@@ -382,8 +382,10 @@ def left_for_archives(limit: int, *taken: int) -> int:
     return max(1, limit - sum(taken)) if limit else 0
 
 
-def _add_new(archives: Archives, stop: Callable[[], bool], *, split: bool) -> int:
-    """Add new archives in order, two at a time; return their number.
+def add_new(
+    archives: Archives, files: Iterable[StoredArchive], stop: Callable[[], bool], *, split: bool
+) -> int:
+    """Add new files in order, two at a time; return their number. Raises IpfsError and OSError.
 
     Most of the work on an sdist is recompressing its single stream, which uses only one core.
     """
@@ -402,13 +404,17 @@ def _add_new(archives: Archives, stop: Callable[[], bool], *, split: bool) -> in
 
     with ThreadPoolExecutor(at_once, "taking-in") as threads:
         waiting: deque[Future[bool]] = deque()
-        for file in archives.new():
+        for file in files:
             if stop():
                 break
             waiting.append(threads.submit(add, file))
             if len(waiting) == at_once:
                 taken += waiting.popleft().result()
-        return taken + sum(adding.result() for adding in waiting)
+        taken += sum(adding.result() for adding in waiting)
+    if isinstance(archives.files, SharedArchiveStore):
+        # Uploads and deletions that an outage of the bucket has left undone.
+        archives.files.catch_up(stop)
+    return taken
 
 
 def is_about_one_file(error: OSError) -> bool:
@@ -434,10 +440,7 @@ def maintain(
     """
     removed = protected = 0
     with ipfs_errors():
-        taken = _add_new(archives, stop, split=split)
-        if isinstance(archives.files, SharedArchiveStore):
-            # Uploads and deletions that an outage of the bucket has left undone.
-            archives.files.catch_up(stop)
+        taken = add_new(archives, archives.new(), stop, split=split)
         trimmed = disk.trim(archives, hot_size, split=split_cold, stop=stop)
         # Trimming loses nothing, because those files can be rebuilt. So it goes before the limit.
         freed = trimmed.freed

@@ -138,18 +138,15 @@ class UploadStore:
             bucket.adopt(upload.sha256, upload.filename, upload.size, must_be_shared=False)
         )
 
-    @contextmanager
-    def deleting(self, state: State) -> Iterator[None]:
-        """Release the files of the uploads that a block deletes in `state`."""
-        before = state.listed_uploads()
-        yield
-        remaining = state.listed_upload_hashes()
+    def release(self, state: State, filename: str) -> None:
+        """Move the file of an upload that has just been deleted; see `release_deleted`."""
+        upload = state.upload_named(filename)
+        if upload is None or state.listed_uploads(upload.sha256):
+            return
         # During an outage of the bucket, the server that has received a file releases it later.
         with suppress(RemoteStoreError):
-            for upload in before:
-                if upload.sha256 not in remaining:
-                    self.locate(state, upload)
-        self.release_deleted(state)
+            self.locate(state, upload)
+        self._release(state, upload.sha256)
 
     def release_deleted(self, state: State) -> None:
         """Move the files of deleted uploads to the cache, where they can be evicted.
@@ -157,19 +154,22 @@ class UploadStore:
         Lock files that name them keep working until then. A file that cannot be moved is logged,
         and stays until the next call. Raises DiskFull and HomeNotWritable.
         """
-        for sha256 in state.uploaded_hashes() - state.listed_upload_hashes():
-            if (stored := self.find(sha256)) is None:
-                continue
-            with self._locked():
-                if state.listed_uploads(sha256):
-                    continue  # It has just been uploaded again.
-                try:
-                    if self.cache.find(sha256) is None and stored.hash_if_present() == sha256:
-                        with stored.as_file() as path:
-                            put_copy(self.cache, NewFile(path, sha256, stored.filename))
-                    self._remove(state, sha256)
-                except (OSError, DatabaseUnavailable) as error:
-                    log.warning("the deleted %s still takes space: %s", stored.filename, error)
+        for (sha256,) in state.read("SELECT DISTINCT sha256 FROM uploads WHERE deleted"):
+            self._release(state, sha256)
+
+    def _release(self, state: State, sha256: str) -> None:
+        if (stored := self.find(sha256)) is None:
+            return
+        with self._locked():
+            if state.listed_uploads(sha256):
+                return  # It has been uploaded again.
+            try:
+                if self.cache.find(sha256) is None and stored.hash_if_present() == sha256:
+                    with stored.as_file() as path:
+                        put_copy(self.cache, NewFile(path, sha256, stored.filename))
+                self._remove(state, sha256)
+            except (OSError, DatabaseUnavailable) as error:
+                log.warning("the deleted %s still takes space: %s", stored.filename, error)
 
     def _store(self, state: State, file: NewFile) -> None:  # noqa: ARG002
         put_copy(self._uploads, file)

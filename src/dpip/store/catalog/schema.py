@@ -12,6 +12,7 @@ import sqlite3
 from typing import TYPE_CHECKING
 
 from dpip.base.system.databases import DatabaseFormat, Migration
+from dpip.store.catalog import new_archives
 from dpip.store.catalog.tombstones import CIRCUMSTANCE_OF_DETAIL
 from dpip.store.sqlite import from_sqlite, open_database
 
@@ -139,12 +140,13 @@ def open_catalog(path: Path) -> tuple[sqlite3.Connection, Path | None]:
     connection.execute("PRAGMA temp_store=MEMORY")
     # Otherwise REPLACE would not fire the triggers for deletions.
     connection.execute("PRAGMA recursive_triggers=ON")
-    if aside is not None:
-        try:
+    try:
+        connection.execute(new_archives.TRIGGER)
+        if aside is not None:
             connection.executescript(_AFTER_RESCUE)
-        except sqlite3.Error as error:
-            connection.close()
-            raise from_sqlite(error, path) from None
+    except sqlite3.Error as error:
+        connection.close()
+        raise from_sqlite(error, path) from None
     return connection, aside
 
 

@@ -6,10 +6,14 @@ Such SQL must mean the same to both. Write `?` for values, name the columns of a
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
+    from collections.abc import Iterable, Iterator, Sequence, Sized
+
+T = TypeVar("T")
+AT_ONCE = 500
+"""Each statement costs a round trip to PostgreSQL, but has a time limit, and SQLite limits values."""
 
 
 class Cursor(Protocol):
@@ -36,10 +40,20 @@ class SqlConnection(Protocol):
         """Run a statement for each row."""
 
 
+def in_parts(items: Sequence[T]) -> Iterator[Sequence[T]]:
+    """Yield as many items at a time as one statement should get."""
+    return (items[start : start + AT_ONCE] for start in range(0, len(items), AT_ONCE))
+
+
+def placeholders(values: Sized) -> str:
+    """Return a `?` for each value, for `IN (…)` and `VALUES (…)`."""
+    return ",".join("?" * len(values))
+
+
 def insert_into(table: str, columns: Sequence[str]) -> str:
     """Return the statement that inserts a row with these columns."""
     names = ", ".join(f'"{name}"' for name in columns)
-    return f"INSERT INTO {table} ({names}) VALUES ({','.join('?' * len(columns))})"
+    return f"INSERT INTO {table} ({names}) VALUES ({placeholders(columns)})"
 
 
 def upsert_into(table: str, key: str | Sequence[str], *others: str) -> str:

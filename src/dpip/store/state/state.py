@@ -84,7 +84,7 @@ class TokenName(NamedTuple):
 
 
 class UploadRecord(NamedTuple):
-    """An uploaded file that is not deleted. `size` is in bytes."""
+    """An uploaded file. `size` is in bytes."""
 
     filename: str
     sha256: str
@@ -496,6 +496,11 @@ class State:
         else:
             rows = self.read(f"{LISTED_UPLOADS} AND sha256=?", sha256)
         return [UploadRecord(*row) for row in rows]
+
+    def upload_named(self, filename: str) -> UploadRecord | None:
+        """Return an upload, even if it is deleted."""
+        query = "SELECT filename, sha256, size, project FROM uploads WHERE filename=?"
+        return next((UploadRecord(*row) for row in self.read(query, filename)), None)
 
     def metadata_of_wheel(self, sha256: str) -> bytes:
         """Return the METADATA file of an uploaded wheel; empty if it is not known."""

@@ -23,10 +23,10 @@ from dpip.base.units import parse_duration
 from dpip.cli.arguments import PACKAGE_HELP, add_json
 from dpip.cli.output import print_result
 from dpip.client.node import changes
-from dpip.features.guard.answers import IS_PRIVATE
+from dpip.features.guard.answers import PRIVATE_SUBJECTS
 from dpip.features.guard.commands.subjects import typed_subject
 from dpip.features.guard.policy.policy import Guard, GuardPolicy
-from dpip.features.guard.policy.store import RuleLog, add_ruling
+from dpip.features.guard.policy.store import RuleLog, add_rulings
 from dpip.features.guard.rules import (
     MAX_REASON,
     Action,
@@ -35,14 +35,16 @@ from dpip.features.guard.rules import (
     Subject,
     short_line,
 )
-from dpip.home import Home
 from dpip.ipc.admin import Admin
 from dpip.store.databases import Databases
 from dpip.store.state import restores
 
 if TYPE_CHECKING:
     import argparse
+    from collections.abc import Sequence
     from pathlib import Path
+
+    from dpip.settings import Settings
 
 
 WHY_HELP = "The reason, which is logged and shown to clients"
@@ -70,9 +72,23 @@ def run(args: argparse.Namespace) -> int:
     """Add a rule entry about each subject, after checking all of them. Raises UsageError."""
     loaded = settings.load()
     home = loaded.home
-    rule_entries = [_rule_entry(args.rule_action, text, args, home) for text in args.subjects]
+    action: Action = args.rule_action
+    rule_entries = [_rule_entry(action, text, args) for text in args.subjects]
+    subjects = [entry.subject for entry in rule_entries]
+    if action is Action.UNBLOCK:
+        _check_blocked(subjects, home)
+    changes.change(home, add_rulings, rulings=msgspec.to_builtins(rule_entries))
+    with Databases(home) as databases:
+        # On a member, a line about members would read as if the team got the rule.
+        is_spread = action is not Action.ALLOW and not loaded.team
+        reach = _reach(action, subjects, databases) if is_spread else {}
+        if action is Action.BLOCK:
+            _warn_of_unknown(subjects, databases)
+        remaining = {} if action is Action.BLOCK else _remaining_blocks(subjects, loaded, databases)
     lines = [
-        line for entry in rule_entries for line in _add(entry, home, is_member=bool(loaded.team))
+        line
+        for entry in rule_entries
+        for line in _lines(entry, reach.get(entry.subject), remaining.get(entry.subject))
     ]
     if loaded.team:
         url = Invitation.parse(loaded.team).url
@@ -83,7 +99,7 @@ def run(args: argparse.Namespace) -> int:
     return 0
 
 
-def _rule_entry(action: Action, text: str, args: argparse.Namespace, home: Path) -> RuleEntry:
+def _rule_entry(action: Action, text: str, args: argparse.Namespace) -> RuleEntry:
     # Any block that exists can be lifted, however it is spelt.
     subject = Subject.parse(text) if action is Action.UNBLOCK else typed_subject(text)
     why, now, until = short_line(args.why), time.time(), None
@@ -96,15 +112,15 @@ def _rule_entry(action: Action, text: str, args: argparse.Namespace, home: Path)
             hint = "to exempt a whole project, add it to the setting cooldown_exceptions"
             raise UsageError("name one release: NAME==VERSION", hint=hint)
         until = now + parse_duration(args.duration)
-    if action is Action.UNBLOCK:
-        _check_blocked(subject, home)
     return RuleEntry(action, subject, why, changes.user_name(), now, until)
 
 
-def _check_blocked(subject: Subject, home: Path) -> None:
-    """Raise UsageError unless this home has blocked exactly this subject."""
+def _check_blocked(subjects: Sequence[Subject], home: Path) -> None:
+    """Raise UsageError unless this home has blocked exactly these subjects."""
     own = [each.subject for each in _blocks(home) if not each.issuer]
-    if any(each.key == subject.key for each in own):
+    keys = {each.key for each in own}
+    subject = next((each for each in subjects if each.key not in keys), None)
+    if subject is None:
         return
     if similar := [str(each) for each in own if subject.name and each.name == subject.name]:
         hint = f"name a block as it was made: {', '.join(map(repr, similar))}"
@@ -113,67 +129,78 @@ def _check_blocked(subject: Subject, home: Path) -> None:
     raise UsageError(f"this node has not blocked {subject}", hint=hint)
 
 
-def _add(entry: RuleEntry, home: Path, *, is_member: bool) -> list[str]:
+def _lines(entry: RuleEntry, reach: str | None, remaining: Notice | None) -> list[str]:
     action, subject, until = entry.action, entry.subject, entry.until
-    changes.change(home, add_ruling, ruling=msgspec.to_builtins(entry))
     lines = [f"{action.capitalize()}ed {subject}" + (f" until {moment(until)}" if until else "")]
-    # On a member, a line about members would read as if the team got the rule.
-    if action is not Action.ALLOW and not is_member:
-        with Databases(home) as databases:
-            is_restored = restores.is_waiting(databases.state)
-            has_other_servers = databases.state.is_in_postgres
-        if is_restored:
-            lines.append("This node was restored: members get this only after `dpip team resume`.")
-        elif (admin := Admin.find(home)) is None:
-            lines.append(
-                "This is in the team's database, and applies on all servers that reach it."
-                if has_other_servers
-                else f"No node is running on {home}: members and peers get this after"
-                " `dpip node start`."
-            )
-        elif action is Action.BLOCK and admin.get(IS_PRIVATE, subject=subject):
-            lines.append(
-                "Only members and other token holders are told, because the file is not known to be"
-                " public."
-                if subject.sha256
-                else "Only members and other token holders are told, because the package is private"
-                " or share_upstream is off."
-            )
+    if reach:
+        lines.append(reach)
     if action is Action.BLOCK:
         shown = shlex.quote(str(subject))
         lines.append(
             f"Installed copies are not removed. Find them with `dpip rules who-has {shown}`."
         )
-        if subject.name and not _is_known(subject.name, home):
-            sys.stderr.write(f"warning: this node has never seen {subject.name}; is it misspelt?\n")
-    elif remaining := _remaining_block(subject):
+    if remaining:
         # A block of the team comes before an exception, and outlasts the end of our own block.
         lines[0] = f"Saved, but this does not make {subject} available"
         lines.append(remaining.message)
     return lines
 
 
-def _remaining_block(subject: Subject) -> Notice | None:
-    """Return why a node would still refuse a subject: a block, a feed or a quarantine."""
-    loaded = settings.load()
-    with Databases(loaded.home) as databases:
-        policy = GuardPolicy(loaded, databases.state)
-        guard = Guard(
-            policy, databases.catalog, databases.routes().source_of, lambda: loaded.index_url or ""
+def _reach(action: Action, subjects: Sequence[Subject], databases: Databases) -> dict[Subject, str]:
+    """Return a sentence for each subject whose rule does not reach members and peers as usual."""
+    home = databases.home.root
+    if restores.is_waiting(databases.state):
+        line = "This node was restored: members get this only after `dpip team resume`."
+        return dict.fromkeys(subjects, line)
+    if (admin := Admin.find(home)) is None:
+        line = (
+            "This is in the team's database, and applies on all servers that reach it."
+            if databases.state.is_in_postgres
+            else f"No node is running on {home}: members and peers get this after"
+            " `dpip node start`."
         )
-        return guard.rules(subject.name).block(subject.version, "", subject.sha256)
+        return dict.fromkeys(subjects, line)
+    if action is not Action.BLOCK:
+        return {}
+    private = set(admin.post(PRIVATE_SUBJECTS, subjects=list(map(str, subjects))))
+    only = "Only members and other token holders are told, because"
+    return {
+        subject: f"{only} the file is not known to be public."
+        if subject.sha256
+        else f"{only} the package is private or share_upstream is off."
+        for subject in subjects
+        if str(subject) in private
+    }
 
 
-def _is_known(name: str, home: Path) -> bool:
-    """Return whether a home has seen a project. Asking an index could reveal a private name."""
+def _remaining_blocks(
+    subjects: Sequence[Subject], loaded: Settings, databases: Databases
+) -> dict[Subject, Notice | None]:
+    """Return why a node would still refuse each subject: a block, a feed or a quarantine."""
+    policy = GuardPolicy(loaded, databases.state)
+    guard = Guard(
+        policy, databases.catalog, databases.routes().source_of, lambda: loaded.index_url or ""
+    )
+    return {each: guard.rules(each.name).block(each.version, "", each.sha256) for each in subjects}
+
+
+def _warn_of_unknown(subjects: Sequence[Subject], databases: Databases) -> None:
+    """Warn of projects that the home has never seen. Asking an index could reveal a private one."""
+    routed: set[str] = set()
+    with suppress(DpipError):
+        routed = set(databases.routes().patterns())
+    for name in dict.fromkeys(each.name for each in subjects if each.name):
+        if name not in routed and not _is_known(name, databases):
+            sys.stderr.write(f"warning: this node has never seen {name}; is it misspelt?\n")
+
+
+def _is_known(name: str, databases: Databases) -> bool:
     if name in PROJECTS:
         return True
-    with suppress(DpipError), Databases(home) as databases:
-        if Home(home).catalog.exists() and (
+    with suppress(DpipError):
+        if databases.home.catalog.exists() and (
             databases.catalog.known_files(name) or databases.catalog.indexes_with_files(name)
         ):
-            return True
-        if name in databases.routes().patterns():
             return True
         return databases.state.is_in_postgres and _may_be_in_bucket(name, databases)
     return False

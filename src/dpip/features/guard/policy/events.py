@@ -20,6 +20,7 @@ from dpip.base.errors import UsageError
 from dpip.features.guard.rules import Action, RuleEntry, Subject, short_line
 from dpip.features.peers.events.rids import PypiSignedRule
 from dpip.features.peers.events.trust import key_hash
+from dpip.store.state.sql import in_parts
 from koinode import (
     STOP_CHAIN,
     Bundle,
@@ -88,6 +89,8 @@ class SignedRuleEvents:
         self._policy = policy
         self._is_private = is_private
         self._published: set[RuleEntry] = set()
+        self._last_entries: list[RuleEntry] = []
+        """The policy's list at the last `publish`. A change of the rules replaces that list."""
         self.handler = KnowledgeHandler(
             self.receive, HandlerType.Bundle, [PypiSignedRule], KnowledgeSource.External
         )
@@ -107,28 +110,42 @@ class SignedRuleEvents:
 
     def publish(self, node: NodeInterface) -> None:
         """Publish the owner's rule entries that the network lacks, without the user name."""
-        for own in self._policy.rule_entries:
-            if own.issuer or own.action is Action.ALLOW or own in self._published:
-                continue
-            entry = replace(own, by="", issuer=str(node.identity.rid))
-            private = _private_signed_rule(entry)
-            # The reason of a private block stays private if its name becomes public later.
-            earlier = node.cache.read(private.rid)
-            if (earlier and earlier.contents == private.contents) or self._is_private(own.subject):
-                node.processor.accept([KnowledgeObject.from_bundle(private)])
-                # Peers may have a block from the time when the package was public. They must learn
-                # that it has ended, but not why.
-                if _lifts_public_block(entry, node.cache):
-                    _tell_peers(replace(entry, why=""), node)
-            else:
-                _tell_peers(entry, node)
-            self._published.add(own)
+        entries = self._policy.rule_entries
+        if entries is self._last_entries:
+            return
+        new = [
+            own
+            for own in entries
+            if not (own.issuer or own.action is Action.ALLOW or own in self._published)
+        ]
+        # Each call is a commit.
+        for some in in_parts(new):
+            bundles = [bundle for own in some for bundle in self._bundles(own, node)]
+            if bundles:
+                node.processor.accept(list(map(KnowledgeObject.from_bundle, bundles)))
+            self._published.update(some)
+        self._last_entries = entries
+
+    def _bundles(self, own: RuleEntry, node: NodeInterface) -> list[Bundle]:
+        entry = replace(own, by="", issuer=str(node.identity.rid))
+        private = _private_signed_rule(entry)
+        # The reason of a private block stays private if its name becomes public later.
+        earlier = node.cache.read(private.rid)
+        if not (
+            (earlier and earlier.contents == private.contents) or self._is_private(own.subject)
+        ):
+            return _for_peers(entry, node)
+        # Peers may have a block from the time when the package was public. They must learn that it
+        # has ended, but not why.
+        if _lifts_public_block(entry, node.cache):
+            return [private, *_for_peers(replace(entry, why=""), node)]
+        return [private]
 
 
-def _tell_peers(entry: RuleEntry, node: NodeInterface) -> None:
+def _for_peers(entry: RuleEntry, node: NodeInterface) -> list[Bundle]:
     if node.identity.signs and _is_newer(entry, node.cache):
-        bundle = Bundle.generate(rid_of(entry), sign(entry, node.identity.key))
-        node.processor.accept([KnowledgeObject.from_bundle(bundle)])
+        return [Bundle.generate(rid_of(entry), sign(entry, node.identity.key))]
+    return []
 
 
 def _private_signed_rule(entry: RuleEntry) -> Bundle:

@@ -19,12 +19,14 @@ from dpip.features.guard.rules import Action, Notice, RuleEntry
 from dpip.features.guard.team_rules import TeamRules, decode_rules
 from dpip.home import Home, prepare
 from dpip.store.sqlite import handle_sqlite_error, open_database
+from dpip.store.state.sql import in_parts, placeholders
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping, Sequence
     from pathlib import Path
 
     from dpip.store.databases import Databases
+    from dpip.store.state.sql import SqlConnection
     from dpip.store.state.state import State
 
 _HISTORY = """
@@ -51,20 +53,14 @@ class RuleLog:
     def __init__(self, state: State) -> None:
         self._state = state
 
-    def add(self, entry: RuleEntry) -> None:
-        """Store an entry durably. The owner's newest one wins, even if the clock was set back."""
-        kind = "allow" if entry.action is Action.ALLOW else "block"
-        # "False" is a part of the topics that homes have stored.
-        topic = f"{entry.issuer.rpartition('+')[2]} {kind} False {entry.subject.key}"
+    def add(self, *entries: RuleEntry) -> None:
+        """Store entries durably, all or none.
+
+        The owner's newest one about a subject wins, even if the clock was set back.
+        """
         with self._state.transaction() as connection:
-            query = "SELECT COALESCE(max(at), 0) FROM rulings WHERE topic=?"
-            (last,) = connection.execute(query, (topic,)).fetchone()
-            if not entry.issuer and entry.at <= last:
-                entry = msgspec.structs.replace(entry, at=last + 0.001)
-            row = (topic, entry.at, msgspec.json.encode(entry))
-            connection.execute(
-                "INSERT INTO rulings (topic, at, body) VALUES (?,?,?) ON CONFLICT DO NOTHING", row
-            )
+            for some in in_parts(entries):
+                _insert(connection, some)
 
     def position(self) -> int:
         """Return a number that grows with each entry."""
@@ -81,6 +77,27 @@ class RuleLog:
     def _rule_entries(self, query: str, *values: Any) -> list[RuleEntry]:
         rows = self._state.read(query, *values)
         return [msgspec.json.decode(row[0], type=RuleEntry) for row in rows]
+
+
+def _topic_of_entry(entry: RuleEntry) -> str:
+    kind = "allow" if entry.action is Action.ALLOW else "block"
+    # "False" is a part of the topics that homes have stored.
+    return f"{entry.issuer.rpartition('+')[2]} {kind} False {entry.subject.key}"
+
+
+def _insert(connection: SqlConnection, entries: Sequence[RuleEntry]) -> None:
+    topics, rows = list(map(_topic_of_entry, entries)), []
+    query = f"SELECT topic, max(at) FROM rulings WHERE topic IN ({placeholders(topics)})"
+    last = dict(connection.execute(f"{query} GROUP BY topic", topics).fetchall())
+    for topic, entry in zip(topics, entries, strict=True):
+        at = entry.at
+        if not entry.issuer and at <= last.get(topic, 0):
+            at = last.get(topic, 0) + 0.001
+        last[topic] = at
+        rows.append((topic, at, msgspec.json.encode(msgspec.structs.replace(entry, at=at))))
+    connection.executemany(
+        "INSERT INTO rulings (topic, at, body) VALUES (?,?,?) ON CONFLICT DO NOTHING", rows
+    )
 
 
 class GuardHistory:
@@ -171,10 +188,9 @@ def _topic(alarm: Notice) -> str:
     return f"{alarm.kind} {alarm.version}"
 
 
-def add_ruling(databases: Databases, ruling: dict[str, Any]) -> None:
-    """Store a block, its end, or an exception from the cooldown. See `client/node/changes.py`."""
-    # The names of this function and its argument are part of the admin API, also of older nodes.
-    RuleLog(databases.state).add(msgspec.convert(ruling, RuleEntry))
+def add_rulings(databases: Databases, rulings: list[dict[str, Any]]) -> None:
+    """Store blocks, their ends, or exceptions from the cooldown. See `client/node/changes.py`."""
+    RuleLog(databases.state).add(*msgspec.convert(rulings, list[RuleEntry]))
 
 
 def team_serial(state: State) -> int:

@@ -11,39 +11,40 @@ from dpip.cli.output import Progress, print_result
 from dpip.cli.streams import print_summary
 from dpip.cli.text import printable
 from dpip.client.node import changes
-from dpip.features.private.changes import delete_uploads
+from dpip.features.private.changes import delete_uploads, release_uploads
 from dpip.features.private.packages import NoSuchFile, PrivatePackages
-from dpip.features.private.selection import UploadedFile, installers_choices, named_by, narrowed
+from dpip.features.private.selection import (
+    UploadedFile,
+    has_wildcard,
+    installers_choices,
+    named_by,
+    narrowed,
+)
+from dpip.simple.names import normalize
 from dpip.store.databases import Databases
 
 if TYPE_CHECKING:
     import argparse
+    from pathlib import Path
 
     from dpip.settings import Settings
-
-BATCH = 10
-"""Files in one request to the node, which has to answer within its time limit."""
 
 
 def run(loaded: Settings, args: argparse.Namespace) -> int:
     """Delete the files, or list them; returns the exit code. Raises NoSuchFile and UsageError."""
     home = loaded.home
     with Databases(home) as databases:
-        files = PrivatePackages(databases.state).files()
+        private = PrivatePackages(databases.state)
         # "Deleted 0 files" would read as if the team had no such files.
-        if not files and databases.state.has_team():
+        if databases.state.has_team() and not private.has_files():
             raise NoSuchFile("this machine has no private files of its own")
-        blocked = args.command_table.blocked_uploads(loaded, databases)
-    files = [file._replace(is_blocked=file.filename in blocked) for file in files]
-    chosen = _choose(files, args)
+        # Blocks matter only for the releases that are to be spared.
+        has_to_spare = args.keep or args.older_than
+        blocked = args.command_table.blocked_uploads(loaded, databases) if has_to_spare else set()
+        chosen = _choose(_Uploads(private, blocked), args)
     names = [file.filename for file in chosen]
     if not args.dry_run:
-        with Progress("deleting") as progress:
-            # Even without names: see `client/node/changes.py`.
-            for done in range(0, len(names) or 1, BATCH):
-                progress.show(len(names), done)
-                batch = names[done : done + BATCH]
-                changes.change(home, delete_uploads, filenames=batch, user=changes.user_name())
+        _delete(home, names)
     if set(names) == set(args.patterns) and not (args.dry_run or args.json):
         print_summary(f"Deleted {', '.join(names)}")  # The user knows which files those are.
         return 0
@@ -58,20 +59,60 @@ def run(loaded: Settings, args: argparse.Namespace) -> int:
     return 0
 
 
-def _choose(files: list[UploadedFile], args: argparse.Namespace) -> list[UploadedFile]:
+def _delete(home: Path, names: list[str]) -> None:
+    with Progress("deleting") as progress:
+        progress.show(len(names), 0)
+        # Even without names: see `client/node/changes.py`.
+        deletion = changes.change(home, delete_uploads, filenames=names, user=changes.user_name())
+        done = deletion["released"]
+        while done < len(names):
+            progress.show(len(names), done)
+            done += changes.change(home, release_uploads, filenames=names[done:])
+
+
+class _Uploads:
+    """Finds uploads, and reads those of a project only once, and only if it is asked for."""
+
+    def __init__(self, private: PrivatePackages, blocked: set[str]) -> None:
+        self._private = private
+        self._blocked = blocked
+        self._by_project: dict[str | None, dict[str, UploadedFile]] = {}
+
+    def of(self, project: str | None) -> dict[str, UploadedFile]:
+        """Return the files of a normalized project by name; for None, those of all."""
+        if project not in self._by_project:
+            self._by_project[project] = {
+                file.filename: file._replace(is_blocked=file.filename in self._blocked)
+                for file in self._private.files(project)
+            }
+        return self._by_project[project]
+
+    def named_by(self, pattern: str) -> list[UploadedFile]:
+        """Return the files that an argument names. Raises UsageError."""
+        if has_wildcard(pattern):
+            return named_by(pattern, self.of(None).values())
+        candidates = {*self.of(normalize(pattern.partition("==")[0].strip())).values()}
+        if file := self.of(self._private.project_with(pattern)).get(pattern):
+            candidates.add(file)
+        return named_by(pattern, candidates)
+
+
+def _choose(uploads: _Uploads, args: argparse.Namespace) -> list[UploadedFile]:
     if args.keep is not None and args.keep < 0:
         raise UsageError("--keep takes a number of releases, such as 5")
     has_condition = (args.version, args.older_than, args.keep) != (None, None, None)
     named: set[UploadedFile] = set()
     for pattern in args.patterns:
-        matches = named_by(pattern, files)
+        matches = uploads.named_by(pattern)
         # A nightly job must not fail because there is nothing left to delete.
         if not matches and not (has_condition and "*" in pattern):
             message = f"private file or project {pattern!r} not found"
             raise NoSuchFile(message, hint="see `dpip private list`")
         named.update(matches)
     filenames = {file.filename for file in named}
-    emptied = {file.project for file in named} - {f.project for f in files if f not in named}
+    projects = {file.project for file in named}
+    files = [file for project in projects for file in uploads.of(project).values()]
+    emptied = projects - {f.project for f in files if f not in named}
     is_explicit = filenames <= set(args.patterns) or all("==" in each for each in args.patterns)
     if emptied and not (has_condition or args.dry_run or is_explicit):
         raise UsageError(

@@ -126,7 +126,7 @@ class Connections:
         a value that PostgreSQL cannot store, such as text with a null character.
         """
         with self._errors():
-            transaction = self._begin(begin, timeout or self.timeout)
+            transaction, _ = self._begin(begin, timeout or self.timeout)
         try:
             with self._errors():
                 yield transaction
@@ -134,10 +134,25 @@ class Connections:
         except BaseException:
             transaction.connection.close()  # which rolls back, and waits for nothing
             raise
+        self._put_back(transaction.connection)
+
+    def read_row(self, query: str, timeout: float) -> Any:
+        """Return the first row of a query in one round trip; None if it has none, or lacks a table.
+
+        Raises DatabaseUnavailable.
+        """
+        with self._errors(), suppress(psycopg.errors.UndefinedTable):
+            transaction, cursor = self._begin(query, timeout)
+            row = cursor.fetchone()
+            self._put_back(transaction.connection)
+            return row
+        return None
+
+    def _put_back(self, connection: psycopg.Connection[Any]) -> None:
         if len(self._idle) < MAX_IDLE:
-            self._idle.append(transaction.connection)
+            self._idle.append(connection)
         else:
-            transaction.connection.close()
+            connection.close()
 
     def close(self) -> None:
         """Close the connections that are not in use."""
@@ -145,16 +160,15 @@ class Connections:
             while True:
                 self._idle.pop().close()
 
-    def _begin(self, begin: str, timeout: float) -> Transaction:
-        def on(connection: psycopg.Connection[Any]) -> Transaction:
+    def _begin(self, begin: str, timeout: float) -> tuple[Transaction, psycopg.Cursor[Any]]:
+        def on(connection: psycopg.Connection[Any]) -> tuple[Transaction, psycopg.Cursor[Any]]:
             transaction = Transaction(connection, timeout)
             try:
-                transaction.execute(begin)
+                return transaction, transaction.execute(begin)
             except BaseException:
                 connection.close()
                 self.close()  # The others lead to the same server.
                 raise
-            return transaction
 
         # An idle connection may be from before a restart of PostgreSQL.
         with suppress(IndexError, psycopg.OperationalError):

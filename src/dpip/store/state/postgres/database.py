@@ -73,6 +73,11 @@ SELECT to_regproc('dpip_note_change')::oid, to_regclass('dpip_team')::oid,
   oid, pg_postmaster_start_time() FROM pg_database WHERE datname=current_database()
 """
 """Some of these change with each restore and each failover, even if no connection is lost."""
+_CURRENT_POSITION = f"""
+SELECT {_POSITION} FROM dpip_team,
+  (SELECT * FROM dpip_changes ORDER BY change_number DESC LIMIT 1) AS last_change
+"""
+_INSTANCE_AND_POSITION = f"SELECT * FROM ({_INSTANCE}) AS one, ({_CURRENT_POSITION}) AS other"
 
 
 class _Fetch(NamedTuple):
@@ -282,7 +287,7 @@ class TeamDatabase:
         return self._connections.transaction(self._begin_writing())
 
     def update_cache(self) -> None:
-        """Fetch what has changed. If nothing has, that takes two small queries."""
+        """Fetch what has changed. If nothing has, that takes one round trip."""
         was_unresponsive = self.is_unresponsive
         with self._updating:
             if not was_unresponsive:
@@ -358,9 +363,7 @@ class TeamDatabase:
         # The short limit is for a server whose requests wait for this, and could do without it.
         is_urgent = self.confirmed_at is not None and not self.is_unresponsive
         timeout = self._check_timeout if is_urgent else self._connections.timeout
-        with self._connections.transaction(_READ, timeout) as transaction:
-            instance = _read_instance(transaction)
-            current = read_position(transaction)
+        instance, current = self._look(cached, timeout)
         check_database(current, cached, self.bucket)
         if current.format != FORMAT.version:
             self._upgrade()
@@ -387,6 +390,17 @@ class TeamDatabase:
                 self._home.cache_mark.touch()
         self.position = current
         return True
+
+    def _look(self, cached: Position, timeout: float) -> tuple[object, Position]:
+        """Return the instance and the position. Requests wait for this, and mostly nothing is new."""
+        row = self._connections.read_row(_INSTANCE_AND_POSITION, timeout)
+        if row is not None and cached.format == FORMAT.version:
+            instance, position = row[: -len(cached)], row[-len(cached) :]
+            if position == cached:
+                return instance, cached
+        # These say what is wrong, if anything is.
+        with self._connections.transaction(_READ, timeout) as transaction:
+            return _read_instance(transaction), read_position(transaction)
 
     def _try_to_fetch(self, cached: Position, rules_number: int) -> Position | None:
         """Fetch what the cache lacks or has wrong. Return its position, or None to try again."""
@@ -575,10 +589,8 @@ def _read_instance(database: SqlConnection) -> object:
 
 def read_position(database: SqlConnection) -> Position:
     """Return the position of a database. Raises DatabaseIncomplete and WrongDatabase."""
-    last_change = "SELECT * FROM dpip_changes ORDER BY change_number DESC LIMIT 1"
     with _missing_tables_as_incomplete():
-        query = f"SELECT {_POSITION} FROM dpip_team, ({last_change}) AS last_change"
-        row = database.execute(query).fetchone()
+        row = database.execute(_CURRENT_POSITION).fetchone()
     if row is None:
         raise incomplete("the table dpip_team or dpip_changes is empty")
     position = Position(*row)

@@ -1,0 +1,25 @@
+"""A node whose periodic tasks wait, so that their time counts for no other row.
+
+It prints the names of those tasks, and runs a round for each name on standard input.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import sys
+
+from tests.lib.in_process import NodeThread
+
+
+def main() -> None:
+    node = NodeThread(["run"], os.environ)
+    print(json.dumps(node.periodic_tasks), flush=True)
+    for name in sys.stdin:
+        node.run_tasks(name.strip())
+        print(flush=True)
+    node.stop()
+
+
+if __name__ == "__main__":
+    main()
