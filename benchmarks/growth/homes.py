@@ -9,6 +9,7 @@ from __future__ import annotations
 import hashlib
 import os
 import shutil
+import subprocess
 import sys
 import time
 from contextlib import contextmanager
@@ -24,6 +25,7 @@ from tests.lib.wheels import Archive, wheel
 from dpip.features.guard.policy.store import add_rulings
 from dpip.features.guard.rules import Action, RuleEntry, Subject
 from dpip.features.private.packages import ImportedFile, PrivatePackages
+from dpip.home import Home
 from dpip.simple.archive_metadata import describe
 from dpip.simple.codecs import decode_json_page
 from dpip.simple.upload import Upload
@@ -126,11 +128,10 @@ def copy_of_home(index: MadeIndex, kept: Path, target: Path) -> None:
         make_home(index, unfinished)
         unfinished.rename(original)
 
-    def copy(source: str, destination: str) -> None:
+    shutil.copytree(original, target, ignore=shutil.ignore_patterns("whole"))
+    for folder in (Home.whole_archives, Home.whole_uploads):
         # Archives never change, so the copies can share them.
-        (os.link if source.endswith(".whl") else shutil.copy2)(source, destination)
-
-    shutil.copytree(original, target, copy_function=copy)
+        subprocess.run(["cp", "-al", original / folder, target / folder], check=True)
 
 
 def make_home(index: MadeIndex, home: Path) -> None:

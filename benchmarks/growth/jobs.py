@@ -34,8 +34,13 @@ NOT_TIMED = {
     "/admin/{name}": "the commands call it",
     "/proof": "the commands call it",
     "/upstream/{location:rest}": "`run` and `download` call it",
-    "/team": "`join` and `rules who-has` call it",
+    "/team/": "`join` and `rules who-has` call it",
     "/koi-net": "`peers add` calls it; see the tables about several nodes",
+    "/peer": "needs a peer that downloads; see the tables about several nodes",
+    **dict.fromkeys(
+        (f"/_/oidc/{path}" for path in ("mint-token", "github/mint-token", "burn-token", "join")),
+        "needs a provider to sign in with; it changes one row",
+    ),
     "/open": "exchanges a ticket for a cookie, and reads nothing",
 }
 """Commands and routes without a row of their own, each with the reason."""
@@ -89,6 +94,7 @@ def _prepare(site: Site) -> None:
     for name in ("fresh", "newer", "newest", "latest"):
         site.index.add(name, wheel(name, "1.0"))
     (site.folder / "requirements.txt").write_text("".join(f"lib000{n}\n" for n in range(1, 10)))
+    (site.folder / "many.txt").write_text("\n".join(map(cached_name, range(size // 2))))
     affected = [{"package": {"ecosystem": "PyPI", "name": "evil"}, "versions": ["1.0"]}]
     record = {"id": "MAL-2026-1", "modified": "2026-01-01T00:00:00Z", "affected": affected}
     (site.folder / "feed.json").write_text(json.dumps(record))
@@ -180,11 +186,13 @@ STORIES: list[list[Step] | Callable[[Site], Iterator[Step]]] = [
         page("/packages/{sha256}/{file}"),
         Row("/files/", _download("fresh"), note="a new file and its page"),
         page("/pypi/lib0001/json"),
-        page("/pypi/acme001/1.2/json"),
+        page("/pypi/lib0001/1.2/json", note="refused without a feed", status=403),
         page("/integrity/{sha256}/{file}", status=404),
         page("/integrity/acme001-1.0-py3-none-any.whl", status=404),
         Row("/legacy/", _upload("2.0"), note="one upload"),
         Row("/yank", _yank),
+        page("/_/oidc/audience"),
+        page("/_/oidc/providers"),
         page("/healthz"),
         page("/readyz"),
         page("/metrics"),
@@ -262,6 +270,7 @@ STORIES: list[list[Step] | Callable[[Site], Iterator[Step]]] = [
         command("snapshot use snapshot.car"),
         command("snapshot list"),
         command("snapshot remove snapshot.car"),
+        command("snapshot create many.txt -o many.car", "its packages", "half of all projects"),
     ],
     [
         command("ipfs add -q requirements.txt", save="cid"),

@@ -163,14 +163,13 @@ class LocalArchives:
             with suppress(OSError):
                 about = os.stat(named := f"{folder}/{filename}")  # noqa: PTH116
                 return local_archive(_path(named), sha256, about)
-        if not os.access(folder, os.F_OK):
-            return None
         found = []
         # Other programs leave files here too, such as .DS_Store or an unpacked copy.
-        for path in _entries(Path(folder)):
+        for name in filter(_is_filename, _names(folder)):
             with suppress(OSError):
-                if _is_filename(path.name) and stat.S_ISREG((about := path.stat()).st_mode):
-                    found.append(local_archive(path, sha256, about))
+                about = os.stat(named := f"{folder}/{name}")  # noqa: PTH116
+                if stat.S_ISREG(about.st_mode):
+                    found.append(local_archive(_path(named), sha256, about))
         for archive in found if len(found) > 1 else ():
             with suppress(OSError):
                 if _remembered_hash(archive, archive.modified) == sha256:
@@ -197,8 +196,9 @@ class LocalArchives:
     def delete(self, sha256: str) -> None:
         """Remove an archive. Its folder stays, because another process may be putting it back."""
         if is_sha256(sha256):
-            for path in _entries(inside(self._whole, sha256[:2], sha256)):
-                remove(path, self.scratch)
+            folder = inside(self._whole, sha256[:2], sha256)
+            for name in _names(str(folder)):
+                remove(folder / name, self.scratch)
 
     def __iter__(self) -> Iterator[StoredArchive]:
         """Iterate over all archives in order of their hash."""
@@ -206,9 +206,10 @@ class LocalArchives:
 
     def all_except(self, hashes: Container[str]) -> Iterator[StoredArchive]:
         """Yield the other archives in order of their hash, without opening the folders of these."""
-        for folder in (f for prefix in _entries(self._whole) for f in _entries(prefix)):
-            if folder.name not in hashes and (archive := self.find(folder.name)) is not None:
-                yield archive
+        for prefix in _names(str(self._whole)):
+            for name in _names(f"{self._whole}/{prefix}"):
+                if name not in hashes and (archive := self.find(name)) is not None:
+                    yield archive
 
     def strays(self) -> Iterator[Path]:
         """Yield files in folders that are not named by a hash, and second files of one hash."""
@@ -244,8 +245,8 @@ def _is_filename(text: str) -> bool:
     return bool(_FILENAME.fullmatch(text)) and is_plain_name(text)
 
 
-def _entries(folder: Path) -> list[Path]:
+def _names(folder: str) -> list[str]:
     try:
-        return sorted(folder.iterdir())
+        return sorted(os.listdir(folder))  # noqa: PTH208 - a Path costs more than the listing
     except OSError:
         return []

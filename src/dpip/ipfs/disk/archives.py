@@ -224,6 +224,14 @@ class Archives:
         query = "SELECT total(seq) FROM sqlite_sequence WHERE name IN ('archives', 'aliases')"
         return int(self.store.index.read_one(query)[0])
 
+    def count(self) -> int:
+        """Return the number of archives."""
+        return int(self.store.index.read_one("SELECT count(*) FROM archives")[0])
+
+    def has_recipes(self) -> bool:
+        """Return whether any complete file could be rebuilt."""
+        return bool(self.store.index.read("SELECT 1 FROM archives WHERE recipe NOTNULL LIMIT 1"))
+
     def listing(self) -> Iterator[Archive]:
         """Yield all archives, oldest first."""
         # In pages, so that no query is open while the caller changes the table.

@@ -136,9 +136,9 @@ def _unreached(
     progress: Callable[[int, int, str], object],
 ) -> Iterator[Archive]:
     """Yield the archives that no pin reaches. Those used since `cutoff` count as pinned."""
-    listed = list(archives.listing())
-    for done, archive in enumerate(listed):
-        progress(len(listed), done, archive.filename)
+    total = archives.count()
+    for done, archive in enumerate(archives.listing()):
+        progress(max(total, done), done, archive.filename)
         if archive.root.multihash in marks.seen:
             continue
         if archive.used > cutoff:
@@ -207,9 +207,9 @@ class ReachableBlocks:
         (added,) = index.read_one("SELECT changes FROM pinned")
         if added == self._added_pins:
             return
-        pins = index.read("SELECT cid, name FROM pins")
-        for done, (raw, name) in enumerate(pins):
-            progress(len(pins), done, "pins")
+        (total,) = index.read_one("SELECT count(*) FROM pins")
+        for done, (raw, name) in enumerate(self._pins()):
+            progress(max(total, done), done, "pins")
             if name.startswith(PARTIAL):
                 # For example the root of a followed index, of which only some pages are stored.
                 self._keep_stored(CID(raw))
@@ -222,6 +222,13 @@ class ReachableBlocks:
             self._pinned.add(raw)
             self.keep(CID(raw))
         self._added_pins = added
+
+    def _pins(self) -> Iterator[tuple[bytes, str]]:
+        query = "SELECT cid, name FROM pins WHERE (cid, name) > (?, ?) ORDER BY cid, name LIMIT ?"
+        last = (b"", "")
+        while rows := self._store.index.read(query, *last, STEP):
+            yield from rows
+            last = rows[-1]
 
     def keep(self, root: CID) -> list[bytes]:
         """Mark `root` and everything below it; return the multihashes that are new."""

@@ -73,8 +73,12 @@ def trim(
         split: Whether an archive without a recipe gets one when it is its turn to go.
         stop: Called between archives; returns True to end early.
     """
-    present = sorted(archives.present(), key=lambda one: one.used)
-    size = sum(one.size for one in present)
+    size, present = 0, []
+    for one in archives.present():
+        size += one.size
+        if split or one.recipe is not None:
+            present.append(one)
+    present.sort(key=lambda one: one.used)
     dropped = freed = refused = 0
     now, search = archives.store.clock(), Search()
     for found in present:

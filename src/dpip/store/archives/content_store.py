@@ -441,10 +441,13 @@ def maintain(
     removed = protected = 0
     with ipfs_errors():
         taken = add_new(archives, archives.new(), stop, split=split)
-        trimmed = disk.trim(archives, hot_size, split=split_cold, stop=stop)
+        dropped = freed = 0
         # Trimming loses nothing, because those files can be rebuilt. So it goes before the limit.
-        freed = trimmed.freed
-        if limit is not None and 0 < limit.size < disk.store_size(archives) and not stop():
+        if split_cold or archives.has_recipes():
+            trimmed = disk.trim(archives, hot_size, split=split_cold, stop=stop)
+            dropped, freed = trimmed.dropped, trimmed.freed
+        size = disk.store_size(archives)
+        if limit is not None and 0 < limit.size < size and not stop():
             limited = disk.enforce_limit(
                 archives,
                 limit.size,
@@ -454,9 +457,9 @@ def maintain(
                 stop=stop,
             )
             removed, freed, protected = limited.removed, freed + limited.freed, limited.protected
+            size = limited.size
         if not stop():
             # Last, because deleted blocks keep their space until their pack is written anew.
-            freed += compact(archives.store, delay=COMPACTION_DELAY).freed
-        return MaintenanceResult(
-            taken, trimmed.dropped, freed, removed, disk.store_size(archives), protected
-        )
+            compacted = compact(archives.store, delay=COMPACTION_DELAY).freed
+            freed, size = freed + compacted, size - compacted
+        return MaintenanceResult(taken, dropped, freed, removed, size, protected)

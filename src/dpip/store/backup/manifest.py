@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import hashlib
 import io
+import os
 import tarfile
 from contextlib import contextmanager, suppress
 from datetime import datetime  # noqa: TC003 - msgspec reads the type
@@ -33,6 +34,7 @@ if TYPE_CHECKING:
 MANIFEST = Home.manifest.as_posix()
 DATABASES = (".db", ".sqlite", ".sqlite3")
 PIECE = 2**20
+_OF_PACKAGES = (f"{Home.whole_archives.as_posix()}/", f"{Home.whole_uploads.as_posix()}/")
 _END_OF_ARCHIVE = 2 * tarfile.BLOCKSIZE
 """Bytes of zeros that follow the last member of a tar file, at least."""
 
@@ -53,7 +55,7 @@ class BackupDamaged(BackupFailed):
     )
 
 
-class FileDigest(msgspec.Struct, frozen=True):
+class FileDigest(msgspec.Struct, frozen=True, gc=False):
     """The size of a file in bytes, and its SHA-256."""
 
     size: int
@@ -109,9 +111,12 @@ def digest_of(content: IO[bytes]) -> FileDigest:
 
 def hash_in_path(name: str) -> str | None:
     """Return the SHA-256 that a stored package must have by its path; None for other files."""
-    path = Path(name)
-    is_package = any(map(path.is_relative_to, (Home.whole_archives, Home.whole_uploads)))
-    return path.parent.name if is_package and is_sha256(path.parent.name) else None
+    # Text, because a backup asks several times for each file, and a Path costs more than reading it.
+    name = name.replace(os.sep, "/")
+    if not name.startswith(_OF_PACKAGES):
+        return None
+    folder = name.rsplit("/", 2)[1]
+    return folder if is_sha256(folder) else None
 
 
 class _WatchedFile(io.BufferedReader):
@@ -143,10 +148,25 @@ def open_backup(path: Path, progress: ShowProgress = lambda *_: None) -> Iterato
 
 def files_in(archive: tarfile.TarFile) -> Iterator[tuple[str, tarfile.TarInfo]]:
     """Yield the regular files of a backup, each with its path in the home."""
-    for member in archive:
+    for member in _members(archive):
         if member.isfile():
-            # Somebody may have packed it again, with "./" before each name.
-            yield str(PurePosixPath(member.name)), member
+            yield _path_of(member), member
+
+
+def _members(archive: tarfile.TarFile) -> Iterator[tarfile.TarInfo]:
+    while (member := archive.next()) is not None:
+        forget_members(archive)
+        yield member
+
+
+def _path_of(member: tarfile.TarInfo) -> str:
+    # Somebody may have packed it again, with "./" before each name.
+    return str(PurePosixPath(member.name))
+
+
+def forget_members(archive: tarfile.TarFile) -> None:
+    """Free the headers that tarfile keeps of all members that it has read or written."""
+    archive.members.clear()  # type: ignore[attr-defined]
 
 
 def is_backup(path: Path) -> bool:
@@ -180,15 +200,17 @@ def verify(path: Path, progress: ShowProgress = lambda *_: None) -> Manifest:
 
 def _verify(path: Path, archive: tarfile.TarFile) -> Manifest:
     files: dict[str, FileDigest] = {}
-    manifest = None
-    for name, member in files_in(archive):
-        content = archive.extractfile(member)
+    manifest = member = None
+    for member in _members(archive):
+        if not member.isfile():
+            continue
+        name, content = _path_of(member), archive.extractfile(member)
         assert content is not None, "regular files have content"
         if name == MANIFEST:
             manifest = Manifest.decode(content.read())
         else:
             files[name] = digest_of(content)
-    _check_end(archive)
+    _check_end(archive, member)
     if manifest is None:
         raise BackupDamaged(
             f"{path} has no {MANIFEST}, so it is damaged, is too old, or is not a backup"
@@ -201,12 +223,11 @@ def _verify(path: Path, archive: tarfile.TarFile) -> Manifest:
     return manifest
 
 
-def _check_end(archive: tarfile.TarFile) -> None:
+def _check_end(archive: tarfile.TarFile, last: tarfile.TarInfo | None) -> None:
     """Raise ValueError unless the place where tarfile has stopped is the end of the archive."""
-    members, file = archive.getmembers(), archive.fileobj
-    if not members:
+    if last is None:
         raise ValueError("it has no files")
-    last = members[-1]
+    file = archive.fileobj
     file.seek(last.offset_data + last.size)
     zeros = 0
     while piece := file.read(PIECE):

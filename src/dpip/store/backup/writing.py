@@ -28,6 +28,7 @@ from typing import IO, TYPE_CHECKING
 
 from dpip.base.files import output
 from dpip.base.files.unpack import unpack_tar
+from dpip.base.packages.hashes import is_sha256
 from dpip.base.secrets.url_secrets import bare_url, hide_secrets
 from dpip.base.system import databases
 from dpip.base.system.files import open_shared
@@ -55,6 +56,7 @@ from dpip.store.backup.manifest import (
     Manifest,
     digest_of,
     files_in,
+    forget_members,
     hash_in_path,
     open_backup,
     verify,
@@ -422,18 +424,19 @@ class _Writer:
 
     def _add_cache_databases(self) -> None:
         """Add them with their packs, and estimate the size of all files for the progress."""
-        names = self._names()
-        for name in names:
+        names = []
+        for name in self._walk(Path(), ()):
             with suppress(OSError):
-                self._total += (self._home.root / name).stat().st_size
-        for name in names:
+                self._total += os.path.getsize(f"{self._home.root}/{name}")  # noqa: PTH202
             if name.endswith(DATABASES):
-                self._add_cache_database(name)
+                names.append(name)
+        for name in sorted(names):
+            self._add_cache_database(name)
 
     def _add_other_files(self, except_archives: set[str]) -> None:
         """List the home again, so that every file that the copied databases refer to is added."""
         handled = {*self._manifest.files, *self._manifest.left_out}
-        for name in self._names():
+        for name in sorted(self._walk(Path(), ())):
             is_second_copy = hash_in_path(name) in except_archives
             if not (name in handled or name.endswith(DATABASES) or is_second_copy):
                 self._add_file(name)
@@ -545,6 +548,7 @@ class _Writer:
 
         content.seek(0)
         self._archive.addfile(self._header(name, digest.size, modified), _Counted(content, report))
+        forget_members(self._archive)
         self._manifest.files[name] = digest
 
     def _header(self, name: str, size: int, modified: float | None = None) -> tarfile.TarInfo:
@@ -558,20 +562,23 @@ class _Writer:
         header.gid = owner.st_gid
         return header
 
-    def _names(self) -> list[str]:
-        """Return the files to copy besides the state and the uploads; sorted."""
-        return sorted(self._walk(Path(), ()))
-
     def _walk(self, folder: Path, above: tuple[Path, ...]) -> Iterator[str]:
-        """Yield files, also behind symbolic links: a part of a home may be on another disk."""
+        """Yield the files to copy besides the state and the uploads.
+
+        It follows symbolic links, because a part of a home may be on another disk.
+        """
         real = (self._home.root / folder).resolve()
         if any(each.is_relative_to(real) for each in above):
             return  # a loop
+        has_packages = folder.parent == Home.whole_archives
         try:
             # Backwards, so that `archives/whole` is read before the marks of private archives.
             # Those are written first, so each listed archive has its mark listed too.
             for entry in sorted(real.iterdir(), reverse=True):
                 path = folder / entry.name
+                if has_packages and (files := _only_package(entry, path)):
+                    yield from files
+                    continue
                 if _is_excluded(path) or path in self._replaced:
                     continue
                 if self._packages_only and not _is_below(path, PACKAGES):
@@ -597,6 +604,18 @@ class _Counted:
         data = self._file.read(size)
         self._report(len(data))
         return data
+
+
+def _only_package(real: Path, folder: Path) -> list[str]:
+    """Return the files in the folder of a hash; none if it has anything else, or is unreadable.
+
+    Nearly all folders of a home are of this kind, and need none of the checks that others get.
+    """
+    with suppress(OSError), os.scandir(real) as listing:
+        entries = list(listing)
+        if is_sha256(folder.name) and all(entry.is_file() for entry in entries):
+            return [f"{folder.as_posix()}/{entry.name}" for entry in entries]
+    return []
 
 
 def _is_below(name: str | Path, parts: Iterable[Path]) -> bool:

@@ -90,6 +90,7 @@ class Scan:
         """The SHA-256 of the archives that `projects` has checked."""
         self.has_unread_files = False
         self._is_bucket_down = False
+        self._discarded: set[str] = set()
 
     def everything(self, block_progress: Callable[[int, int], object]) -> None:
         """Check all archives and, unless it is quick, the catalog and the blocks."""
@@ -101,14 +102,12 @@ class Scan:
                 contents, repair=self._repair, progress=block_progress
             )
             self._report.blocks = contents.store.count()
-        recorded = set()
         for record in self._catalog.archives():
             self._check(record)
-            recorded.add(record.sha256)
             self._on_checked(record.filename)
         for stored in (contents.listing(), contents.new()):
             for archive in stored:
-                if archive.sha256 not in recorded:
+                if not (self._catalog.archive(archive.sha256) or archive.sha256 in self._discarded):
                     self._check(archive)
         found = self._report.findings
         has_lost_blocks = any(each.kind == "damaged-blocks" and each.repaired for each in found)
@@ -193,6 +192,7 @@ class Scan:
         if not is_pinned:
             self._contents.remove(sha256)
         self._catalog.drop_archive(sha256).result()
+        self._discarded.add(sha256)
         self._on_discard(sha256)
         advice = _IF_PINNED if is_pinned else "it will be downloaded again"
         return replace(finding, detail=f"{finding.detail}; {advice}", repaired=not is_pinned)

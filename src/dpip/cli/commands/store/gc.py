@@ -120,11 +120,12 @@ def _collect(config: settings.Settings, args: argparse.Namespace) -> _Result:
         unpinned, too_recent = _remove_unpinned(databases, archives, args, progress)
         _trim_copies(config, archives, args)
         # After the archives, because the metadata of a project stays as long as any of its files.
+        left = disk.store_size(archives)
         dropped, metadata = _trim_partial_and_metadata(
-            databases, archives, args, size_limit, sum(kept) + sum(cleared)
+            databases, archives, args, size_limit, left + sum(kept) + sum(cleared)
         )
         limit = Limit(databases, left_for_archives(size_limit, kept.bytecode, metadata))
-        over = _keep_limit(limit, archives, args, progress)
+        over = _keep_limit(limit, archives, args, progress) if 0 < limit.size < left else []
         if not args.dry_run:
             _compact(archives)
         # Last, because on a full disk the catalog cannot change until there is room.
@@ -185,7 +186,8 @@ def _trim_copies(config: settings.Settings, archives: Archives, args: argparse.N
     if args.cache:
         shutil.rmtree(Home(config.home).repositories, ignore_errors=True)
         _drop_cached_copies_of_uploads(archives)
-    disk.trim(archives, hot_size_of(config), split=splits_cold_archives(config))
+    if (split := splits_cold_archives(config)) or archives.has_recipes():
+        disk.trim(archives, hot_size_of(config), split=split)
 
 
 def _keep_limit(
@@ -193,7 +195,7 @@ def _keep_limit(
 ) -> list[Archive]:
     """Delete the files that exceed the limit, and return them."""
     keep = min(args.grace, disk.KEEP)
-    spared = limit.spared(archives) if limit.size else set()
+    spared = limit.spared(archives)
     over = disk.plan_removal(archives, limit.size, spared=spared, keep=keep).archives
     if args.dry_run:
         return over
@@ -237,10 +239,10 @@ def _trim_partial_and_metadata(
     archives: Archives,
     args: argparse.Namespace,
     size_limit: int,
-    of_installs: int,
+    other_size: int,
 ) -> tuple[partial_and_metadata.Sizes, int]:
     """Delete partial downloads and metadata; return what goes, and the metadata that stays."""
-    other_size, now = disk.store_size(archives) + of_installs, archives.store.clock()
+    now = archives.store.clock()
     dropped = partial_and_metadata.trim(
         databases, size_limit, other_size, now, delete_all=args.cache, dry_run=args.dry_run
     )

@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import json
 from fnmatch import fnmatchcase
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -25,7 +26,9 @@ from dpip.ipfs.disk import PARTIAL, ArchiveBlockstore
 from dpip.ipfs.errors import InvalidBlock, InvalidCid, NotFound
 from dpip.ipfs.unixfs import children, get
 from dpip.simple.names import version_in
+from dpip.simple.routing import project_of, uploads_of
 from dpip.store.archives.pin_names import PUBLISHED
+from dpip.store.catalog.file_records import OWN_INDEX
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterator, Mapping
@@ -38,6 +41,7 @@ if TYPE_CHECKING:
     from dpip.features.guard.serving.linked_files import LinkedFile
     from dpip.ipfs import Blockstore
     from dpip.ipfs.disk import Archives
+    from dpip.store.catalog.catalog import Catalog
 
 
 class _BlockedArchive(NamedTuple):
@@ -148,7 +152,8 @@ class _ArchiveFinder:
         yield from ((sha256, "") for sha256 in policy.by_hash)
         yield from self._guard.young_deletions.withheld()
         quarantined = {each.project for each in policy.quarantines.in_force}
-        for name in {*policy.by_name, *self._denied(), *self._with_malware.current(), *quarantined}:
+        named = _known_among(catalog, policy.by_name)
+        for name in {*named, *self._denied(), *self._with_malware.current(), *quarantined}:
             rules = self._guard.rules(name)
             # The store is shared, so files of this name from other indexes have chunks in it too.
             for file in catalog.files_of_all_indexes(name):
@@ -169,6 +174,19 @@ class _ArchiveFinder:
             # Maintenance has not added it yet, but the node has computed its CID.
             roots.append(CID.parse(record.cid))
         return tuple(roots)
+
+
+def _known_among(catalog: Catalog, names: Collection[str]) -> set[str]:
+    """Return the projects of which the catalog may know a file. Most blocks are of others."""
+    pages = [page for name in names for page in (name, uploads_of(name))]
+    rows = catalog.read(
+        "WITH named AS (SELECT value FROM json_each(?)) SELECT name FROM pages WHERE name IN named"
+        " UNION SELECT project FROM tombstones WHERE index_url>'' AND project IN named",
+        json.dumps(pages),
+    )
+    own = catalog.for_index(OWN_INDEX)
+    known = {*(page for (page,) in rows), *own.with_downloads(pages), *filter(own.is_unsaved, pages)}
+    return set(map(project_of, known))
 
 
 class _HiddenCids:
