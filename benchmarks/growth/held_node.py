@@ -11,8 +11,11 @@ import sys
 
 from tests.lib.in_process import NodeThread
 
+from dpip.base.system.allocator import use_one_heap
+
 
 def main() -> None:
+    use_one_heap()  # as `dpip node run` does
     node = NodeThread(["run"], os.environ)
     print(json.dumps(node.periodic_tasks), flush=True)
     for name in sys.stdin:

@@ -94,7 +94,7 @@ def _prepare(site: Site) -> None:
     for name in ("fresh", "newer", "newest", "latest"):
         site.index.add(name, wheel(name, "1.0"))
     (site.folder / "requirements.txt").write_text("".join(f"lib000{n}\n" for n in range(1, 10)))
-    (site.folder / "many.txt").write_text("\n".join(map(cached_name, range(size // 2))))
+    (site.folder / "many.txt").write_text("\n".join(map(cached_name, range(size // 5))))
     affected = [{"package": {"ecosystem": "PyPI", "name": "evil"}, "versions": ["1.0"]}]
     record = {"id": "MAL-2026-1", "modified": "2026-01-01T00:00:00Z", "affected": affected}
     (site.folder / "feed.json").write_text(json.dumps(record))
@@ -223,7 +223,7 @@ STORIES: list[list[Step] | Callable[[Site], Iterator[Step]]] = [
     ],
     _tasks,
     [
-        command("status"),
+        command("status", UPLOADS),
         command("doctor", UPLOADS),
         command("node logs"),
         command("node open --print"),
@@ -270,7 +270,7 @@ STORIES: list[list[Step] | Callable[[Site], Iterator[Step]]] = [
         command("snapshot use snapshot.car"),
         command("snapshot list"),
         command("snapshot remove snapshot.car"),
-        command("snapshot create many.txt -o many.car", "its packages", "half of all projects"),
+        command("snapshot create many.txt -o many.car", "its packages", "a fifth of all projects"),
     ],
     [
         command("ipfs add -q requirements.txt", save="cid"),

@@ -100,6 +100,7 @@ class Site:
             )  # fmt: skip
             assert self._held.stdout is not None
             self.tasks = json.loads(self._held.stdout.readline())
+            self.wait_until_quiet(window=1)
 
     def run_task(self, name: str) -> None:
         """Run one round of a periodic task."""

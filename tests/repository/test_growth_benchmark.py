@@ -16,7 +16,13 @@ from dpip.cli.command_tree import all_parsers
 from dpip.node.routing import AND_BELOW
 
 # The story of the periodic tasks takes them from the node.
-TIMED = [row.what for story in STORIES if isinstance(story, list) for row in story if isinstance(row, Row)]
+TIMED = [
+    row.what
+    for story in STORIES
+    if isinstance(story, list)
+    for row in story
+    if isinstance(row, Row)
+]
 HINT = "add a row to benchmarks/growth/jobs.py, or a reason to its NOT_TIMED"
 
 

@@ -138,6 +138,8 @@ class FactFetcher:
         # These are guesses, so they are neither waited for nor followed further.
         for file in request.ahead:
             self._fetch_file(file)
+        if timeout is None:
+            self._wait_for_short_queue()
         self._wait_for_any(needed, timeout)
         with self._changed:
             for key in needed:
@@ -233,6 +235,17 @@ class FactFetcher:
             else:
                 self._failed[key] = error
             self._changed.notify_all()
+
+    def _wait_for_short_queue(self) -> None:
+        """Wait while the workers have plenty to do, unless a request fails.
+
+        Further requests would only queue, and each run of the solver looks at all that is missing.
+        """
+        with self._changed:
+            failures = len(self._failed)
+            while len(self._pending) > 2 * MAX_CONCURRENT and len(self._failed) == failures:
+                self._changed.wait()
+                self._progress(len(self._facts) + len(self._pending), len(self._facts))
 
     def _wait_for_any(self, needed: Sequence[Hashable], timeout: float | None) -> None:
         """Wait for one of `needed`, and a moment longer for others that arrive together with it."""

@@ -135,7 +135,10 @@ def test_complete_files_are_trimmed_as_the_store_grows(home: Maintained) -> None
 
 @pytest.mark.parametrize("found_by", ["the next start", "the next day", "gc"])
 def test_a_file_counts_whose_download_was_killed_before_its_record(
-    home: Maintained, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], found_by: str
+    home: Maintained,
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
+    found_by: str,
 ) -> None:
     home.start()
     unrecorded = wheel("bulb", "1.0", size=SIZE)

@@ -72,14 +72,14 @@ class GuardsByIndex:
 
     def is_only_on_extra_index(self, name: str) -> bool:
         """Return whether an extra index has a project that is not known to be public."""
-        if not name or name in PROJECTS or self.main.known_files(name):
+        main = self.main
+        if not name or name in PROJECTS or main.quarantines.of_project(name):
             return False
-        if self.main.quarantines.of_project(name):
-            return False
-        return bool(
-            self.main.policy.quarantines.of_project(name)
-            or self.main.catalog.indexes_with_files(name)
+        is_elsewhere = main.policy.quarantines.of_project(name) or main.catalog.indexes_with_files(
+            name
         )
+        # Last, because it decodes the page.
+        return bool(is_elsewhere) and not main.known_files(name)
 
     def check_filename(
         self,

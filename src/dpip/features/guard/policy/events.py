@@ -143,6 +143,10 @@ class SignedRuleEvents:
 
 
 def _for_peers(entry: RuleEntry, node: NodeInterface) -> list[Bundle]:
+    # After a start, nearly all are known, and their signatures need not be checked.
+    known = node.cache.read(rid_of(entry))
+    if known and known.contents.get("ruling") == msgspec.json.encode(entry).decode():
+        return []
     if node.identity.signs and _is_newer(entry, node.cache):
         return [Bundle.generate(rid_of(entry), sign(entry, node.identity.key))]
     return []

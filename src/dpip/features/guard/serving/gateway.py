@@ -185,7 +185,11 @@ def _known_among(catalog: Catalog, names: Collection[str]) -> set[str]:
         json.dumps(pages),
     )
     own = catalog.for_index(OWN_INDEX)
-    known = {*(page for (page,) in rows), *own.with_downloads(pages), *filter(own.is_unsaved, pages)}
+    known = {
+        *(page for (page,) in rows),
+        *own.with_downloads(pages),
+        *filter(own.is_unsaved, pages),
+    }
     return set(map(project_of, known))
 
 

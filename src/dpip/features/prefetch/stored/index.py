@@ -117,6 +117,7 @@ class StoredIndex:
         self._catalog = catalog
         self._archives = archives
         catalog.check_against(archives.has)
+        self._links_to_ipfs: dict[tuple[str, int | None], bool] = {}
         self._page = lru_cache(MAX_PAGES)(self._read_page)
         self.project = cache(self._read_project)
         """Returns a project with the files that are stored."""
@@ -188,7 +189,12 @@ class StoredIndex:
         record = self._catalog.page_record(name)
         if record is not None and record.source != DEFAULT_SOURCE:
             return True
-        return any(url.startswith("ipfs://") for url in self._catalog.file_urls(name).values())
+        # Each file of an install asks several times, and few decoded pages stay in memory.
+        revision = self._catalog.revision(name)
+        if revision is None or (name, revision) not in self._links_to_ipfs:
+            urls = self._catalog.file_urls(name).values()
+            self._links_to_ipfs[name, revision] = any(url.startswith("ipfs://") for url in urls)
+        return self._links_to_ipfs[name, revision]
 
     def listed(self, name: str) -> ProjectPage | UnavailableFact:
         """Return a project with all files on its stored page."""
