@@ -41,7 +41,7 @@ def test_uv_shows_why_it_is_refused(company: Company) -> None:
 def test_the_lines_of_the_guide_for_twine(company: Company) -> None:
     require("curl")
     company.trust_jobs()
-    guide = (ROOT / "docs/how-to/trusted-publishing.md").read_text("utf-8")
+    guide = (ROOT / "docs/manual/signing-in.md").read_text("utf-8")
     [script] = [each for each in re.findall(r"(?s)```sh\n(.*?)```", guide) if "twine" in each]
     done = company.shell(for_company(script, company), **company.on_ci("github"))
     assert done.returncode == 0, done.stdout + done.stderr
@@ -57,6 +57,7 @@ def test_a_job_joins_with_its_identity(company: Company, system: str) -> None:
     assert versions(company.start("job", port=0, **variables), "acme-tool") == ["1.0"]
 
 
+@pytest.mark.promise(name="sign-in")
 def test_a_job_sends_no_token_for_another_audience(company: Company) -> None:
     company.trust_jobs()
     for audience in ("pypi", [HOST, "pypi"]):
@@ -88,8 +89,10 @@ def test_finished_jobs_take_one_line_and_are_not_missed(company: Company) -> Non
     assert "No answer" not in found
 
 
+@pytest.mark.promise(name="trust-rules")
 def test_the_rules_of_the_guide_for_github(company: Company) -> None:
-    guide = (ROOT / "docs/how-to/trusted-publishing.md").read_text("utf-8").replace("\\\n", "")
+    """A job of `pull_request_target` gets no token unless its rule names that event."""
+    guide = (ROOT / "docs/manual/signing-in.md").read_text("utf-8").replace("\\\n", "")
     for line in re.findall(r"(?m)^dpip (private trust add .*repository.*)", guide):
         company.run("server", *shlex.split(line.replace("$issuer", company.issuer.url)))
     company.issuer.job |= {"repository_owner_id": "1234", "ref": "refs/tags/v1.0"}
@@ -101,7 +104,7 @@ def test_the_rules_of_the_guide_for_github(company: Company) -> None:
 
 
 def test_the_rules_of_the_guide_for_gitlab(company: Company) -> None:
-    guide = (ROOT / "docs/how-to/trusted-publishing.md").read_text("utf-8").replace("\\\n", "")
+    guide = (ROOT / "docs/manual/signing-in.md").read_text("utf-8").replace("\\\n", "")
     for line in re.findall(r"(?m)^dpip (private trust add .*project_path.*)", guide):
         company.run("server", *shlex.split(line.replace("$issuer", company.issuer.url)))
     company.issuer.job = {
