@@ -2,9 +2,11 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from queue import Queue
+from threading import Semaphore
 from typing import Any
 from unittest.mock import patch
 
+import pytest
 from tests.resolver.indexes import LINUX, LazyIndex, given
 
 from dpip.base.threads.workers import WorkerPool
@@ -100,3 +102,23 @@ def test_invalid_marker_is_reported_by_the_solver() -> None:
     world.facts.metadata["a-1-py3-none-any.whl"] = record.__class__("a", "1", tuple(broken))
     assert after_one_round(world, "a") == ["a", "a-1-py3-none-any.whl"]
     assert FactRequest().follow_up is None
+
+
+@pytest.mark.parametrize("count", [10, 40])
+def test_the_solver_runs_again_only_when_the_queue_of_requests_is_short(
+    monkeypatch: pytest.MonkeyPatch, count: int
+) -> None:
+    monkeypatch.setattr("dpip.resolver.fetcher.MAX_CONCURRENT", 1)
+    monkeypatch.setattr("dpip.resolver.fetcher.BATCH_DELAY", 0)
+    served: Any = Served(LazyIndex())
+    turn = Semaphore(1)
+    read = served.project
+    # One page arrives for each time that the waiting thread has looked.
+    served.project = lambda name: turn.acquire() and read(name)
+    gathered = FactFetcher(served, served, lambda: served, lambda *_: None)
+    wait = gathered._changed.wait
+    monkeypatch.setattr(gathered._changed, "wait", lambda *time: turn.release() or wait(*time))
+    gathered.fetch(FactRequest(tuple(f"lamp{number}" for number in range(count))))
+    assert len(served.asked) >= count - 2
+    turn.release(count)
+    gathered.close()

@@ -258,3 +258,11 @@ def test_no_change_waits_for_the_servers_in_a_backup(
     team.run("restored", "node", "restore", backup)
     with psycopg.connect(team.database_url) as database:
         assert not database.execute("SELECT * FROM notes WHERE kind='watermark'").fetchall()
+
+
+def test_a_look_that_finds_nothing_new_is_one_round_trip(team: PostgresTeam) -> None:
+    state = idle_server(team).node.stored.state
+    state.catch_up()
+    with recorded_calls(psycopg.Connection, "execute") as statements:
+        state.catch_up()
+    assert len(statements) == 1

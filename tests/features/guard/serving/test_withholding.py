@@ -15,7 +15,7 @@ from tests.features.guard.records import record
 from tests.ipfs.conformance.archive_store import put
 from tests.ipfs.conformance.blockstore import fill
 from tests.ipfs.costly import repeated
-from tests.lib.stand_ins import async_returning, raising
+from tests.lib.stand_ins import async_returning, raising, recorded_calls
 from tests.lib.wheels import noise
 from tests.node.access.asking import request
 from tests.node.built import built_node
@@ -35,6 +35,7 @@ from dpip.node.interfaces.rules import ReleaseRules
 from dpip.simple.page import Page, PageRequest
 from dpip.simple.server.file_responses import RequestedFile
 from dpip.store.archives.content_store import opened
+from dpip.store.catalog.catalog import Catalog
 from dpip.store.catalog.digest_paths import DIGEST_KEY
 from dpip.store.catalog.file_records import to_records
 from dpip.store.catalog.records import ArchiveRecord
@@ -243,3 +244,19 @@ def test_the_core_of_a_node_hears_of_a_block_in_each_way_that_it_asks(rules: Gua
     rules.warn_after_serving(young, "fine")
     rules.warn_after_serving(young, "deleted", is_deleted=True)
     assert [client for _, client, _ in rules.guards.main.warnings] == ["blocked", "deleted"]
+
+
+def test_blocks_of_projects_that_were_never_seen_cost_the_gateway_no_query(
+    guarded: GuardedHome, archives: Archives
+) -> None:
+    counts = []
+    guarded.policy.add(entry("lamp==1.0"))
+    for unseen in (1, 6):
+        for number in range(unseen):
+            guarded.policy.add(entry(f"malware{number}"))
+        blocked = BlockedContent(guarded.guard, archives, lambda _: False)
+        with recorded_calls(Catalog, "files_of_all_indexes") as lookups:
+            blocked.find_hidden()
+        assert set(blocked.hashes) == {OLD.sha256}
+        counts.append(len(lookups))
+    assert counts == [1, 1]
