@@ -12,7 +12,7 @@ import time
 from typing import TYPE_CHECKING
 
 from benchmarks.growth.homes import WIDE, cached_name
-from benchmarks.growth.site import PORT
+from benchmarks.growth.site import PORT, own_seconds
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -39,17 +39,17 @@ def print_table(site: Site, texts: Sequence[str]) -> None:
     """Run each command beside a client. A short one is repeated, to get enough requests."""
     site.dpip("config set page_max_age 86400")
     site.dpip("node start")
-    print("| during | s | requests | median, ms | 99th percentile | longest | |")
-    print("|---|---|---|---|---|---|---|")
+    print("| during | s | requests | median, ms | 99th percentile | longest | node's work | |")
+    print("|---|---|---|---|---|---|---|---|")
     for line in LINES:
         if texts and not any(text in line for text in texts):
             continue
         if line == "mirror sync":
             site.dpip("mirror init --index-url {index} --yes")
-        site.wait_until_quiet(window=2)
+        [node] = site.wait_until_quiet(window=2)
         pipe = subprocess.PIPE
         with subprocess.Popen(
-            [sys.executable, "-m", __name__], stdin=pipe, stdout=pipe, text=True
+            [sys.executable, "-m", __name__, str(node)], stdin=pipe, stdout=pipe, text=True
         ) as client:
             assert client.stdout is not None
             client.stdout.readline()
@@ -58,17 +58,19 @@ def print_table(site: Site, texts: Sequence[str]) -> None:
                 (site.folder / "backup.tar").unlink(missing_ok=True)
                 site.dpip(line)
             seconds = time.monotonic() - began
-            taken = [1000 * float(each) for each in client.communicate()[0].split()]
+            work, *taken = (1000 * float(each) for each in client.communicate()[0].split())
         slow = statistics.quantiles(taken, n=100, method="inclusive")[98]
-        figures = (seconds, len(taken), statistics.median(taken), slow, max(taken))
+        figures = (seconds, len(taken), statistics.median(taken), slow, max(taken), work)
         verdict = "met" if slow <= BUDGET else "**missed**"
         print(f"| `{line}` | {' | '.join(f'{x:,.0f}' for x in figures)} | {verdict} |", flush=True)
 
 
-def ask_for_pages() -> None:
+def ask_for_pages(node: int) -> None:
     """Ask at a steady rate until standard input ends; print the seconds that each page took.
 
     They count from when the request was due, so that a long stall counts for all that it delays.
+    Before them comes the most processor time that the node has used during one request. Unlike the
+    others, that figure does not depend on what else the machine does.
     """
     connection, chance = http.client.HTTPConnection("127.0.0.1", PORT), random.Random(1)
 
@@ -80,13 +82,15 @@ def ask_for_pages() -> None:
     for number in range(PAGES):
         get(number)
     print(flush=True)
-    due, taken = time.monotonic(), []
+    due, taken, work = time.monotonic(), [], 0.0
     while not select.select([sys.stdin], [], [], max(0, due - time.monotonic()))[0]:
+        before = own_seconds(node)
         get(chance.randrange(PAGES))
+        work = max(work, own_seconds(node) - before)
         taken.append(time.monotonic() - due)
         due += PAUSE
-    print(*taken)
+    print(work, *taken)
 
 
 if __name__ == "__main__":
-    ask_for_pages()
+    ask_for_pages(int(sys.argv[1]))

@@ -173,12 +173,16 @@ def _of_children() -> float:
     return usage.ru_utime + usage.ru_stime
 
 
+def own_seconds(pid: int) -> float:
+    """Return the processor time of a process, by the clock of `clock_getcpuclockid`."""
+    return time.clock_gettime(~pid << 3 | 2)
+
+
 def _seconds(pid: int) -> float:
     """Return the processor time of a process and of its children that have ended."""
     with suppress(OSError, psutil.Error):
         times = psutil.Process(pid).cpu_times()
-        # The clock of `clock_getcpuclockid`, which is finer than the ticks in /proc.
-        return time.clock_gettime(~pid << 3 | 2) + times.children_user + times.children_system
+        return own_seconds(pid) + times.children_user + times.children_system
     return 0
 
 
