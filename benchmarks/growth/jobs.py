@@ -133,6 +133,11 @@ def _yank(site: Site) -> None:
     assert answer.status == 200, answer.body
 
 
+def _first_visit(site: Site) -> None:
+    site.get("/")
+    site.run_task("self-check")  # A task waits for all work that requests have started.
+
+
 def _import(site: Site) -> None:
     with FixtureIndex() as other:
         other.add("moved", *(wheel("moved", f"1.{number}") for number in range(10)))
@@ -191,15 +196,15 @@ STORIES: list[list[Step] | Callable[[Site], Iterator[Step]]] = [
         page("/integrity/acme001-1.0-py3-none-any.whl", status=404),
         Row("/legacy/", _upload("2.0"), note="one upload"),
         Row("/yank", _yank),
-        page("/_/oidc/audience"),
-        page("/_/oidc/providers"),
+        page("/_/oidc/audience", status=404),
+        page("/_/oidc/providers", status=404),
         page("/healthz"),
         page("/readyz"),
         page("/metrics"),
     ],
     [
         page("/static/app.js"),
-        page("/", PROJECTS, "the first visit, which builds the index for searches"),
+        Row("/", _first_visit, PROJECTS, "the first visit, which builds the index for searches"),
         page("/"),
         page("/search?q=lib0002"),
         page("/project/lib0001/"),

@@ -10,7 +10,7 @@ import time
 from collections import Counter, deque
 from dataclasses import dataclass, field, replace
 from fnmatch import fnmatchcase
-from functools import partial
+from functools import cache, partial
 from math import inf
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -573,9 +573,10 @@ def blocked_uploads(settings: Settings, databases: Databases) -> set[str]:
     """Return the names of the uploaded files that a home does not serve, because of a block."""
     policy = GuardPolicy(settings, databases.state)
     guard = Guard(policy, databases.catalog, databases.routes().source_of)
-    blocked = set()
-    for file in databases.state.listed_uploads():
-        version = version_in(file.filename, project_of(file.page))
-        if guard.rules(file.page).block(version, file.filename, file.sha256):
-            blocked.add(file.filename)
-    return blocked
+    rules_of = cache(guard.rules)
+    return {
+        filename
+        for filename, sha256, _, page in databases.state.listed_uploads()
+        if (rules := rules_of(page))
+        and rules.block(version_in(filename, project_of(page)), filename, sha256)
+    }
