@@ -1,9 +1,9 @@
 """Times everything that users call, on a home of a company's size and on a tenth of that.
 
-    make bench-growth                          all rows; the first run makes the homes
-    make bench-growth OPTIONS="block 'store gc'"   the rows that contain one of these texts
-    make bench-growth OPTIONS="--part busy"    pages during maintenance
-    make bench-growth OPTIONS="--part distant" round trips to PostgreSQL
+    make bench-growth                            all rows, on Linux; the first run makes the homes
+    make bench-growth OPTIONS="block verify"     the rows that contain one of these texts
+    make bench-growth OPTIONS="--part busy"      pages during maintenance
+    make bench-growth OPTIONS="--part distant"   round trips to PostgreSQL
 
-`homes.py` makes the homes, `site.py` measures a step on one, and `jobs.py` lists the steps. Linux only.
+`homes.py` makes the homes, `site.py` measures a step on one, and `jobs.py` lists the steps.
 """

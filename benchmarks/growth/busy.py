@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 BUDGET = 100
 """Milliseconds at the 99th percentile."""
 PAGES, PAUSE, SHORTEST = 200, 0.02, 8
-"""The pages that are asked for, the seconds between two requests, and the least that a row takes."""
+"""The pages to ask for, the seconds between two requests, and the least that a row takes."""
 NOTHING = "--version"
 LINES = (
     NOTHING,

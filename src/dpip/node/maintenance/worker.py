@@ -3,7 +3,7 @@
 `python -m dpip.node.maintenance.worker HOME HOT_SIZE STORE_SIZE [whole] [split-cold] [only-new]`
 
 With `whole`, new archives are not split into chunks; with `split-cold`, those beyond the hot size
-are. With `only-new`, the round adds the archives that the catalog names as new, and lists no others.
+are. With `only-new`, the round adds the archives that the catalog names, and lists no others.
 
 This runs in a separate process with the lowest priority: splitting archives into chunks keeps all
 cores busy for seconds, and the node must go on answering. It may be killed at any time (see

@@ -111,7 +111,7 @@ def digest_of(content: IO[bytes]) -> FileDigest:
 
 def hash_in_path(name: str) -> str | None:
     """Return the SHA-256 that a stored package must have by its path; None for other files."""
-    # Text, because a backup asks several times for each file, and a Path costs more than reading it.
+    # Text, because a backup asks several times for each file, and a Path is slow.
     name = name.replace(os.sep, "/")
     if not name.startswith(_OF_PACKAGES):
         return None

@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 AT_ONCE = 500
-"""Each statement costs a round trip to PostgreSQL, but has a time limit, and SQLite limits values."""
+"""A statement costs a round trip to PostgreSQL, but its time and its values are limited."""
 
 
 class Cursor(Protocol):

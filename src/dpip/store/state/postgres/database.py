@@ -392,7 +392,7 @@ class TeamDatabase:
         return True
 
     def _look(self, cached: Position, timeout: float) -> tuple[object, Position]:
-        """Return the instance and the position. Requests wait for this, and mostly nothing is new."""
+        """Return the instance and the position. Requests wait for this, so no news is quick."""
         row = self._connections.read_row(_INSTANCE_AND_POSITION, timeout)
         if row is not None and cached.format == FORMAT.version:
             instance, position = row[: -len(cached)], row[-len(cached) :]
