@@ -101,6 +101,8 @@ class Site:
             assert self._held.stdout is not None
             self.tasks = json.loads(self._held.stdout.readline())
             self.wait_until_quiet(window=1)
+            self.run_task("guard: rules")  # Its first round is a part of the start.
+            self.wait_until_quiet(window=1)
 
     def run_task(self, name: str) -> None:
         """Run one round of a periodic task."""

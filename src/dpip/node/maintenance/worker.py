@@ -17,28 +17,30 @@ import signal
 import sys
 import threading
 import time
-from contextlib import suppress
 from dataclasses import asdict
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from dpip.base.errors import DiskFull, DpipError
+from dpip.base.errors import DpipError
 from dpip.base.system.processes import lower_priority
 from dpip.ipfs import disk
 from dpip.store import disk_reserve
 from dpip.store.archives import partial_and_metadata
-from dpip.store.archives.content_store import Limit, add_new, left_for_archives, maintain, opened
+from dpip.store.archives.content_store import (
+    Limit,
+    add_recorded,
+    forget_recorded,
+    left_for_archives,
+    maintain,
+    opened,
+)
 from dpip.store.archives.install_cache import InstallCache
 from dpip.store.archives.partial_files import delete_partial_files
-from dpip.store.catalog import new_archives
 from dpip.store.catalog.absences import MAX_ABSENCES
 from dpip.store.databases import Databases
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
     from dpip.ipfs.disk import Archives
-    from dpip.store.catalog.catalog import Catalog
 
 
 def main(
@@ -60,10 +62,9 @@ def main(
     try:
         with Databases(home) as databases, opened(home) as archives:
             if only_new:
-                result = {"taken": _add_named(databases.catalog, archives, stop, split=split)}
+                result = {"taken": add_recorded(databases.catalog, archives, stop, split=split)}
             else:
-                with suppress(DiskFull):
-                    new_archives.forget_all(databases.catalog)
+                forget_recorded(databases.catalog)
                 limit = _trim_all_but_archives(databases, archives, store_size)
                 limit.forget_lost(archives)
                 done = maintain(
@@ -76,18 +77,6 @@ def main(
     disk_reserve.refill(home)
     sys.stdout.write(json.dumps(result) + "\n")
     return 0
-
-
-def _add_named(
-    catalog: Catalog, archives: Archives, stop: Callable[[], bool], *, split: bool
-) -> int:
-    """Add the archives that the catalog names as new; return their number."""
-    hashes = new_archives.hashes(catalog)
-    found = (archives.files.find(sha256) for sha256 in hashes if archives.find(sha256) is None)
-    taken = add_new(archives, filter(None, found), stop, split=split)
-    if not stop():
-        new_archives.forget(catalog, hashes)
-    return taken
 
 
 def _trim_all_but_archives(databases: Databases, archives: Archives, store_size: int) -> Limit:

@@ -70,6 +70,7 @@ from dpip.store.archives.pin_names import is_of_one_home
 from dpip.store.archives.shared_packages import SecondaryArchives
 from dpip.store.archives.uploads import ObjectStoreUnavailable, UploadStore
 from dpip.store.bucket_copies import BucketCopies
+from dpip.store.catalog import new_archives
 from dpip.store.sqlite import DatabaseTooNew
 from dpip.store.state.prefetched import prefetched_names, stored_hashes
 
@@ -81,6 +82,7 @@ if TYPE_CHECKING:
     from dpip.archives import ArchiveStore, StoredArchive
     from dpip.ipfs.disk import Archive, ContentPin
     from dpip.store.archives.team_bucket import TeamBucket
+    from dpip.store.catalog.catalog import Catalog
     from dpip.store.databases import Databases
 
 log = logging.getLogger(__name__)
@@ -382,7 +384,25 @@ def left_for_archives(limit: int, *taken: int) -> int:
     return max(1, limit - sum(taken)) if limit else 0
 
 
-def add_new(
+def add_recorded(
+    catalog: Catalog, archives: Archives, stop: Callable[[], bool], *, split: bool
+) -> int:
+    """Add the archives that the catalog has recorded as new, and return their number."""
+    hashes = new_archives.hashes(catalog)
+    found = (archives.files.find(sha256) for sha256 in hashes if archives.find(sha256) is None)
+    taken = _add_new(archives, filter(None, found), stop, split=split)
+    if not stop():
+        new_archives.forget(catalog, hashes)
+    return taken
+
+
+def forget_recorded(catalog: Catalog) -> None:
+    """Forget which archives are new, before `maintain` finds them by itself."""
+    with suppress(DiskFull):  # It is about to make room.
+        new_archives.forget_all(catalog)
+
+
+def _add_new(
     archives: Archives, files: Iterable[StoredArchive], stop: Callable[[], bool], *, split: bool
 ) -> int:
     """Add new files in order, two at a time; return their number. Raises IpfsError and OSError.
@@ -440,7 +460,7 @@ def maintain(
     """
     removed = protected = 0
     with ipfs_errors():
-        taken = add_new(archives, archives.new(), stop, split=split)
+        taken = _add_new(archives, archives.new(), stop, split=split)
         dropped = freed = 0
         # Trimming loses nothing, because those files can be rebuilt. So it goes before the limit.
         if split_cold or archives.has_recipes():
