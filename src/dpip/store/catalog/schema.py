@@ -12,7 +12,6 @@ import sqlite3
 from typing import TYPE_CHECKING
 
 from dpip.base.system.databases import DatabaseFormat, Migration
-from dpip.store.catalog import new_archives
 from dpip.store.catalog.tombstones import CIRCUMSTANCE_OF_DETAIL
 from dpip.store.sqlite import from_sqlite, open_database
 
@@ -25,6 +24,8 @@ TABLES = (
 )  # fmt: skip
 IS_NEW = "archives not recorded"
 """A mark that a new catalog has until a node has recorded the archives that are on disk."""
+NEW_ARCHIVE = "new archive "
+"""With a SHA-256, the mark of an archive that maintenance has not seen: see `new_archives.py`."""
 
 _DDL = """
 CREATE TABLE IF NOT EXISTS projects (
@@ -108,6 +109,12 @@ CREATE TRIGGER IF NOT EXISTS archive_went AFTER DELETE ON archives BEGIN
   UPDATE totals SET value=value-old.size WHERE key='archive_bytes';
 END;
 """
+# Made by each connection that writes, so it is no part of the file's format.
+_MARK_NEW_ARCHIVES = f"""
+CREATE TEMP TRIGGER archive_is_new AFTER INSERT ON main.archives BEGIN
+  INSERT INTO marks VALUES ('{NEW_ARCHIVE}' || new.sha256, '') ON CONFLICT DO NOTHING;
+END;
+"""
 METADATA_TABLES = ("metadata", "provenance")
 _METADATA_TOTAL = (
     """REPLACE INTO totals SELECT 'metadata_bytes', coalesce(sum(size), 0) FROM (
@@ -141,7 +148,7 @@ def open_catalog(path: Path) -> tuple[sqlite3.Connection, Path | None]:
     # Otherwise REPLACE would not fire the triggers for deletions.
     connection.execute("PRAGMA recursive_triggers=ON")
     try:
-        connection.execute(new_archives.TRIGGER)
+        connection.execute(_MARK_NEW_ARCHIVES)
         if aside is not None:
             connection.executescript(_AFTER_RESCUE)
     except sqlite3.Error as error:
