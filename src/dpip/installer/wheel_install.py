@@ -241,7 +241,7 @@ def read_text(files: ZippedWheel, name: str) -> str:
     if name not in files.sizes:
         return ""
     if files.sizes[name] > MAX_TEXT:
-        raise BadWheel(f"{name} is too large")
+        raise BadWheel(f"{name} is too large: the limit is {MAX_TEXT // 2**20} MiB")
     return files.read(name, files.sizes[name]).decode("utf-8", "replace")
 
 
@@ -500,7 +500,7 @@ class Installation:
             self._folders.add(folder)
 
 
-def write_file(path: str, pieces: Iterable[bytes], mode: int = 0) -> None:
+def write_file(path: str, pieces: Iterable[bytes | memoryview], mode: int = 0) -> None:
     """Create a file, which has the permissions in `mode` whatever the umask is.
 
     An old one is deleted, not opened: it may be a link to Python itself, or a hard link that other

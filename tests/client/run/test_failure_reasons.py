@@ -68,7 +68,7 @@ def test_a_project_or_a_version_that_a_mirror_excludes(environ: dict[str, str]) 
         '[mirror]\nallow = ["demo"]\n[mirror.versions]\ndemo = "<2"\n'
     )
     for command in ("resolve", "download", "download"):
-        [line] = reasons(environ, command, "other")
+        [line] = reasons(environ, command, "--no-deps", "other")
         assert "'other' is not mirrored: not on the list; see mirror.toml" in line
     uv = str(require("uv"))
     for argv in (["download"], ["run", "--", uv, "pip", "install", "--target", "t"]):
@@ -109,13 +109,31 @@ def test_resolve_says_that_the_network_is_gone(
     environ: dict[str, str], index: FixtureIndex
 ) -> None:
     assert dpip("node", "start", "--offline", **environ).returncode == 0
-    [line] = reasons(environ, "resolve", "demo")
+    [line] = reasons(environ, "resolve", "--no-deps", "demo")
     assert "'demo' is not stored, and the node is offline" in line
     dpip("node", "stop")
     assert dpip("node", "start", **environ).returncode == 0
     index.stop()
-    done = dpip("resolve", "--refresh", "demo", **environ)
+    done = dpip("resolve", "--no-deps", "--refresh", "demo", **environ)
     assert "hint: The upstream index does not answer." in done.stderr
+
+
+@pytest.mark.parametrize("named_by", ["option", "variable", "file"])
+def test_nothing_is_called_offline_if_the_index_of_the_command_has_answered(
+    environ: dict[str, str], index: FixtureIndex, named_by: str
+) -> None:
+    assert dpip("node", "start", **environ).returncode == 0
+    index.stop()
+    assert "not available offline" in dpip("download", "demo", **environ).stderr
+    with FixtureIndex() as company:
+        company.add("lamp", wheel("lamp", "1.0"))
+        options = ["-i", company.url] if named_by == "option" else []
+        variables = {"PIP_INDEX_URL": company.url} if named_by == "variable" else {}
+        line = f"--index-url {company.url}\n" if named_by == "file" else ""
+        for wanted in ("lamp>5", f"lamp==1.0 --hash=sha256:{'0' * 64}"):
+            Path("requirements.txt").write_text(line + wanted)
+            done = dpip("download", *options, "-r", "requirements.txt", **environ | variables)
+            assert (done.returncode, "offline" in done.stderr) == (1, False), done.stderr
 
 
 def test_an_offline_node_says_once_what_it_lacks(environ: dict[str, str]) -> None:
@@ -133,7 +151,7 @@ def test_a_long_list_of_hosts_without_a_proxy_is_no_failure(environ: dict[str, s
 
 def test_no_reason_is_made_up(environ: dict[str, str]) -> None:
     assert reasons(environ, "download", "demo==3.0") == []
-    assert reasons(environ, "resolve", "demo==3.0") == []
+    assert reasons(environ, "resolve", "--no-deps", "demo==3.0") == []
     failing = [sys.executable, "-c", "raise SystemExit(3)"]
     assert reasons(environ, "run", "--", *failing) == []
 

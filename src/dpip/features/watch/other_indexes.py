@@ -1,0 +1,71 @@
+"""Requests the pages of a project's own indexes through the node, which stores them."""
+
+from __future__ import annotations
+
+import time
+from contextlib import closing
+from functools import partial
+from typing import TYPE_CHECKING
+
+from dpip.base.errors import DpipError
+from dpip.base.http.credentials import HOW_TO_AUTHENTICATE
+from dpip.base.http.transport import Request, Transport
+from dpip.base.pip.config import connection_settings
+from dpip.base.threads.workers import in_parallel
+from dpip.client.proxy.own_commands import OwnRelay
+from dpip.features.watch.answers import NO_ANSWER, page_url
+from dpip.simple.client import ACCEPT
+from dpip.store.catalog.file_records import UNVERIFIED
+
+if TYPE_CHECKING:
+    from collections.abc import Collection
+
+    from dpip.client.proxy.own_commands import HomeNode
+
+AT_ONCE = 8
+SLOW_FAILURE = 3.0
+"""Seconds. After such a failure the other pages are skipped, because hundreds of time-outs would
+hold back the report of a block. A quick one may be about one project alone."""
+
+
+def request_pages(node: HomeNode, index: str, names: Collection[str], login: str) -> dict[str, str]:
+    """Return by the URL of each page what to report if the node has not stored it.
+
+    `index` is a key in the catalog, and `login` its URL with credentials, or "".
+    """
+    root, connection = index.removesuffix(UNVERIFIED), connection_settings()
+    if root == index:
+        connection = connection._replace(trusted_hosts=())
+    # With `offline`, it does not ask on which hosts the files are. None is downloaded.
+    relay = OwnRelay(node, connection, [root], offline=True)
+    failures: list[str] = []
+
+    def request(url: str) -> str:
+        if failures:
+            return failures[0]
+        start = time.monotonic()
+        try:
+            with transport.send(Request(url, {"Accept": ACCEPT})) as response:
+                is_stale = "warning" in response.headers
+                reason = NO_ANSWER if is_stale else _reason_of(response.status, root)
+                if response.status < 500 and not is_stale:
+                    return reason
+        except DpipError as error:
+            reason = error.message
+        if time.monotonic() - start >= SLOW_FAILURE:
+            failures.append(reason)
+        return reason
+
+    urls = [page_url(index, name) for name in names]
+    with closing(Transport([login or root], connection, attempts=1, relay=relay)) as transport:
+        reasons = in_parallel([partial(request, url) for url in urls], AT_ONCE)
+    return dict(zip(urls, reasons, strict=True))
+
+
+def _reason_of(status: int, root: str) -> str:
+    if status == 200:
+        return f"{root} has sent no valid page of this project"
+    if status in {502, 503, 504}:  # These may be the node's own.
+        return NO_ANSWER
+    advice = f"; {HOW_TO_AUTHENTICATE}" if status in {401, 403} else ""
+    return f"{root} responded with status {status}{advice}"
