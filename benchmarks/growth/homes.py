@@ -63,12 +63,14 @@ class MadeIndex(FixtureIndex):
 
     def __post_init__(self) -> None:
         self.projects = {name: [] for name in (*map(cached_name, range(self.size)), WIDE)}
+        # A mirror takes a serial that several projects share for none.
+        self.serials = {name: serial for serial, name in enumerate(self.projects, 1)}
         self._counts = dict.fromkeys(self.projects, RELEASES) | {WIDE: self.size}
 
     def add(self, name: str, *archives: Archive) -> None:
         """Release files, and give the project a new serial."""
         super().add(name, *archives)
-        self.serials[name] = max(self.serials.values(), default=1) + 1
+        self.serials[name] = max(self.serials.values()) + 1
 
     def releases(self, name: str) -> list[Archive]:
         """Return the files of a project."""
@@ -81,12 +83,12 @@ class MadeIndex(FixtureIndex):
     def page(self, name: str) -> tuple[str, bytes]:
         files = self.releases(name)
         page = {"name": name, "versions": [each.version for each in files]}
-        meta = {"api-version": "1.4", "_last-serial": self.serials.get(name, 1)}
+        meta = {"api-version": "1.4", "_last-serial": self.serials[name]}
         return _json({"meta": meta, **page, "files": list(map(self._row, files))})
 
     def root(self) -> tuple[str, bytes]:
-        rows = [{"name": name, "_last-serial": self.serials.get(name, 1)} for name in self.projects]
-        meta = {"api-version": "1.4", "_last-serial": max(self.serials.values(), default=1)}
+        rows = [{"name": name, "_last-serial": self.serials[name]} for name in self.projects]
+        meta = {"api-version": "1.4", "_last-serial": max(self.serials.values())}
         return _json({"meta": meta, "projects": rows})
 
 

@@ -7,10 +7,12 @@ import pytest
 from msgspec import structs
 from tests.cache.homes import Mirror
 from tests.features.mirror.follower import Follower
+from tests.lib.stand_ins import recorded_calls
 
 from dpip.base.errors import DiskFull
 from dpip.features.mirror.sync.due import DISTRUST_AFTER, MAX_OLDER_ANSWERS
 from dpip.features.mirror.sync.queue import coverage
+from dpip.features.mirror.sync.sync import Sync
 from dpip.simple.model import Project
 from dpip.simple.repository import ProjectNotFound, UpstreamInvalid, UpstreamUnavailable
 from dpip.store.catalog.records import PageRecord
@@ -339,3 +341,15 @@ def test_a_new_project_whose_page_is_late_is_requested_again(
     follower.mirror.clock.time += 60
     follower.sync()
     assert follower.listed("a") == ["a-1.0-py3-none-any.whl"]
+
+
+@pytest.mark.parametrize("stored", [1, 6])
+def test_the_stored_files_of_a_project_get_no_task(follower: Follower, stored: int) -> None:
+    """Thousands of them would all run before the node's next request."""
+    for number in range(stored):
+        follower.release("a", f"1.{number}")
+    follower.sync()
+    follower.release("a", "2.0")
+    with recorded_calls(Sync, "_file") as tasks:
+        assert follower.sync().files == 1
+    assert len(tasks) == 1

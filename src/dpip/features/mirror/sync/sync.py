@@ -234,7 +234,8 @@ class Sync:
         record, known, before = self._page_of_upstream(one.name), None, None
         if record is not None:
             known = record.validators
-            before = PageSummary(record.serial, empty=not self._catalog.files(one.name))
+            stored = await asyncio.to_thread(self._catalog.project, one.name)
+            before = PageSummary(record.serial, empty=not (stored and stored.files))
         try:
             fetched = await patiently(
                 partial(self._upstream.fetch, one.name, known), self._patience
@@ -295,7 +296,9 @@ class Sync:
         record = self._catalog.page_record(name)
         if record is None or record.absent or record.status == QUARANTINED:
             return ""
-        tasks = [asyncio.create_task(self._file(file)) for file in self._catalog.files(name)]
+        # In a thread: a project may have thousands of files, and the node has to go on answering.
+        wanted = await asyncio.to_thread(self._wanted_files, name)
+        tasks = [asyncio.create_task(self._file(*each)) for each in wanted]
         try:
             outcomes = await asyncio.gather(*tasks)
         finally:
@@ -304,16 +307,24 @@ class Sync:
                 task.cancel()
         return next(filter(None, outcomes), "")
 
-    async def _file(self, file: FileRecord) -> str:
+    def _wanted_files(self, name: str) -> list[tuple[FileRecord, bool]]:
+        """Return the files to fetch, each with whether it is stored for the owner alone."""
+        files = self._catalog.files(name)
+        stored = self._catalog.stored_keys(file.sha256 for file in files if file.sha256)
+        # The owner has got such bytes from another index. They must come once more from upstream
+        # itself, not from a peer, before everybody may have them.
+        marked = ((file, (file.sha256 or "") in self._owner_only) for file in files)
+        return [
+            (file, is_owners)
+            for file, is_owners in marked
+            if is_owners or file.sha256 not in stored
+        ]
+
+    async def _file(self, file: FileRecord, is_owners: bool) -> str:
         """Store one file; return an error message or an empty string."""
-        # The owner has got these bytes from another index. They are stored, but must come once
-        # more from upstream itself, not from a peer, before everybody may have them.
-        is_owners = (file.sha256 or "") in self._owner_only
         if is_owners and not file.url.startswith(("http://", "https://")):
             # A followed index may take it from this home's own blocks, which proves nothing.
             return f"{file.filename}: only the owner may read it"
-        if not is_owners and self._catalog.is_stored(file.sha256):
-            return ""
         async with self._files:
             if not is_owners and await self._recover(file):
                 return ""
