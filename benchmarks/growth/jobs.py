@@ -293,7 +293,7 @@ STORIES: list[list[Step] | Callable[[Site], Iterator[Step]]] = [
     ],
     [
         command("store pin lib0007==1.2"),
-        command("store pins"),
+        command("store pins", FILES),
         command("store unpin lib0007==1.2"),
         command("store gc", FILES),
         command("store verify lib0007"),
@@ -317,7 +317,7 @@ STORIES: list[list[Step] | Callable[[Site], Iterator[Step]]] = [
         untimed("config set osv_feeds {feed}"),
         command("rules osv update"),
         untimed("config unset osv_feeds"),
-        command("setup --user --no-service"),
+        command("setup --user --no-service", UPLOADS, "with a restart"),
         untimed("setup --undo"),
     ],
     [
