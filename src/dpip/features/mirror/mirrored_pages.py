@@ -98,7 +98,7 @@ class MirroredPages:
             return fetched
         page = replace(whole, name=name)
         staying = await asyncio.to_thread(leaving.on_page, self._catalog, scope, page, time.time())
-        project, left_out = scope.filter_page(page, staying)
+        project, left_out = await asyncio.to_thread(scope.filter_page, page, staying)
         step = PageStep(
             whole, project, lambda _, file: StepReason("mirror", left_out[file], RULES_HINT)
         )

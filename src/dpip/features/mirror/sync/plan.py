@@ -78,11 +78,11 @@ async def _filter_again(catalog: Catalog, scope: MirrorScope, name: str, now: fl
         await asyncio.wrap_future(buried)
         await asyncio.wrap_future(SyncQueue(catalog).remove(name))
         return
-    record, page = catalog.page_record(name), catalog.project(name)
+    record, page = catalog.page_record(name), await asyncio.to_thread(catalog.project, name)
     if record is None or page is None:
         return
     staying = await asyncio.to_thread(leaving.on_page, catalog, scope, page, time.time())
-    project, left_out = scope.filter_page(page, staying)
+    project, left_out = await asyncio.to_thread(scope.filter_page, page, staying)
     if left_out:
         fetched = Fetched(project, Validators(sender=record.sender), left_out, stale=True)
         await store_page(catalog, name, fetched, now=now)
