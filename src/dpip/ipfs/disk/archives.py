@@ -124,6 +124,8 @@ class Archives:
         self.pins = Pins(store)
         self._rebuild_locks = tuple(threading.Lock() for _ in range(64))
         """The hash of an archive chooses one, so that their number does not grow with the store."""
+        self.rebuilt_size = 0
+        """Bytes of the complete files that `open` has rebuilt."""
         with store_errors(store.folder):
             self.files = LocalArchives(store.folder) if files is None else files
 
@@ -222,6 +224,14 @@ class Archives:
         query = "SELECT total(seq) FROM sqlite_sequence WHERE name IN ('archives', 'aliases')"
         return int(self.store.index.read_one(query)[0])
 
+    def count(self) -> int:
+        """Return the number of archives."""
+        return int(self.store.index.read_one("SELECT count(*) FROM archives")[0])
+
+    def has_recipes(self) -> bool:
+        """Return whether any complete file could be rebuilt."""
+        return bool(self.store.index.read("SELECT 1 FROM archives WHERE recipe NOTNULL LIMIT 1"))
+
     def listing(self) -> Iterator[Archive]:
         """Yield all archives, oldest first."""
         # In pages, so that no query is open while the caller changes the table.
@@ -312,6 +322,7 @@ class Archives:
                 # It goes on if this caller leaves, so that the next attempt finds the file.
                 with stopping_when(lambda: False), store_errors(self.files.scratch):
                     whole = self._rebuild(archive)
+                self.rebuilt_size += whole.size
         now = int(self.store.clock())
         if now - archive.used >= NOTE:
             with self.store.index.write() as db:

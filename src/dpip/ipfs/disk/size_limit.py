@@ -73,8 +73,12 @@ def trim(
         split: Whether an archive without a recipe gets one when it is its turn to go.
         stop: Called between archives; returns True to end early.
     """
-    present = sorted(archives.present(), key=lambda one: one.used)
-    size = sum(one.size for one in present)
+    size, present = 0, []
+    for one in archives.present():
+        size += one.size
+        if split or one.recipe is not None:
+            present.append(one)
+    present.sort(key=lambda one: one.used)
     dropped = freed = refused = 0
     now, search = archives.store.clock(), Search()
     for found in present:
@@ -140,8 +144,12 @@ def store_size(archives: Archives) -> int:
 
     All of `archives.files` are listed, so the time grows with their number.
     """
-    (packs,) = archives.store.index.read_one("SELECT COALESCE(SUM(size), 0) FROM packs")
-    return int(packs) + sum(file.size for file in archives.files)
+    return packs_size(archives.store) + sum(file.size for file in archives.files)
+
+
+def packs_size(store: DiskBlockstore) -> int:
+    """Return the size of the blocks on disk, in bytes."""
+    return int(store.index.read_one("SELECT COALESCE(SUM(size), 0) FROM packs")[0])
 
 
 def plan_removal(

@@ -70,17 +70,19 @@ from dpip.store.archives.pin_names import is_of_one_home
 from dpip.store.archives.shared_packages import SecondaryArchives
 from dpip.store.archives.uploads import ObjectStoreUnavailable, UploadStore
 from dpip.store.bucket_copies import BucketCopies
+from dpip.store.catalog import new_archives
 from dpip.store.sqlite import DatabaseTooNew
 from dpip.store.state.prefetched import prefetched_names, stored_hashes
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Callable, Iterable, Iterator
     from concurrent.futures import Future
     from pathlib import Path
 
     from dpip.archives import ArchiveStore, StoredArchive
     from dpip.ipfs.disk import Archive, ContentPin
     from dpip.store.archives.team_bucket import TeamBucket
+    from dpip.store.catalog.catalog import Catalog
     from dpip.store.databases import Databases
 
 log = logging.getLogger(__name__)
@@ -382,8 +384,28 @@ def left_for_archives(limit: int, *taken: int) -> int:
     return max(1, limit - sum(taken)) if limit else 0
 
 
-def _add_new(archives: Archives, stop: Callable[[], bool], *, split: bool) -> int:
-    """Add new archives in order, two at a time; return their number.
+def add_recorded(
+    catalog: Catalog, archives: Archives, stop: Callable[[], bool], *, split: bool
+) -> int:
+    """Add the archives that the catalog has recorded as new, and return their number."""
+    hashes = new_archives.hashes(catalog)
+    found = (archives.files.find(sha256) for sha256 in hashes if archives.find(sha256) is None)
+    taken = _add_new(archives, filter(None, found), stop, split=split)
+    if not stop():
+        new_archives.forget(catalog, hashes)
+    return taken
+
+
+def forget_recorded(catalog: Catalog) -> None:
+    """Forget which archives are new, before `maintain` finds them by itself."""
+    with suppress(DiskFull):  # It is about to make room.
+        new_archives.forget_all(catalog)
+
+
+def _add_new(
+    archives: Archives, files: Iterable[StoredArchive], stop: Callable[[], bool], *, split: bool
+) -> int:
+    """Add new files in order, two at a time; return their number. Raises IpfsError and OSError.
 
     Most of the work on an sdist is recompressing its single stream, which uses only one core.
     """
@@ -402,13 +424,17 @@ def _add_new(archives: Archives, stop: Callable[[], bool], *, split: bool) -> in
 
     with ThreadPoolExecutor(at_once, "taking-in") as threads:
         waiting: deque[Future[bool]] = deque()
-        for file in archives.new():
+        for file in files:
             if stop():
                 break
             waiting.append(threads.submit(add, file))
             if len(waiting) == at_once:
                 taken += waiting.popleft().result()
-        return taken + sum(adding.result() for adding in waiting)
+        taken += sum(adding.result() for adding in waiting)
+    if isinstance(archives.files, SharedArchiveStore):
+        # Uploads and deletions that an outage of the bucket has left undone.
+        archives.files.catch_up(stop)
+    return taken
 
 
 def is_about_one_file(error: OSError) -> bool:
@@ -434,14 +460,14 @@ def maintain(
     """
     removed = protected = 0
     with ipfs_errors():
-        taken = _add_new(archives, stop, split=split)
-        if isinstance(archives.files, SharedArchiveStore):
-            # Uploads and deletions that an outage of the bucket has left undone.
-            archives.files.catch_up(stop)
-        trimmed = disk.trim(archives, hot_size, split=split_cold, stop=stop)
+        taken = _add_new(archives, archives.new(), stop, split=split)
+        dropped = freed = 0
         # Trimming loses nothing, because those files can be rebuilt. So it goes before the limit.
-        freed = trimmed.freed
-        if limit is not None and 0 < limit.size < disk.store_size(archives) and not stop():
+        if split_cold or archives.has_recipes():
+            trimmed = disk.trim(archives, hot_size, split=split_cold, stop=stop)
+            dropped, freed = trimmed.dropped, trimmed.freed
+        size = disk.store_size(archives)
+        if limit is not None and 0 < limit.size < size and not stop():
             limited = disk.enforce_limit(
                 archives,
                 limit.size,
@@ -451,9 +477,9 @@ def maintain(
                 stop=stop,
             )
             removed, freed, protected = limited.removed, freed + limited.freed, limited.protected
+            size = limited.size
         if not stop():
             # Last, because deleted blocks keep their space until their pack is written anew.
-            freed += compact(archives.store, delay=COMPACTION_DELAY).freed
-        return MaintenanceResult(
-            taken, trimmed.dropped, freed, removed, disk.store_size(archives), protected
-        )
+            compacted = compact(archives.store, delay=COMPACTION_DELAY).freed
+            freed, size = freed + compacted, size - compacted
+        return MaintenanceResult(taken, dropped, freed, removed, size, protected)
