@@ -43,6 +43,7 @@ def test_restored_home_is_identical(tmp_path: Path) -> None:
             "blocks/index.sqlite",  # created when the restore looks for absent cached files
             "cache.db",
             "config.toml",
+            "indexes/restored",
             "keys/self.pem",
             "state.created",
             "state.db",

@@ -412,7 +412,7 @@ class Guard:
             notice = self._checked[asked]
         else:
             # The next request may find the page of an unknown file stored, or its hash recorded.
-            is_final = self._is_listed(key) and not self.depends_on_download(key)
+            is_final = self._is_listed(key, filename) and not self.depends_on_download(key)
             quarantine_of = self.quarantines.of_file_at_url if by_url else None
             notice = self.by_rules(key, filename, quarantine_of)
             if is_final:
@@ -423,8 +423,12 @@ class Guard:
             raise PackageBlocked(notice.message, hint=notice.hint)
         return notice
 
-    def _is_listed(self, key: str) -> bool:
+    def _is_listed(self, key: str, filename: str) -> bool:
+        project = project_from_filename(filename) or ""
         with contextlib.suppress(DpipError):
+            # The usual case needs no page to be decoded.
+            if not self.catalog.is_unsaved(project) and self.catalog.lists(project, key):
+                return True
             return bool(self.catalog.files_with_hash(key))
         return False
 
