@@ -6,6 +6,7 @@ import asyncio
 import time
 from typing import TYPE_CHECKING
 
+from dpip.base.errors import DpipError
 from dpip.cache.files.downloads import Downloader
 from dpip.cache.files.files import Files
 from dpip.cache.files.provenance import ProvenanceStore
@@ -130,7 +131,14 @@ class NodeCore:
 
         `since` is in seconds since the epoch.
         """
+        seconds, began = self.settings.timeouts.storing_for_command, time.monotonic()
         await self.downloader.store_now()
-        # All postponed pages would take longer than the install.
-        await self.pages.writes.finish_for_command()
+        try:
+            # The command must get its answer before it gives up on the node.
+            async with asyncio.timeout(max(1, began + seconds - time.monotonic())):
+                # All postponed pages would take longer than the install.
+                await self.pages.writes.finish_for_command()
+        except TimeoutError:
+            late = DpipError(f"the disk has not taken it within {seconds:g} seconds")
+            self.stored.catalog.failures.note("page", late)
         return sorted(map(str, self.stored.catalog.failures.since(since)))

@@ -68,7 +68,7 @@ def server(tmp_path: Path) -> Iterator[Server]:
 
 
 def test_a_name_and_its_file_stay_private_after_the_last_deletion(server: Server) -> None:
-    changes.delete_uploads(server, [ACME], "me")
+    changes.delete_files(server, [ACME], "me")
     assert server.source() == PRIVATE
     assert server.packages.has_project("acme")
     assert hash_of("acme") in server.state.uploaded_hashes() - server.state.listed_upload_hashes()

@@ -11,6 +11,7 @@ from tests.features.private.old_index import import_archives
 from tests.lib.clock import WallClock
 from tests.lib.fixture_index import FixtureIndex, IndexHandler
 from tests.lib.nodes import dpip, node, node_process
+from tests.lib.uploading import token, upload
 from tests.lib.wheels import wheel
 
 from dpip.base.pip.indexes import public_index_url
@@ -141,6 +142,16 @@ def test_each_kind_of_change_of_a_private_package(team, tmp_path, name):
         ],
     )
     assert not team.index.count("/simple/acme")
+
+
+@pytest.mark.parametrize("name", LOCKS)
+def test_a_patched_release_of_a_public_project_is_not_taken_for_deleted(team, tmp_path, name):
+    server, patched = team.nodes["server"], wheel("lamp", "1.0+acme1")
+    team.index.add("lamp", LAMP)
+    team.run("server", "private", "extend", "lamp")
+    assert upload(server, token(server), patched)[0] == 200
+    file = lock(tmp_path / "room", name, patched, index=f"{server.url}/private/")
+    assert report(team.nodes["alice"].home, file) == (0, [])
 
 
 @pytest.mark.parametrize("name", LOCKS)

@@ -98,6 +98,22 @@ def test_a_download_looks_for_as_many_files_in_a_larger_store(home: Maintained) 
     assert new_archives.hashes(home.catalog) == []
 
 
+def test_a_download_at_the_end_of_a_full_round_counts(
+    home: Maintained, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    measure = home._round
+
+    async def with_late_download(limit: int, *flags: str) -> Any:
+        result = await measure(limit, *flags)
+        home.download()
+        return result
+
+    monkeypatch.setattr(home, "_round", with_late_download)
+    home.download()
+    home.start()
+    assert home.knows_its_size()
+
+
 def test_chunks_and_rebuilt_files_count_without_a_full_round(home: Maintained) -> None:
     cold = home.download()
     home.start(deduplicate="on")

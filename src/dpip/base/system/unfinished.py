@@ -66,6 +66,9 @@ def _machine() -> str:
     place = "" if sys.platform == "win32" else os.uname().nodename
     try:
         place += os.readlink("/proc/self/ns/pid")
+        # Outside containers, that is the same on all machines, and so may their names be.
+        with open("/proc/sys/kernel/random/boot_id", encoding="ascii") as file:
+            place += file.read()
     except OSError:
         pass
     return f"{zlib.crc32(os.fsencode(place)):08x}"

@@ -82,7 +82,7 @@ def add_upload(databases: Databases, path: str, project: str, filename: str, sha
     return uploads_of(project) if databases.routes().extends(project) else project
 
 
-def delete_uploads(databases: Databases, filenames: list[str], user: str) -> Deletion:
+def delete_files(databases: Databases, filenames: list[str], user: str) -> Deletion:
     """Delete uploaded files, all or none, and begin to `release_uploads`. Raises NoSuchFile."""
     pages = PrivatePackages(databases.state).delete(filenames, user) if filenames else []
     return {"pages": pages, "released": release_uploads(databases, filenames)}

@@ -95,7 +95,7 @@ class PrivateService(Service):
             operation(changes.add_token),
             operation(changes.remove_token),
             operation(yanks.yank_uploads, then=self._apply_own_yank),
-            operation(changes.delete_uploads, then=self._apply_deletion),
+            operation(changes.delete_files, then=self._apply_deletion),
             operation(changes.release_uploads),
             # These return the name of the page that they have changed.
             operation(changes.add_upload, then=self.uploads.refresh),

@@ -121,7 +121,7 @@ class WatchService(Service):
         is_routed = routes.source_of(name) != DEFAULT_SOURCE or any(
             fnmatchcase(name, pattern) for pattern in routes.patterns()
         )
-        if is_routed:
+        if is_routed or routes.extends(name):
             return await self._by_own_index(locked)
         is_on_default, found = locked.is_on_default_index, None
         others = list(locked.indexes)

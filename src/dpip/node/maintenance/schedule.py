@@ -117,9 +117,12 @@ class StoreMaintenance:
             use = await asyncio.to_thread(self.use)  # Their chunks take space too.
         if is_full_due or _is_over_limit(use):
             self._absences, self._measured = absences, None
+            catalogued = self._catalog.totals()["archive_bytes"]
             result = await self._round(use["limit"])
             self._done, self._protected = archives, result["protected"]
-            await asyncio.to_thread(self._note_measurement, result["size"])
+            await asyncio.to_thread(self._note_measurement, result["size"], catalogued)
+            if result["removed"] and self._catalog.additions() != archives.additions:
+                self._measured = None  # The totals cannot tell the one from the other.
         self._done_at = time.monotonic()
 
     def _needs_full_round(self, archives: _Counts, use: StoreUse) -> bool:
@@ -138,8 +141,11 @@ class StoreMaintenance:
         self._measured = measured
         await asyncio.to_thread(self._note_size)
 
-    def _note_measurement(self, size: int) -> None:
-        self._correction = size - self._counted_size()
+    def _note_measurement(self, size: int, catalogued_before: int) -> None:
+        # A download during the round may have come after the worker has measured. To count it twice
+        # only brings the next full round closer.
+        arrived = max(0, self._catalog.totals()["archive_bytes"] - catalogued_before)
+        self._correction = size + arrived - self._counted_size()
         self._measured = _Measured(time.time(), self._size())
         self._note_size()
 

@@ -73,7 +73,7 @@ def test_the_files_of_a_killed_deletion_are_moved_later(tmp_path: Path) -> None:
         with pytest.MonkeyPatch.context() as patch:
             patch.setattr(UploadStore, "release", raising(SystemExit(9)))
             with pytest.raises(SystemExit):
-                changes.delete_uploads(databases, [build.filename], "me")
+                changes.delete_files(databases, [build.filename], "me")
         store = open_uploads(home)
         store.release_deleted(databases.state)
     assert (list(store), [file.sha256 for file in store.cache]) == ([], [build.sha256])

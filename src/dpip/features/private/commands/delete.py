@@ -11,7 +11,7 @@ from dpip.cli.output import Progress, print_result
 from dpip.cli.streams import print_summary
 from dpip.cli.text import printable
 from dpip.client.node import changes
-from dpip.features.private.changes import delete_uploads, release_uploads
+from dpip.features.private.changes import delete_files, release_uploads
 from dpip.features.private.packages import NoSuchFile, PrivatePackages
 from dpip.features.private.selection import (
     UploadedFile,
@@ -63,7 +63,7 @@ def _delete(home: Path, names: list[str]) -> None:
     with Progress("deleting") as progress:
         progress.show(len(names), 0)
         # Even without names: see `client/node/changes.py`.
-        deletion = changes.change(home, delete_uploads, filenames=names, user=changes.user_name())
+        deletion = changes.change(home, delete_files, filenames=names, user=changes.user_name())
         done = deletion["released"]
         while done < len(names):
             progress.show(len(names), done)
