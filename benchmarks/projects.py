@@ -35,7 +35,11 @@ APPLICATIONS = {
     "httpie": "httpie",
 }
 """Requirements that need no clone, and no compiler."""
-FOR_LOCKS = {"fastapi": "fastapi[standard]", "source-archives": "docopt wget sgmllib3k crcmod"}
+FOR_LOCKS = {
+    "apache-airflow": "apache-airflow==2.10.5",
+    "fastapi": "fastapi[standard]",
+    "source-archives": "docopt wget sgmllib3k crcmod",
+}
 """Further requirements, for `situations.py`."""
 PLAIN = "requirements.txt"
 _OPENSTACK = PublicProject("openstack/requirements", "upper-constraints.txt")

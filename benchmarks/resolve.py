@@ -148,7 +148,7 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--rtt-ms", default="50")
     parser.add_argument("--recording", type=Path, default=RECORDING)
-    cases = "fastapi,wagtail,mkdocs-material,airflow,jupyter,source-archives"
+    cases = "fastapi,wagtail,mkdocs-material,apache-airflow,jupyter,source-archives"
     parser.add_argument("--situations", nargs="?", const=cases, help="see situations.py")
     parser.add_argument("--baseline", help="the dpip of another commit, for --situations")
     args = parser.parse_args()

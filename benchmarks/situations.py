@@ -42,7 +42,7 @@ SITUATIONS = (
     Situation("a package is added, slow index", "slow", 30, 0.45, has_cache=True, adds=True),
     Situation("--upgrade, 100 ms", "pypi", 100, 0.6, has_cache=True, arguments=("--upgrade",)),
     Situation("a first lock, 100 ms", "pypi", 100, 0.9, has_lock=False),
-    Situation("a first lock, 100 ms", "pypi", 100, 0.5, has_lock=False, case="airflow"),
+    Situation("a first lock, 100 ms", "pypi", 100, 0.5, has_lock=False, case="apache-airflow"),
     Situation("a first lock, 30 ms", "pypi", 30, 1.5, has_lock=False, case="jupyter"),
     Situation("four kept source archives", "pypi", 30, 1.1, case="source-archives"),
     Situation("the same again, with a node", "pypi", 30, 2, has_cache=True, has_node=True),
