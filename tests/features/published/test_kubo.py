@@ -240,6 +240,7 @@ def test_the_daemon_is_checked_in_full_after_a_sleep(tmp_path: Path) -> None:
         Databases(tmp_path) as databases,
         opened(tmp_path) as archives,
         patch.object(KuboEngine, "is_known", returning(True)),
+        patch.object(KuboEngine, "own_names", returning([])),
         patch.object(KuboEngine, "sync", returning(None)),
         recorded_calls(KuboEngine, "forget") as full_checks,
         patch("dpip.features.published.kubo.REST", 0),
