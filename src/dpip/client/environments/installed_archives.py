@@ -190,11 +190,9 @@ def matching_archives(home: Path, content_store: Archives, text: str) -> list[CI
     if release_of(text):
         # The caller has already looked for this file name in the content store.
         return list(roots.values())
-    stored_roots = {
-        archive.sha256: archive.root
-        for archive in content_store.listing()
-        if matches(archive.filename)
-    }
+    # A file name can have any separators where the normalized name has a hyphen.
+    similar = content_store.named_like(f"{name}-".replace("-", "%"))
+    stored_roots = {each.sha256: each.root for each in similar if matches(each.filename)}
     return list((stored_roots | roots).values())
 
 

@@ -144,6 +144,13 @@ class Archives:
         """Return the newest archive of that file name, or None."""
         return self._one("filename", filename)
 
+    def named_like(self, pattern: str) -> list[Archive]:
+        """Return the archives whose file name matches a pattern of SQL's LIKE, oldest first."""
+        # The subquery reads only the index of names.
+        matching = "SELECT id FROM archives WHERE filename LIKE ?"
+        query = f"SELECT {FIELDS} FROM archives WHERE id IN ({matching}) ORDER BY id"
+        return list(map(_archive, self.store.index.read(query, pattern)))
+
     def published_as(self, cid: CID) -> Archive | None:
         """Return the archive that has a CID of any version as its root or an alias, or None."""
         raw = cid.to_v1().raw

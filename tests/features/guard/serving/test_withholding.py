@@ -5,21 +5,23 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Iterator
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 import pytest
 from starlette.responses import Response
-from tests.features.guard.guarded_home import OLD, YOUNG, GuardedHome, entry, project_with
+from tests.features.guard.guarded_home import EXTRA, OLD, YOUNG, GuardedHome, entry, project_with
 from tests.features.guard.records import record
 from tests.ipfs.conformance.archive_store import put
 from tests.ipfs.conformance.blockstore import fill
 from tests.ipfs.costly import repeated
 from tests.lib.stand_ins import async_returning, raising, recorded_calls
-from tests.lib.wheels import noise
+from tests.lib.wheels import noise, wheel
 from tests.node.access.asking import request
 from tests.node.built import built_node
 
+from dpip.features.guard.policy.policy import Guard
 from dpip.features.guard.rules import DAY, Action, ContentBlocked, PackageBlocked
 from dpip.features.guard.serving.files import GuardedFiles
 from dpip.features.guard.serving.gateway import BlockedContent, GuardedBlockstore
@@ -37,7 +39,7 @@ from dpip.simple.server.file_responses import RequestedFile
 from dpip.store.archives.content_store import opened
 from dpip.store.catalog.catalog import Catalog
 from dpip.store.catalog.digest_paths import DIGEST_KEY
-from dpip.store.catalog.file_records import to_records
+from dpip.store.catalog.file_records import PUBLIC_URLS, to_records
 from dpip.store.catalog.records import ArchiveRecord
 
 SERVE = async_returning(Response())
@@ -254,9 +256,97 @@ def test_blocks_of_projects_that_were_never_seen_cost_the_gateway_no_query(
     for unseen in (1, 6):
         for number in range(unseen):
             guarded.policy.add(entry(f"malware{number}"))
+        guarded.put_page(OLD, wheel("lamp", f"2.{unseen}"))
         blocked = BlockedContent(guarded.guard, archives, lambda _: False)
         with recorded_calls(Catalog, "files_of_all_indexes") as lookups:
             blocked.find_hidden()
         assert set(blocked.hashes) == {OLD.sha256}
         counts.append(len(lookups))
     assert counts == [1, 1]
+
+
+def blocked_hashes(home: GuardedHome, archives: Archives) -> set[str]:
+    """Return what a new command finds, once its results are stored."""
+    blocked = BlockedContent(home.guard, archives, lambda _: False)
+    blocked.find_hidden()
+    home.catalog.write(lambda _: None).result()
+    return set(blocked.hashes)
+
+
+@pytest.mark.parametrize("blocks", [2, 8])
+def test_only_the_projects_that_have_changed_are_searched_again(
+    guarded: GuardedHome, archives: Archives, blocks: int
+) -> None:
+    files = [wheel(f"bad{number}", "1.0") for number in range(blocks)]
+    for number, file in enumerate(files):
+        guarded.put_page(file)
+        guarded.policy.add(entry(f"bad{number}==1.0"))
+    hashes = {file.sha256 for file in files}
+    assert blocked_hashes(guarded, archives) == hashes
+
+    def work(expected: set[str]) -> tuple[int, int]:
+        with (
+            recorded_calls(Catalog, "files_of_all_indexes") as projects,
+            recorded_calls(Guard, "about_file") as judged,
+        ):
+            assert blocked_hashes(guarded, archives) == expected
+        return len(projects), len(judged)
+
+    guarded.note_download(YOUNG)
+    assert work(hashes) == (0, 0)
+    guarded.policy.add(entry("lamp==1.0"))
+    assert work(hashes | {OLD.sha256}) == (1, 0)
+    guarded.policy.add(entry("lamp==1.0", Action.UNBLOCK, at=2.0))
+    assert work(hashes) == (0, 0)
+
+
+@pytest.mark.parametrize("blocks", [2, 8])
+def test_a_node_judges_a_blocked_hash_once(
+    guarded: GuardedHome, archives: Archives, blocks: int
+) -> None:
+    blocked = BlockedContent(guarded.guard, archives, lambda _: False)
+    for number in range(blocks):
+        guarded.policy.add(entry(f"{number:064x}"))
+    blocked.find_hidden()
+    guarded.policy.add(entry(OLD.sha256))
+    with recorded_calls(Guard, "about_file") as judged:
+        blocked.find_hidden()
+    assert (len(judged), len(blocked.hashes)) == (1, blocks + 1)
+
+
+@pytest.mark.promise(name="blocks")
+@pytest.mark.parametrize(
+    "change", ["page", "extra index", "url", "unlisted", "rule", "malware", "quarantine"]
+)
+def test_a_kept_search_misses_no_later_change(
+    guarded: GuardedHome, archives: Archives, change: str
+) -> None:
+    guarded.policy.add(entry("lamp<2"))
+    assert blocked_hashes(guarded, archives) == {OLD.sha256}
+    file = wheel("lamp", "1.5") if change in {"page", "extra index", "url", "unlisted"} else YOUNG
+    if change == "page":
+        guarded.put_page(OLD, file)
+    elif change == "extra index":
+        guarded.put_page(file, index=EXTRA)
+    elif change == "url":
+        guarded.note_download(file, PUBLIC_URLS)
+    elif change == "unlisted":
+        guarded.catalog.put_unlisted_file(*to_records(project_with(file))).result()
+    elif change == "rule":
+        guarded.policy.add(entry("lamp==2.0"))
+    elif change == "malware":
+        guarded.join_team(malicious={"lamp": [record("MAL-1", "lamp", "2.0")]})
+    else:
+        guarded.quarantine(YOUNG, ended_at=2)
+    assert blocked_hashes(guarded, archives) == {OLD.sha256, file.sha256}
+
+
+def test_a_blocked_name_on_an_extra_index_gives_way_to_a_later_page_of_upstream(
+    guarded: GuardedHome, archives: Archives
+) -> None:
+    desk = wheel("desk", "1.0")
+    guarded.put_page(replace(desk, filename="bad-1.0-py3-none-any.whl"), index=EXTRA)
+    guarded.policy.add(entry("bad"))
+    assert blocked_hashes(guarded, archives) == {desk.sha256}
+    guarded.put_page(desk)
+    assert blocked_hashes(guarded, archives) == set()

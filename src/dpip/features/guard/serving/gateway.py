@@ -6,6 +6,7 @@ is called a *CID*, or a *chunk* if it is below the root of an archive.
 A request for a CID names no package, so the CIDs of blocked archives are worked out beforehand:
 
 1. `_ArchiveFinder` lists the blocked archives that the node may have, also those below a pin.
+   Only projects that have changed are searched again: see `suspects.py`.
 2. `_HiddenCids` has their roots and all chunks below these. It is made anew if that list changes.
 3. `BlockedContent` repeats both before a request, and `GuardedBlockstore` asks it for each CID.
 """
@@ -14,21 +15,18 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import json
 from fnmatch import fnmatchcase
 from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.base.packages.hashes import is_sha256
 from dpip.features.guard.rules import ContentBlocked, NoticeKind
 from dpip.features.guard.serving.linked_files import LinkedFiles
+from dpip.features.guard.serving.suspects import Suspect, suspects_of
 from dpip.ipfs import CID, DAG_PB, RAW
 from dpip.ipfs.disk import PARTIAL, ArchiveBlockstore
 from dpip.ipfs.errors import InvalidBlock, InvalidCid, NotFound
 from dpip.ipfs.unixfs import children, get
-from dpip.simple.names import version_in
-from dpip.simple.routing import project_of, uploads_of
 from dpip.store.archives.pin_names import PUBLISHED
-from dpip.store.catalog.file_records import OWN_INDEX
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterator, Mapping
@@ -38,10 +36,10 @@ if TYPE_CHECKING:
 
     from dpip.base.handlers.responses import Handler
     from dpip.features.guard.policy.policy import Guard
+    from dpip.features.guard.rules import RuleEntry
     from dpip.features.guard.serving.linked_files import LinkedFile
     from dpip.ipfs import Blockstore
     from dpip.ipfs.disk import Archives
-    from dpip.store.catalog.catalog import Catalog
 
 
 class _BlockedArchive(NamedTuple):
@@ -83,6 +81,8 @@ class _ArchiveFinder:
         self._archives = archives
         self._is_private = is_private
         self._with_malware = _MalwareProjects(guard)
+        self._by_hash: dict[str, tuple[RuleEntry, Suspect]] = {}
+        """The blocks by hash at the last search, each with its result."""
         self._searched: dict[CID, object] = {}
         """The state of the rules at the last search below each pinned root."""
         self._linked: set[LinkedFile] = set()
@@ -96,12 +96,13 @@ class _ArchiveFinder:
 
     def blocked(self) -> dict[str, _BlockedArchive]:
         """Return them by their SHA-256, or by their CID if that is unknown."""
-        suspects: dict[tuple[str, str], list[CID]] = {each: [] for each in self._suspects()}
+        suspects: dict[Suspect, list[CID]] = {each: [] for each in self._suspects()}
         for file in self._pinned_suspects():
-            suspects.setdefault((file.sha256 or str(file.cid), file.filename), []).append(file.cid)
+            suspect = Suspect(file.sha256 or str(file.cid), file.filename)
+            suspects.setdefault(suspect, []).append(file.cid)
         blocked: dict[str, _BlockedArchive] = {}
-        for (key, filename), linked in suspects.items():
-            if reason := self.reason(key, filename):
+        for (key, filename, certain), linked in suspects.items():
+            if reason := certain or self.reason(key, filename):
                 known = blocked[key].roots if key in blocked else self._roots_of(key)
                 reason = "" if self._is_private(key) else reason
                 blocked[key] = _BlockedArchive(reason, frozenset((*known, *linked)))
@@ -146,21 +147,24 @@ class _ArchiveFinder:
         self._searched = roots
         return self._linked
 
-    def _suspects(self) -> Iterator[tuple[str, str]]:
-        """Yield the SHA-256 of each file that may be blocked, and its name if that is known."""
-        catalog, policy = self._guard.catalog, self._guard.policy
-        yield from ((sha256, "") for sha256 in policy.by_hash)
-        yield from self._guard.young_deletions.withheld()
-        quarantined = {each.project for each in policy.quarantines.in_force}
-        named = _known_among(catalog, policy.by_name)
-        for name in {*named, *self._denied(), *self._with_malware.current(), *quarantined}:
-            rules = self._guard.rules(name)
-            # The store is shared, so files of this name from other indexes have chunks in it too.
-            for file in catalog.files_of_all_indexes(name):
-                is_suspect = name in quarantined or rules.block(version_in(file.filename, name))
-                # A file whose hash is unknown has never been downloaded.
-                if is_suspect and file.sha256:
-                    yield file.sha256, file.filename
+    def _suspects(self) -> Iterator[Suspect]:
+        policy = self._guard.policy
+        yield from self._hash_suspects()
+        yield from (Suspect(*file) for file in self._guard.young_deletions.withheld())
+        quarantined = (each.project for each in policy.quarantines.in_force)
+        names = {*policy.by_name, *self._denied(), *self._with_malware.current(), *quarantined}
+        yield from suspects_of(self._guard, names)
+
+    def _hash_suspects(self) -> list[Suspect]:
+        """Return the files that are blocked by hash, which holds whatever the catalog says."""
+        kept = {}
+        for sha256, entry in self._guard.policy.by_hash.items():
+            known = self._by_hash.get(sha256)
+            if known is None or known[0] != entry:
+                known = entry, Suspect(sha256, "", self.reason(sha256, ""))
+            kept[sha256] = known
+        self._by_hash = kept
+        return [suspect for _, suspect in kept.values()]
 
     def _roots_of(self, sha256: str) -> tuple[CID, ...]:
         if not is_sha256(sha256):
@@ -174,23 +178,6 @@ class _ArchiveFinder:
             # Maintenance has not added it yet, but the node has computed its CID.
             roots.append(CID.parse(record.cid))
         return tuple(roots)
-
-
-def _known_among(catalog: Catalog, names: Collection[str]) -> set[str]:
-    """Return the projects of which the catalog may know a file. Most blocks are of others."""
-    pages = [page for name in names for page in (name, uploads_of(name))]
-    rows = catalog.read(
-        "WITH named AS (SELECT value FROM json_each(?)) SELECT name FROM pages WHERE name IN named"
-        " UNION SELECT project FROM tombstones WHERE index_url>'' AND project IN named",
-        json.dumps(pages),
-    )
-    own = catalog.for_index(OWN_INDEX)
-    known = {
-        *(page for (page,) in rows),
-        *own.with_downloads(pages),
-        *filter(own.is_unsaved, pages),
-    }
-    return set(map(project_of, known))
 
 
 class _HiddenCids:
