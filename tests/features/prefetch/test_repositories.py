@@ -464,3 +464,12 @@ def test_the_error_of_one_url_is_not_that_of_another_url_of_the_repository(site:
         Path(folder, "requirements.txt").write_text(f"lamp @ {url}")
     found = json.loads(dpip("prefetch", "--json", "a", "b", GIT_SSH_COMMAND="false").stdout)
     assert found["projects"][1]["status"] == "stored"
+
+
+@pytest.mark.process
+def test_too_many_repositories_are_refused_before_any_is_fetched(site: Site) -> None:
+    site.require(*(f"lamp{n} @ git+https://{FORGE}/maker/lamp{n}.git" for n in range(201)))
+    done = dpip("prefetch", "requirements.txt")
+    assert done.returncode == 1
+    assert "more than 200 git dependencies" in done.stdout
+    assert "the git repository" not in done.stdout + done.stderr

@@ -198,7 +198,7 @@ async def test_projects_are_chosen_by_name_or_prefix(office: Office) -> None:
             await choose_projects(source, ["acme-tol"])
         with pytest.MonkeyPatch.context() as patch:
             patch.setattr(private_import, "MAX_PROJECTS", 1)
-            with pytest.raises(UsageError, match="may include public ones"):
+            with pytest.raises(UsageError, match="limit of 1, so it may include public ones"):
                 await choose_projects(source, [])
             assert len(await choose_projects(source, ["*"])) == 2
 

@@ -100,7 +100,8 @@ async def choose_projects(source: ImportSource, patterns: Sequence[str]) -> list
         raise UsageError(f"no project in {source.name} matches {' or '.join(patterns)}")
     if len(names) > MAX_PROJECTS and not patterns:
         raise UsageError(
-            f"{source.name} has {len(names):,} projects, so it may include public ones",
+            f"{source.name} has {len(names):,} projects, more than the limit of"
+            f" {MAX_PROJECTS:,}, so it may include public ones",
             hint="choose yours with --project 'acme-*', or all with --project '*'",
         )
     return sorted(names)

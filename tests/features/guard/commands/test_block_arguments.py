@@ -46,6 +46,7 @@ def test_a_lifted_block_is_reported_as_lifted_unless_another_covers_it(
         assert main(["block", *arguments, "--why", "steals", "--home", str(tmp_path)]) == 0
         return capsys.readouterr().out
 
-    assert "`dpip rules who-has 'lamp>=2'`" in block("lamp", "lamp>=2", "lamp==2.0")
+    assert "`dpip rules who-has 'lamp>=2'`" in block("lamp>=2")
+    block("lamp", "lamp==2.0")
     assert block("--undo", "lamp").startswith("Unblocked lamp")
     assert "lamp==2.0 is blocked by" in block("--undo", "lamp==2.0")

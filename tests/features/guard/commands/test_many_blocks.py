@@ -43,3 +43,15 @@ def test_a_list_longer_than_one_statement_is_stored_whole(
     assert len(json.loads(dpip("rules", "list", "--json").stdout)) == 3
     assert dpip("block", "--undo", "a", "b", "c").returncode == 0
     assert json.loads(dpip("rules", "list", "--json").stdout) == []
+
+
+def test_each_name_and_each_note_is_said_once(tmp_path: Path) -> None:
+    home = ("--home", str(tmp_path))
+    done = dpip("block", "a-b", "c", "A_B", "--why", "steals", *home)
+    *blocked, reach, copies = done.stdout.splitlines()
+    assert blocked == ["Blocked a-b", "Blocked c"]
+    assert reach.startswith("No node is running")
+    assert copies.endswith("`dpip rules who-has PACKAGE`.")
+    assert "warning: this node has never seen a-b, c; are they misspelt?\n" in done.stderr
+    assert dpip("block", "--undo", "c", "C", *home).stdout.count("Unblocked") == 1
+    assert len(json.loads(dpip("rules", "--log", "--json", *home).stdout)) == 3

@@ -77,3 +77,13 @@ def test_the_files_of_a_killed_deletion_are_moved_later(tmp_path: Path) -> None:
         store = open_uploads(home)
         store.release_deleted(databases.state)
     assert (list(store), [file.sha256 for file in store.cache]) == ([], [build.sha256])
+
+
+def test_gc_frees_the_files_of_a_killed_deletion(tmp_path: Path) -> None:
+    *old, kept = add(home := tmp_path / "home", "nightly", 3)
+    with Databases(home) as databases, pytest.MonkeyPatch.context() as patch:
+        patch.setattr(UploadStore, "release", raising(SystemExit(9)))
+        with pytest.raises(SystemExit):
+            changes.delete_uploads(databases, [build.filename for build in old], "me")
+    assert dpip("store", "gc", "--cache", "--grace", "0", "--home", str(home)).returncode == 0
+    assert [file.sha256 for file in open_uploads(home).with_cache()] == [kept.sha256]

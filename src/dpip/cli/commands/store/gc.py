@@ -26,6 +26,7 @@ from dpip.store.archives.content_store import (
     Limit,
     hot_size_of,
     left_for_archives,
+    open_local_uploads,
     opened,
     splits_cold_archives,
 )
@@ -115,6 +116,10 @@ def _collect(config: settings.Settings, args: argparse.Namespace) -> _Result:
         opened(config.home) as archives,
     ):
         size_limit = _size_limit(config)
+        # Finish a deletion that was killed. With a bucket, which may be down, the node does that.
+        if not args.dry_run and not config.archive_url:
+            with contextlib.suppress(DiskFull):
+                open_local_uploads(databases.home).release_deleted(databases.state)
         before = disk.store_size(archives)
         kept, cleared = _trim_install_cache(config, args, size_limit, before)
         unpinned, too_recent = _remove_unpinned(databases, archives, args, progress)

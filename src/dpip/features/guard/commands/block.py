@@ -73,7 +73,8 @@ def run(args: argparse.Namespace) -> int:
     loaded = settings.load()
     home = loaded.home
     action: Action = args.rule_action
-    rule_entries = [_rule_entry(action, text, args) for text in args.subjects]
+    typed = (_rule_entry(action, text, args) for text in args.subjects)
+    rule_entries = list({entry.subject.key: entry for entry in typed}.values())
     subjects = [entry.subject for entry in rule_entries]
     if action is Action.UNBLOCK:
         _check_blocked(subjects, home)
@@ -85,11 +86,22 @@ def run(args: argparse.Namespace) -> int:
         if action is Action.BLOCK:
             _warn_of_unknown(subjects, databases)
         remaining = {} if action is Action.BLOCK else _remaining_blocks(subjects, loaded, databases)
+    # What holds for all subjects is said once, because a list can have thousands.
+    notes = list(set(reach.values()))
+    is_common = len(notes) == 1 and len(reach) == len(subjects)
+    own_reach = {} if is_common else reach
     lines = [
         line
         for entry in rule_entries
-        for line in _lines(entry, reach.get(entry.subject), remaining.get(entry.subject))
+        for line in _lines(entry, own_reach.get(entry.subject), remaining.get(entry.subject))
     ]
+    if is_common:
+        lines += notes
+    if action is Action.BLOCK:
+        shown = shlex.quote(str(subjects[0])) if len(subjects) == 1 else "PACKAGE"
+        lines.append(
+            f"Installed copies are not removed. Find them with `dpip rules who-has {shown}`."
+        )
     if loaded.team:
         url = Invitation.parse(loaded.team).url
         note = f"This applies on this machine only. For the whole team, run it on {url}."
@@ -134,11 +146,6 @@ def _lines(entry: RuleEntry, reach: str | None, remaining: Notice | None) -> lis
     lines = [f"{action.capitalize()}ed {subject}" + (f" until {moment(until)}" if until else "")]
     if reach:
         lines.append(reach)
-    if action is Action.BLOCK:
-        shown = shlex.quote(str(subject))
-        lines.append(
-            f"Installed copies are not removed. Find them with `dpip rules who-has {shown}`."
-        )
     if remaining:
         # A block of the team comes before an exception, and outlasts the end of our own block.
         lines[0] = f"Saved, but this does not make {subject} available"
@@ -189,9 +196,10 @@ def _warn_of_unknown(subjects: Sequence[Subject], databases: Databases) -> None:
     routed: set[str] = set()
     with suppress(DpipError):
         routed = set(databases.routes().patterns())
-    for name in dict.fromkeys(each.name for each in subjects if each.name):
-        if name not in routed and not _is_known(name, databases):
-            sys.stderr.write(f"warning: this node has never seen {name}; is it misspelt?\n")
+    names = dict.fromkeys(each.name for each in subjects if each.name)
+    if unknown := [x for x in names if x not in routed and not _is_known(x, databases)]:
+        question = "is it misspelt?" if len(unknown) == 1 else "are they misspelt?"
+        sys.stderr.write(f"warning: this node has never seen {', '.join(unknown)}; {question}\n")
 
 
 def _is_known(name: str, databases: Databases) -> bool:

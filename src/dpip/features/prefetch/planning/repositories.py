@@ -128,8 +128,8 @@ class GitDependencies:
         request, waiting = selection.request, list(dict.fromkeys(selection.repositories))
         plan, urls, added = Plan(), dict[str, str](), []
         sources, withheld = list(request.sources), set[str]()
-        for count, wanted in enumerate(waiting):  # grows meanwhile
-            if count == MAX_REQUIRED:
+        for wanted in waiting:  # grows meanwhile
+            if len(waiting) > MAX_REQUIRED:
                 plan += _TOO_MANY
                 break
             followed = self._follow(wanted)
