@@ -227,11 +227,13 @@ class BadDays(RuleBasedStateMachine):
         promises = copy.deepcopy(self.server.promises)
         with self._uploading_meanwhile(uploads_at):
             done = self.server.attempt("node", "backup", str(target))
+        is_written = f"Wrote {target}" in done.stdout
+        assert bool(done.returncode) == (bool(promises.destroyed) or not is_written), done.stderr
         if earlier and promises.destroyed:
-            assert done.returncode, "a backup that lacks an upload has replaced an earlier one"
+            assert not is_written, "a backup that lacks an upload has replaced an earlier one"
         elif not (earlier and self.is_nightly_ahead):
-            assert not done.returncode, f"a backup has failed without a loss: {done.stderr}"
-        if done.returncode:
+            assert is_written, f"a backup has failed without a loss: {done.stderr}"
+        if not is_written:
             assert target.read_bytes() == earlier
             return
         assert all(name in done.stderr for name in promises.destroyed), "a backup hides a loss"
