@@ -93,7 +93,7 @@ def test_a_large_store_survives_a_start_without_the_earlier_options(
 
         async def run_round(limit: int) -> dict[str, int]:
             limits.append(limit)
-            return {"size": size * GB, "protected": 0}
+            return {"size": size * GB, "protected": 0, "removed": 0}
 
         monkeypatch.setattr(maintenance, "_round", run_round)
         asyncio.run(maintenance.run_if_due())
@@ -179,7 +179,7 @@ def test_a_node_that_is_never_quiet_keeps_its_limit_or_says_why_not(
 
     async def run_round(limit: int) -> dict[str, int]:
         rounds.append(limit)
-        return {"size": totals["archive_bytes"], "protected": 3 * GB}
+        return {"size": totals["archive_bytes"], "protected": 3 * GB, "removed": 0}
 
     monkeypatch.setattr(maintenance, "_round", run_round)
     for count in (1, 2, 3):
@@ -200,7 +200,7 @@ def test_a_round_follows_a_download_that_leaves_the_totals_as_they_were(
 
     async def run_round(limit: int) -> dict[str, int]:
         rounds.append(limit)
-        return {"size": 1, "protected": 0}
+        return {"size": 1, "protected": 0, "removed": 0}
 
     with Databases(tmp_path) as databases:
         catalog = databases.catalog

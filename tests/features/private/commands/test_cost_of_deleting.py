@@ -84,6 +84,6 @@ def test_gc_frees_the_files_of_a_killed_deletion(tmp_path: Path) -> None:
     with Databases(home) as databases, pytest.MonkeyPatch.context() as patch:
         patch.setattr(UploadStore, "release", raising(SystemExit(9)))
         with pytest.raises(SystemExit):
-            changes.delete_uploads(databases, [build.filename for build in old], "me")
+            changes.delete_files(databases, [build.filename for build in old], "me")
     assert dpip("store", "gc", "--cache", "--grace", "0", "--home", str(home)).returncode == 0
     assert [file.sha256 for file in open_uploads(home).with_cache()] == [kept.sha256]
