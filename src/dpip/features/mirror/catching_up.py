@@ -12,6 +12,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
+from dpip.base.units import short_list
 from dpip.features.published import kubo
 from dpip.features.published.newer_index import NewerIndex
 from dpip.features.published.own_index import mirror_key
@@ -23,14 +24,10 @@ from dpip.features.published.own_names import (
 )
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
-
     from dpip.features.mirror.rules.scope import MirrorScope
     from dpip.ipfs import CID
     from dpip.settings import Settings
     from dpip.simple.model import Project
-
-NAMED_FILES = 10
 
 
 class CatchingUp:
@@ -74,14 +71,14 @@ class CatchingUp:
             return
         if withdrawn := self._newer.withdrawn(root):
             raise IndexBehind(
-                f"nothing is published: the newer index has left out {_listed(withdrawn)},"
+                f"nothing is published: the newer index has left out {short_list(withdrawn)},"
                 " perhaps because of a block",
                 hint=f"repeat that with `dpip block`, or in mirror.toml, and sync again; {force}",
             )
         if lost := [name for page in self.added for name in _excluded(scope, page)]:
             raise IndexBehind(
-                f"nothing is published: the newer index has {_listed(lost)}, which the rules of"
-                " this mirror exclude",
+                f"nothing is published: the newer index has {short_list(lost)}, which the rules"
+                " of this mirror exclude",
                 hint=f"repeat your changes of mirror.toml, and sync again; {force}",
             )
 
@@ -93,8 +90,3 @@ def _excluded(scope: MirrorScope, page: Project) -> list[str]:
     if scope.excludes(page.name):
         return [file.filename for file in page.files]
     return list(replace(scope.config.filters, latest=None).excludes(page))
-
-
-def _listed(filenames: Sequence[str]) -> str:
-    more = len(filenames) - NAMED_FILES
-    return ", ".join(filenames[:NAMED_FILES]) + (f" and {more:,} more" if more > 0 else "")
