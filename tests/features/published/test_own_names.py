@@ -154,6 +154,28 @@ def test_a_restored_mirror_does_not_publish_what_was_blocked_since(
     assert blocked not in versions(kubo, head)
 
 
+def test_only_force_publishes_a_withdrawn_file_that_a_client_has_fetched(
+    upstream: FixtureIndex, home: Path, kubo: scratch.Kubo, tmp_path: Path
+) -> None:
+    first = sync(home)["published"]["root"]
+    run(home, "node", "backup", str(backup := tmp_path / "backup.tar"))
+    release_now(upstream, "2.0")
+    sync(home)
+    run(home, "block", "demo==2.0", "--why", "malware")
+    assert sync(home)["published"]["root"] == first
+    restore(home, backup)
+    withdrawn = wheel("demo", "2.0")
+    with node(home, DPIP_PAGE_MAX_AGE="0") as restored:
+        restored.ask("/simple/demo/")
+        get(f"{restored.url}/files/{withdrawn.sha256}/{withdrawn.filename}")
+        run(home, "block", "wick", "--why", "malware")
+        restored.run_tasks("blocks in a mirror's index")
+        run(home, "index", "publish", "--key", "team", code=1)
+        assert ask(home, "index", "list")[0]["root"] == first
+        run(home, "index", "publish", "--key", "team", "--force")
+    assert "2.0" in versions(kubo, ask(home, "index", "list")[0])
+
+
 def test_a_restored_mirror_does_not_drop_a_project_that_was_added_since(
     upstream: FixtureIndex, home: Path, kubo: scratch.Kubo, tmp_path: Path
 ) -> None:

@@ -19,8 +19,8 @@ from dpip.features.published.own_index import mirror_key
 from dpip.features.published.own_names import (
     IndexBehind,
     describe_behind,
-    later_record,
-    newer_record,
+    record_after_head,
+    record_of_newer_index,
 )
 
 if TYPE_CHECKING:
@@ -48,7 +48,7 @@ class CatchingUp:
     def _compare(self, settings: Settings, name: str) -> None:
         kubo.fetch_own_records(settings, name)
         # Even one with the same root: a release may have come, and have been blocked.
-        if record := later_record(settings, name):
+        if record := record_after_head(settings, name):
             newer, self.is_behind = NewerIndex(settings, name, record), True
             try:
                 self.added, self._newer = newer.added(), newer
@@ -61,7 +61,7 @@ class CatchingUp:
         has_all = is_up_to_date and (self._newer is not None or not self._settings.kubo)
         force = f"to publish it as it is, run `dpip index publish --key {key} --force`"
         name = mirror_key(self._settings, key).name.encode("k")
-        if not has_all and newer_record(self._settings, name):
+        if not has_all and record_of_newer_index(self._settings, name):
             why = self._why_not_compared if is_up_to_date else "the sync is incomplete"
             raise IndexBehind(
                 f"nothing is published: {describe_behind(name)}, and {why}",
@@ -69,12 +69,8 @@ class CatchingUp:
             )
         if self._newer is None:
             return
-        if withdrawn := self._newer.withdrawn(root):
-            raise IndexBehind(
-                f"nothing is published: the newer index has left out {short_list(withdrawn)},"
-                " perhaps because of a block",
-                hint=f"repeat that with `dpip block`, or in mirror.toml, and sync again; {force}",
-            )
+        repeat = "repeat that with `dpip block`, or in mirror.toml, and sync again"
+        self._newer.refuse_withdrawn(root, f"{repeat}; {force}")
         if lost := [name for page in self.added for name in _excluded(scope, page)]:
             raise IndexBehind(
                 f"nothing is published: the newer index has {short_list(lost)}, which the rules"

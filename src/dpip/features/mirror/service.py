@@ -38,7 +38,7 @@ class MirrorService(Service):
 
     def _publish(self) -> None:
         settings = self._core.settings
-        # The status says so if it is behind.
+        # If it is behind, the next sync says why, or publishes.
         with contextlib.suppress(mirror.NoMirror, IndexBehind):
             if not self._core.stored.home.published_names():
                 return

@@ -10,7 +10,9 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from dpip.base.times import parse_time
+from dpip.base.units import short_list
 from dpip.features.published.following import reading
+from dpip.features.published.own_names import IndexBehind
 from dpip.features.published.project_page import read_page
 from dpip.features.published.publish import stored_head
 from dpip.features.published.tree import CONFIDENTIAL, PAGE
@@ -40,7 +42,16 @@ class NewerIndex:
         with ipfs_errors(), reading.opened(self._settings, self._record.value) as store:
             return list(_only_in(store, unixfs.split(self._record.value)[0], self._own_root))
 
-    def withdrawn(self, root: CID) -> list[str]:
+    def refuse_withdrawn(self, root: CID, hint: str) -> None:
+        """Raise IndexBehind if publishing `root` would bring back a file that it has left out."""
+        if withdrawn := self._withdrawn(root):
+            raise IndexBehind(
+                f"nothing is published: the newer index has left out {short_list(withdrawn)},"
+                " perhaps because of a block",
+                hint=hint,
+            )
+
+    def _withdrawn(self, root: CID) -> list[str]:
         """Return the files below `root` that it has left out, although they were there before it.
 
         Those are the files of the home's own version, and those that were released between the two.

@@ -31,10 +31,11 @@ from dpip.cache.exits import Recipient, Restriction, refusal
 from dpip.features.published import ipfs_content, kubo
 from dpip.features.published.exits import SHARE_HINT, HomeExits, NotPublic, publication_restrictions
 from dpip.features.published.indexes import UNFINISHED
+from dpip.features.published.newer_index import NewerIndex
 from dpip.features.published.own_names import (
     IndexBehind,
-    later_record,
-    newer_record,
+    record_after_head,
+    record_of_newer_index,
     refuse_if_behind,
 )
 from dpip.features.published.publish import Publisher, project_change, stored_cursor
@@ -113,11 +114,14 @@ def publish(
 
     def check(root: CID) -> None:
         # At the last moment: a peer may bring that record while the projects are written.
-        later = later_record(settings, name)
+        later = record_after_head(settings, name)
         if force or later is None or later.value == f"/ipfs/{root}":
             return
         if check_takeover is None:
             refuse_if_behind(settings, name)
+            # It has the home's own root, but a release may have come, and have been blocked.
+            hint = "repeat that with `dpip block`, or publish with --force"
+            NewerIndex(settings, name, later).refuse_withdrawn(root, hint)
         else:
             check_takeover(root)
 
@@ -144,7 +148,7 @@ def publish(
             if for_strangers:
                 _require_listed(publisher, exits)
 
-        keeps_head = only_changed and newer_record(settings, name) is None
+        keeps_head = only_changed and record_of_newer_index(settings, name) is None
         head = publisher.publish(changes(), now, above=known, only_changed=keeps_head, check=check)
         # Neither the new root nor the old one may be without this pin while a record names it.
         if is_unlisted := publisher.unlisted_project() is not None:
@@ -328,4 +332,4 @@ def head_status(settings: Settings, key_name: str) -> dict[str, Any] | None:
     # The sequence is the time of the publication.
     age = max(0, time.time_ns() // 10**6 - head.sequence) // 1000
     status = {"name": name.encode("k"), "root": head.value, "sequence": head.sequence, "age": age}
-    return status | {"behind": newer_record(settings, name.encode("k")) is not None}
+    return status | {"behind": record_of_newer_index(settings, name.encode("k")) is not None}

@@ -34,7 +34,7 @@ class IndexBehind(DpipError):
     )
 
 
-def later_record(settings: Settings, name: str) -> ipns.Record | None:
+def record_after_head(settings: Settings, name: str) -> ipns.Record | None:
     """Return the record of an own name if it was published after the home's head, with any root."""
     with contextlib.suppress(NotFound):
         record = records(settings).get(parse_name(name))
@@ -43,9 +43,9 @@ def later_record(settings: Settings, name: str) -> ipns.Record | None:
     return None
 
 
-def newer_record(settings: Settings, name: str) -> ipns.Record | None:
+def record_of_newer_index(settings: Settings, name: str) -> ipns.Record | None:
     """Return the record of one of the home's own names, if the home is behind it."""
-    if (record := later_record(settings, name)) is None:
+    if (record := record_after_head(settings, name)) is None:
         return None
     root, _ = stored_head(Home(settings.home).published_index(name))
     return None if record.value == f"/ipfs/{root}" else record
@@ -53,13 +53,17 @@ def newer_record(settings: Settings, name: str) -> ipns.Record | None:
 
 def refuse_if_behind(settings: Settings, name: str) -> None:
     """Raise IndexBehind if the home is behind one of its names."""
-    if newer_record(settings, name):
+    if record_of_newer_index(settings, name):
         raise IndexBehind(f"nothing is published: {describe_behind(name)}")
 
 
 def names_behind(settings: Settings) -> list[str]:
     """Return the names of the published indexes of which somebody else has a newer version."""
-    return [name for name in Home(settings.home).published_names() if newer_record(settings, name)]
+    return [
+        name
+        for name in Home(settings.home).published_names()
+        if record_of_newer_index(settings, name)
+    ]
 
 
 def describe_behind(name: str) -> str:

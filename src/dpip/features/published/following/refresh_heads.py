@@ -27,7 +27,7 @@ from dpip.features.published.following.merged import SavedListings
 from dpip.features.published.following.subscribed import RATE_LIMIT_HINT, NoHead
 from dpip.features.published.indexes import LINK, Subscription
 from dpip.features.published.ipfs_content import records
-from dpip.features.published.own_names import newer_record
+from dpip.features.published.own_names import record_of_newer_index
 from dpip.features.published.remotes import open_remotes, rate_limits_of_command
 from dpip.home import Home, disk_errors, prepare
 from dpip.ipfs import CID, ipns
@@ -237,7 +237,7 @@ def _row(settings: Settings, kind: str, index: Subscription) -> dict[str, Any]:
         "root": index.path(settings.home),
         "sequence": head and head.sequence,
         "expires": head and ipns.format_time(head.expires),
-        "behind": kind == "published" and newer_record(settings, index.name) is not None,
+        "behind": kind == "published" and record_of_newer_index(settings, index.name) is not None,
         "expired": head is not None and head.expires <= time.time_ns(),
     }
 
