@@ -31,9 +31,10 @@ def code_state() -> str:
 def code_digest() -> str:
     """Return a digest of the content of the source files."""
     digest = sha256()
-    # An editor may leave a link to nowhere.
-    for path in filter(os.path.isfile, (path for root in _roots() for path in _sources(root))):
-        digest.update(Path(path).read_bytes())
+    for path in (path for root in _roots() for path in _sources(root)):
+        # An editor may leave a link to nowhere.
+        with contextlib.suppress(OSError), open(path, "rb", 0) as file:  # noqa: PTH123 - faster
+            digest.update(file.read())
     return digest.hexdigest()
 
 

@@ -9,7 +9,7 @@ from tests.lib.nodes import node
 
 from dpip import settings
 from dpip.client.node import queries
-from dpip.features.mirror import mirror
+from dpip.features.mirror import syncing
 from dpip.features.mirror.dependency_closure import find_closure
 from dpip.features.mirror.sync.queue import Coverage
 from dpip.features.mirror.sync.sync import SyncLimits, SyncRound
@@ -28,4 +28,4 @@ def sync(home: Path, index: FixtureIndex) -> tuple[SyncRound, Coverage]:
 def sync_in_running_node(home: Path, index: FixtureIndex) -> tuple[SyncRound, Coverage]:
     config = settings.load({"home": str(home), "index_url": index.url})
     limits = SyncLimits(max_wait=0.0)
-    return mirror.sync(config, queries.admin(home), limits=limits, progress=lambda _: None)
+    return syncing.sync(config, queries.admin(home), limits=limits, progress=lambda _: None)

@@ -22,7 +22,7 @@ from tests.simple.asking import monitored, request_for
 from dpip.__main__ import main
 from dpip.base.errors import DpipError
 from dpip.client.node import queries
-from dpip.features.mirror import mirror
+from dpip.features.mirror import syncing
 from dpip.features.mirror.answers import SYNC
 from dpip.features.mirror.sync.sync import SyncLimits
 from dpip.ipc.admin import AdminStream
@@ -102,7 +102,7 @@ def test_the_next_sync_finishes_one_whose_node_is_killed(home: Path, index: Fixt
     index.switches.status = 503
     with node_process(home) as running:
         settings = Settings(home=home, index_url=index.url, timeouts=patient())
-        done, _ = mirror.sync(
+        done, _ = syncing.sync(
             settings, queries.admin(home), limits=SyncLimits(), progress=lambda _: running.kill()
         )
     assert done.problems == ["the node stopped during the sync; the next sync continues it"]

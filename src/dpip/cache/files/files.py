@@ -237,7 +237,7 @@ class Files:
         """Return a file, downloading it if necessary; concurrent requests share one download."""
         if self._downloader.is_about_to_store(key):
             # It may have come from another URL, whose download this request would not join.
-            await self.store_now()
+            await self.wait_for_storing()
         if (whole := self.whole(key, filename)) is not None:
             if whole.archive.path is not None:
                 return whole
@@ -258,7 +258,7 @@ class Files:
             download = self._fetch(record)
             if self._downloader.is_about_to_store(key):
                 # Only since the check above. This client may go on to look for it in the store.
-                await self.store_now()
+                await self.wait_for_storing()
             stored = await download.wait_started()
         except (DiskFull, HomeNotWritable) as error:
             # Files from peers pass through the disk, and an offline node must not ask upstream.
@@ -270,7 +270,7 @@ class Files:
         # It has arrived within the first moment, as most small files do, and is verified.
         return self._edition(key, stored)
 
-    async def store_now(self) -> None:
+    async def wait_for_storing(self) -> None:
         """Store the files that the tools of commands have got, and wait a while for that."""
         await self._downloader.store_within(self._downloader.timeouts.storing)
 

@@ -344,6 +344,7 @@ class _Job:
             fetcher.download_locked(request, preparation.is_prepared)
             choices = self._choose(fetcher, request)
             new = self._fetch_new(choices, fetcher, preparation)
+            fetcher.close_cache()
             trees = preparation.finish(new, self._spellings)
         for choice in choices:
             name = choice.metadata.name

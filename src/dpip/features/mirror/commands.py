@@ -35,7 +35,7 @@ from dpip.client.node.own_urls import own_urls
 from dpip.client.node.servers import note_only_here, warn_that_members_ignore_mirror_rules
 from dpip.client.settings_file import change
 from dpip.client.setup.record import SetupRecord
-from dpip.features.mirror import input_copies, mirror
+from dpip.features.mirror import input_copies, mirror, syncing
 from dpip.features.mirror.required import indexes_in_settings, read_inputs
 from dpip.features.mirror.rules.config import requirements_files
 from dpip.features.mirror.sync import queue
@@ -262,7 +262,7 @@ def _sync(config: Settings, args: argparse.Namespace) -> int:
     limits = SyncLimits(workers=max(1, args.workers), recheck=args.recheck)
     mirror.read(config.home)
     warn_that_members_ignore_mirror_rules(config.home)  # The rules may have been written by hand.
-    with mirror.sync_lock(config.home), _index_for_node(args.index_url):
+    with syncing.sync_lock(config.home), _index_for_node(args.index_url):
         if args.follow is None:
             return _one_round(config, limits, args)
         while True:
@@ -300,7 +300,7 @@ def _one_round(config: Settings, limits: SyncLimits, args: argparse.Namespace) -
         progress.show(state.planned, state.done)
 
     with node_for_sync(config) as node, progress:
-        done, covered = mirror.sync(config, node, limits=limits, progress=show)
+        done, covered = syncing.sync(config, node, limits=limits, progress=show)
     for problem in done.problems:
         sys.stderr.write(f"warning: {problem}\n")
     configured = mirror.read(config.home)

@@ -42,7 +42,7 @@ class CommandStart:
         """Return what the proxy of a command with some extra indexes needs to know beforehand."""
         await self.pages.writes.finish_all()
         # As in `dpip run -- sh -c 'uv sync && dpip prefetch'`, whose outer command has not ended.
-        await self.files.store_now()
+        await self.files.wait_for_storing()
         # With older credentials than the tool's, the node would not take its pages for upstream's.
         await self.index.upstream.read_credentials_again()
         hosts = await self.defaults.describe(self.pages.upstream)

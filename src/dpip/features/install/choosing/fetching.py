@@ -249,6 +249,10 @@ class PipFetcher:
         """Stop all requests."""
         self._resolver.close()
 
+    def close_cache(self) -> None:
+        """Close the cache ahead of `close`: that waits for the disk, so other work can go on."""
+        self._resolver.cache.close()
+
     def choose(self, request: PipRequest, build: Build) -> list[PipChoice]:
         """Return the release and file that pip would choose for each project.
 
