@@ -8,12 +8,14 @@ import shutil
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
+from functools import partial
 from typing import Any
 from unittest.mock import patch
 from urllib.parse import urlsplit
 
 import pytest
 from tests.lib.nodes import AnyNode
+from tests.lib.stand_ins import recorded_calls, returning
 from tests.lib.uploading import upload
 from tests.lib.waiting import until
 from tests.lib.wheels import wheel
@@ -22,6 +24,8 @@ from tests.servers.teams import ACME, ALONE, BAD_LAMP, LAMP, PostgresTeam, downl
 from dpip.features.guard.feeds.advisories import copy_of
 from dpip.features.private.packages import PrivatePackages
 from dpip.features.team.stored_rules import RulesOutdated, Teams
+from dpip.store.archives.team_bucket import TeamBucket
+from dpip.store.archives.uploads import UploadStore
 from dpip.store.bucket import connect
 from dpip.store.feed_times import last_fetch
 from dpip.store.state.state import State
@@ -114,6 +118,20 @@ def test_any_server_frees_the_space_of_a_deleted_upload(team: PostgresTeam) -> N
     team.publish(team.start("one"))
     team.run("laptop", "private", "delete", ACME.filename)
     assert connect(team.archive_url).list(f"uploads/{ACME.sha256}").collect() == []
+
+
+def test_a_new_server_frees_the_space_of_a_killed_deletion(team: PostgresTeam) -> None:
+    team.publish(receiver := team.start("one"))
+    receiver.stop()
+    with patch.object(UploadStore, "release", returning(None)):
+        team.run("laptop", "private", "delete", ACME.filename)
+    objects = partial(connect(team.archive_url).list, f"uploads/{ACME.sha256}")
+    assert objects().collect()
+    server = team.start("two")
+    with recorded_calls(TeamBucket, "hashes") as listings:
+        for _ in range(2):
+            server.run_tasks("check of the home")
+    assert (objects().collect(), len(listings)) == ([], 1)
 
 
 def test_an_upload_survives_the_deletion_of_the_same_bytes_elsewhere(team: PostgresTeam) -> None:

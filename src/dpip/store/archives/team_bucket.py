@@ -85,6 +85,13 @@ class TeamBucket(BucketArchives):
             self._add_entry(sha256, entry)
         return True
 
+    def hashes(self) -> Iterator[str]:
+        """Yield the SHA-256 of each file in the bucket, whether or not `find` knows it."""
+        with self._errors(may_be_missing=False):
+            for objects in self._bucket.list(chunk_size=1000):
+                paths = (each["path"].partition("/") for each in objects)
+                yield from (sha256 for sha256, _, name in paths if name == "archive")
+
     def _head(self, sha256: str) -> ObjectMeta | None:
         """Return the size and the ETag of an archive; None if the bucket lacks it."""
         try:
@@ -188,6 +195,8 @@ class TeamUploadStore(UploadStore):
         self._bucket = bucket
         self.pinned = pinned
         self._looked_up: set[str] = set()
+        self._deletions = 0
+        """How many uploads were deleted when the bucket was last searched for their files."""
 
     def with_cache(self) -> ArchiveStore:
         """Return the one store in which other code finds cached files, pinned ones and uploads."""
@@ -207,6 +216,19 @@ class TeamUploadStore(UploadStore):
             self._bucket.look_up(upload.sha256, upload.filename)
         self._looked_up.add(upload.sha256)
         return self.find(upload.sha256, upload.filename)
+
+    def release_deleted(self, state: State) -> None:
+        """Also release the files that this server has never seen: those that have may be gone."""
+        [(deletions,)] = state.read("SELECT count(*) FROM uploads WHERE deleted")
+        if deletions != self._deletions:
+            # One listing, because a new server would ask for each upload that was ever deleted.
+            with suppress(RemoteStoreError):
+                for sha256 in self._bucket.hashes():
+                    query = "SELECT filename FROM uploads WHERE sha256=? AND deleted LIMIT 1"
+                    for (filename,) in state.read(query, sha256):
+                        self._bucket.look_up(sha256, filename)
+                self._deletions = deletions
+        super().release_deleted(state)
 
     @contextmanager
     def adding(self, state: State, files: Sequence[NewFile]) -> Iterator[None]:
