@@ -44,3 +44,17 @@ def recorded_calls(owner: object, name: str) -> Iterator[list[tuple[Any, ...]]]:
     with pytest.MonkeyPatch.context() as monkeypatch:
         monkeypatch.setattr(owner, name, record)
         yield calls
+
+
+@contextlib.contextmanager
+def rows_read(owner: object, name: str) -> Iterator[list[object]]:
+    """Yield all rows that the calls of a function return, such as those of `State.read`."""
+    real, rows = getattr(owner, name), list[object]()
+
+    def read(*arguments: object) -> object:
+        rows.extend(result := real(*arguments))
+        return result
+
+    with pytest.MonkeyPatch.context() as monkeypatch:
+        monkeypatch.setattr(owner, name, read)
+        yield rows

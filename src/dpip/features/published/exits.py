@@ -23,7 +23,7 @@ from dpip.store.catalog.file_records import FOUND_ON_DISK, PUBLIC_URLS
 from dpip.store.team_config import with_team_settings
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
+    from collections.abc import Collection, Iterable, Iterator
 
     from dpip.base.pip.indexes import PublicIndex
     from dpip.features.guard.rules import Notice
@@ -62,18 +62,22 @@ class HomeExits:
         self._routes = databases.routes()
         self._guard = guard or guard_of(settings, databases)
         self.private = PrivateFiles.of(databases, archives)
+        self._blocked = BlockedContent(self._guard, archives, lambda _: False)
         self.sharing = UpstreamSharing(settings)
 
     @cached_property
     def blocked(self) -> BlockedContent:
         """The blocked files that the home has, and their CIDs."""
-        content = BlockedContent(self._guard, self._archives, lambda _: False)
-        content.find_hidden()
-        return content
+        self._blocked.find_hidden()
+        return self._blocked
+
+    @cached_property
+    def _blocked_hashes(self) -> Collection[str]:
+        return self._blocked.find_hashes()
 
     def refusal(self, recipient: Recipient, sha256: str, project: str = "") -> Restriction | None:
         """Return why a recipient may not have a stored file, which `project` lists."""
-        return self._refusal(recipient, sha256, project, is_blocked=sha256 in self.blocked.hashes)
+        return self._refusal(recipient, sha256, project, is_blocked=sha256 in self._blocked_hashes)
 
     def refusal_of(self, recipient: Recipient, file: FileRecord) -> Restriction | None:
         """Return the same for a file of any index. A quarantine depends on which one that is."""
@@ -166,7 +170,7 @@ class HomeExits:
             and self.private.is_private(sha256)
         ]
         routes = sorted(self._routes.patterns().items())
-        return repr((routes, sorted(private), sorted(self.blocked.hashes), self._hosts.entries))
+        return repr((routes, sorted(private), sorted(self._blocked_hashes), self._hosts.entries))
 
 
 def guard_of(settings: Settings, databases: Databases) -> Guard:

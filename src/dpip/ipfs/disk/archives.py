@@ -34,6 +34,7 @@ from typing import TYPE_CHECKING, BinaryIO
 
 from dpip.archives.store import LocalArchives
 from dpip.base.packages.hashes import is_sha256
+from dpip.base.system.added_rows import added_rows
 from dpip.base.system.files import open_shared
 
 from ..budget import stopping_when
@@ -63,6 +64,7 @@ if TYPE_CHECKING:
 
     from dpip.archives.store import ArchiveStore, StoredArchive
     from dpip.archives.zips import Sliceable
+    from dpip.base.system.added_rows import AddedRows, Row
 
     from ..blockstore import Block, Blockstore
     from ..recipes.encoders import Search
@@ -167,6 +169,12 @@ class Archives:
         rows = self.store.index.read("SELECT cid FROM aliases WHERE archive = ?", archive.id)
         return [archive.root, *(CID(raw) for (raw,) in rows)]
 
+    def aliases_of(self, archives: Iterable[Archive]) -> list[tuple[int, CID]]:
+        """Return the aliases of many archives, each with the `id` of its archive."""
+        query = "SELECT archive, cid FROM aliases WHERE archive IN (SELECT value FROM json_each(?))"
+        rows = self.store.index.read(query, str([archive.id for archive in archives]))
+        return [(number, CID(raw)) for number, raw in rows]
+
     def standard_cid(self, archive: Archive) -> CID:
         """Return the CID under which an archive is published: the one that `ipfs add` gives it.
 
@@ -227,9 +235,13 @@ class Archives:
         return {archive.filename for archive in pinned if archive is not None}
 
     def newest(self) -> int:
-        """Return a number that increases with each added archive or alias."""
+        """Return a number that increases by one with each added archive, recipe or alias."""
         query = "SELECT total(seq) FROM sqlite_sequence WHERE name IN ('archives', 'aliases')"
         return int(self.store.index.read_one(query)[0])
+
+    def added_after(self, last: Row | None) -> AddedRows:
+        """Return the number, SHA-256 and file name of each newer archive; see `added_rows`."""
+        return added_rows(self.store.index.read, "archives", "lower(hex(sha256)), filename", last)
 
     def count(self) -> int:
         """Return the number of archives."""

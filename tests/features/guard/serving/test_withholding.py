@@ -16,13 +16,23 @@ from tests.features.guard.records import record
 from tests.ipfs.conformance.archive_store import put
 from tests.ipfs.conformance.blockstore import fill
 from tests.ipfs.costly import repeated
-from tests.lib.stand_ins import async_returning, raising, recorded_calls
+from tests.lib.stand_ins import async_returning, raising, recorded_calls, rows_read
+from tests.lib.waiting import until
 from tests.lib.wheels import noise, wheel
 from tests.node.access.asking import request
 from tests.node.built import built_node
 
+from dpip.base.errors import DiskFull, DpipError
+from dpip.base.system.read_pool import ReadPool
 from dpip.features.guard.policy.policy import Guard
-from dpip.features.guard.rules import DAY, Action, ContentBlocked, PackageBlocked
+from dpip.features.guard.rules import (
+    DAY,
+    Action,
+    ContentBlocked,
+    PackageBlocked,
+    RuleEntry,
+    Subject,
+)
 from dpip.features.guard.serving.files import GuardedFiles
 from dpip.features.guard.serving.gateway import BlockedContent, GuardedBlockstore
 from dpip.features.guard.serving.pages import WithheldFiles
@@ -30,13 +40,17 @@ from dpip.features.guard.serving.release_rules import GuardRules
 from dpip.ipfs.cid import CID, DAG_CBOR, RAW
 from dpip.ipfs.disk import ArchiveBlockstore
 from dpip.ipfs.disk.archives import Archive, Archives
+from dpip.ipfs.disk.layouts import standard_layout
 from dpip.ipfs.errors import NotFound
 from dpip.ipfs.unixfs import children
 from dpip.ipfs.unixfs.importer import file_of
+from dpip.ipfs.unixfs.traverse import walk
 from dpip.node.interfaces.rules import ReleaseRules
 from dpip.simple.page import Page, PageRequest
+from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE
 from dpip.simple.server.file_responses import RequestedFile
 from dpip.store.archives.content_store import opened
+from dpip.store.catalog import page_rows
 from dpip.store.catalog.catalog import Catalog
 from dpip.store.catalog.digest_paths import DIGEST_KEY
 from dpip.store.catalog.file_records import PUBLIC_URLS, to_records
@@ -123,7 +137,7 @@ def test_the_gateway_withholds_a_blocked_file_by_each_of_its_addresses(
         archives.store, [OLD.content, b"root", b"profile", b"recipe", YOUNG.content]
     )
     archive = Archive(1, OLD.sha256, OLD.filename, 1, root, profile, recipe, used=0)
-    monkeypatch.setattr(archives, "find", {OLD.sha256: archive}.get)
+    monkeypatch.setattr(archives, "find_all", lambda hashes: [archive] * (OLD.sha256 in hashes))
     blocked = BlockedContent(guarded.guard, archives, lambda _: False)
     blocks, gateway = GuardedBlockstore(archives.store, blocked), blocked.wrap(SERVE)
 
@@ -259,18 +273,16 @@ def test_blocks_of_projects_that_were_never_seen_cost_the_gateway_no_query(
         guarded.put_page(OLD, wheel("lamp", f"2.{unseen}"))
         blocked = BlockedContent(guarded.guard, archives, lambda _: False)
         with recorded_calls(Catalog, "files_of_all_indexes") as lookups:
-            blocked.find_hidden()
-        assert set(blocked.hashes) == {OLD.sha256}
+            assert set(blocked.find_hashes()) == {OLD.sha256}
         counts.append(len(lookups))
     assert counts == [1, 1]
 
 
 def blocked_hashes(home: GuardedHome, archives: Archives) -> set[str]:
     """Return what a new command finds, once its results are stored."""
-    blocked = BlockedContent(home.guard, archives, lambda _: False)
-    blocked.find_hidden()
+    hashes = BlockedContent(home.guard, archives, lambda _: False).find_hashes()
     home.catalog.write(lambda _: None).result()
-    return set(blocked.hashes)
+    return set(hashes)
 
 
 @pytest.mark.parametrize("blocks", [2, 8])
@@ -311,21 +323,31 @@ def test_a_node_judges_a_blocked_hash_once(
     guarded.policy.add(entry(OLD.sha256))
     with recorded_calls(Guard, "about_file") as judged:
         blocked.find_hidden()
-    assert (len(judged), len(blocked.hashes)) == (1, blocks + 1)
+    assert (len(judged), len(blocked.find_hashes())) == (1, blocks + 1)
 
 
 @pytest.mark.promise(name="blocks")
+@pytest.mark.parametrize("in_node", [False, True])
 @pytest.mark.parametrize(
-    "change", ["page", "extra index", "url", "unlisted", "rule", "malware", "quarantine"]
+    "change",
+    ["page", "unsaved", "extra index", "url", "unlisted", "rule", "malware", "quarantine"],
 )
 def test_a_kept_search_misses_no_later_change(
-    guarded: GuardedHome, archives: Archives, change: str
+    guarded: GuardedHome, archives: Archives, change: str, *, in_node: bool
 ) -> None:
     guarded.policy.add(entry("lamp<2"))
-    assert blocked_hashes(guarded, archives) == {OLD.sha256}
-    file = wheel("lamp", "1.5") if change in {"page", "extra index", "url", "unlisted"} else YOUNG
+    guarded.put_page(YOUNG, index=EXTRA)
+    of_node = BlockedContent(guarded.guard, archives, lambda _: False)
+    assert blocked_hashes(guarded, archives) == of_node.find_hashes() == {OLD.sha256}
+    file = YOUNG if change in {"rule", "malware", "quarantine"} else wheel("lamp", "1.5")
     if change == "page":
         guarded.put_page(OLD, file)
+    elif change == "unsaved":
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(page_rows, "write_page", raising(DiskFull("the disk is full")))
+            with pytest.raises(DpipError, match="disk is full"):
+                guarded.put_page(OLD, file)
+        until(lambda: guarded.catalog.is_unsaved("lamp"))
     elif change == "extra index":
         guarded.put_page(file, index=EXTRA)
     elif change == "url":
@@ -338,7 +360,86 @@ def test_a_kept_search_misses_no_later_change(
         guarded.join_team(malicious={"lamp": [record("MAL-1", "lamp", "2.0")]})
     else:
         guarded.quarantine(YOUNG, ended_at=2)
-    assert blocked_hashes(guarded, archives) == {OLD.sha256, file.sha256}
+    found = of_node.find_hashes() if in_node else blocked_hashes(guarded, archives)
+    assert found == {OLD.sha256, file.sha256}
+
+
+@pytest.mark.promise(name="blocks")
+def test_a_node_hides_each_form_that_a_blocked_archive_gets_later(
+    guarded: GuardedHome, archives: Archives
+) -> None:
+    bad = wheel("bad", "1.0", files={"bad/data": noise(2**20)})
+    guarded.put_page(bad)
+    guarded.policy.add(entry("bad"))
+    blocked = BlockedContent(guarded.guard, archives, lambda _: False)
+
+    def served(root: CID | None) -> list[CID]:
+        assert root is not None
+        blocked.find_hidden()
+        cids = (block.cid for block in walk(ArchiveBlockstore(archives), root))
+        return [cid for cid in cids if blocked.reason(cid) is None]
+
+    # The catalog has the root before the store has the nodes below it.
+    root = str(standard_layout(bad.content).cid)
+    guarded.catalog.put_archive(ArchiveRecord(bad.sha256, bad.filename, 1, root, "", 1)).result()
+    blocked.find_hidden()
+    archive = archives.add(put(archives.files, bad.content, bad.filename).sha256, split=False)
+    assert served(archive.root) == []
+    archives.add(put(archives.files, OLD.content, OLD.filename).sha256)
+    assert served(archives.split(archive).recipe) == []
+    assert served(alias := archives.member_cid(archive)) == []
+    guarded.policy.add(entry("bad", Action.UNBLOCK, at=2.0))
+    assert alias in served(alias)
+
+
+@pytest.mark.promise(name="blocks")
+def test_a_node_hides_malware_once_its_name_is_public_again(
+    guarded: GuardedHome, archives: Archives
+) -> None:
+    guarded.join_team(malicious={"lamp": [record("MAL-1", "lamp", "1.0")]})
+    blocked = BlockedContent(guarded.guard, archives, lambda _: False, guarded.routes)
+    for source in (PRIVATE, DEFAULT_SOURCE):
+        guarded.state.set_route("lamp", source)
+        blocked.find_hidden()
+        assert bool(blocked.reason(CID.of(OLD.content))) == (source == DEFAULT_SOURCE)
+
+
+@pytest.mark.promise(name="blocks")
+def test_a_pattern_covers_the_projects_after_the_first_list_of_pages(
+    guarded: GuardedHome, archives: Archives, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    page_names = guarded.catalog.page_names
+    monkeypatch.setattr(guarded.catalog, "page_names", lambda after="": page_names(after)[:1])
+    guarded.put_page(file := wheel("torchevil", "1.0"))
+    guarded.join_team(rule_entries=[RuleEntry(Action.BLOCK, Subject("torch*"), "denied", "", 1)])
+    assert blocked_hashes(guarded, archives) == {file.sha256}
+
+
+@pytest.mark.parametrize("change", ["download", "block"])
+def test_one_change_costs_a_node_the_same_with_more_blocks(
+    guarded: GuardedHome, archives: Archives, change: str
+) -> None:
+    blocked, counts = BlockedContent(guarded.guard, archives, lambda _: False), []
+
+    def store(name: str, version: str) -> None:
+        guarded.put_page(wheel(name, "1.0"), file := wheel(name, version))
+        archives.add(put(archives.files, file.content, file.filename).sha256)
+        guarded.note_download(file)
+
+    for name, more in (("one", 1), ("two", 5)):
+        for number in range(more):
+            store(f"{name}{number}", "0.9")
+            guarded.policy.add(entry(f"{name}{number}==0.9"))
+        store(name, "2.0")
+        blocked.find_hidden()
+        if change == "download":
+            store(f"{name}0", "2.0")
+        else:
+            guarded.policy.add(entry(f"{name}==2.0"))
+        with rows_read(ReadPool, "all") as rows:
+            blocked.find_hidden()
+        counts.append(len(rows))
+    assert counts[0] == counts[1]
 
 
 def test_a_blocked_name_on_an_extra_index_gives_way_to_a_later_page_of_upstream(

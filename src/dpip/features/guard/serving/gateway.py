@@ -7,21 +7,21 @@ A request for a CID names no package, so the CIDs of blocked archives are worked
 
 1. `_ArchiveFinder` lists the blocked archives that the node may have, also those below a pin.
    Only projects that have changed are searched again: see `suspects.py`.
-2. `_HiddenCids` has their roots and all chunks below these. It is made anew if that list changes.
-3. `BlockedContent` repeats both before a request, and `GuardedBlockstore` asks it for each CID.
+2. `_ArchiveRoots` looks up their roots. Only those that may have changed are looked up again.
+3. `_HiddenCids` has these roots and all chunks below them.
+4. `BlockedContent` repeats all this before a request, and `GuardedBlockstore` asks it for each CID.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-from fnmatch import fnmatchcase
+import json
 from typing import TYPE_CHECKING, NamedTuple
 
-from dpip.base.packages.hashes import is_sha256
 from dpip.features.guard.rules import ContentBlocked, NoticeKind
 from dpip.features.guard.serving.linked_files import LinkedFiles
-from dpip.features.guard.serving.suspects import Suspect, suspects_of
+from dpip.features.guard.serving.suspects import NamedProjects, Suspect, SuspectsByName
 from dpip.ipfs import CID, DAG_PB, RAW
 from dpip.ipfs.disk import PARTIAL, ArchiveBlockstore
 from dpip.ipfs.errors import InvalidBlock, InvalidCid, NotFound
@@ -29,60 +29,46 @@ from dpip.ipfs.unixfs import children, get
 from dpip.store.archives.pin_names import PUBLISHED
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Iterator, Mapping
+    from collections.abc import Callable, Collection, Iterable, Mapping, Set
 
     from starlette.requests import Request
     from starlette.responses import Response
 
     from dpip.base.handlers.responses import Handler
+    from dpip.base.system.added_rows import Row
     from dpip.features.guard.policy.policy import Guard
     from dpip.features.guard.rules import RuleEntry
     from dpip.features.guard.serving.linked_files import LinkedFile
     from dpip.ipfs import Blockstore
     from dpip.ipfs.disk import Archives
+    from dpip.store.catalog.catalog import Catalog
+
+_SHA256 = bytes.fromhex("1220")
+"""Prefix of a SHA-256 in a multihash: the code of the function, and the length."""
+_CIDS_IN_CATALOG = """
+SELECT sha256, cid FROM archives WHERE sha256 IN (SELECT value FROM json_each(?)) AND cid NOTNULL
+"""
 
 
-class _BlockedArchive(NamedTuple):
-    reason: str
-    """Empty if the file is private."""
-    roots: frozenset[CID]
+class _Blocked(NamedTuple):
+    """The blocked archives, by their SHA-256, or by their CID if that is unknown."""
 
-
-class _MalwareProjects:
-    """The projects that a malware feed lists, and of which the node may have a file.
-
-    A mirror has too many projects to look them all up each time. That is done only for new feeds,
-    and otherwise for the projects that have changed in the catalog.
-    """
-
-    def __init__(self, guard: Guard) -> None:
-        self._policy, self._catalog = guard.policy, guard.catalog
-        self._feeds_version: object = None
-        self._last_change = 0
-        self._names: set[str] = set()
-
-    def current(self) -> set[str]:
-        listed = self._policy.with_malware()
-        if self._feeds_version != self._policy.malware_version:
-            self._feeds_version, self._last_change = self._policy.malware_version, 0
-            # After the loss of a catalog, there are archives whose page has not come again.
-            self._names = self._catalog.with_downloads(listed)
-        while listed and (changes := self._catalog.changed_since(self._last_change, 5000)):
-            self._names |= listed.intersection(name for _, name in changes)
-            self._last_change, _ = changes[-1]
-        return self._names
+    reasons: dict[str, str]
+    linked: dict[str, set[CID]]
+    """The CIDs under which pinned directories have some of them."""
 
 
 class _ArchiveFinder:
     """Finds the blocked archives. Its methods block."""
 
-    def __init__(self, guard: Guard, archives: Archives, is_private: Callable[[str], bool]) -> None:
+    def __init__(self, guard: Guard, archives: Archives, routes: Callable[[], object]) -> None:
         self._guard = guard
         self._archives = archives
-        self._is_private = is_private
-        self._with_malware = _MalwareProjects(guard)
-        self._by_hash: dict[str, tuple[RuleEntry, Suspect]] = {}
-        """The blocks by hash at the last search, each with its result."""
+        self._routes = routes
+        self._by_name = SuspectsByName(guard, routes)
+        self._by_hash: Mapping[str, RuleEntry] = {}
+        self._hash_reasons: dict[str, str] = {}
+        """The results for the blocks in `_by_hash`."""
         self._searched: dict[CID, object] = {}
         """The state of the rules at the last search below each pinned root."""
         self._linked: set[LinkedFile] = set()
@@ -91,21 +77,23 @@ class _ArchiveFinder:
     def version(self) -> tuple[object, ...]:
         """Return a value that changes whenever the result of `blocked` may."""
         guard = self._guard
-        pins = self._pinned_roots()
-        return guard.policy.version, guard.catalog.last_change(), self._archives.newest(), pins
+        # A pin ends the refusal of a young deleted file, and changes no version.
+        rules = guard.policy.version, self._routes(), guard.young_deletions.withheld()
+        return *rules, guard.catalog.last_change(), self._archives.newest(), self._pinned_roots()
 
-    def blocked(self) -> dict[str, _BlockedArchive]:
-        """Return them by their SHA-256, or by their CID if that is unknown."""
-        suspects: dict[Suspect, list[CID]] = {each: [] for each in self._suspects()}
+    def blocked(self) -> _Blocked:
+        """Return the blocked archives that the node may have."""
+        self._by_name.update()
+        blocked = _Blocked(self._blocked_hashes() | self._by_name.certain, {})
+        young = (Suspect(*file) for file in self._guard.young_deletions.withheld())
+        for sha256, filename, _ in (*young, *self._by_name.uncertain):
+            if sha256 not in blocked.reasons and (reason := self.reason(sha256, filename)):
+                blocked.reasons[sha256] = reason
         for file in self._pinned_suspects():
-            suspect = Suspect(file.sha256 or str(file.cid), file.filename)
-            suspects.setdefault(suspect, []).append(file.cid)
-        blocked: dict[str, _BlockedArchive] = {}
-        for (key, filename, certain), linked in suspects.items():
-            if reason := certain or self.reason(key, filename):
-                known = blocked[key].roots if key in blocked else self._roots_of(key)
-                reason = "" if self._is_private(key) else reason
-                blocked[key] = _BlockedArchive(reason, frozenset((*known, *linked)))
+            key = file.sha256 or str(file.cid)
+            if reason := blocked.reasons.get(key) or self.reason(key, file.filename):
+                blocked.reasons[key] = reason
+                blocked.linked.setdefault(key, set()).add(file.cid)
         return blocked
 
     def reason(self, sha256: str, filename: str) -> str | None:
@@ -118,15 +106,7 @@ class _ArchiveFinder:
     def search_in(self, store: Blockstore) -> LinkedFiles:
         """Return the search for the files below a root that may be blocked."""
         policy = self._guard.policy
-        quarantined = (each.project for each in policy.quarantines.in_force)
-        projects = {*policy.by_name, *self._denied(), *policy.with_malware(), *quarantined}
-        return LinkedFiles(store, self._archives, projects, frozenset(policy.by_hash))
-
-    def _denied(self) -> list[str]:
-        """Return the stored projects that a block by a pattern covers."""
-        patterns = [entry.subject.name for entry in self._guard.policy.by_pattern]
-        pages = self._guard.catalog.page_names() if patterns else ()
-        return [name for name, *_ in pages if any(fnmatchcase(name, x) for x in patterns)]
+        return LinkedFiles(store, self._archives, NamedProjects(policy), frozenset(policy.by_hash))
 
     def _pinned_roots(self) -> dict[CID, object]:
         """Return the roots to search, each with a value that changes if its result may."""
@@ -147,60 +127,108 @@ class _ArchiveFinder:
         self._searched = roots
         return self._linked
 
-    def _suspects(self) -> Iterator[Suspect]:
-        policy = self._guard.policy
-        yield from self._hash_suspects()
-        yield from (Suspect(*file) for file in self._guard.young_deletions.withheld())
-        quarantined = (each.project for each in policy.quarantines.in_force)
-        names = {*policy.by_name, *self._denied(), *self._with_malware.current(), *quarantined}
-        yield from suspects_of(self._guard, names)
+    def _blocked_hashes(self) -> dict[str, str]:
+        """Return the reasons of the blocks by hash, which hold whatever the catalog says."""
+        by_hash, known = self._guard.policy.by_hash, self._hash_reasons
+        if by_hash is not self._by_hash:
+            same = {x: known[x] for x in known if by_hash.get(x) == self._by_hash[x]}
+            new = {
+                x: reason for x in by_hash.keys() - same.keys() if (reason := self.reason(x, ""))
+            }
+            self._by_hash, self._hash_reasons = by_hash, same | new
+        return self._hash_reasons
 
-    def _hash_suspects(self) -> list[Suspect]:
-        """Return the files that are blocked by hash, which holds whatever the catalog says."""
-        kept = {}
-        for sha256, entry in self._guard.policy.by_hash.items():
-            known = self._by_hash.get(sha256)
-            if known is None or known[0] != entry:
-                known = entry, Suspect(sha256, "", self.reason(sha256, ""))
-            kept[sha256] = known
-        self._by_hash = kept
-        return [suspect for _, suspect in kept.values()]
 
-    def _roots_of(self, sha256: str) -> tuple[CID, ...]:
-        if not is_sha256(sha256):
-            return ()
-        # A small file is a single raw block. This is its CID in hexadecimal (f): version 1 (01),
-        # raw (55), SHA-256 (12) of 32 bytes (20).
-        roots = [CID.parse(f"f01551220{sha256}")]
-        if archive := self._archives.find(sha256):
-            roots += filter(None, (*self._archives.cids(archive), archive.profile, archive.recipe))
-        elif (record := self._guard.catalog.archive(sha256)) and record.cid:
-            # Maintenance has not added it yet, but the node has computed its CID.
-            roots.append(CID.parse(record.cid))
-        return tuple(roots)
+class _ArchiveRoots:
+    """Looks up the roots of archives, and keeps those of the block store."""
+
+    def __init__(self, archives: Archives, catalog: Catalog) -> None:
+        self._archives, self._catalog = archives, catalog
+        self._stored: dict[str, Set[CID]] = {}
+        self._last_added: Row | None = None
+        self._newest = 0
+
+    def of(self, hashes: Set[str]) -> dict[str, Set[CID]]:
+        """Return the roots of those archives that have any. Blocks."""
+        newest, added = self._archives.newest(), self._archives.added_after(self._last_added)
+        # Any other change is a recipe or an alias, which an old archive may have got.
+        is_known = added.rows is not None and newest == self._newest + len(added.rows)
+        stored = self._stored.copy() if is_known else {}
+        for sha256 in (*(stored.keys() - hashes), *(row[1] for row in added.rows or ())):
+            stored.pop(sha256, None)
+        stored |= self._in_store(hashes - stored.keys())
+        self._stored, self._last_added, self._newest = stored, added.last, newest
+        # Maintenance has not added these yet, but the node has computed their CIDs.
+        rows = self._catalog.read(_CIDS_IN_CATALOG, json.dumps(list(hashes - stored.keys())))
+        return stored | {sha256: {CID.parse(cid)} for sha256, cid in rows}
+
+    def _in_store(self, hashes: Iterable[str]) -> dict[str, set[CID]]:
+        found = {archive.id: archive for archive in self._archives.find_all(hashes)}
+        roots = {x.sha256: {x.root, x.profile, x.recipe or x.root} for x in found.values()}
+        for number, alias in self._archives.aliases_of(found.values()):
+            roots[found[number].sha256].add(alias)
+        return roots
 
 
 class _HiddenCids:
-    """The CIDs of some blocked archives, by their multihash, each with the reason.
+    """The CIDs of some blocked archives, by their multihash, each with the key of its archive.
 
     A bad release shares most chunks with good ones. So a chunk is *released* once served content
     links to it, which is how clients reach the chunks of a good release. Roots never are, nor
     leaves that only blocked archives have: the nodes of a followed index can link to anything.
     """
 
-    def __init__(self, blocked: Mapping[str, _BlockedArchive], archives: Archives) -> None:
-        self.blocked = blocked
+    def __init__(
+        self,
+        reasons: Mapping[str, str],
+        roots: Mapping[str, Set[CID]],
+        archives: Archives,
+        earlier: _HiddenCids | None,
+    ) -> None:
+        self.reasons, self.roots_by_key = reasons, roots
         self._archives = archives
         self._roots: dict[bytes, str] = {}
         self._chunks: dict[bytes, str] = {}
         """Those that have not been released."""
-        for reason, roots in blocked.values():
-            for root in roots:
-                self._roots[root.multihash] = reason
-                self._chunks |= dict.fromkeys(_below(root, archives.store), reason)
+        self._missing: set[CID] = set()
+        """The nodes whose links are unknown, because the store has lacked them."""
+        known: Mapping[str, Set[CID]] = {}
+        # If archives have only been added, the trees of the others are not read again.
+        if earlier and earlier.roots_by_key.items() <= roots.items() and not earlier.lacks_chunks():
+            known = earlier.roots_by_key
+            self._take_over(earlier)
+        for key in roots.keys() - known.keys():
+            for root in roots[key]:
+                self._roots[root.multihash] = key
+                self._chunks |= dict.fromkeys(self._below(root), key)
 
-    def reason(self, cid: CID) -> str | None:
-        return self._roots.get(cid.multihash, self._chunks.get(cid.multihash))
+    def _take_over(self, earlier: _HiddenCids) -> None:
+        self._roots, self._chunks = earlier._roots.copy(), earlier._chunks.copy()
+        self._missing = earlier._missing.copy()
+
+    def _below(self, root: CID) -> set[bytes]:
+        """Return the multihashes of all that a root links to, directly or not."""
+        multihashes, pending = set(), [root]
+        while pending:
+            if (cid := pending.pop()).codec != RAW:
+                try:
+                    links = children(cid, get(self._archives.store, cid))
+                except NotFound:
+                    self._missing.add(cid)
+                    continue
+                pending += [link for link in links if link.multihash not in multihashes]
+                multihashes |= {link.multihash for link in links}
+        return multihashes
+
+    def lacks_chunks(self) -> bool:
+        """Return whether the store has got a node since its tree was read."""
+        return any(map(self._archives.store.has, self._missing))
+
+    def key_of(self, cid: CID) -> str | None:
+        # A small file is a single block, which may be stored without an archive.
+        if (sha256 := cid.multihash.removeprefix(_SHA256).hex()) in self.reasons:
+            return sha256
+        return self._roots.get(cid.multihash) or self._chunks.get(cid.multihash)
 
     def release_children(self, cid: CID, data: bytes) -> None:
         if self._chunks and cid.codec == DAG_PB:
@@ -211,46 +239,44 @@ class _HiddenCids:
 
     def _is_blocked_leaf(self, cid: CID) -> bool:
         with_it = self._archives.with_leaf(cid)
-        return bool(with_it) and with_it <= self.blocked.keys()
-
-
-def _below(root: CID, store: Blockstore) -> set[bytes]:
-    """Return the multihashes of all that a root links to, directly or not."""
-    multihashes, pending = set(), [root]
-    while pending:
-        if (cid := pending.pop()).codec != RAW:
-            with contextlib.suppress(NotFound):
-                links = children(cid, get(store, cid))
-                pending += [link for link in links if link.multihash not in multihashes]
-                multihashes |= {link.multihash for link in links}
-    return multihashes
+        return bool(with_it) and with_it <= self.reasons.keys()
 
 
 class BlockedContent:
     """Knows which CIDs belong to blocked archives.
 
     `is_private` returns whether a file is private; the reason for its block is then not given.
+    `routes` returns the routing table, if that can change.
     """
 
-    def __init__(self, guard: Guard, archives: Archives, is_private: Callable[[str], bool]) -> None:
+    def __init__(
+        self,
+        guard: Guard,
+        archives: Archives,
+        is_private: Callable[[str], bool],
+        routes: Callable[[], object] = tuple,
+    ) -> None:
         self._policy = guard.policy
         self._archives = archives
-        self._finder = _ArchiveFinder(guard, archives, is_private)
+        self._is_private = is_private
+        self._finder = _ArchiveFinder(guard, archives, routes)
+        self._roots = _ArchiveRoots(archives, guard.catalog)
         self._hidden: _HiddenCids | None = None
         """None until the first request. It is replaced as a whole, since threads read it."""
         self._refreshing = asyncio.Lock()
         self._refreshed_in: tuple[int, float] | None = None
         self._found_at: tuple[object, ...] = ()
-        self._young = guard.young_deletions
 
     def reason(self, cid: CID) -> str | None:
         """Return why a CID is not served, which may be empty; None if it is served."""
-        return self._hidden.reason(cid) if self._hidden else None
+        hidden = self._hidden
+        if hidden is None or (key := hidden.key_of(cid)) is None:
+            return None
+        return "" if self._is_private(key) else hidden.reasons[key]
 
-    @property
-    def hashes(self) -> Collection[str]:
-        """The SHA-256 of each blocked archive."""
-        return self._hidden.blocked.keys() if self._hidden else ()
+    def find_hashes(self) -> Collection[str]:
+        """Return the SHA-256 of each blocked archive, without working out any CID. Blocks."""
+        return self._finder.blocked().reasons.keys()
 
     def reason_below(self, store: Blockstore, root: CID, name: str = "") -> str | None:
         """Return why a package at or below a root in any store is blocked, or None. Blocks."""
@@ -290,14 +316,16 @@ class BlockedContent:
 
     def find_hidden(self) -> None:
         """Work out the CIDs under the present rules. Blocks."""
-        # A pin ends the refusal of a young deleted file, and changes no version.
-        version = (*self._finder.version(), self._young.withheld())
-        if version == self._found_at:
+        if (version := self._finder.version()) == self._found_at:
             return
-        blocked = self._finder.blocked()
-        # Only after a change, because the released chunks are then hidden again.
-        if self._hidden is None or blocked != self._hidden.blocked:
-            self._hidden = _HiddenCids(blocked, self._archives)
+        reasons, linked = self._finder.blocked()
+        roots, hidden = self._roots.of(reasons.keys()), self._hidden
+        for key, cids in linked.items():
+            roots[key] = cids.union(roots.get(key, ()))
+        # Only after a change, because released chunks may then be hidden again.
+        is_same = hidden and (reasons, roots) == (hidden.reasons, hidden.roots_by_key)
+        if hidden is None or not is_same or hidden.lacks_chunks():
+            self._hidden = _HiddenCids(reasons, roots, self._archives, hidden)
         self._found_at = version
 
 

@@ -40,7 +40,9 @@ class GuardRules(ReleaseRules):
         )
         self.guards = GuardsByIndex(guard)
         self.page_filter = WithheldFiles(self.guards)
-        self._content = BlockedContent(guard, stored.contents, index.private_files.is_private)
+        self._content = BlockedContent(
+            guard, stored.contents, index.private_files.is_private, index.routes
+        )
 
     @property
     def has_any(self) -> bool:
