@@ -377,11 +377,11 @@ def open_snapshots(settings: Settings) -> AbstractContextManager[SnapshotFiles]:
     return stored_snapshots.open_snapshots(settings)
 
 
-def blocked_uploads(settings: Settings, databases: Databases) -> set[str]:
+def blocked_uploads(settings: Settings, databases: Databases, names: set[str]) -> set[str]:
     """Return the names of blocked uploads, for `dpip private delete`, which cannot import rules."""
     from dpip.features.guard.policy import policy
 
-    return policy.blocked_uploads(settings, databases)
+    return policy.blocked_uploads(settings, databases, names)
 
 
 def filtered_upstream(upstream: ConfiguredIndex, home: Path, catalog: Catalog) -> PageFetcher:

@@ -16,9 +16,10 @@ import pytest
 from tests.cache.fakes import FakeIndex
 from tests.features.private.uploads import NOW, upload
 from tests.ipfs.disk.conftest import Adder
-from tests.lib.stand_ins import raising
+from tests.lib.stand_ins import raising, recorded_calls
 from tests.lib.wheels import wheel
 
+from dpip.base.system.read_pool import ReadPool
 from dpip.cache.files import restricted_files
 from dpip.cache.files.restricted_files import PrivateFiles, PublicBlocks, PublicCopies, ReaderBlocks
 from dpip.cache.sharing import UpstreamSharing
@@ -35,12 +36,14 @@ from dpip.simple.model import File, Project
 from dpip.simple.repository import UpstreamInvalid
 from dpip.simple.routing import DEFAULT_SOURCE, Routes
 from dpip.store.archives.content_store import StoreDamaged, opened
-from dpip.store.archives.owner_files import OwnerFiles
+from dpip.store.archives.owner_files import OwnerFiles, ReaderFiles
 from dpip.store.archives.pinned_content import FileOrigin, add_origin
 from dpip.store.catalog.catalog import Catalog
 from dpip.store.catalog.file_records import FileRecord, record_on_disk
+from dpip.store.catalog.page_values import DecodedPages
 from dpip.store.catalog.records import PageRecord
 from dpip.store.databases import Databases
+from dpip.store.state.state import State
 
 A, B, C = "a" * 64, "b" * 64, "c" * 64
 TOOL = wheel("tool", "1", size=2**19)  # So large that no CID of it is that of its bytes.
@@ -153,6 +156,56 @@ def test_a_scan_that_fails_halfway_is_repeated(tmp_path: Path, good_reads: int) 
         private_files.scan_blocks()
         assert parts
         assert all(map(private_files.is_private_block, parts))
+
+
+@pytest.mark.parametrize("reason", ["upload", "mark", "page", "found on disk"])
+def test_a_command_looks_up_a_private_file_without_listing_the_others(
+    tmp_path: Path, reason: str
+) -> None:
+    with opened(tmp_path) as archives, Databases(tmp_path) as databases:
+        databases.state.set_route("tool", "https://inner/simple/")
+        if reason == "upload":
+            PrivatePackages(databases.state).add_file(upload(content=TOOL.content), NOW)
+        elif reason == "mark":
+            ReaderFiles(tmp_path).add(TOOL.sha256)
+        elif reason == "page":
+            lists(databases.catalog, "tool", TOOL.sha256)
+        else:
+            databases.catalog.put_unlisted_file(record_on_disk(TOOL.sha256, TOOL.filename)).result()
+        with (
+            recorded_calls(State, "uploaded_hashes") as uploads,
+            recorded_calls(ReaderFiles, "load") as marks,
+            recorded_calls(Catalog, "file_keys") as routes,
+        ):
+            files = PrivateFiles.of(databases, archives)
+            assert [files.is_private(key) for key in (TOOL.sha256, A)] == [True, False]
+            assert files.is_whole_file(CID.of(TOOL.content))
+        assert uploads + marks + routes == []
+        assert files.hashes() == {TOOL.sha256}
+
+
+def test_a_start_keeps_no_private_page_in_memory(catalog: Catalog, tmp_path: Path) -> None:
+    lists(catalog, "tool", A)
+    with closing(Catalog(catalog.path)) as reopened, recorded_calls(DecodedPages, "put") as kept:
+        files = private_files_by(reopened, tmp_path, {"tool": "private"})
+    assert (files.hashes(), kept) == ({A}, [])
+
+
+def test_a_scan_looks_only_at_new_archives(tmp_path: Path) -> None:
+    counts = []
+    with opened(tmp_path) as archives, Databases(tmp_path) as databases:
+        files = PrivateFiles(databases, archives, bool, OwnerFiles(tmp_path))
+        for waiting in (1, 600):
+            secret = wheel("acme-tool", f"1.{waiting}")
+            files.add([secret.sha256, *(f"{number:064x}" for number in range(waiting))])
+            files.scan_blocks()
+            recipe = Adder(archives)(secret.content, secret.filename).recipe
+            with recorded_calls(ReadPool, "all") as queries:
+                files.scan_blocks()
+            assert recipe is not None
+            assert files.is_private_block(recipe)
+            counts.append(len(queries))
+    assert counts[0] == counts[1]
 
 
 def test_a_damaged_private_block_is_reported_without_its_cid(tmp_path: Path) -> None:

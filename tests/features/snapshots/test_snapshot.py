@@ -17,16 +17,18 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from tests.features.private.uploads import NOW, upload
 from tests.features.snapshots.exporting import export, state
 from tests.ipfs.trees import add_tree, write_tree
 from tests.lib.nodes import dpip, node
-from tests.lib.stand_ins import returning
+from tests.lib.stand_ins import returning, rows_read
 from tests.lib.timeouts import patient
 from tests.lib.wheels import Archive, noise, sdist, wheel
 
 from dpip import settings
 from dpip.__main__ import main
 from dpip.base.errors import DiskFull
+from dpip.features.private.packages import PrivatePackages
 from dpip.features.published import ipfs_content
 from dpip.features.published.following.fallback_files import fallback_files
 from dpip.features.published.following.subscribed import PublishedIndex
@@ -48,6 +50,7 @@ from dpip.store.archives.content_store import NotInStore, opened
 from dpip.store.archives.owner_files import OwnerFiles
 from dpip.store.catalog.records import PageRecord
 from dpip.store.databases import Databases
+from dpip.store.state.state import State
 
 Use = Callable[..., str]
 DATA = {"lamp/data": noise(200_000)}
@@ -540,6 +543,22 @@ def test_private_files_are_imported_all_or_none(use: Use, tmp_path: Path) -> Non
     assert state() == before
     export(tmp_path / "b.car", [], [OIL, Archive("can-1.0.tar.gz", OIL.content)])
     use(tmp_path / "b.car", "--include-private")
+
+
+def test_a_snapshot_reads_no_uploads_of_other_projects(use: Use, tmp_path: Path) -> None:
+    export(car := tmp_path / "a.car", [], [SECRET])
+    use(car, "--include-private")
+    counts = []
+    for others in (1, 5):
+        with Databases(settings.load().home) as databases:
+            for name in (f"tool-{others}.{number}-py3-none-any.whl" for number in range(others)):
+                PrivatePackages(databases.state).add_file(upload(name, name.encode()), NOW)
+        with rows_read(State, "read") as rows:
+            use(car, "--include-private")
+            assert main(["snapshot", "remove", str(car)]) == 0
+        counts.append(len(rows))
+        use(car, "--include-private")
+    assert counts[0] == counts[1]
 
 
 def test_a_private_file_cannot_be_moved_to_another_project(

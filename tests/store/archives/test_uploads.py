@@ -14,7 +14,7 @@ import pytest
 from tests.contract.make_home import fetch
 from tests.ipfs.s3 import s3_server
 from tests.lib.nodes import dpip, node
-from tests.lib.stand_ins import recorded_calls
+from tests.lib.stand_ins import recorded_calls, rows_read
 from tests.lib.uploading import token, upload
 from tests.lib.wheels import wheel
 from tests.store.homes import ACME, add_to_cache, add_uploads, erase_page_with, file_of, flip_a_bit
@@ -27,7 +27,7 @@ from dpip.store.bucket import connect
 from dpip.store.checks.home_check import check_home
 from dpip.store.checks.rebuild import compute_missing_cids
 from dpip.store.databases import Databases
-from dpip.store.state.state import StateLost
+from dpip.store.state.state import State, StateLost
 from dpip.store.stores import Stores
 
 GC = ("store", "gc", "--cache", "--grace", "0")
@@ -216,3 +216,17 @@ def test_a_resolve_does_not_pass_over_a_lost_wheel(home: Path) -> None:
     file_of(add_uploads(home, newer), newer).unlink()
     with node(home, "--offline") as running:
         assert "acme==2.0" in dpip("resolve", "acme", "-i", f"{running.url}/simple/").stdout
+
+
+def test_a_check_holds_one_batch_of_uploads_and_misses_none(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("dpip.store.state.state.UPLOADS_AT_ONCE", 1)
+    add_uploads(tmp_path, *(builds := [wheel("acme", f"1.{number}") for number in range(3)]))
+    file_of(tmp_path, builds[-1]).unlink()
+    with Databases(tmp_path) as databases, rows_read(State, "read") as rows:
+        held: list[int] = []
+        store = open_local_uploads(databases.home)
+        result = check_home(databases.state, store, progress=lambda *_: held.append(len(rows)))
+    assert [each.filename for each in result.lost] == [builds[-1].filename]
+    assert [count - held[0] for count in held] == [0, 1, 2]

@@ -4,9 +4,9 @@ A project is private if it was uploaded here, or if the routing table gives it a
 the default one. `cache/exits.py` says who may have them.
 
 `PrivateFiles.is_private` is the one answer to whether a hash may be public: for the node, and for
-the commands that publish. The keys of private files are held in memory, so a public file costs no
-query. Such a key is only a candidate, because a public index may have the same file: for candidates
-the catalog decides.
+the commands that publish. A node holds the keys of private files in memory, so a public file costs
+no query; a command looks up the few that it needs. Such a key is only a candidate, because a public
+index may have the same file: for candidates the catalog decides.
 
 A file has one of two restrictions, or none:
 
@@ -47,9 +47,10 @@ from dpip.store.catalog.file_records import FOUND_ON_DISK, PUBLIC_URLS
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterable
 
+    from dpip.base.system.added_rows import Row
     from dpip.cache.protocols import FetcherOf
     from dpip.ipfs import Blockstore
-    from dpip.ipfs.disk import Archives
+    from dpip.ipfs.disk import Archive, Archives
     from dpip.settings import Settings
     from dpip.simple.routing import Routes
     from dpip.store.catalog.file_records import FileRecord
@@ -132,7 +133,7 @@ class PrivateFiles:
         self._reader_files = ReaderFiles(databases.home.root)
         self.owner_files = owner_files
         """They are private too, and not even for readers."""
-        self._catalog = databases.catalog
+        self._catalog, self._state = databases.catalog, databases.state
         self._archives = archives
         self._is_private_project = is_private
         self._is_public_index = is_public_index
@@ -140,32 +141,30 @@ class PrivateFiles:
         self._keys: set[str] = set()
         """Keys and SHA-256 hashes of the candidates."""
         self._roots: dict[bytes, str] = {}
-        """Multihash of each root block of a candidate to its SHA-256."""
-        self._located: set[str] = set()
-        """Candidates whose blocks are in `_roots` and `parts`."""
+        """Multihash of each root block of a candidate to its SHA-256, unless that is the same."""
+        self._unscanned: list[str] = []
+        """The keys that were added since the last `scan_blocks`."""
+        self._scanned_owner_files: set[str] = set()
+        self._last_scanned: Row | None = None
         self.parts = HiddenParts()
         """The blocks of all private files."""
         self.owner_parts = HiddenParts()
         """The blocks of the files that only the owner may read."""
         self._scanning = threading.Lock()
-        self._scanned: tuple[int, int, int] | None = None
-        """State of the store, of `_keys` and of `owner_files` at the last `scan_blocks`."""
         self._table: frozenset[tuple[str, str]] = frozenset()
         """Routes whose files are in `_keys`, as ranges of names."""
         self._everything = False
         """Whether all projects are private, because the default source is not the public index."""
-        self.add(self._reader_files)
-        self.add(databases.state.uploaded_hashes())
+        self._load()
 
-    @classmethod
-    def of(cls, databases: Databases, archives: Archives) -> PrivateFiles:
-        """Return the private files of a home, by its present routes and uploads."""
-        routes, owner_files = databases.routes(), OwnerFiles(databases.home.root)
-        files = cls(
-            databases, archives, lambda name: routes.source_of(name) != DEFAULT_SOURCE, owner_files
-        )
-        files.add_routes(routes)
-        return files
+    def _load(self) -> None:
+        self.add(self._reader_files)
+        self.add(self._state.uploaded_hashes())
+
+    @staticmethod
+    def of(databases: Databases, archives: Archives) -> PrivateFiles:
+        """Return the private files of a home for a command, by its present routes and uploads."""
+        return _LookedUpFiles(databases, archives)
 
     def __bool__(self) -> bool:
         """Return whether there may be private files."""
@@ -173,11 +172,9 @@ class PrivateFiles:
 
     def add(self, keys: Iterable[str]) -> None:
         """Add private files by key or SHA-256."""
-        for key in keys:
-            self._keys.add(key)
-            if is_sha256(key):
-                # A small file is a single block.
-                self._roots[_SHA256 + bytes.fromhex(key)] = key
+        new = [key for key in keys if key not in self._keys]
+        self._keys.update(new)
+        self._unscanned.extend(new)
 
     def add_page(self, files: Iterable[FileRecord]) -> None:
         """Add the files of a private project's page. Must be called before the page is served."""
@@ -268,7 +265,7 @@ class PrivateFiles:
     def is_whole_file(self, cid: CID) -> bool:
         """Return whether a block is all of a private file, so that lock files have its hash."""
         key = cid.multihash.removeprefix(_SHA256).hex()
-        return (key in self._keys or key in self.owner_files) and self.is_private(key)
+        return (self._has_key(key) or key in self.owner_files) and self.is_private(key)
 
     def is_owner_block(self, cid: CID) -> bool:
         """Return whether a block belongs only to files that only the owner may read."""
@@ -282,6 +279,9 @@ class PrivateFiles:
     def _file_at(self, cid: CID) -> str | None:
         """Return the SHA-256 of the candidate or the stored archive that has a block as a root."""
         if (sha256 := self._roots.get(cid.multihash)) is not None:
+            return sha256
+        # A small file is a single block.
+        if (sha256 := cid.multihash.removeprefix(_SHA256).hex()) in self._keys:
             return sha256
         # `_roots` lacks aliases, which an archive can get at any time. And the store finds a block
         # by its hash, so a client can ask for a node as if it were raw.
@@ -303,8 +303,8 @@ class PrivateFiles:
     def scan_blocks(self) -> None:
         """Find the blocks of private files that were added to the block store.
 
-        Costs one query if the store is unchanged. Otherwise it looks for all private files not
-        found yet, and reads the tree of each new one. Raises StoreDamaged if a tree is damaged.
+        After the first call, it looks only at new archives and at new private files, and reads the
+        tree of each. Raises StoreDamaged if a tree is damaged.
         """
         with self._scanning:
             try:
@@ -315,24 +315,29 @@ class PrivateFiles:
                 raise StoreDamaged("a block in the store is damaged") from error
 
     def _scan(self) -> None:
-        now = (self._archives.newest(), len(self._keys), len(self.owner_files))
-        if now == self._scanned:
-            return
-        # A file has no blocks until maintenance adds it, so a later scan looks for it again. On a
-        # busy server, thousands of uploads may be waiting for that.
-        waiting = {*self._keys, *self.owner_files} - self._located
-        for archive in self._archives.find_all(waiting):
-            sha256 = archive.sha256
-            for root in (archive.root, archive.profile, archive.recipe):
-                if root is not None:
-                    self._roots[root.multihash] = sha256
-            if archive.recipe is not None:
-                self.parts.add_below(self._archives.store, archive.recipe)
-                if sha256 in self.owner_files:
-                    self.owner_parts.add_below(self._archives.store, archive.recipe)
-            # Last, so that the next scan tries again if the tree could not be read.
-            self._located.add(sha256)
-        self._scanned = now
+        added = self._archives.added_after(self._last_scanned)
+        keys, owner_files = self._unscanned[:], set(self.owner_files)
+        if added.rows is None:
+            hashes = [*self._keys, *owner_files]
+        else:
+            # A file has no blocks until maintenance adds it.
+            hashes = [x for _, x, _ in added.rows if x in self._keys or x in owner_files]
+            hashes += [*keys, *(owner_files - self._scanned_owner_files)]
+        for archive in self._archives.find_all(hashes):
+            self._add_blocks_of(archive)
+        # Last, so that the next scan tries again if a tree could not be read.
+        del self._unscanned[: len(keys)]
+        self._last_scanned, self._scanned_owner_files = added.last, owner_files
+
+    def _add_blocks_of(self, archive: Archive) -> None:
+        sha256 = archive.sha256
+        for root in filter(None, (archive.root, archive.profile, archive.recipe)):
+            if root.multihash != _SHA256 + bytes.fromhex(sha256):
+                self._roots[root.multihash] = sha256
+        if archive.recipe is not None:
+            self.parts.add_below(self._archives.store, archive.recipe)
+            if sha256 in self.owner_files:
+                self.owner_parts.add_below(self._archives.store, archive.recipe)
 
     def public_listing(self, key: str) -> FileRecord | None:
         """Return a file as a public page lists it, or None."""
@@ -367,6 +372,54 @@ class PrivateFiles:
         # A public page may list any hash. That counts only once `PublicCopies` has downloaded the
         # file from there.
         return any(public) and self._catalog.get_mark(_PUBLIC + key) is not None
+
+
+class _LookedUpFiles(PrivateFiles):
+    """Looks each key up, until somebody needs them all."""
+
+    def __init__(self, databases: Databases, archives: Archives) -> None:
+        routes = self._routes = databases.routes()
+        owner_files = OwnerFiles(databases.home.root)
+        super().__init__(
+            databases, archives, lambda name: routes.source_of(name) != DEFAULT_SOURCE, owner_files
+        )
+        self._everything = routes.default != DEFAULT_SOURCE
+        self._is_loaded = False
+
+    def _load(self) -> None:
+        """Leave it to `_load_all`."""
+
+    def _load_all(self) -> None:
+        if not self._is_loaded:
+            super()._load()
+            self.add_routes(self._routes)
+            self._is_loaded = True
+
+    def __bool__(self) -> bool:
+        self._load_all()
+        return super().__bool__()
+
+    def hashes(self) -> set[str]:
+        self._load_all()
+        return super().hashes()
+
+    def _scan(self) -> None:
+        self._load_all()
+        super()._scan()
+
+    def _file_at(self, cid: CID) -> str | None:
+        self._load_all()
+        return super()._file_at(cid)
+
+    def _has_key(self, key: str) -> bool:
+        return super()._has_key(key) or (not self._is_loaded and self._look_up(key))
+
+    def _look_up(self, key: str) -> bool:
+        catalogs = self._catalog, self._catalog.for_index(FOUND_ON_DISK)
+        files = (file for catalog in catalogs for file in catalog.files_with_hash(key))
+        return self._state.was_uploaded(key) or any(
+            self._is_private_project(file.project) for file in files
+        )
 
 
 class _Blocks(RestrictedBlockstore):

@@ -159,6 +159,8 @@ def _log(database: SqlConnection, *entries: LogEntry) -> None:
     database.executemany(_ADD_LOG_ENTRY, [(*astuple(each), each.filename) for each in entries])
 
 
+_MetadataHashes = dict[tuple[str, int], str]
+"""By the SHA-256 of a wheel, which decides its metadata, and the length of that."""
 _RELEASED = "SELECT sha256, filename, deleted FROM uploads WHERE project IN (?,?)"
 """The files of a project; takes `_pages` of its name."""
 _OF_OTHERS = "SELECT '', filename, 0 FROM uploads WHERE project NOT IN (?,?) AND filename=?"
@@ -218,8 +220,8 @@ class PrivatePackages:
     def __init__(self, state: State) -> None:
         self._state = state
         self.token_uses = TokenUses(state)
-        self._metadata_hashes: dict[tuple[str, int], str] = {}
-        """By the SHA-256 of a wheel, which decides its metadata, and the length of that."""
+        self._metadata_hashes: dict[str, _MetadataHashes] = {}
+        """By page."""
 
     # Tokens
 
@@ -485,14 +487,19 @@ class PrivatePackages:
             name,
         )
         versions = tuple(dict.fromkeys(str(row[1]) for row in rows))
-        return Project(name, tuple(map(self._file, rows)), versions)
+        # A node makes each page once at its start. Only those that are made again are remembered.
+        known = self._metadata_hashes.get(name, {})
+        self._metadata_hashes.setdefault(name, {})
+        return Project(name, tuple(self._file(row, known) for row in rows), versions)
 
-    def _file(self, row: Sequence[Any]) -> File:
+    def _file(self, row: Sequence[Any], known: _MetadataHashes) -> File:
         filename, _, sha256, size, requires_python, length, is_wheel, uploaded, yanked, proofs = row
         core_metadata = None
         # An imported wheel may be too odd to be read, and then has no metadata.
         if is_wheel and length:
-            core_metadata = {"sha256": self._hash_of_metadata(filename, sha256, length)}
+            if (sha256, length) not in known:
+                known[sha256, length] = self._hash_of_metadata(filename)
+            core_metadata = {"sha256": known[sha256, length]}
         return File(
             filename=filename,
             url=f"private:{filename}",
@@ -506,14 +513,10 @@ class PrivatePackages:
             unreadable=bool(is_wheel and not length),
         )
 
-    def _hash_of_metadata(self, filename: str, sha256: str, length: int) -> str:
-        """Read each file's metadata alone, and once: its description may have megabytes."""
-        if (sha256, length) not in self._metadata_hashes:
-            [(metadata,)] = self._state.read(
-                "SELECT metadata FROM uploads WHERE filename=?", filename
-            )
-            self._metadata_hashes[sha256, length] = hashlib.sha256(metadata).hexdigest()
-        return self._metadata_hashes[sha256, length]
+    def _hash_of_metadata(self, filename: str) -> str:
+        """Read each file's metadata alone: its description may have megabytes."""
+        [(metadata,)] = self._state.read("SELECT metadata FROM uploads WHERE filename=?", filename)
+        return hashlib.sha256(metadata).hexdigest()
 
     def attestations(self, filename: str) -> str | None:
         """Return the attestations (PEP 740) that were uploaded with a file."""
@@ -523,6 +526,11 @@ class PrivatePackages:
     def uploaders(self, project: str | None = None) -> dict[str, str]:
         """Return the name of the token that has uploaded each file, of all projects or of one."""
         return dict(self._rows_of(project, "SELECT filename, owner FROM uploads WHERE TRUE"))
+
+    def uploaded_by(self, uploader: str) -> list[str]:
+        """Return the names of the files of one uploader that are not deleted, sorted."""
+        query = "SELECT filename FROM uploads WHERE owner=? AND deleted=0 ORDER BY filename"
+        return [filename for (filename,) in self._state.read(query, uploader)]
 
     def is_yanked_for(self, filename: str, reason: str | None) -> bool:
         """Return whether a file is listed, and yanked for a reason; not yanked for None."""

@@ -363,7 +363,9 @@ def _check_new_uploads(
     config: Settings, private: Sequence[VerifiedFile], databases: Databases, allowed: Sequence[str]
 ) -> None:
     """Check the names of the private files that the home lacks or has deleted, and list them."""
-    known = {file.filename for file in PrivatePackages(databases.state).files()}
+    uploads = PrivatePackages(databases.state)
+    projects = {uploads.project_with(each.file.filename) for each in private}
+    known = {file.filename for project in projects for file in uploads.files(project)}
     new = [each.file for each in private if each.file.filename not in known]
     if warning := asyncio.run(check_private_names(config, databases, new, allowed)):
         sys.stderr.write(f"warning: {warning}\n")
@@ -403,9 +405,7 @@ def _remove(config: Settings, args: argparse.Namespace) -> None:
 def _mention_private(config: Settings) -> None:
     """Say what `remove` does if files with private packages were imported."""
     with Databases(config.home) as databases:
-        private = PrivatePackages(databases.state)
-        names, uploaders = [file.filename for file in private.files()], private.uploaders()
-    left = sorted(name for name in names if uploaders[name] == SNAPSHOT_UPLOADER)
+        left = PrivatePackages(databases.state).uploaded_by(SNAPSHOT_UPLOADER)
     if left:
         sys.stderr.write(
             "note: files that differ only in their private packages are one snapshot, so this has"

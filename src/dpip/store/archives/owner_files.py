@@ -47,7 +47,16 @@ class MarkedFiles:
         self._folder = home / place
         # A secondary of a shared home reads the primary's archives, so their marks hold there too.
         self._folders = {self._folder, Home(home).shared.root / place}
-        self._hashes = {path.name for folder in self._folders for path in folder.glob("*")}
+        self._hashes: set[str] = set()
+        self._is_loaded = False
+
+    def load(self) -> None:
+        """List the marks, once. From then on, they hold even if somebody deletes their folder."""
+        if not self._is_loaded:
+            for folder in self._folders:
+                with contextlib.suppress(FileNotFoundError, NotADirectoryError):
+                    self._hashes.update(os.listdir(folder))  # noqa: PTH208 - a `Path` costs more
+            self._is_loaded = True
 
     def __contains__(self, sha256: object) -> bool:
         name = str(sha256)
@@ -57,9 +66,11 @@ class MarkedFiles:
         )
 
     def __iter__(self) -> Iterator[str]:
+        self.load()
         return iter(tuple(self._hashes))
 
     def __len__(self) -> int:
+        self.load()
         return len(self._hashes)
 
     def add(self, sha256: str) -> None:
@@ -99,6 +110,7 @@ class OwnerFiles(MarkedFiles):
 
     def __init__(self, home: Path) -> None:
         super().__init__(home, Home.owner_files)
+        self.load()
 
     def discard(self, sha256: str) -> None:
         """Remove the mark of an archive that has also come from a source of the node's index."""

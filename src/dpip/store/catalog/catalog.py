@@ -24,7 +24,7 @@ from typing import TYPE_CHECKING, Any
 
 from dpip.base.errors import DpipError
 from dpip.base.system.read_pool import ReadPool
-from dpip.simple.codecs import render
+from dpip.simple.codecs import file_keys, render
 from dpip.simple.filenames import release_of
 from dpip.simple.model import Project
 from dpip.simple.routing import DEFAULT_SOURCE, project_of, uploads_of
@@ -401,11 +401,13 @@ class Catalog:
         rows = self.read(
             "SELECT key, sha256 FROM files WHERE index_url=? AND project BETWEEN ? AND ?", *span
         )
-        names = self.read(
-            "SELECT name FROM pages WHERE index_url=? AND name BETWEEN ? AND ?", *span
-        )
-        names += [(name,) for name in self._decoded.unsaved(span[0]) if first <= name <= last]
-        listed = {file.key for (name,) in names for file in self.files(name)}
+        unsaved = (name for name in self._decoded.unsaved(span[0]) if first <= name <= last)
+        listed = {file.key for name in unsaved for file in self.files(name)}
+        query = "SELECT name, value FROM pages WHERE index_url=? AND name BETWEEN ? AND ?"
+        for name, value in self.read(query, *span):
+            # Not by `files`, or each start would fill the memory for decoded pages.
+            if project := project_in(value, name):
+                listed.update(file_keys(project.files))
         return listed | {key for row in rows for key in row if key}
 
     def files(self, project: str) -> list[FileRecord]:

@@ -21,11 +21,10 @@ from dpip.archives import RemoteStoreError
 from dpip.base.errors import DiskFull, HomeNotWritable
 from dpip.ipfs.disk import Archives, DiskBlockstore
 from dpip.ipfs.errors import IpfsError
-from dpip.simple.routing import project_of
 from dpip.store.state.state import LostUpload, StateLost
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Sequence
+    from collections.abc import Callable, Collection, Iterable, Iterator
 
     from dpip.archives import StoredArchive
     from dpip.store.archives.uploads import UploadStore
@@ -85,34 +84,30 @@ def check_home(
     Raises StateLost if `state.db` is damaged, and the other errors of `State`.
     """
     state.check()
-    uploads = state.listed_uploads()
-    if projects:
-        uploads = [upload for upload in uploads if project_of(upload.page) in projects]
-    return check_uploads(state, store, uploads, quick=quick, progress=progress)
+    total = sum(upload.size for upload in state.each_listed_upload(projects))
+
+    def uploads() -> Iterator[UploadRecord]:
+        done = 0
+        for upload in state.each_listed_upload(projects):
+            progress(max(total, done), done, upload.filename)
+            done += upload.size
+            yield upload
+
+    return check_uploads(state, store, uploads(), quick=quick)
 
 
 def check_uploads(
-    state: State,
-    store: UploadStore,
-    uploads: Sequence[UploadRecord],
-    *,
-    quick: bool = False,
-    progress: Callable[[int, int, str], object] = lambda *_: None,
+    state: State, store: UploadStore, uploads: Iterable[UploadRecord], *, quick: bool = False
 ) -> HomeCheck:
     """Check some uploads as `check_home` does, and update the record of losses."""
     result = HomeCheck()
     if store.home.is_secondary:
         return result  # The uploads are on the primary, which checks them.
     known = {loss.sha256: loss.problem for loss in state.lost_uploads()}
-    total = sum(upload.size for upload in uploads)
-    done = 0
     outage = ""
     for upload in uploads:
-        progress(total, done, upload.filename)
-        done += upload.size
-        stored = store.find(upload.sha256, upload.filename)
         try:
-            if outage and (stored is None or stored.path is None):
+            if outage and not _is_on_disk(store, upload):
                 # Otherwise each of thousands of files would wait for its own time-out.
                 raise RemoteStoreError(0, outage)
             stored = store.locate(state, upload)
@@ -139,6 +134,11 @@ def check_uploads(
             elif not problem and upload.sha256 in known:
                 state.forget_loss(upload.sha256)
     return result
+
+
+def _is_on_disk(store: UploadStore, upload: UploadRecord) -> bool:
+    stored = store.find(upload.sha256, upload.filename)
+    return stored is not None and stored.path is not None
 
 
 def _problem(upload: UploadRecord, stored: StoredArchive | None, *, quick: bool = False) -> str:

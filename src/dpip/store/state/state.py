@@ -36,7 +36,7 @@ from dpip import settings
 from dpip.base.errors import DpipError, UsageError, missing_extra
 from dpip.base.system.databases import check_integrity, is_damage, rename_damaged
 from dpip.home import Home, disk_errors, prepare, protect
-from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, add_team_routes, project_of
+from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, add_team_routes, project_of, uploads_of
 from dpip.store import disk_reserve
 from dpip.store.sqlite import DatabaseDamaged, from_sqlite, open_database
 from dpip.store.state import owner_log, shared_state
@@ -49,7 +49,7 @@ from dpip.store.state.sql import upsert_into
 from dpip.store.state.tables import TABLES
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Callable, Collection, Iterator
     from pathlib import Path
 
     from dpip.store.state.postgres.database import TeamDatabase
@@ -60,6 +60,7 @@ log = logging.getLogger(__name__)
 T = TypeVar("T")
 LISTED_UPLOADS = "SELECT filename, sha256, size, project FROM uploads WHERE deleted=0"
 """The query for each `UploadRecord`."""
+UPLOADS_AT_ONCE = 500
 _COPY_ID = "database_id || COALESCE((SELECT body FROM notes WHERE kind='copy'), '')"
 _MARK = "This home has a state.db. dpip refuses to run without it, as it lists the private names.\n"
 
@@ -485,6 +486,10 @@ class State:
         """Return the SHA-256 of all files ever uploaded, including deleted ones."""
         return {sha256 for (sha256,) in self.read("SELECT sha256 FROM uploads")}
 
+    def was_uploaded(self, sha256: str) -> bool:
+        """Return whether a hash is among the `uploaded_hashes`."""
+        return bool(self.read("SELECT 1 FROM uploads WHERE sha256=? LIMIT 1", sha256))
+
     def listed_upload_hashes(self) -> set[str]:
         """Return the SHA-256 of all private files that are not deleted."""
         return {sha256 for (sha256,) in self.read("SELECT sha256 FROM uploads WHERE NOT deleted")}
@@ -496,6 +501,18 @@ class State:
         else:
             rows = self.read(f"{LISTED_UPLOADS} AND sha256=?", sha256)
         return [UploadRecord(*row) for row in rows]
+
+    def each_listed_upload(self, projects: Collection[str] = ()) -> Iterator[UploadRecord]:
+        """Stream the uploads that are not deleted, sorted: all, or those of normalized projects."""
+        if projects:
+            query = f"{LISTED_UPLOADS} AND project IN (SELECT value FROM json_each(?))"
+            pages = json.dumps([*projects, *map(uploads_of, projects)])
+            yield from sorted(UploadRecord(*row) for row in self.read(query, pages))
+            return
+        query, last = f"{LISTED_UPLOADS} AND filename>? ORDER BY filename LIMIT ?", ""
+        while rows := self.read(query, last, UPLOADS_AT_ONCE):
+            yield from (UploadRecord(*row) for row in rows)
+            last = rows[-1][0]
 
     def upload_named(self, filename: str) -> UploadRecord | None:
         """Return an upload, even if it is deleted."""

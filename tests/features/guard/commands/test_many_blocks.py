@@ -7,8 +7,10 @@ from pathlib import Path
 
 import pytest
 from tests.lib.nodes import LocalNode, dpip
-from tests.lib.stand_ins import recorded_calls
+from tests.lib.stand_ins import recorded_calls, rows_read
 
+from dpip import settings
+from dpip.features.guard.policy.in_force import rules_in_force
 from dpip.features.guard.policy.policy import GuardPolicy
 from dpip.ipc.admin import Admin
 from dpip.store.state.state import State
@@ -30,6 +32,23 @@ def test_more_names_take_no_more_requests_transactions_or_reloads(running_node: 
                 assert done.stdout.count("locked lamp") == len(names), done.stderr
         counts.append([len(each) for each in (requests, openings, transactions, reloads)])
     assert counts[0] == counts[1]
+
+
+def test_a_command_reads_only_the_blocks_that_it_is_about(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("DPIP_HOME", str(tmp_path))
+    counts = []
+    for others in (1, 9):
+        names = [f"malware{number}" for number in range(others)]
+        assert dpip("block", "lamp", "lamp==2", *names, "--why", "steals").returncode == 0
+        with rows_read(State, "read") as rows:
+            assert "lamp==2 is blocked" in dpip("block", "--undo", "lamp==2").stdout
+            assert rules_in_force(settings.load())
+        counts.append(len(rows))
+    assert counts[0] == counts[1]
+    assert dpip("block", "--undo", "lamp", *names).returncode == 0
+    assert not rules_in_force(settings.load())
 
 
 def test_a_list_longer_than_one_statement_is_stored_whole(

@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Any
 
 import pytest
 from tests.lib.nodes import LocalNode, dpip
-from tests.lib.stand_ins import raising, recorded_calls
+from tests.lib.stand_ins import raising, recorded_calls, rows_read
 from tests.lib.wheels import Archive, wheel
 
 from dpip.features.private import changes
@@ -28,14 +27,7 @@ def add(home: Path, name: str, count: int) -> list[Archive]:
 
 def delete(home: Path, *arguments: str) -> int:
     """Run the command, and return how many rows it and the node have read."""
-    real, rows = State.read, []
-
-    def read(state: State, query: str, *values: object) -> list[Any]:
-        rows.extend(result := real(state, query, *values))
-        return result
-
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(State, "read", read)
+    with rows_read(State, "read") as rows:
         done = dpip("private", "delete", *arguments, "--home", str(home))
     assert done.returncode == 0, done.stderr
     return len(rows)
@@ -50,6 +42,22 @@ def test_the_files_of_other_projects_are_not_read(running_node: LocalNode) -> No
         add(home, "nightly", others)
         counts.append(delete(home, f"{name}==1.0"))
         assert running_node.ask(f"/simple/{name}/").json()["versions"] == ["1.1"]
+    assert counts[0] == counts[1]
+
+
+def test_sparing_releases_reads_no_uploads_or_blocks_of_other_projects(tmp_path: Path) -> None:
+    home, counts = tmp_path / "home", []
+    for name in ("one", "two", "nightly"):
+        add(home, name, 3)
+    for name, others in (("one", 4), ("two", 9)):
+        add(home, "nightly", others)
+        blocks = (f"{name}==1.2", *(f"malware{number}" for number in range(others)))
+        assert dpip("block", *blocks, "--why", "steals", "--home", str(home)).returncode == 0
+        counts.append(delete(home, name, "--keep", "1"))
+        with Databases(home) as databases:
+            left = [each.filename for each in databases.state.each_listed_upload([name])]
+        assert wheel(name, "1.1").filename in left, "a blocked release does not count as kept"
+        assert wheel(name, "1.0").filename not in left
     assert counts[0] == counts[1]
 
 

@@ -129,7 +129,7 @@ def _rule_entry(action: Action, text: str, args: argparse.Namespace) -> RuleEntr
 
 def _check_blocked(subjects: Sequence[Subject], home: Path) -> None:
     """Raise UsageError unless this home has blocked exactly these subjects."""
-    own = [each.subject for each in _blocks(home) if not each.issuer]
+    own = [each.subject for each in _blocks(subjects, home) if not each.issuer]
     keys = {each.key for each in own}
     subject = next((each for each in subjects if each.key not in keys), None)
     if subject is None:
@@ -184,7 +184,7 @@ def _remaining_blocks(
     subjects: Sequence[Subject], loaded: Settings, databases: Databases
 ) -> dict[Subject, Notice | None]:
     """Return why a node would still refuse each subject: a block, a feed or a quarantine."""
-    policy = GuardPolicy(loaded, databases.state)
+    policy = GuardPolicy(loaded, databases.state, names={each.name for each in subjects})
     guard = Guard(
         policy, databases.catalog, databases.routes().source_of, lambda: loaded.index_url or ""
     )
@@ -223,6 +223,7 @@ def _may_be_in_bucket(name: str, databases: Databases) -> bool:
     return True
 
 
-def _blocks(home: Path) -> list[RuleEntry]:
+def _blocks(subjects: Sequence[Subject], home: Path) -> list[RuleEntry]:
     with Databases(home) as databases:
-        return [each for each in RuleLog(databases.state).latest() if each.action is Action.BLOCK]
+        entries = RuleLog(databases.state).latest({each.name for each in subjects})
+    return [each for each in entries if each.action is Action.BLOCK]

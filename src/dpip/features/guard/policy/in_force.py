@@ -51,6 +51,10 @@ def _withholds_releases(settings: Settings) -> bool:
     with closing(State(settings.home)) as state:
         if not (state.has_rule_entries() or state.has_team()):
             return False
+        from dpip.features.guard.policy.store import RuleLog  # noqa: PLC0415 - slow, rarely needed
+
+        if RuleLog(state).has_own_block():
+            return True
         from dpip.features.guard.policy.policy import GuardPolicy  # noqa: PLC0415 - slow, rarely needed
 
         return GuardPolicy(settings, state).has_rules

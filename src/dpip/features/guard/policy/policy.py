@@ -58,7 +58,7 @@ from dpip.store.state.quarantine_table import Quarantines
 from dpip.store.team_config import with_team_settings
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping, Sequence
+    from collections.abc import Callable, Collection, Mapping, Sequence
 
     from dpip.features.guard.feeds.osv import Advisory
     from dpip.settings import Settings
@@ -77,11 +77,20 @@ _NO_INDEX = frozenset({PRIVATE, TEAM})
 
 
 class GuardPolicy:
-    """The rules of a home, in memory. A node passes the `quarantines` that its pages change."""
+    """The rules of a home, in memory. A node passes the `quarantines` that its pages change.
+
+    With `names`, it is only right about these projects, and about hashes.
+    """
 
     def __init__(
-        self, settings: Settings, state: State, quarantines: Quarantines | None = None
+        self,
+        settings: Settings,
+        state: State,
+        quarantines: Quarantines | None = None,
+        *,
+        names: Collection[str] | None = None,
     ) -> None:
+        self._names = names
         self.quarantines = quarantines or Quarantines(state)
         self.first_seen = Home(settings.home).first_seen
         self._stored = state
@@ -196,7 +205,7 @@ class GuardPolicy:
         if serial != self.team_serial:
             self.team, self.team_serial = team_rules(self._stored), serial
             self.add_quarantines_of_team(self.team.quarantines)
-        own = [r for r in self.log.latest() if self.trusts(r.issuer)]
+        own = [r for r in self.log.latest(self._names) if self.trusts(r.issuer)]
         self._use([*own, *map(_from_team, self.team.rule_entries)])
         for entry in self.log.entries(self._position):
             log.warning("%s", describe(entry))
@@ -573,14 +582,14 @@ class Guard:
         return [(project_of(file.project), file.filename) for file in files]
 
 
-def blocked_uploads(settings: Settings, databases: Databases) -> set[str]:
-    """Return the names of the uploaded files that a home does not serve, because of a block."""
-    policy = GuardPolicy(settings, databases.state)
+def blocked_uploads(settings: Settings, databases: Databases, names: Collection[str]) -> set[str]:
+    """Return the names of the blocked uploads of some projects; without `names`, of all."""
+    policy = GuardPolicy(settings, databases.state, names=names or None)
     guard = Guard(policy, databases.catalog, databases.routes().source_of)
     rules_of = cache(guard.rules)
     return {
         filename
-        for filename, sha256, _, page in databases.state.listed_uploads()
+        for filename, sha256, _, page in databases.state.each_listed_upload(names)
         if (rules := rules_of(page))
         and rules.block(version_in(filename, project_of(page)), filename, sha256)
     }

@@ -22,7 +22,7 @@ from dpip.store.sqlite import handle_sqlite_error, open_database
 from dpip.store.state.sql import in_parts, placeholders
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Mapping, Sequence
+    from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
     from pathlib import Path
 
     from dpip.store.databases import Databases
@@ -45,6 +45,8 @@ _FORMAT = DatabaseFormat(
 )
 MAX_DOWNLOADS = 1_000_000
 MAX_ALARMS = 1000
+_LATEST = "SELECT body, max(at) FROM rulings {} GROUP BY topic"
+_NAME = "json_extract(CAST(body AS TEXT), '$.subject.name')"
 
 
 class RuleLog:
@@ -70,9 +72,22 @@ class RuleLog:
         """Return the entries after a position, oldest first."""
         return self._rule_entries("SELECT body FROM rulings WHERE rowid>? ORDER BY rowid", after)
 
-    def latest(self) -> list[RuleEntry]:
-        """Return the latest rule entry of each issuer about each subject."""
-        return self._rule_entries("SELECT body, max(at) FROM rulings GROUP BY topic")
+    def latest(self, names: Collection[str] | None = None) -> list[RuleEntry]:
+        """Return the latest rule entry of each issuer about each subject.
+
+        With `names`, leave out those about other projects, but none about a hash or a pattern.
+        """
+        if names is None:
+            return self._rule_entries(_LATEST.format(""))
+        where = f"WHERE {_NAME} IN (SELECT value FROM json_each(?)) OR {_NAME} GLOB '*[*?[]*'"
+        return self._rule_entries(_LATEST.format(where), msgspec.json.encode(["", *names]).decode())
+
+    def has_own_block(self) -> bool:
+        """Return whether a block of the owner is in force."""
+        # The topics of the owner's blocks sort together.
+        own = _LATEST.format("WHERE topic GLOB ' block *'")
+        query = f"SELECT 1 FROM ({own}) WHERE json_extract(CAST(body AS TEXT), '$.action')=?"
+        return bool(self._state.read(f"{query} LIMIT 1", Action.BLOCK.value))
 
     def _rule_entries(self, query: str, *values: Any) -> list[RuleEntry]:
         rows = self._state.read(query, *values)

@@ -39,8 +39,10 @@ def run(loaded: Settings, args: argparse.Namespace) -> int:
         if databases.state.has_team() and not private.has_files():
             raise NoSuchFile("this machine has no private files of its own")
         # Blocks matter only for the releases that are to be spared.
-        has_to_spare = args.keep or args.older_than
-        blocked = args.command_table.blocked_uploads(loaded, databases) if has_to_spare else set()
+        blocked = set()
+        if args.keep or args.older_than:
+            projects = _projects(private, args.patterns)
+            blocked = args.command_table.blocked_uploads(loaded, databases, projects)
         chosen = _choose(_Uploads(private, blocked), args)
     names = [file.filename for file in chosen]
     if not args.dry_run:
@@ -57,6 +59,18 @@ def run(loaded: Settings, args: argparse.Namespace) -> int:
         as_json=args.json,
     )
     return 0
+
+
+def _projects(private: PrivatePackages, patterns: list[str]) -> set[str]:
+    """Return the projects whose files the arguments can name; none if that may be any."""
+    if any(map(has_wildcard, patterns)):
+        return set()
+    return {name for pattern in patterns for name in _projects_named_by(private, pattern)}
+
+
+def _projects_named_by(private: PrivatePackages, pattern: str) -> tuple[str, str]:
+    """Return the project if the argument is a name or a release, and that if it is a file."""
+    return normalize(pattern.partition("==")[0].strip()), private.project_with(pattern)
 
 
 def _delete(home: Path, names: list[str]) -> None:
@@ -91,8 +105,9 @@ class _Uploads:
         """Return the files that an argument names. Raises UsageError."""
         if has_wildcard(pattern):
             return named_by(pattern, self.of(None).values())
-        candidates = {*self.of(normalize(pattern.partition("==")[0].strip())).values()}
-        if file := self.of(self._private.project_with(pattern)).get(pattern):
+        of_name, of_file = _projects_named_by(self._private, pattern)
+        candidates = {*self.of(of_name).values()}
+        if file := self.of(of_file).get(pattern):
             candidates.add(file)
         return named_by(pattern, candidates)
 
