@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 from collections import defaultdict
 from collections.abc import Iterator
 from contextlib import ExitStack, closing
@@ -15,9 +16,10 @@ from tests.ipfs.trees import add_wrapped
 from tests.lib.wheels import wheel
 
 from dpip.base.git.sources import GitSource
+from dpip.home import Home
 from dpip.ipfs import MemoryBlockstore, unixfs
 from dpip.ipfs.disk import ArchiveBlockstore, Archives, ContentPin, DiskBlockstore
-from dpip.store.archives.owner_files import OwnerFiles
+from dpip.store.archives.owner_files import OwnerFiles, ReaderFiles
 from dpip.store.archives.pinned_content import PinnedContent, PinnedFile
 from dpip.store.archives.repositories import note_arrival, repository_files
 from dpip.store.archives.team_bucket import PinnedObjects, TeamBucket, TeamUploadStore
@@ -85,6 +87,16 @@ def test_a_file_is_kept_apart_from_the_cache_until_its_pin_is_withdrawn(
     assert not second.pinned()
     assert not second.pins.files()
     assert second.cache.find(SHA256)
+
+
+def test_a_private_pin_brings_back_the_marks_that_were_deleted_by_hand(tmp_path: Path) -> None:
+    """Once their folder is there again, nobody else would write them."""
+    with Databases(tmp_path):
+        ReaderFiles(tmp_path).add(earlier := "a" * 64)
+    with Server(tmp_path) as server:
+        shutil.rmtree(tmp_path / Home.reader_files)
+        server.pins._mark_audience(PinnedContent((PinnedFile(SHA256, "", 1, is_for_readers=True),)))
+    assert set(ReaderFiles(tmp_path)) == {earlier, SHA256}
 
 
 def test_the_records_of_branches_end_with_a_pin_that_another_server_withdraws(

@@ -23,7 +23,10 @@ class AddedRows(NamedTuple):
 def added_rows(
     read: Callable[..., list[Row]], table: str, columns: str, last: Row | None
 ) -> AddedRows:
-    """Return the rows after `last`, which is None at first. `columns` must identify a row."""
+    """Return the rows after `last`, which is None at first. Updates and deletions are not found.
+
+    Without AUTOINCREMENT, `columns` must tell a row from any that gets its number later.
+    """
     query = f"SELECT rowid, {columns} FROM {table}"
     if last is not None:
         start = last[0] if last else 0

@@ -125,6 +125,8 @@ class TeamPins:
         self._objects = uploads.pinned
         self._owner_files = owner_files
         self._reader_files = ReaderFiles(databases.home.root)
+        # If their folder is deleted, the next mark makes it again, with only those known here.
+        self._reader_files.load()
         self._before_listing = before_listing
 
     def holding(self) -> set[ContentPin]:
