@@ -184,6 +184,17 @@ def test_a_command_looks_up_a_private_file_without_listing_the_others(
         assert files.hashes() == {TOOL.sha256}
 
 
+def test_a_public_route_below_a_private_prefix_publishes_no_earlier_file(tmp_path: Path) -> None:
+    with opened(tmp_path) as archives, Databases(tmp_path) as databases:
+        databases.state.set_route("acme-*", "https://inner/simple/")
+        lists(databases.catalog, "acme-tool", A)
+        databases.state.set_route("acme-tool", DEFAULT_SOURCE)
+        files = PrivateFiles.of(databases, archives)
+        assert files.is_private(A)
+        assert files.hashes() == {A}
+        assert files.is_private(A), "also once all keys are loaded"
+
+
 def test_a_start_keeps_no_private_page_in_memory(catalog: Catalog, tmp_path: Path) -> None:
     lists(catalog, "tool", A)
     with closing(Catalog(catalog.path)) as reopened, recorded_calls(DecodedPages, "put") as kept:

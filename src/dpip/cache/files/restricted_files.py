@@ -38,7 +38,7 @@ from dpip.ipfs.errors import ContentMismatch, InvalidBlock, NotFound
 from dpip.ipfs.unixfs import children, get
 from dpip.simple.client import file_too_large
 from dpip.simple.repository import UpstreamInvalid
-from dpip.simple.routing import DEFAULT_SOURCE
+from dpip.simple.routing import DEFAULT_SOURCE, Routes
 from dpip.store.archives.content_store import StoreDamaged
 from dpip.store.archives.owner_files import OwnerFiles, ReaderFiles
 from dpip.store.archives.pin_names import is_foreign_pin
@@ -52,7 +52,6 @@ if TYPE_CHECKING:
     from dpip.ipfs import Blockstore
     from dpip.ipfs.disk import Archive, Archives
     from dpip.settings import Settings
-    from dpip.simple.routing import Routes
     from dpip.store.catalog.file_records import FileRecord
     from dpip.store.databases import Databases
 
@@ -228,8 +227,8 @@ class PrivateFiles:
         """
         # If the default source is private too, every file is a candidate without being listed.
         self._everything = routes.default != DEFAULT_SOURCE
-        names = {name for name, source in routes.names.items() if source != DEFAULT_SOURCE}
-        stems = {stem for stem, source in routes.prefixes.items() if source != DEFAULT_SOURCE}
+        private = _private_routes(routes)
+        names, stems = private.names, private.prefixes
         # A route for one name is (name, name). One for "acme-*" is ("acme", _END), which stands for
         # the names from "acme" to "acme-~".
         table = frozenset({*((name, name) for name in names), *((stem, _END) for stem in stems)})
@@ -374,8 +373,18 @@ class PrivateFiles:
         return any(public) and self._catalog.get_mark(_PUBLIC + key) is not None
 
 
+def _private_routes(routes: Routes) -> Routes:
+    """Return the routes whose files are candidates, also those of a public name below a prefix.
+
+    Such a name may have been private until lately, and still have the page of its former source.
+    """
+    names = {name: source for name, source in routes.names.items() if source != DEFAULT_SOURCE}
+    stems = {stem: source for stem, source in routes.prefixes.items() if source != DEFAULT_SOURCE}
+    return Routes(names, stems)
+
+
 class _LookedUpFiles(PrivateFiles):
-    """Looks each key up, until somebody needs them all."""
+    """Looks each key up, until somebody needs them all. The answers are the same either way."""
 
     def __init__(self, databases: Databases, archives: Archives) -> None:
         routes = self._routes = databases.routes()
@@ -384,6 +393,7 @@ class _LookedUpFiles(PrivateFiles):
             databases, archives, lambda name: routes.source_of(name) != DEFAULT_SOURCE, owner_files
         )
         self._everything = routes.default != DEFAULT_SOURCE
+        self._private_routes = _private_routes(routes)
         self._is_loaded = False
 
     def _load(self) -> None:
@@ -418,7 +428,7 @@ class _LookedUpFiles(PrivateFiles):
         catalogs = self._catalog, self._catalog.for_index(FOUND_ON_DISK)
         files = (file for catalog in catalogs for file in catalog.files_with_hash(key))
         return self._state.was_uploaded(key) or any(
-            self._is_private_project(file.project) for file in files
+            self._private_routes.source_of(file.project) != DEFAULT_SOURCE for file in files
         )
 
 

@@ -43,6 +43,9 @@ if TYPE_CHECKING:
 
 _TEAM = "team"
 """The object that says whose uploads these are."""
+_NAME_IF_ALL_DELETED = (
+    "SELECT min(filename) FROM uploads WHERE sha256=? GROUP BY sha256 HAVING min(deleted)"
+)
 
 
 class TeamBucket(BucketArchives):
@@ -218,14 +221,13 @@ class TeamUploadStore(UploadStore):
         return self.find(upload.sha256, upload.filename)
 
     def release_deleted(self, state: State) -> None:
-        """Also release the files that this server has never seen: those that have may be gone."""
+        """Also release the files that this server has never seen: their receiver may be gone."""
         [(deletions,)] = state.read("SELECT count(*) FROM uploads WHERE deleted")
         if deletions != self._deletions:
             # One listing, because a new server would ask for each upload that was ever deleted.
             with suppress(RemoteStoreError):
                 for sha256 in self._bucket.hashes():
-                    query = "SELECT filename FROM uploads WHERE sha256=? AND deleted LIMIT 1"
-                    for (filename,) in state.read(query, sha256):
+                    for (filename,) in state.read(_NAME_IF_ALL_DELETED, sha256):
                         self._bucket.look_up(sha256, filename)
                 self._deletions = deletions
         super().release_deleted(state)

@@ -16,7 +16,7 @@ from tests.features.guard.records import record
 from tests.ipfs.conformance.archive_store import put
 from tests.ipfs.conformance.blockstore import fill
 from tests.ipfs.costly import repeated
-from tests.lib.stand_ins import async_returning, raising, recorded_calls, rows_read
+from tests.lib.stand_ins import async_returning, raising, recorded_calls, returning, rows_read
 from tests.lib.waiting import until
 from tests.lib.wheels import noise, wheel
 from tests.node.access.asking import request
@@ -54,7 +54,8 @@ from dpip.store.catalog import page_rows
 from dpip.store.catalog.catalog import Catalog
 from dpip.store.catalog.digest_paths import DIGEST_KEY
 from dpip.store.catalog.file_records import PUBLIC_URLS, to_records
-from dpip.store.catalog.records import ArchiveRecord
+from dpip.store.catalog.records import ArchiveRecord, PageRecord
+from dpip.store.catalog.senders import forget_senders
 
 SERVE = async_returning(Response())
 
@@ -362,6 +363,40 @@ def test_a_kept_search_misses_no_later_change(
         guarded.quarantine(YOUNG, ended_at=2)
     found = of_node.find_hashes() if in_node else blocked_hashes(guarded, archives)
     assert found == {OLD.sha256, file.sha256}
+
+
+@pytest.mark.promise(name="blocks")
+def test_a_node_searches_an_unsaved_page_after_its_clock_was_set_back(
+    guarded: GuardedHome, archives: Archives, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    guarded.policy.add(entry("lamp<2"))
+    blocked = BlockedContent(guarded.guard, archives, lambda _: False)
+    assert blocked.find_hashes() == {OLD.sha256}
+    monkeypatch.setattr("time.time", returning(1e9))
+    monkeypatch.setattr(page_rows, "write_page", raising(DiskFull("the disk is full")))
+    with pytest.raises(DpipError, match="disk is full"):
+        guarded.put_page(OLD, file := wheel("lamp", "1.5"))
+    until(lambda: guarded.catalog.is_unsaved("lamp"))
+    assert blocked.find_hashes() == {OLD.sha256, file.sha256}
+
+
+@pytest.mark.promise(name="blocks")
+def test_a_node_finds_a_file_whose_row_has_the_number_of_a_forgotten_one(
+    guarded: GuardedHome, archives: Archives
+) -> None:
+    guarded.policy.add(entry("bad"))
+    first, last, bad = wheel("wick", "1.0"), wheel("wick", "2.0"), wheel("bad", "1.0")
+    record = PageRecord("wick", 1.0, sender="peer:gone")
+    guarded.catalog.put_page(record, project_with(first, last)).result()
+    guarded.put_page(wheel("other", "1.0"))  # The last page stays.
+    for file in (first, last):
+        guarded.note_download(file)
+    blocked = BlockedContent(guarded.guard, archives, lambda _: False)
+    assert not blocked.find_hashes()
+    forget_senders(guarded.catalog, lambda _: False).result()
+    guarded.note_download(bad, PUBLIC_URLS)
+    guarded.note_download(last)
+    assert blocked.find_hashes() == {bad.sha256}
 
 
 @pytest.mark.promise(name="blocks")

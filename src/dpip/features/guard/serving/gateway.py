@@ -140,7 +140,7 @@ class _ArchiveFinder:
 
 
 class _ArchiveRoots:
-    """Looks up the roots of archives, and keeps those of the block store."""
+    """Looks up the roots of archives, and remembers those that the block store has."""
 
     def __init__(self, archives: Archives, catalog: Catalog) -> None:
         self._archives, self._catalog = archives, catalog
@@ -152,8 +152,8 @@ class _ArchiveRoots:
         """Return the roots of those archives that have any. Blocks."""
         newest, added = self._archives.newest(), self._archives.added_after(self._last_added)
         # Any other change is a recipe or an alias, which an old archive may have got.
-        is_known = added.rows is not None and newest == self._newest + len(added.rows)
-        stored = self._stored.copy() if is_known else {}
+        are_only_added = added.rows is not None and newest == self._newest + len(added.rows)
+        stored = self._stored.copy() if are_only_added else {}
         for sha256 in (*(stored.keys() - hashes), *(row[1] for row in added.rows or ())):
             stored.pop(sha256, None)
         stored |= self._in_store(hashes - stored.keys())
@@ -194,7 +194,7 @@ class _HiddenCids:
         """The nodes whose links are unknown, because the store has lacked them."""
         known: Mapping[str, Set[CID]] = {}
         # If archives have only been added, the trees of the others are not read again.
-        if earlier and earlier.roots_by_key.items() <= roots.items() and not earlier.lacks_chunks():
+        if earlier and earlier.roots_by_key.items() <= roots.items() and not earlier.is_outdated():
             known = earlier.roots_by_key
             self._take_over(earlier)
         for key in roots.keys() - known.keys():
@@ -220,11 +220,12 @@ class _HiddenCids:
                 multihashes |= {link.multihash for link in links}
         return multihashes
 
-    def lacks_chunks(self) -> bool:
-        """Return whether the store has got a node since its tree was read."""
+    def is_outdated(self) -> bool:
+        """Return whether the store has got a node that was missing when its tree was read."""
         return any(map(self._archives.store.has, self._missing))
 
     def key_of(self, cid: CID) -> str | None:
+        """Return the key of a blocked archive that hides a CID, or None."""
         # A small file is a single block, which may be stored without an archive.
         if (sha256 := cid.multihash.removeprefix(_SHA256).hex()) in self.reasons:
             return sha256
@@ -324,7 +325,7 @@ class BlockedContent:
             roots[key] = cids.union(roots.get(key, ()))
         # Only after a change, because released chunks may then be hidden again.
         is_same = hidden and (reasons, roots) == (hidden.reasons, hidden.roots_by_key)
-        if hidden is None or not is_same or hidden.lacks_chunks():
+        if hidden is None or not is_same or hidden.is_outdated():
             self._hidden = _HiddenCids(reasons, roots, self._archives, hidden)
         self._found_at = version
 

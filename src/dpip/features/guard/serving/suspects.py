@@ -15,7 +15,6 @@ import contextlib
 import hashlib
 import json
 import secrets
-import time
 from collections import defaultdict
 from fnmatch import fnmatchcase
 from functools import cache
@@ -39,6 +38,7 @@ if TYPE_CHECKING:
     from dpip.features.guard.policy.policy import Guard, GuardPolicy
     from dpip.features.guard.rules import ProjectRules, RuleEntry
     from dpip.store.catalog.catalog import Catalog
+    from dpip.store.failures import StoreFailure
 
 _MARK = "suspects "
 """With a project's name, the catalog's mark that has its `_Result`."""
@@ -137,11 +137,11 @@ class SuspectsByName:
             if by_name is not self._by_name:
                 names = by_name.keys() | self._by_name.keys()
                 changed.update(x for x in names if by_name.get(x) != self._by_name.get(x))
-            self._search(changed)
+            self._search_again(changed)
         # Last, so that the next call tries again after an error.
         self._position, self._by_name, self._other_rules = position, by_name, other_rules
 
-    def _search(self, names: set[str]) -> None:
+    def _search_again(self, names: set[str]) -> None:
         named, known = NamedProjects(self._guard.policy), self._by_project
         found = _suspects_of(self._guard, [name for name in names if name in named], are_all=False)
         if any(found.get(name) != known.get(name) for name in names):
@@ -165,28 +165,30 @@ class SuspectsByName:
 class _CatalogPosition(NamedTuple):
     """How far `_changed_projects` has read a catalog."""
 
-    at: float
     last_change: int
     last_file: Row
     last_page: Row
     other_pages: frozenset[Row]
     """Those of other indexes, which the list of changes lacks."""
+    failures: list[StoreFailure]
+    """No table has a page that could not be stored."""
 
 
 def _changed_projects(
     catalog: Catalog, since: _CatalogPosition | None
 ) -> tuple[set[str] | None, _CatalogPosition]:
     """Return the projects that may have new files in any index, or None for all. Blocks."""
-    at, last_change = time.time(), catalog.last_change()
+    last_change, failures = catalog.last_change(), catalog.failures.since(0)
     last_file, last_page = (since.last_file, since.last_page) if since else (None, None)
-    files = added_rows(catalog.read, "files", "project, index_url, filename, key", last_file)
+    # A file whose sender was forgotten may come again from its index, and get the same number.
+    columns = "project, index_url, filename, key, sender"
+    files = added_rows(catalog.read, "files", columns, last_file)
     pages = added_rows(catalog.read, "pages", "name, index_url", last_page)
     other_pages = frozenset(catalog.read(_OTHER_PAGES))
-    position = _CatalogPosition(at, last_change, files.last, pages.last, other_pages)
+    position = _CatalogPosition(last_change, files.last, pages.last, other_pages, failures)
     if since is None or files.rows is None or pages.rows is None:
         return None, position
-    # No table has a page that could not be stored.
-    if last_change < since.last_change or catalog.failures.since(since.at):
+    if last_change < since.last_change or failures != since.failures:
         return None, position
     changes = catalog.changed_since(since.last_change, last_change - since.last_change)
     names = {name for _, name, *_ in (*changes, *files.rows, *pages.rows)}

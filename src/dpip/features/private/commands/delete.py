@@ -62,7 +62,7 @@ def run(loaded: Settings, args: argparse.Namespace) -> int:
 
 
 def _projects(private: PrivatePackages, patterns: list[str]) -> set[str]:
-    """Return the projects whose files the arguments can name; none if that may be any."""
+    """Return the projects whose files the arguments can name. The empty set stands for all."""
     if any(map(has_wildcard, patterns)):
         return set()
     return {name for pattern in patterns for name in _projects_named_by(private, pattern)}
