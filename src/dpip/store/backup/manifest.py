@@ -15,6 +15,7 @@ import os
 import tarfile
 from contextlib import contextmanager, suppress
 from datetime import datetime  # noqa: TC003 - msgspec reads the type
+from itertools import islice
 from pathlib import Path, PurePosixPath
 from typing import IO, TYPE_CHECKING
 
@@ -23,6 +24,7 @@ import msgspec
 from dpip.base.errors import DpipError
 from dpip.base.packages.hashes import is_sha256
 from dpip.home import Home
+from dpip.store.backup.file_table import PIECE, FileDigest, FileTable, digest_of
 from dpip.store.state.state import LostUpload  # noqa: TC001 - msgspec reads the type
 
 if TYPE_CHECKING:
@@ -33,10 +35,12 @@ if TYPE_CHECKING:
 
 MANIFEST = Home.manifest.as_posix()
 DATABASES = (".db", ".sqlite", ".sqlite3")
-PIECE = 2**20
 _OF_PACKAGES = (f"{Home.whole_archives.as_posix()}/", f"{Home.whole_uploads.as_posix()}/")
 _END_OF_ARCHIVE = 2 * tarfile.BLOCKSIZE
 """Bytes of zeros that follow the last member of a tar file, at least."""
+_FILES_AT_ONCE = 1000
+_FILES_BEGIN, _FILE_ENDS, _FILES_END = b'  "files": {\n', b"    },\n", b"  },\n"
+"""Lines of `manifest.json`. In any other layout it is valid too, but is read in one piece."""
 
 
 class BackupFailed(DpipError):
@@ -55,58 +59,81 @@ class BackupDamaged(BackupFailed):
     )
 
 
-class FileDigest(msgspec.Struct, frozen=True, gc=False):
-    """The size of a file in bytes, and its SHA-256."""
-
-    size: int
-    sha256: str
-
-
 class Manifest(msgspec.Struct, frozen=True):
     """The contents of a backup."""
 
     created: datetime
-    files: dict[str, FileDigest]
+    files: FileTable
     """By their path in the home, with slashes."""
     lost_uploads: list[LostUpload] = []
     """The uploads that `state.db` lists, but whose bytes could not be had."""
     left_out: list[str] = []
     """The files of the cache that were damaged."""
 
-    @property
-    def size(self) -> int:
-        """The bytes of all files."""
-        return sum(file.size for file in self.files.values())
-
-    def encode(self) -> bytes:
-        """Return the content of `manifest.json`, which has a checksum of its own."""
-        fields = msgspec.to_builtins(self)
-        return msgspec.json.format(msgspec.json.encode({**fields, "checksum": _checksum(fields)}))
+    def write(self, file: IO[bytes]) -> None:
+        """Write `manifest.json`, which has a checksum of its own."""
+        fields = msgspec.to_builtins(self, enc_hook=lambda _: {})
+        fields["checksum"] = _checksum(fields, self.files)
+        head, _, tail = msgspec.json.format(msgspec.json.encode(fields)).partition(
+            b'  "files": {},\n'
+        )
+        file.write(head + _FILES_BEGIN)
+        for comma, part in _parts(self.files):
+            lines = msgspec.json.format(part).removeprefix(b"{").removesuffix(b"\n}")
+            file.write((comma + lines.replace(b"\n", b"\n  ")).removeprefix(b"\n"))
+        file.write(b"\n" + _FILES_END + tail)
 
     @classmethod
-    def decode(cls, content: bytes) -> Manifest:
+    def read(cls, file: IO[bytes]) -> Manifest:
         """Read `manifest.json`. Raises ValueError if it is damaged."""
-        try:
-            fields = msgspec.json.decode(content, type=dict)
-            if fields.pop("checksum", None) == _checksum(fields):
-                return msgspec.convert(fields, cls)
-        except (msgspec.DecodeError, UnicodeError, RecursionError):
-            pass
+        files, others = FileTable(), bytearray()
+        with suppress(msgspec.DecodeError, UnicodeError, RecursionError, OverflowError):
+            for line in file:
+                others += line
+                if line == _FILES_BEGIN:
+                    others += _read_files(file, files)
+            fields = msgspec.json.decode(others, type=dict)
+            _add_files(fields.get("files"), files)
+            if fields.pop("checksum", None) == _checksum(fields, files):
+                return msgspec.convert(fields, cls, dec_hook=lambda *_: files)
         raise ValueError(f"{MANIFEST} has changed")
 
 
-def _checksum(fields: Mapping[str, object]) -> str:
-    return hashlib.sha256(msgspec.json.encode(fields, order="sorted")).hexdigest()
+def _read_files(file: IO[bytes], files: FileTable) -> bytes:
+    """Add the entries up to `_FILES_END` to a table, and return the lines that are left over."""
+    lines = []
+    for line in file:
+        lines.append(line)
+        if line == _FILES_END:
+            break
+        if line == _FILE_ENDS:
+            _add_files(msgspec.json.decode(b"{%s}" % b"".join(lines).removesuffix(b",\n")), files)
+            lines.clear()
+    return b"".join(lines)
 
 
-def digest_of(content: IO[bytes]) -> FileDigest:
-    """Read an open file to its end. Raises OSError."""
-    digest = hashlib.sha256()
-    size = 0
-    while piece := content.read(PIECE):
-        digest.update(piece)
-        size += len(piece)
-    return FileDigest(size, digest.hexdigest())
+def _add_files(entries: object, files: FileTable) -> None:
+    for name, digest in msgspec.convert(entries, dict[str, FileDigest]).items():
+        files.add(name, digest)
+
+
+def _parts(files: FileTable) -> Iterator[tuple[bytes, bytes]]:
+    """Yield some files at a time as a JSON object, each with the comma that goes before it."""
+    items, comma = files.items(), b""
+    while part := dict(islice(items, _FILES_AT_ONCE)):
+        yield comma, msgspec.json.encode(part, order="sorted")
+        comma = b","
+
+
+def _checksum(fields: Mapping[str, object], files: FileTable) -> str:
+    """Return the SHA-256 of the whole manifest as compact JSON with sorted keys."""
+    others = msgspec.json.encode({**fields, "files": {}}, order="sorted")
+    head, key, tail = others.partition(b'"files":{')
+    digest = hashlib.sha256(head + key)
+    for comma, part in _parts(files):
+        digest.update(comma + part[1:-1])
+    digest.update(tail)
+    return digest.hexdigest()
 
 
 def hash_in_path(name: str) -> str | None:
@@ -178,7 +205,7 @@ def is_backup(path: Path) -> bool:
                 return True
             # Other archives, such as images of containers, have a file of this name too.
             if name == MANIFEST and (content := archive.extractfile(member)):
-                return bool(Manifest.decode(content.read()))
+                return bool(Manifest.read(content))
     return False
 
 
@@ -199,7 +226,7 @@ def verify(path: Path, progress: ShowProgress = lambda *_: None) -> Manifest:
 
 
 def _verify(path: Path, archive: tarfile.TarFile) -> Manifest:
-    files: dict[str, FileDigest] = {}
+    files = FileTable()
     manifest = member = None
     for member in _members(archive):
         if not member.isfile():
@@ -207,9 +234,9 @@ def _verify(path: Path, archive: tarfile.TarFile) -> Manifest:
         name, content = _path_of(member), archive.extractfile(member)
         assert content is not None, "regular files have content"
         if name == MANIFEST:
-            manifest = Manifest.decode(content.read())
+            manifest = Manifest.read(content)
         else:
-            files[name] = digest_of(content)
+            files.add(name, digest_of(content))
     _check_end(archive, member)
     if manifest is None:
         raise BackupDamaged(
@@ -218,8 +245,9 @@ def _verify(path: Path, archive: tarfile.TarFile) -> Manifest:
     for name, expected in manifest.files.items():
         if files.get(name) != expected:
             raise ValueError(f"{name} has changed" if name in files else f"{name} is missing")
-    if unknown := files.keys() - manifest.files.keys():
-        raise ValueError(f"{min(unknown)} is not in its manifest")
+    if len(files) > len(manifest.files):
+        unknown = next(name for name in files if name not in manifest.files)
+        raise ValueError(f"{unknown} is not in its manifest")
     return manifest
 
 

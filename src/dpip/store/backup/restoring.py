@@ -11,6 +11,7 @@ ask PyPI for the team's private names.
 
 from __future__ import annotations
 
+import os
 import shutil
 import tarfile
 from contextlib import closing, contextmanager, suppress
@@ -94,7 +95,9 @@ def restore(source: Path, home: Path, progress: ShowProgress = lambda *_: None) 
 def _forget_absent_cache(manifest: Manifest, staging: Home) -> None:
     """Forget the cached files that a backup has left out, so that they do not count as lost."""
     # A single server keeps its list of the files in its bucket, which may be out of reach now.
-    lists_bucket = any(Path(name).is_relative_to(Home.bucket_lists) for name in manifest.files)
+    lists_bucket = any(
+        name.startswith(f"{Home.bucket_lists.as_posix()}/") for name in manifest.files
+    )
     if lists_bucket or not (staging.catalog.exists() and staging.has_state()):
         return
     # This must not fail a restore. The node's maintenance does the same later.
@@ -171,21 +174,21 @@ def _move_into_place(home: Home) -> None:
 
 
 def _unpack(source: Path, manifest: Manifest, staging: Home, progress: ShowProgress) -> None:
-    names = {name for name in manifest.files if not belongs_to_process(Path(name))}
+    def is_wanted(name: str) -> bool:
+        return name in manifest.files and not belongs_to_process(Path(name))
+
     try:
         with open_backup(source, progress) as archive:
-            members = (member for name, member in files_in(archive) if name in names)
+            members = (member for name, member in files_in(archive) if is_wanted(name))
             unpack_tar(archive, staging.root, members)
     except (tarfile.TarError, EOFError) as error:
         raise BackupFailed(f"{source} is not a backup: {error}") from None
     # The owner may delete the backup next, so what cannot be fetched again has to be on the disk.
-    for path in staging.root.rglob("*"):
-        if path.is_relative_to(staging.whole_archives):
-            continue
-        if path.is_dir():
-            sync_folder(path)
-        else:
-            with path.open("rb+") as file:
+    for parent, folders, files in os.walk(staging.root):
+        folders[:] = (name for name in folders if Path(parent, name) != staging.whole_archives)
+        sync_folder(Path(parent))
+        for name in files:
+            with Path(parent, name).open("rb+") as file:
                 sync(file.fileno())
 
 

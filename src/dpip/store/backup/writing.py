@@ -46,15 +46,14 @@ from dpip.store.archives.content_store import (
 )
 from dpip.store.archives.uploads import ObjectStoreUnavailable
 from dpip.store.backup import of_team
+from dpip.store.backup.file_table import FileDigest, FileTable, digest_of, sorted_on_disk
 from dpip.store.backup.link_queries import remove_queries
 from dpip.store.backup.manifest import (
     DATABASES,
     MANIFEST,
     BackupDamaged,
     BackupFailed,
-    FileDigest,
     Manifest,
-    digest_of,
     files_in,
     forget_members,
     hash_in_path,
@@ -222,8 +221,9 @@ def _check_pinned_files(home: Home, manifest: Manifest, target: Path) -> None:
         log.warning("cannot check that the backup has all pinned files: %s", error)
         return
     # A file with a recipe can be rebuilt from the packs.
-    saved = set(map(hash_in_path, manifest.files))
-    lacking = {x.sha256: x.filename for x in pinned if x.recipe is None and x.sha256 not in saved}
+    lacking = {each.sha256: each.filename for each in pinned if each.recipe is None}
+    for name in manifest.files if lacking else ():
+        lacking.pop(hash_in_path(name) or "", None)
     if not lacking:
         return
     if _is_earlier_backup(target):
@@ -393,10 +393,11 @@ class _Writer:
         self, home: Home, archive: tarfile.TarFile, progress: ShowProgress, *, packages_only: bool
     ) -> None:
         self._home = home
+        self._owner = home.root.stat()
         self._archive = archive
         self._progress = progress
         self._packages_only = packages_only
-        self._manifest = Manifest(datetime.now(UTC).replace(microsecond=0), {})
+        self._manifest = Manifest(datetime.now(UTC).replace(microsecond=0), FileTable())
         self._total = self._done = 0
         self._replaced: list[Path] = []
         """The files and folders of this server in whose place the backup has the team's."""
@@ -418,8 +419,11 @@ class _Writer:
             self._total += file.size
             self._add_archive(Home.whole_archives, file.filename, file)
         self._add_other_files(except_archives={*uploaded, *of_pins})
-        content = self._manifest.encode()
-        self._archive.addfile(self._header(MANIFEST, len(content)), io.BytesIO(content))
+        with tempfile.TemporaryFile(prefix="dpip-backup-") as content:
+            self._manifest.write(content)
+            header = self._header(MANIFEST, content.tell())
+            content.seek(0)
+            self._archive.addfile(header, content)
         return self._manifest
 
     def _add_cache_databases(self) -> None:
@@ -435,10 +439,12 @@ class _Writer:
 
     def _add_other_files(self, except_archives: set[str]) -> None:
         """List the home again, so that every file that the copied databases refer to is added."""
-        handled = {*self._manifest.files, *self._manifest.left_out}
-        for name in sorted(self._walk(Path(), ())):
+        added, left_out = self._manifest.files, set(self._manifest.left_out)
+        for name in sorted_on_disk(self._walk(Path(), ())):
             is_second_copy = hash_in_path(name) in except_archives
-            if not (name in handled or name.endswith(DATABASES) or is_second_copy):
+            if not (
+                name.endswith(DATABASES) or is_second_copy or name in left_out or name in added
+            ):
                 self._add_file(name)
 
     def _add_state(self) -> list[UploadRecord]:
@@ -544,12 +550,12 @@ class _Writer:
     ) -> None:
         def report(count: int) -> None:
             self._done += count
-            self._progress(max(self._total, self._done), self._done, Path(name).name)
+            self._progress(max(self._total, self._done), self._done, name.rpartition("/")[2])
 
         content.seek(0)
         self._archive.addfile(self._header(name, digest.size, modified), _Counted(content, report))
         forget_members(self._archive)
-        self._manifest.files[name] = digest
+        self._manifest.files.add(name, digest)
 
     def _header(self, name: str, size: int, modified: float | None = None) -> tarfile.TarInfo:
         header = tarfile.TarInfo(name)
@@ -557,9 +563,8 @@ class _Writer:
         header.mode = 0o600
         header.mtime = int(modified or self._manifest.created.timestamp())
         # If root takes a file out with tar, the node's user must be able to read it.
-        owner = self._home.root.stat()
-        header.uid = owner.st_uid
-        header.gid = owner.st_gid
+        header.uid = self._owner.st_uid
+        header.gid = self._owner.st_gid
         return header
 
     def _walk(self, folder: Path, above: tuple[Path, ...]) -> Iterator[str]:
@@ -574,11 +579,11 @@ class _Writer:
         try:
             # Backwards, so that `archives/whole` is read before the marks of private archives.
             # Those are written first, so each listed archive has its mark listed too.
-            for entry in sorted(real.iterdir(), reverse=True):
-                path = folder / entry.name
-                if has_packages and (files := _only_package(entry, path)):
-                    yield from files
+            for name in sorted(os.listdir(real), reverse=True):  # noqa: PTH208 - a Path is slow
+                if has_packages and (files := _only_package(real, name)):
+                    yield from (f"{folder.as_posix()}/{name}/{file}" for file in files)
                     continue
+                entry, path = real / name, folder / name
                 if _is_excluded(path) or path in self._replaced:
                     continue
                 if self._packages_only and not _is_below(path, PACKAGES):
@@ -606,15 +611,15 @@ class _Counted:
         return data
 
 
-def _only_package(real: Path, folder: Path) -> list[str]:
+def _only_package(parent: Path, name: str) -> list[str]:
     """Return the files in the folder of a hash; none if it has anything else, or is unreadable.
 
     Nearly all folders of a home are of this kind, and need none of the checks that others get.
     """
-    with suppress(OSError), os.scandir(real) as listing:
+    with suppress(OSError), os.scandir(f"{parent}/{name}") as listing:
         entries = list(listing)
-        if is_sha256(folder.name) and all(entry.is_file() for entry in entries):
-            return [f"{folder.as_posix()}/{entry.name}" for entry in entries]
+        if is_sha256(name) and all(entry.is_file() for entry in entries):
+            return [entry.name for entry in entries]
     return []
 
 

@@ -101,13 +101,13 @@ def _warn_of_losses(manifest: Manifest) -> None:
 
 
 def _amount(manifest: Manifest) -> str:
-    return f"{counted(len(manifest.files), 'file')}, {format_size(manifest.size)}"
+    return f"{counted(len(manifest.files), 'file')}, {format_size(manifest.files.size)}"
 
 
 def _facts(manifest: Manifest) -> dict[str, Any]:
     return {
         "files": len(manifest.files),
-        "bytes": manifest.size,
+        "bytes": manifest.files.size,
         "created": manifest.created.isoformat(),
         "lost_uploads": [asdict(loss) for loss in manifest.lost_uploads],
         "left_out": manifest.left_out,
