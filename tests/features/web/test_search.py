@@ -17,7 +17,7 @@ from dpip.features.web.search import Query, SearchIndex
 from dpip.features.web.visitors import Visitor, may_describe
 from dpip.simple.model import File, Project
 from dpip.simple.routing import Routes
-from dpip.store.catalog.records import PageRecord
+from dpip.store.catalog.records import ArchiveRecord, PageRecord
 
 READER = Visitor(is_reader=True, is_owner=False)
 STRANGER = Visitor(is_reader=False, is_owner=False)
@@ -152,3 +152,38 @@ def test_the_work_of_a_query_does_not_grow_with_the_catalog(
 
     small = instructions_with(20)
     assert instructions_with(420) < small + 400
+
+
+@pytest.mark.parametrize("older", [2, 6])
+def test_indexing_looks_for_older_files_only_if_the_newest_release_is_not_stored(
+    site: Site, older: int
+) -> None:
+    versions = [*(f"1.{number}" for number in range(older)), "2.0", "3.0", "4.0a1"]
+    files = tuple(
+        File(
+            name := f"lamp-{each}.tar.gz",
+            f"https://a.example/{name}",
+            {"sha256": key_of(each)},
+            yanked="bad" if each == "3.0" else None,
+        )
+        for each in versions
+    )
+    site.catalog.put_page(PageRecord("lamp", 1), Project("lamp", files=files)).result()
+    for file in files:
+        site.catalog.put_archive(
+            ArchiveRecord(file.sha256 or "", file.filename, 1, None, "x", 1)
+        ).result()
+    looked_for, lost = [], set[str]()
+
+    def is_present(_sha256: str, filename: str) -> bool:
+        looked_for.append(filename)
+        return filename not in lost
+
+    site.catalog._is_present = is_present
+    site.update()
+    assert looked_for == ["lamp-2.0.tar.gz"]
+    assert site.search.recent(READER, 1)[0].version == "2.0"
+    lost.add("lamp-2.0.tar.gz")
+    site.catalog.put_page(PageRecord("lamp", 2), Project("lamp", files=files[1:])).result()
+    site.update()
+    assert site.search.recent(READER, 1)[0].version == f"1.{older - 1}"

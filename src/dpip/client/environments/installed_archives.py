@@ -141,7 +141,7 @@ def archives_of(
         if to_import:
             result.from_pip_cache.extend(_import_cached(to_import, content_store.files, catalog))
 
-        stored_roots = _stored_roots_by_release(content_store)
+        stored_roots = _stored_roots_by_release(content_store, releases)
         for release, sha256 in releases.items():
             # A root is found by the hash that pip has recorded, by the files on the project's
             # pages, or by the name of a stored file. The key is the SHA-256, so each counts once.
@@ -208,12 +208,14 @@ def _is_stored(content_store: Archives, file: FileRecord) -> bool:
     return bool(content_store.files.find(sha256, file.filename) or content_store.find(sha256))
 
 
-def _stored_roots_by_release(content_store: Archives) -> dict[Release, dict[str, CID]]:
-    """Return the roots of all stored archives, by their release and then by their SHA-256."""
+def _stored_roots_by_release(
+    content_store: Archives, releases: Container[Release]
+) -> dict[Release, dict[str, CID]]:
+    """Return the roots of the stored archives of some releases, by release and then by SHA-256."""
     by_release: dict[Release, dict[str, CID]] = {}
     for archive in content_store.listing():
         release = release_of(archive.filename)
-        if release is not None:
+        if release is not None and release in releases:
             by_release.setdefault(release, {})[archive.sha256] = archive.root
     return by_release
 

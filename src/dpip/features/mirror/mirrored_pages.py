@@ -22,6 +22,7 @@ from dpip.simple.routing import DEFAULT_SOURCE
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Iterator
+    from concurrent.futures import Future
 
     from dpip.cache.protocols import PageFetcher
     from dpip.features.mirror.rules.scope import MirrorScope
@@ -34,6 +35,10 @@ log = logging.getLogger(__name__)
 RULES_HINT = "see mirror.toml in the data directory of the node"
 _MARK = "rules-"
 """Prefix of our validators; an ETag of a server starts with a quotation mark or W/."""
+_EXPIRE_OTHERS = """
+UPDATE projects SET confirmed_at=0, etag=NULL, last_modified=NULL
+WHERE absent OR instr(etag, ?) IS NOT 1
+"""
 
 
 class MirroredPages:
@@ -121,6 +126,12 @@ def stored_projects(catalog: Catalog) -> Iterator[ProjectEntry]:
             if source == DEFAULT_SOURCE:
                 yield ProjectEntry(name, serial)
         last = rows[-1][0]
+
+
+def expire_pages_of_other_rules(catalog: Catalog, scope: MirrorScope) -> Future[None]:
+    """Expire all pages but those that clients have had fetched under these rules already."""
+    prefix = f"{_MARK}{scope.fingerprint} "
+    return catalog.write(lambda connection: connection.execute(_EXPIRE_OTHERS, (prefix,)))
 
 
 def _fingerprint(scope: MirrorScope | None) -> str:

@@ -396,7 +396,7 @@ def _metadata(
 def _archive(
     sha256: str | None, filename: str, catalog: Catalog, archives: Archives, *, split: bool
 ) -> Archive | None:
-    if sha256 is None or not archives.has(sha256):
+    if sha256 is None or not archives.has(sha256, filename):
         return None
     known = archives.find(sha256)
     if known is not None or catalog.archive(sha256) is None:

@@ -131,28 +131,35 @@ class ReleaseReader:
         self._unpacked: LRUCache[tuple[str, str], bytes | None] = LRUCache(MAX_UNPACKED, _size)
         """Metadata by the SHA-256 and the name of a stored archive; None if that has none."""
 
-    def read(self, name: str, version: str = "") -> ReleaseView | None:
-        """Return a release, or None. Without a version, the newest one that is stored."""
+    def read(self, name: str, version: str = "", *, lists_all: bool = True) -> ReleaseView | None:
+        """Return a release, or None. Without a version, the newest one that is stored.
+
+        Without `lists_all`, its `versions` may lack the others, whose files are costly to look for.
+        """
         record, page = self._catalog.page_record(name), self._catalog.page(name)
         if record is None or page is None:
             return None
         project = decode_json_page(page.json)
-        keys = {k for k in map(file_key, project.files) if self._may_describe(record.source, k)}
-        stored = self._catalog.stored_keys(keys)
         releases: dict[str, list[File]] = {}
         for file in project.files:
             releases.setdefault(version_in(file.filename) or "other", []).append(file)
         if version and version not in releases:
             return None
+        numbers = sorted(releases, key=_order, reverse=True)
+        best = "" if lists_all or version else _first_choice(numbers, releases)
+        if best and (stored := self._stored_keys(record.source, releases[best])):
+            numbers = [best]
+        else:
+            stored = self._stored_keys(record.source, project.files)
         versions = [
             VersionRow(
                 version=number,
                 date=(releases[number][0].upload_time or "")[:10],
                 is_stored=any(file_key(file) in stored for file in releases[number]),
-                is_yanked=all(file.yanked is not None for file in releases[number]),
+                is_yanked=_is_yanked(releases[number]),
                 filenames=frozenset(file.filename for file in releases[number]),
             )
-            for number in sorted(releases, key=_order, reverse=True)
+            for number in numbers
         ]
         if versions and not version:
             version = max(versions, key=_preference).version
@@ -163,7 +170,8 @@ class ReleaseReader:
             (file, self._catalog.archive(file_key(file)) if file_key(file) in stored else None)
             for file in files
         ]
-        metadata_key, body = self._metadata([file for file in files if file_key(file) in keys])
+        described = [file for file in files if self._may_describe(record.source, file_key(file))]
+        metadata_key, body = self._metadata(described)
         metadata = parse_metadata(body[:MAX_METADATA].decode(errors="replace").encode())
         return ReleaseView(
             name=project_of(name),
@@ -187,6 +195,10 @@ class ReleaseReader:
                     claims = map(bundle.publisher.get, ("kind", "repository", "workflow", "email"))
                     publishers[file.filename] = " ".join(str(claim) for claim in claims if claim)
         return publishers
+
+    def _stored_keys(self, source: str, files: Iterable[File]) -> set[str]:
+        stored = self._catalog.stored_keys(map(file_key, files))
+        return {key for key in stored if self._may_describe(source, key)}
 
     def _metadata(self, files: list[File]) -> tuple[str, bytes]:
         for file in files:
@@ -239,6 +251,16 @@ def _order(version: str) -> Version:
         return Version(version)
     except ValueError:
         return Version("0.dev0")
+
+
+def _is_yanked(files: Iterable[File]) -> bool:
+    return all(file.yanked is not None for file in files)
+
+
+def _first_choice(numbers: list[str], releases: dict[str, list[File]]) -> str:
+    """Return the version that `_preference` chooses if it is stored, whatever else is; or ""."""
+    final = (number for number in numbers if not _order(number).is_prerelease)
+    return next((number for number in final if not _is_yanked(releases[number])), "")
 
 
 def _preference(row: VersionRow) -> tuple[bool, ...]:

@@ -241,7 +241,7 @@ class SearchIndex:
 
     def _read_release(self, name: str) -> None:
         try:
-            release = self._releases.read(name)
+            release = self._releases.read(name, lists_all=False)
         except (DpipError, ValueError) as error:
             log.info("the search cannot read the metadata of %s: %s", name, error)
             self._database.execute("UPDATE projects SET priority=0 WHERE name=?", (name,))

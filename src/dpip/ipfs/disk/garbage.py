@@ -30,7 +30,7 @@ from .layouts import is_recorded_leaf
 from .pins import PARTIAL
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Iterator
+    from collections.abc import Callable, Collection, Iterable, Iterator
 
     from .archives import Archive, Archives
     from .store import DiskBlockstore
@@ -70,7 +70,7 @@ def collect(
     *,
     grace: float = GRACE,
     dry_run: bool = False,
-    released: Collection[tuple[CID, str]] = (),
+    released: Iterable[tuple[CID, str]] = (),
     settled: Collection[bytes] = (),
     settled_grace: float = GRACE,
     forget: Callable[[str], None] = lambda _: None,
@@ -181,7 +181,7 @@ class ReachableBlocks:
         self,
         store: DiskBlockstore,
         ignored: frozenset[str] = frozenset(),
-        released: Collection[tuple[CID, str]] = (),
+        released: Iterable[tuple[CID, str]] = (),
     ) -> None:
         self._store, self._ignored = store, ignored
         self._released = {(root.raw, name) for root, name in released}

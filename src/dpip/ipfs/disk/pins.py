@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from heapq import merge
+from operator import attrgetter
 from typing import TYPE_CHECKING
 
 from ..cid import CID
@@ -16,6 +18,7 @@ if TYPE_CHECKING:
 PARTIAL = "followed "
 """Prefix of the names of partial pins: they keep those blocks below a root that are stored, but no
 archive. Their DAG need not be complete."""
+AT_ONCE = 500
 
 # The condition matches that of the partial index, so that SQLite uses it.
 _DROP_NAMED = "DELETE FROM pins WHERE name = ? AND name <> 'archive'"
@@ -89,5 +92,13 @@ class Pins:
         return [ContentPin(CID(raw), name) for raw, name in rows]
 
     def __iter__(self) -> Iterator[ContentPin]:
-        rows = self._store.index.read("SELECT cid, name FROM pins ORDER BY name, cid")
-        return (ContentPin(CID(raw), name) for raw, name in rows)
+        """Iterate in the order of name and CID. The automatic pins are read a few at a time."""
+        named = sorted(self.except_automatic(), key=lambda pin: (pin.name, pin.cid.raw))
+        return merge(named, self._automatic(), key=attrgetter("name"))
+
+    def _automatic(self) -> Iterator[ContentPin]:
+        query = "SELECT cid, name FROM pins WHERE cid > ? AND name = 'archive' ORDER BY cid LIMIT ?"
+        last = b""
+        while rows := self._store.index.read(query, last, AT_ONCE):
+            yield from (ContentPin(CID(raw), name) for raw, name in rows)
+            last = rows[-1][0]

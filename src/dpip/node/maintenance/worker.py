@@ -19,7 +19,6 @@ import threading
 import time
 from dataclasses import asdict
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
 from dpip.base.system.processes import lower_priority
@@ -38,9 +37,6 @@ from dpip.store.archives.install_cache import InstallCache
 from dpip.store.archives.partial_files import delete_partial_files
 from dpip.store.catalog.absences import MAX_ABSENCES
 from dpip.store.databases import Databases
-
-if TYPE_CHECKING:
-    from dpip.ipfs.disk import Archives
 
 
 def main(
@@ -65,10 +61,17 @@ def main(
                 result = {"taken": add_recorded(databases.catalog, archives, stop, split=split)}
             else:
                 forget_recorded(databases.catalog)
-                limit = _trim_all_but_archives(databases, archives, store_size)
+                size = disk.store_size(archives)
+                limit = _trim_all_but_archives(databases, size, store_size)
                 limit.forget_lost(archives)
                 done = maintain(
-                    archives, hot_size, limit=limit, split=split, split_cold=split_cold, stop=stop
+                    archives,
+                    hot_size,
+                    limit=limit,
+                    split=split,
+                    split_cold=split_cold,
+                    size=size,
+                    stop=stop,
                 )
                 result = asdict(done)
     except DpipError as error:
@@ -79,10 +82,10 @@ def main(
     return 0
 
 
-def _trim_all_but_archives(databases: Databases, archives: Archives, store_size: int) -> Limit:
+def _trim_all_but_archives(databases: Databases, of_archives: int, store_size: int) -> Limit:
     """Delete what is cheaper to lose than archives; return the limit that is left for those."""
     partial_and_metadata.trim_absences(databases, MAX_ABSENCES)
-    of_archives, install_cache = disk.store_size(archives), InstallCache(databases.home.root)
+    install_cache = InstallCache(databases.home.root)
     partial_and_metadata.trim(
         databases, store_size, of_archives + sum(install_cache.size()), time.time()
     )

@@ -449,6 +449,7 @@ def maintain(
     limit: Limit | None = None,
     split: bool = True,
     split_cold: bool = False,
+    size: int | None = None,
     stop: Callable[[], bool] = lambda: False,
 ) -> MaintenanceResult:
     """Add new archives, keep at most `hot_size` bytes of complete files, and compact the packs.
@@ -456,6 +457,7 @@ def maintain(
     If the store exceeds `limit`, the least recently used archives are deleted. With `split=False`,
     new archives stay complete: with `split_cold` until they exceed `hot_size`, or else for good.
 
+    `size` is a `store_size` of a moment ago, which saves listing all files if nothing changes.
     `stop` is checked between archives. This may take long, so run it in the background.
     """
     removed = protected = 0
@@ -463,10 +465,11 @@ def maintain(
         taken = _add_new(archives, archives.new(), stop, split=split)
         dropped = freed = 0
         # Trimming loses nothing, because those files can be rebuilt. So it goes before the limit.
-        if split_cold or archives.has_recipes():
+        if is_trimmed := split_cold or archives.has_recipes():
             trimmed = disk.trim(archives, hot_size, split=split_cold, stop=stop)
             dropped, freed = trimmed.dropped, trimmed.freed
-        size = disk.store_size(archives)
+        if size is None or taken or is_trimmed:
+            size = disk.store_size(archives)
         if limit is not None and 0 < limit.size < size and not stop():
             limited = disk.enforce_limit(
                 archives,

@@ -90,10 +90,11 @@ def _metadata_beyond(databases: Databases, size: float) -> list[cached_metadata.
     if catalog.totals()["metadata_bytes"] <= size:
         # The usual case, in which it is not worth reading the pages of all stored projects.
         return []
-    archives = list(catalog.archives())
     names = {name.removesuffix(METADATA_SUFFIX) for name in prefetched_names(databases.state)}
-    names.update(archive.filename for archive in archives)
-    kept = {archive.sha256 for archive in archives}
+    kept = set()
+    for archive in catalog.archives():
+        names.add(archive.filename)
+        kept.add(archive.sha256)
     # By release, because a tool that locks also reads the wheels for other platforms.
     for project, filenames in by_project(names).items():
         versions = {version_in(filename, project) for filename in filenames} - {None}

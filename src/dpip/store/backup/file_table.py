@@ -67,7 +67,9 @@ class FileTable:  # noqa: PLW1641 - it changes, so it has no hash
         return int(self._one("SELECT total(size) FROM files")[0])
 
     def __eq__(self, other: object) -> bool:
-        return isinstance(other, FileTable) and all(starmap(eq, zip_longest(self.items(), other.items())))
+        return isinstance(other, FileTable) and all(
+            starmap(eq, zip_longest(self.items(), other.items()))
+        )
 
     def __contains__(self, name: str) -> bool:
         return self.get(name) is not None

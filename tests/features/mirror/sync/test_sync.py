@@ -1,5 +1,7 @@
 from __future__ import annotations
 
+import asyncio
+import threading
 from dataclasses import replace
 from typing import Any
 
@@ -7,14 +9,20 @@ import pytest
 from msgspec import structs
 from tests.cache.homes import Mirror
 from tests.features.mirror.follower import Follower
-from tests.lib.stand_ins import recorded_calls
+from tests.lib.stand_ins import recorded_calls, returning
 
 from dpip.base.errors import DiskFull
+from dpip.cache.pages.storing import store_page
+from dpip.features.mirror.mirrored_pages import MirroredPages
+from dpip.features.mirror.rules.config import parse_config
+from dpip.features.mirror.rules.scope import MirrorScope
 from dpip.features.mirror.sync.due import DISTRUST_AFTER, MAX_OLDER_ANSWERS
+from dpip.features.mirror.sync.plan import apply_changed_rules
 from dpip.features.mirror.sync.queue import coverage
 from dpip.features.mirror.sync.sync import Sync
 from dpip.simple.model import Project
 from dpip.simple.repository import ProjectNotFound, UpstreamInvalid, UpstreamUnavailable
+from dpip.store.catalog.catalog import Catalog
 from dpip.store.catalog.records import PageRecord
 
 
@@ -269,6 +277,37 @@ def test_changed_rules_apply_to_stored_pages(follower: Follower) -> None:
     follower.sync()
     assert follower.listed("b")
     assert not follower.gone("b")
+
+
+def test_new_rules_expire_no_page_that_they_have_filtered_already(follower: Follower) -> None:
+    """Installs would wait for upstream and for the sync's writes, though their pages are good."""
+    catalog = follower.mirror.catalog
+    scope = MirrorScope(parse_config({}), {}, "new")
+    for name, rules in (("a", scope), ("b", replace(scope, fingerprint="old")), ("c", None)):
+        follower.release(name, "1.0")
+        pages = MirroredPages(follower.mirror.index, returning(rules), catalog)
+        asyncio.run(store_page(catalog, name, asyncio.run(pages.fetch(name)), now=5))
+    catalog.put_absence(PageRecord("d", 5, absent=True)).result()
+    asyncio.run(apply_changed_rules(catalog, scope, 6))
+    records = filter(None, map(catalog.page_record, "abcd"))
+    assert [record.confirmed_at for record in records] == [5, 0, 0, 0]
+
+
+def test_a_sync_reads_no_page_in_the_event_loop(
+    follower: Follower, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    follower.release("a", "1.0", 1)
+    follower.sync()
+    follower.change("a", files=(), last_serial=2)
+    threads, project = [], Catalog.project
+
+    def noting(catalog: Catalog, name: str) -> Project | None:
+        threads.append(threading.current_thread())
+        return project(catalog, name)
+
+    monkeypatch.setattr(Catalog, "project", noting)
+    assert follower.sync().changes == ["a: removed 1.0"]
+    assert threading.current_thread() not in threads
 
 
 def test_stricter_rules_apply_without_upstream(follower: Follower) -> None:

@@ -123,31 +123,32 @@ def _collect(config: settings.Settings, args: argparse.Namespace) -> _Result:
         before = disk.store_size(archives)
         kept, cleared = _trim_install_cache(config, args, size_limit, before)
         unpinned, too_recent = _remove_unpinned(databases, archives, args, progress)
-        _trim_copies(config, archives, args)
+        has_dropped = _trim_copies(config, archives, args)
+        # To measure is to list all files, so it is repeated only after some have gone.
+        left = disk.store_size(archives) if unpinned.archives or has_dropped else before
         # After the archives, because the metadata of a project stays as long as any of its files.
-        left = disk.store_size(archives)
         dropped, metadata = _trim_partial_and_metadata(
             databases, archives, args, size_limit, left + sum(kept) + sum(cleared)
         )
         limit = Limit(databases, left_for_archives(size_limit, kept.bytecode, metadata))
-        over = _keep_limit(limit, archives, args, progress) if 0 < limit.size < left else []
-        if not args.dry_run:
-            _compact(archives)
+        is_over = 0 < limit.size < left
+        over = _keep_limit(limit, archives, args, progress) if is_over else []
+        compacted = 0 if args.dry_run else _compact(archives)
         # Last, because on a full disk the catalog cannot change until there is room.
         absences = partial_and_metadata.trim_absences(databases, keep=0, dry_run=args.dry_run)
         if not args.dry_run:
             with contextlib.suppress(DiskFull):
                 cached_metadata.shrink(databases.catalog)
-        after = disk.store_size(archives)
+        after = disk.store_size(archives) if is_over else left - compacted
         size = after + sum(kept) + sum(partial_and_metadata.measure(databases))
     # Measured, because files share chunks: the sum of their sizes would be too large.
     freed = 0 if args.dry_run else max(0, before - after) + sum(dropped) + sum(cleared)
     return _Result(unpinned, too_recent, over, cleared, dropped, absences, freed, size)
 
 
-def _compact(archives: Archives) -> None:
+def _compact(archives: Archives) -> int:
     with Progress("compacting", unit="B") as progress:
-        compact(archives.store, progress=progress.show)
+        return compact(archives.store, progress=progress.show).freed
 
 
 def _remove_unpinned(
@@ -158,18 +159,19 @@ def _remove_unpinned(
     # Uploads keep their CIDs. Their files are out of reach here: see `Limit.spared`.
     private = databases.state.listed_upload_hashes()
     unwanted = _unwanted(catalog, deleted=args.deleted, grace=args.grace) - private
+    released: Iterator[Archive]
     if args.cache:
-        released = [each for each in archives.listing() if each.sha256 not in private]
+        released = (each for each in archives.listing() if each.sha256 not in private)
         too_recent = 0
     else:
-        released = list(filter(None, map(archives.find, unwanted)))
+        released = archives.find_all(unwanted)
         recent = _unwanted(catalog, deleted=args.deleted, grace=0) - unwanted - private
         too_recent = len(catalog.stored_keys(recent))
     done = collect(
         archives,
         grace=args.grace,
         dry_run=args.dry_run,
-        released={(archive.root, PIN) for archive in released},
+        released=((archive.root, PIN) for archive in released),
         forget=forget,
         progress=progress.show,
     )
@@ -184,15 +186,17 @@ def _remove_unpinned(
     return done, too_recent
 
 
-def _trim_copies(config: settings.Settings, archives: Archives, args: argparse.Namespace) -> None:
-    """Delete what can be made again from the store."""
+def _trim_copies(config: settings.Settings, archives: Archives, args: argparse.Namespace) -> bool:
+    """Delete what can be made again from the store; return whether its size may have changed."""
     if args.dry_run:
-        return
+        return False
     if args.cache:
         shutil.rmtree(Home(config.home).repositories, ignore_errors=True)
         _drop_cached_copies_of_uploads(archives)
     if (split := splits_cold_archives(config)) or archives.has_recipes():
         disk.trim(archives, hot_size_of(config), split=split)
+        return True
+    return bool(args.cache)
 
 
 def _keep_limit(

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import json
 import re
 import shlex
 import sys
 from contextlib import suppress
+from itertools import chain, islice
 from typing import TYPE_CHECKING
 
 from dpip import settings
@@ -15,7 +17,7 @@ from dpip.base.units import counted
 from dpip.cli import team_pins
 from dpip.cli.arguments import add_json
 from dpip.cli.output import Progress, Table, print_result
-from dpip.cli.streams import print_summary
+from dpip.cli.streams import print_summary, terminal_of
 from dpip.client.environments.installed_archives import (
     archives_of,
     matching_archives,
@@ -43,6 +45,8 @@ if TYPE_CHECKING:
     from dpip.settings import Settings
 
 DEFAULT_NAME = "mine"
+MAX_TABLE = 2000
+"""More pins are printed as plain lines on a terminal too: a table needs all rows in memory."""
 
 
 def add_arguments_for(command: str, parser: argparse.ArgumentParser) -> None:
@@ -184,21 +188,34 @@ def _vouch_for_single_files(loaded: Settings, arguments: list[str]) -> None:
 
 
 def _name_other_pins(pins: Pins, roots: list[CID]) -> None:
-    wanted = set(roots)
-    if names := sorted({pin.name for pin in pins if pin.cid in wanted and _is_users(pin.name)}):
+    if names := sorted({name for root in roots for name in pins.names_of(root) if _is_users(name)}):
         sys.stderr.write(f"hint: pinned as {', '.join(map(shlex.quote, names))}; add --name NAME\n")
 
 
 def _list(archives: Archives, *, as_json: bool) -> None:
     """Print the pins. A terminal has no room for both a file's name and its CID."""
-    pins = []
-    for pin in Pins(archives.store):
-        archive = archives.published_as(pin.cid)
-        pins.append((str(pin.cid), pin.name, archive.filename if archive else ""))
-    answer = [{"cid": cid, "name": name, "filename": file or None} for cid, name, file in pins]
-    table = Table(("file or CID", "pin"), sorted((file or cid, name) for cid, name, file in pins))
-    print_result(answer, *("  ".join(pin).rstrip() for pin in pins), as_json=as_json, table=table)
-    if not pins:
+    pins = (
+        (
+            str(pin.cid),
+            pin.name,
+            found.filename if (found := archives.published_as(pin.cid)) else "",
+        )
+        for pin in archives.pins
+    )
+    first = list(islice(pins, MAX_TABLE + 1))
+    if as_json:
+        sys.stdout.write("[")
+        for number, (cid, name, file) in enumerate(chain(first, pins)):
+            entry = json.dumps({"cid": cid, "name": name, "filename": file or None})
+            sys.stdout.write(f", {entry}" if number else entry)
+        sys.stdout.write("]\n")
+    elif terminal_of(sys.stdout) and len(first) <= MAX_TABLE:
+        rows = sorted((file or cid, name) for cid, name, file in first)
+        print_result(None, as_json=False, table=Table(("file or CID", "pin"), rows))
+    else:
+        for row in chain(first, pins):
+            sys.stdout.write("  ".join(row).rstrip() + "\n")
+    if not first:
         print_summary("No pins")
 
 

@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING
 
 from dpip.cache.pages.storing import store_page
 from dpip.features.mirror import leaving
-from dpip.features.mirror.mirrored_pages import stored_projects
+from dpip.features.mirror.mirrored_pages import expire_pages_of_other_rules, stored_projects
 from dpip.features.mirror.sync.due import compare
 from dpip.features.mirror.sync.queue import CHUNK, SERIAL, SyncQueue
 from dpip.simple.client import Fetched
@@ -66,7 +66,7 @@ async def apply_changed_rules(catalog: Catalog, scope: MirrorScope, now: float) 
     for entry in stored_projects(catalog):
         await _filter_again(catalog, scope, entry.name, now)
         await asyncio.sleep(0)  # An unchanged page waits for nothing, and requests need their turn.
-    await asyncio.wrap_future(catalog.expire_all_pages())
+    await asyncio.wrap_future(expire_pages_of_other_rules(catalog, scope))
     await asyncio.wrap_future(SyncQueue(catalog).add_all(now))
     await asyncio.wrap_future(catalog.set_mark(RULES, scope.fingerprint))
 

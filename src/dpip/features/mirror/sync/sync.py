@@ -249,7 +249,7 @@ class Sync:
                 listed=one.listed, existed=known_to_exist, failures=one.failures
             ):
                 return "upstream lists the project, but its page is missing"
-            self._note_change(one.name, ())
+            await self._note_change(one.name, ())
             absent = PageRecord(one.name, self._now(), absent=True)
             await asyncio.wrap_future(self._catalog.put_absence(absent))
             return ""
@@ -266,7 +266,7 @@ class Sync:
         answer = PageSummary(page.last_serial, empty=blank)
         judgement = judge_page(before, answer, one.serial, one.failures)
         if judgement.accept:
-            self._note_change(one.name, page.files)
+            await self._note_change(one.name, page.files)
             if waiting := [name for name, why in fetched.left_out.items() if why == UNRESOLVED]:
                 self.notes.append(
                     f"{max(waiting)} is left out, because {UNRESOLVED}: it has no solution"
@@ -275,9 +275,13 @@ class Sync:
             await store_page(self._catalog, one.name, fetched, now=now)
         return judgement.problem
 
-    def _note_change(self, name: str, files: Sequence[File]) -> None:
-        stored = self._catalog.project(name)
-        if change := describe_change(name, stored.files if stored else (), files):
+    async def _note_change(self, name: str, files: Sequence[File]) -> None:
+        def describe() -> str:
+            stored = self._catalog.project(name)
+            return describe_change(name, stored.files if stored else (), files)
+
+        # In a thread, because it decodes and compares a page that may have thousands of files.
+        if change := await asyncio.to_thread(describe):
             self.round.changed += 1
             if len(self.round.changes) < NAMED_CHANGES:
                 self.round.changes.append(change)
