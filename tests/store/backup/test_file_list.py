@@ -5,12 +5,12 @@ from __future__ import annotations
 import io
 import json
 import sqlite3
-import sys
 import tracemalloc
 from pathlib import Path
 
 import pytest
 from tests.archives.made import stop_tracing
+from tests.lib.systems import not_on_windows
 from tests.store.backup.packing import manifest_of
 
 from dpip.base.errors import DiskFull
@@ -72,22 +72,26 @@ def test_a_manifest_is_written_and_read_in_parts(tmp_path: Path) -> None:
     assert many - few < (tmp_path / "new").stat().st_size / 2
 
 
-def test_no_object_is_held_for_each_file(tmp_path: Path) -> None:
-    def objects_with(count: int) -> list[int]:
-        """Return the most objects that the backup and the restore of so many files have added."""
-        home, held = tmp_path / str(count), list[list[int]]()
+@not_on_windows("its paths are short")
+def test_the_names_of_all_files_are_never_in_memory(tmp_path: Path) -> None:
+    # Long names stand out from all else that a run holds.
+    folder, held = Path(*["lamp" * 60] * 3), [0]
+
+    def note(*_: object) -> None:
+        held[0] = max(held[0], tracemalloc.get_traced_memory()[0])
+
+    def held_with(count: int) -> int:
+        home, held[0] = tmp_path / str(count), 0
+        (home / folder).mkdir(parents=True)
         for number in range(count):
-            (folder := home / str(number % 8)).mkdir(parents=True, exist_ok=True)
-            (folder / f"lamp-{number}").touch()
+            (home / folder / str(number)).touch()
+        tracemalloc.start()
+        try:
+            backup(home, tmp_path / f"{count}.tar", progress=note)
+            restore(tmp_path / f"{count}.tar", tmp_path / f"{count}.restored", note)
+        finally:
+            stop_tracing()
+        return held[0]
 
-        def note(*_: object) -> None:
-            held[-1][1] = max(held[-1][1], sys.getallocatedblocks())
-
-        held.append([sys.getallocatedblocks(), 0])
-        backup(home, tmp_path / f"{count}.tar", progress=note)
-        held.append([sys.getallocatedblocks(), 0])
-        restore(tmp_path / f"{count}.tar", tmp_path / f"{count}.restored", note)
-        return [most - before for before, most in held]
-
-    _, few, many = map(objects_with, (8, 16, 216))
-    assert max(after - before for before, after in zip(few, many, strict=True)) < 0, (few, many)
+    _, few, many = map(held_with, (1, 16, 80))
+    assert many - few < 1.5 * 64 * len(str(folder))

@@ -79,7 +79,7 @@ class Manifest(msgspec.Struct, frozen=True):
         )
         file.write(head + _FILES_BEGIN)
         for comma, part in _parts(self.files):
-            lines = msgspec.json.format(part).removeprefix(b"{").removesuffix(b"\n}")
+            lines = msgspec.json.format(msgspec.json.encode(part))[1:].removesuffix(b"\n}")
             file.write((comma + lines.replace(b"\n", b"\n  ")).removeprefix(b"\n"))
         file.write(b"\n" + _FILES_END + tail)
 
@@ -117,11 +117,11 @@ def _add_files(entries: object, files: FileTable) -> None:
         files.add(name, digest)
 
 
-def _parts(files: FileTable) -> Iterator[tuple[bytes, bytes]]:
-    """Yield some files at a time as a JSON object, each with the comma that goes before it."""
+def _parts(files: FileTable) -> Iterator[tuple[bytes, dict[str, FileDigest]]]:
+    """Yield some files at a time, each time with the comma that JSON needs before them."""
     items, comma = files.items(), b""
     while part := dict(islice(items, _FILES_AT_ONCE)):
-        yield comma, msgspec.json.encode(part, order="sorted")
+        yield comma, part
         comma = b","
 
 
@@ -131,7 +131,7 @@ def _checksum(fields: Mapping[str, object], files: FileTable) -> str:
     head, key, tail = others.partition(b'"files":{')
     digest = hashlib.sha256(head + key)
     for comma, part in _parts(files):
-        digest.update(comma + part[1:-1])
+        digest.update(comma + msgspec.json.encode(part, order="sorted")[1:-1])
     digest.update(tail)
     return digest.hexdigest()
 
