@@ -91,7 +91,7 @@ def _prepare(site: Site) -> None:
     size, stored = site.index.size, site.index.releases("lib0001")[-1]
     script = b"def main(): pass\n"
     site.index.add("app", wheel("app", "1.0", requires=["lib0001"], files={"app/cli.py": script}))
-    for name in ("fresh", "newer", "newest", "latest"):
+    for name in ("fresh", "newer", "newest", "latest", "recent"):
         site.index.add(name, wheel(name, "1.0"))
     (site.folder / "requirements.txt").write_text("".join(f"lib000{n}\n" for n in range(1, 10)))
     (site.folder / "many.txt").write_text("\n".join(map(cached_name, range(size // 5))))
@@ -281,7 +281,9 @@ STORIES: list[list[Step] | Callable[[Site], Iterator[Step]]] = [
         command("ipfs add -q requirements.txt", save="cid"),
         command("ipfs cat {cid}"),
         command("ipfs ls {file}/"),
-        page("/ipfs/{cid}"),
+        page("/ipfs/{cid}", note="a node's first request"),
+        _download("recent"),
+        page("/ipfs/{cid}", note="after a download"),
         page("/routing/v1/providers/{cid}"),
         command("ipfs car export {cid} -o file.car"),
         command("ipfs car import file.car"),
