@@ -46,6 +46,16 @@ def test_compaction_frees_space_and_keeps_used_blocks(store: DiskBlockstore) -> 
     store.close()
 
 
+def test_freed_size_is_exact_if_a_pack_grows_before_its_turn(store: DiskBlockstore) -> None:
+    cids = [cid for data in noise(35) for cid in fill(store, [data])]
+    # The first pack has less to copy, and that goes to the end of the second.
+    delete(store, cids[1:30])
+    before = size(store)
+    done = compact(store)
+    assert (done.packs, done.freed) == (2, before - size(store))
+    store.close()
+
+
 def test_partly_used_frames_are_rewritten(store: DiskBlockstore) -> None:
     cids = fill(store, [b"line %d\n" % n * 50 for n in range(400)])
     keep = cids[5::10]

@@ -29,12 +29,11 @@ STEP = 4 * 2**20
 SPARE = 2**20
 """Disk space that must stay free, in bytes."""
 _DUE = (
-    "SELECT packs.id, packs.size,"
-    " COALESCE(SUM(length * (wanted + 1.0) / (plain + 1.0)), 0.0) AS used"
+    "SELECT packs.id, COALESCE(SUM(length * (wanted + 1.0) / (plain + 1.0)), 0.0) AS used"
     " FROM packs LEFT JOIN frames ON frames.pack = packs.id GROUP BY packs.id"
     " HAVING packs.size = 0 OR used <= ? * packs.size ORDER BY used"
 )
-"""Number, size and approximate used bytes of the packs of which at most a given share is used."""
+"""Number and approximate used bytes of the packs of which at most a given share is used."""
 
 
 @dataclass(slots=True)
@@ -64,8 +63,8 @@ def compact(
     """
     result = CompactionResult()
     due = store.index.read(_DUE, 1 - dead)
-    total, copied = round(sum(live for _, _, live in due)), 0
-    for pack, size, live in due:
+    total, copied = round(sum(live for _, live in due)), 0
+    for pack, live in due:
         if live and shutil.disk_usage(store.folder).free < live + SPARE:
             break
         written = 0
@@ -76,10 +75,13 @@ def compact(
         with store.index.write() as db:
             if db.execute("SELECT 1 FROM frames WHERE pack = ?", (pack,)).fetchone():
                 continue
+            # Read this late, because the last pack grows by what is copied out of the others.
+            size = db.execute("SELECT size FROM packs WHERE id = ?", (pack,)).fetchone()
             db.execute("DELETE FROM packs WHERE id = ?", (pack,))
         store.packs.drop(pack)
         result.packs += 1
-        result.freed += size - written
+        if size is not None:  # Otherwise another process has deleted it, and counts it.
+            result.freed += size[0] - written
     return result
 
 
