@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import io
 import json
 import sqlite3
@@ -55,6 +56,19 @@ def test_a_full_temporary_directory_is_named(monkeypatch: pytest.MonkeyPatch) ->
     table = FileTable()
     with pytest.raises(DiskFull, match="temporary directory"):
         table.add("a" * 10_000, FileDigest(1, ""))
+
+
+def test_no_room_for_the_manifest_is_not_blamed_on_the_target(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def fail(*_: object) -> None:
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    monkeypatch.setattr(Manifest, "write", fail)
+    (tmp_path / "home").mkdir()
+    with pytest.raises(DiskFull, match="dpip-backup-"):
+        backup(tmp_path / "home", tmp_path / "lamp.tar")
+    assert not (tmp_path / "lamp.tar").exists()
 
 
 def test_a_manifest_is_written_and_read_in_parts(tmp_path: Path) -> None:

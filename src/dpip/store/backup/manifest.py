@@ -39,7 +39,7 @@ _OF_PACKAGES = (f"{Home.whole_archives.as_posix()}/", f"{Home.whole_uploads.as_p
 _END_OF_ARCHIVE = 2 * tarfile.BLOCKSIZE
 """Bytes of zeros that follow the last member of a tar file, at least."""
 _FILES_AT_ONCE = 1000
-_FILES_BEGIN, _FILE_ENDS, _FILES_END = b'  "files": {\n', b"    },\n", b"  },\n"
+_FILES_BEGIN, _ENTRY_END, _FILES_END = b'  "files": {\n', b"    },\n", b"  },\n"
 """Lines of `manifest.json`. In any other layout it is valid too, but is read in one piece."""
 
 
@@ -93,6 +93,7 @@ class Manifest(msgspec.Struct, frozen=True):
                 if line == _FILES_BEGIN:
                     others += _read_files(file, files)
             fields = msgspec.json.decode(others, type=dict)
+            # The last entry, which has no comma; in another layout, all of them.
             _add_files(fields.get("files"), files)
             if fields.pop("checksum", None) == _checksum(fields, files):
                 return msgspec.convert(fields, cls, dec_hook=lambda *_: files)
@@ -106,7 +107,7 @@ def _read_files(file: IO[bytes], files: FileTable) -> bytes:
         lines.append(line)
         if line == _FILES_END:
             break
-        if line == _FILE_ENDS:
+        if line == _ENTRY_END:
             _add_files(msgspec.json.decode(b"{%s}" % b"".join(lines).removesuffix(b",\n")), files)
             lines.clear()
     return b"".join(lines)

@@ -419,12 +419,21 @@ class _Writer:
             self._total += file.size
             self._add_archive(Home.whole_archives, file.filename, file)
         self._add_other_files(except_archives={*uploaded, *of_pins})
-        with tempfile.TemporaryFile(prefix="dpip-backup-") as content:
-            self._manifest.write(content)
-            header = self._header(MANIFEST, content.tell())
-            content.seek(0)
-            self._archive.addfile(header, content)
+        self._add_manifest()
         return self._manifest
+
+    def _add_manifest(self) -> None:
+        """Add `manifest.json` by way of a file, because its header has to state its size."""
+        with tempfile.TemporaryDirectory(prefix="dpip-backup-") as folder:
+            path = Path(folder, MANIFEST)
+            try:
+                with path.open("wb") as file:
+                    self._manifest.write(file)
+            except OSError as error:
+                output.raise_if_full(path, error)
+                raise
+            with path.open("rb") as content:
+                self._archive.addfile(self._header(MANIFEST, path.stat().st_size), content)
 
     def _add_cache_databases(self) -> None:
         """Add them with their packs, and estimate the size of all files for the progress."""
@@ -580,7 +589,7 @@ class _Writer:
             # Backwards, so that `archives/whole` is read before the marks of private archives.
             # Those are written first, so each listed archive has its mark listed too.
             for name in sorted(os.listdir(real), reverse=True):  # noqa: PTH208 - a Path is slow
-                if has_packages and (files := _only_package(real, name)):
+                if has_packages and (files := _files_of_package(real, name)):
                     yield from (f"{folder.as_posix()}/{name}/{file}" for file in files)
                     continue
                 entry, path = real / name, folder / name
@@ -611,7 +620,7 @@ class _Counted:
         return data
 
 
-def _only_package(parent: Path, name: str) -> list[str]:
+def _files_of_package(parent: Path, name: str) -> list[str]:
     """Return the files in the folder of a hash; none if it has anything else, or is unreadable.
 
     Nearly all folders of a home are of this kind, and need none of the checks that others get.
