@@ -129,7 +129,7 @@ def stored_projects(catalog: Catalog) -> Iterator[ProjectEntry]:
 
 
 def expire_pages_of_other_rules(catalog: Catalog, scope: MirrorScope) -> Future[None]:
-    """Expire all pages but those that clients have had fetched under these rules already."""
+    """Expire all pages and absences, except the pages that were fetched under these rules."""
     prefix = f"{_MARK}{scope.fingerprint} "
     return catalog.write(lambda connection: connection.execute(_EXPIRE_OTHERS, (prefix,)))
 

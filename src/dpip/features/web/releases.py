@@ -134,7 +134,7 @@ class ReleaseReader:
     def read(self, name: str, version: str = "", *, lists_all: bool = True) -> ReleaseView | None:
         """Return a release, or None. Without a version, the newest one that is stored.
 
-        Without `lists_all`, its `versions` may lack the others, whose files are costly to look for.
+        Without `lists_all`, `versions` may have only that one, which saves looking up all files.
         """
         record, page = self._catalog.page_record(name), self._catalog.page(name)
         if record is None or page is None:
@@ -258,7 +258,7 @@ def _is_yanked(files: Iterable[File]) -> bool:
 
 
 def _first_choice(numbers: list[str], releases: dict[str, list[File]]) -> str:
-    """Return the version that `_preference` chooses if it is stored, whatever else is; or ""."""
+    """Return the newest final, unyanked version, or "". If it is stored, it wins `_preference`."""
     final = (number for number in numbers if not _order(number).is_prerelease)
     return next((number for number in final if not _is_yanked(releases[number])), "")
 

@@ -19,6 +19,7 @@ PARTIAL = "followed "
 """Prefix of the names of partial pins: they keep those blocks below a root that are stored, but no
 archive. Their DAG need not be complete."""
 AT_ONCE = 500
+"""Number of automatic pins that one query reads."""
 
 # The condition matches that of the partial index, so that SQLite uses it.
 _DROP_NAMED = "DELETE FROM pins WHERE name = ? AND name <> 'archive'"

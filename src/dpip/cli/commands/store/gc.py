@@ -123,9 +123,9 @@ def _collect(config: settings.Settings, args: argparse.Namespace) -> _Result:
         before = disk.store_size(archives)
         kept, cleared = _trim_install_cache(config, args, size_limit, before)
         unpinned, too_recent = _remove_unpinned(databases, archives, args, progress)
-        has_dropped = _trim_copies(config, archives, args)
-        # To measure is to list all files, so it is repeated only after some have gone.
-        left = disk.store_size(archives) if unpinned.archives or has_dropped else before
+        is_trimmed = _trim_copies(config, archives, args)
+        # Measuring lists all files, so it is repeated only if some may have gone.
+        left = disk.store_size(archives) if unpinned.archives or is_trimmed else before
         # After the archives, because the metadata of a project stays as long as any of its files.
         dropped, metadata = _trim_partial_and_metadata(
             databases, archives, args, size_limit, left + sum(kept) + sum(cleared)

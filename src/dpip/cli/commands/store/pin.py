@@ -38,6 +38,7 @@ from dpip.store.team_config import is_server_of_team
 
 if TYPE_CHECKING:
     import argparse
+    from collections.abc import Iterator
 
     from dpip.cli.additions import CommandTable
     from dpip.client.environments.installed_archives import InstalledArchives
@@ -193,30 +194,32 @@ def _name_other_pins(pins: Pins, roots: list[CID]) -> None:
 
 
 def _list(archives: Archives, *, as_json: bool) -> None:
-    """Print the pins. A terminal has no room for both a file's name and its CID."""
-    pins = (
-        (
-            str(pin.cid),
-            pin.name,
-            found.filename if (found := archives.published_as(pin.cid)) else "",
-        )
-        for pin in archives.pins
-    )
-    first = list(islice(pins, MAX_TABLE + 1))
+    """Print the pins while they are read, because each stored file has one."""
+    rest = _pin_rows(archives)
+    first = list(islice(rest, MAX_TABLE + 1))
+    pins = chain(first, rest)
     if as_json:
         sys.stdout.write("[")
-        for number, (cid, name, file) in enumerate(chain(first, pins)):
+        for number, (cid, name, file) in enumerate(pins):
             entry = json.dumps({"cid": cid, "name": name, "filename": file or None})
             sys.stdout.write(f", {entry}" if number else entry)
         sys.stdout.write("]\n")
     elif terminal_of(sys.stdout) and len(first) <= MAX_TABLE:
-        rows = sorted((file or cid, name) for cid, name, file in first)
+        # A terminal has no room for both a file's name and its CID.
+        rows = sorted((file or cid, name) for cid, name, file in pins)
         print_result(None, as_json=False, table=Table(("file or CID", "pin"), rows))
     else:
-        for row in chain(first, pins):
+        for row in pins:
             sys.stdout.write("  ".join(row).rstrip() + "\n")
     if not first:
         print_summary("No pins")
+
+
+def _pin_rows(archives: Archives) -> Iterator[tuple[str, str, str]]:
+    """Yield the CID and the name of each pin, and the name of its file or ""."""
+    for pin in archives.pins:
+        archive = archives.published_as(pin.cid)
+        yield str(pin.cid), pin.name, archive.filename if archive else ""
 
 
 def _roots(
