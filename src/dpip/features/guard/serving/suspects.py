@@ -32,13 +32,12 @@ from dpip.store.state.sql import in_parts
 
 if TYPE_CHECKING:
     import sqlite3
-    from collections.abc import Callable, Collection, Iterator, Mapping
+    from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 
     from dpip.base.system.added_rows import Row
     from dpip.features.guard.policy.policy import Guard, GuardPolicy
     from dpip.features.guard.rules import ProjectRules, RuleEntry
     from dpip.store.catalog.catalog import Catalog
-    from dpip.store.failures import StoreFailure
 
 _MARK = "suspects "
 """With a project's name, the catalog's mark that has its `_Result`."""
@@ -170,7 +169,7 @@ class _CatalogPosition(NamedTuple):
     last_page: Row
     other_pages: frozenset[Row]
     """Those of other indexes, which the list of changes lacks."""
-    failures: list[StoreFailure]
+    failures: Sequence[object]
     """No table has a page that could not be stored."""
 
 
