@@ -51,6 +51,17 @@ def test_gc_keeps_private_packages(
         assert [record.filename for record in catalog.archives()] == [UPLOADED.filename]
 
 
+def test_gc_says_why_the_store_stays_above_its_limit(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setenv("DPIP_HOME", str(tmp_path))
+    store(tmp_path, FETCHED, "upstream")
+    for limit, is_above in (("10B", True), ("1GB", False)):
+        monkeypatch.setenv("DPIP_STORE_SIZE", limit)
+        assert main(["store", "gc"]) == 0
+        assert ("Still above the limit" in capsys.readouterr().out) is is_above
+
+
 def test_gc_deletes_nothing_if_the_list_of_uploads_is_lost(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

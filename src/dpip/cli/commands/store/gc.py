@@ -59,6 +59,8 @@ class _Result(NamedTuple):
     freed: int
     """Bytes; 0 with --dry-run."""
     store_size: int
+    """With --dry-run, that of now."""
+    size_limit: int
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -141,9 +143,10 @@ def _collect(config: settings.Settings, args: argparse.Namespace) -> _Result:
                 cached_metadata.shrink(databases.catalog)
         after = disk.store_size(archives) if is_over else left - compacted
         size = after + sum(kept) + sum(partial_and_metadata.measure(databases))
+        size += sum(cleared) if args.dry_run else 0
     # Measured, because files share chunks: the sum of their sizes would be too large.
     freed = 0 if args.dry_run else max(0, before - after) + sum(dropped) + sum(cleared)
-    return _Result(unpinned, too_recent, over, cleared, dropped, absences, freed, size)
+    return _Result(unpinned, too_recent, over, cleared, dropped, absences, freed, size, size_limit)
 
 
 def _compact(archives: Archives) -> int:
@@ -269,6 +272,9 @@ def _lines(result: _Result, *, is_dry_run: bool) -> list[str]:
     lines += (f"{verb} {archive.filename}: over the limit" for archive in over)
     if done.young:
         lines.append(f"Too recent to remove: {counted(done.young, 'block')}; see --grace")
+    if not is_dry_run and 0 < result.size_limit < result.store_size:
+        limit = format_size(result.size_limit)
+        lines.append(f"Still above the limit of {limit}: pinned, uploaded and recent files stay")
     counts, parts = ((done.archives, "file"), (done.blocks, "block")), []
     if what := " and ".join(counted(count, noun) for count, noun in counts if count):
         parts.append(f"{what} (at most {format_size(done.size)})" if is_dry_run else what)
