@@ -30,3 +30,10 @@ def test_an_option_before_the_subcommand_does_not_hide_a_new_rule(tmp_path: Path
 @pytest.mark.process
 def test_a_closed_output_is_no_failure(machine: Machine) -> None:
     machine.run("dpip run --no-node -- true >&-")
+
+
+@pytest.mark.process
+def test_a_result_for_a_closed_output_is_a_plain_error(machine: Machine) -> None:
+    printed = machine.run("dpip store pins --json >&-", fails=True)
+    assert "standard output is closed" in printed
+    assert "Traceback" not in printed

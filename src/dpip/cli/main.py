@@ -139,6 +139,9 @@ def _as_known_error(error: Exception, argv: Sequence[str]) -> DpipError | None:
         and error.object[error.start] in "".join(argv)
     ):
         return UsageError("an argument is not valid UTF-8")
+    # Python has None in place of a stream that was closed at its start.
+    if isinstance(error, AttributeError) and error.name == "write" and sys.stdout is None:
+        return UsageError("standard output is closed", hint="redirect it to /dev/null instead")
     if isinstance(error, ModuleNotFoundError) and error.name == "_sqlite3":
         # pyenv builds such a Python if SQLite's headers are not installed.
         from dpip.home import unusable_sqlite
