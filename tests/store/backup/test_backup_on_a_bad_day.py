@@ -395,3 +395,31 @@ def test_a_damaged_compressed_backup_is_refused_and_can_be_replaced(
     flip_a_bit(nightly, -100)
     assert_refused(nightly)
     backup(home, nightly)
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="names of files are always Unicode")
+def test_a_file_whose_name_is_not_utf8_is_named(home: Path, nightly: Path) -> None:
+    name, good = os.fsdecode(b"caf\xe9"), nightly.read_bytes()
+    (home / name).touch()
+    with pytest.raises(BackupFailed, match=r"caf.*not UTF-8"):
+        backup(home, nightly)
+    assert nightly.read_bytes() == good
+    (home / "blocks").mkdir()
+    in_cache = (home / name).rename(home / "blocks" / name)
+    assert backup(home, nightly).left_out == ["blocks/caf\\udce9"]
+    with tarfile.open(nightly, "a") as archive:
+        archive.add(in_cache, name)
+    with pytest.raises(BackupDamaged, match=r"caf.* is not in its manifest"):
+        restore(nightly, home.parent / "again")
+
+
+@pytest.mark.process
+@pytest.mark.skipif(sys.platform != "linux", reason="mounts a disk")
+def test_a_full_temporary_directory_is_not_blamed_on_the_home(
+    request: pytest.FixtureRequest, tmp_path: Path, home: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    if not in_own_mounts(request):
+        return
+    monkeypatch.setattr("tempfile.tempdir", str(small_disk(tmp_path / "small", 16_000)))
+    with pytest.raises(DiskFull, match=r"copy of a database in .*small"):
+        backup(home, tmp_path / "lamp.tar")

@@ -189,7 +189,12 @@ def _members(archive: tarfile.TarFile) -> Iterator[tarfile.TarInfo]:
 
 def _path_of(member: tarfile.TarInfo) -> str:
     # Somebody may have packed it again, with "./" before each name.
-    return str(PurePosixPath(member.name))
+    return escaped(str(PurePosixPath(member.name)))
+
+
+def escaped(name: str) -> str:
+    """Return a file's name with escapes for the bytes that are not UTF-8."""
+    return name.encode(errors="backslashreplace").decode()
 
 
 def forget_members(archive: tarfile.TarFile) -> None:

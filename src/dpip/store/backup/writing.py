@@ -13,6 +13,7 @@ backup. Partial downloads, logs and files of the running process are always left
 
 from __future__ import annotations
 
+import errno
 import io
 import logging
 import os
@@ -26,6 +27,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import IO, TYPE_CHECKING
 
+from dpip.base.errors import DiskFull
 from dpip.base.files import output
 from dpip.base.files.unpack import unpack_tar
 from dpip.base.packages.hashes import is_sha256
@@ -54,6 +56,7 @@ from dpip.store.backup.manifest import (
     BackupDamaged,
     BackupFailed,
     Manifest,
+    escaped,
     files_in,
     forget_members,
     hash_in_path,
@@ -376,6 +379,14 @@ def _delete_credentials_of_routes(copy: Path, table: str) -> None:
         database.executescript(f"{update}; VACUUM;")
 
 
+def _raise_if_no_room(copy: Path, error: sqlite3.Error) -> None:
+    if databases.is_full(error, copy):
+        raise DiskFull(
+            f"no room left for a copy of a database in {tempfile.gettempdir()}",
+            hint="make room there, or name another temporary directory in TMPDIR",
+        ) from None
+
+
 def _uploads_in(copy_of_state: Path) -> list[UploadRecord]:
     with closing(sqlite3.connect(copy_of_state)) as database:
         return [UploadRecord(*row) for row in database.execute(LISTED_UPLOADS)]
@@ -438,7 +449,7 @@ class _Writer:
     def _add_cache_databases(self) -> None:
         """Add them with their packs, and estimate the size of all files for the progress."""
         names = []
-        for name in self._walk(Path(), ()):
+        for name in self._names():
             with suppress(OSError):
                 self._total += os.path.getsize(f"{self._home.root}/{name}")  # noqa: PTH202
             if name.endswith(DATABASES):
@@ -449,7 +460,7 @@ class _Writer:
     def _add_other_files(self, except_archives: set[str]) -> None:
         """List the home again, so that every file that the copied databases refer to is added."""
         added, left_out = self._manifest.files, set(self._manifest.left_out)
-        for name in sorted_on_disk(self._walk(Path(), ())):
+        for name in sorted_on_disk(self._names()):
             is_second_copy = hash_in_path(name) in except_archives
             if not (
                 name.endswith(DATABASES) or is_second_copy or name in left_out or name in added
@@ -467,6 +478,7 @@ class _Writer:
                     _delete_secrets(copy)
                 uploads = _uploads_in(copy)
             except sqlite3.Error as error:
+                _raise_if_no_room(copy, error)
                 raise from_sqlite(error, self._home.state) from None
             with copy.open("rb") as content:
                 self._add(Home.state.as_posix(), content, digest_of(content))
@@ -489,8 +501,7 @@ class _Writer:
                 databases.check_integrity(copy)
                 packs = _packs_of(copy) if name == _BLOCK_INDEX else []
             except sqlite3.Error as error:
-                if databases.is_full(error, copy):
-                    raise from_sqlite(error, copy) from None
+                _raise_if_no_room(copy, error)
                 self._manifest.left_out.append(name)
                 return
             with copy.open("rb") as content:
@@ -549,6 +560,7 @@ class _Writer:
 
     def _leave_out(self, name: str, error: OSError) -> None:
         """Note an unreadable file or folder. Raises BackupFailed unless it is disposable."""
+        name = escaped(name)
         if not _is_below(name, DISPOSABLE):
             raise BackupFailed(f"cannot read {self._home.root / name}: {error.strerror}") from None
         if name not in self._manifest.left_out:
@@ -575,6 +587,14 @@ class _Writer:
         header.uid = self._owner.st_uid
         header.gid = self._owner.st_gid
         return header
+
+    def _names(self) -> Iterator[str]:
+        """Yield the files to copy whose names a manifest can hold."""
+        for name in self._walk(Path(), ()):
+            if name == escaped(name):
+                yield name
+            else:
+                self._leave_out(name, OSError(errno.EILSEQ, "its name is not UTF-8; rename it"))
 
     def _walk(self, folder: Path, above: tuple[Path, ...]) -> Iterator[str]:
         """Yield the files to copy besides the state and the uploads.

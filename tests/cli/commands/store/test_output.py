@@ -59,6 +59,7 @@ def test_pins_by_name_hash_and_cid(archive: Archive, capsys: pytest.CaptureFixtu
     answer(capsys, "store", "unpin", NAME, "--name", "kept")
     assert answer(capsys, "store", "unpin", NAME, "--name", "kept", code=1) == {"unpinned": []}
     assert main(["store", "pin", NAME, "--name", "kept for audit"]) == 2
+    assert main(["store", "pin", NAME, "--name", "two\nlines"]) == 2
     answer(capsys, "store", "unpin", NAME, "--all-names", code=1)
     assert main(["store", "unpin", NAME, "--name", "archive"]) == 2
     assert answer(capsys, "store", "gc", "--grace", "0")["archives"] == 0

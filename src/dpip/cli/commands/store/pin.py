@@ -73,11 +73,7 @@ def add_arguments_for(command: str, parser: argparse.ArgumentParser) -> None:
 def run(args: argparse.Namespace) -> int:
     """Run one command; returns the exit code."""
     command_table: CommandTable = args.command_table
-    is_refused = is_reserved if args.action == "pin" else _is_automatic
-    if args.action != "pins" and is_refused(args.name):
-        raise UsageError(
-            f"dpip itself manages the pins named {args.name!r}", hint="use another name"
-        )
+    _check_name(args)
     loaded = settings.load()
     installed = None
     with opened(loaded.home) as archives:
@@ -125,6 +121,17 @@ def run(args: argparse.Namespace) -> int:
         answer |= {"taken": installed.from_pip_cache, "missing": installed.missing}
     print_result(answer, result[0].upper() + result[1:], as_json=args.json)
     return 0 if changed else 1
+
+
+def _check_name(args: argparse.Namespace) -> None:
+    is_refused = is_reserved if args.action == "pin" else _is_automatic
+    if args.action != "pins" and is_refused(args.name):
+        raise UsageError(
+            f"dpip itself manages the pins named {args.name!r}", hint="use another name"
+        )
+    # `dpip store pins` prints one line for each pin.
+    if args.action == "pin" and re.search(r"[\x00-\x1f]", args.name):
+        raise UsageError(f"{args.name!r} has a control character", hint="use another name")
 
 
 def _unpin(loaded: Settings, pins: Pins, roots: list[CID], name: str | None) -> list[CID]:
