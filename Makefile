@@ -72,7 +72,7 @@ demo-lowest: $(STAMP) ## checks: Run the demo with the lowest versions of the de
 	mkdir -p $(LOWEST)
 	VIRTUAL_ENV=$(VENV) DPIP_HOME=$(LOWEST)/home $(BIN)/dpip resolve --quiet --upgrade \
 		--resolution lowest-direct --only-binary :all: --generate-hashes \
-		--output $(LOWEST)/lowest.txt -r pyproject.toml
+		--output $(LOWEST)/lowest.txt -r pyproject.toml -r koinode/pyproject.toml --extra config
 	LOCKS=$(LOWEST) .ci/environment $(LOWEST)/venv lowest $(BIN)/python
 	$(LOWEST)/venv/bin/python -m pip install --quiet --no-deps .
 	@$(LOWEST)/venv/bin/python -m demo

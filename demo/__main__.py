@@ -323,7 +323,12 @@ def watch(machine: Machine) -> None:
         machine.output("peers", "events", "-r", "requirements.txt")
         write_bot(machine.folder, machine.ask("peers", "status")["rid"], machine.url)
         heard = stack.enter_context(machine.background("python", "-u", "bot.py"))
-        wait_for("the bot", lambda: any(p["we_tell"] == "approved" for p in machine.ask("peers")))
+
+        def has_subscribed() -> bool:
+            heard("")  # This raises if the bot has ended.
+            return any(peer["we_tell"] == "approved" for peer in machine.ask("peers"))
+
+        wait_for("the bot", has_subscribed)
         # A block arrives after all earlier events, so the bot then knows the locked release.
         wait_for("the page", lambda: find_event(machine, "orn:pypi.project:lamp"))
         machine.show("block", "lamp==0.9", "--why", "flickers")

@@ -313,6 +313,8 @@ STORIES: list[list[Step] | Callable[[Site], Iterator[Step]]] = [
     ],
     [
         Site.stop_node,
+        # The maintenance that follows a start has a row of its own.
+        lambda site: site.variables.update(DPIP_TIMEOUTS="quiet_store=3600"),
         Row("node start", _start_until_quiet, UPLOADS, "until it is idle"),
         command("node restart", UPLOADS),
         command("node stop"),
@@ -321,6 +323,7 @@ STORIES: list[list[Step] | Callable[[Site], Iterator[Step]]] = [
         untimed("config unset osv_feeds"),
         command("setup --user --no-service", UPLOADS, "with a restart"),
         untimed("setup --undo"),
+        lambda site: site.variables.clear(),
     ],
     [
         command("mirror init --index-url {index} --yes"),

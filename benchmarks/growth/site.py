@@ -50,6 +50,8 @@ class Site:
     values: dict[str, str] = field(default_factory=dict)
     tasks: list[str] = field(default_factory=list)
     """The periodic tasks of the held node."""
+    variables: dict[str, str] = field(default_factory=dict)
+    """Further ones for all commands."""
     _held: subprocess.Popen[str] | None = None
 
     @property
@@ -68,6 +70,7 @@ class Site:
             "PIP_INDEX_URL": self.index.url,
             "UV_DEFAULT_INDEX": self.index.url,
             "UV_CACHE_DIR": str(self.folder / "uv-cache"),
+            **self.variables,
         }
 
     def dpip(self, line: str) -> str:

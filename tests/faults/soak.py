@@ -387,6 +387,7 @@ class Faults:
 def run(options: argparse.Namespace, folder: Path, disk: LoopDisk | None) -> dict[str, Any]:
     """Run everything, and return the summary."""
     clock, environ = None, {"DPIP_UPSTREAM_TIMEOUT": "2", "DPIP_PAGE_MAX_AGE": "5"}
+    environ["DPIP_PRIVATE_READERS"] = "127.0.0.1"  # The clients install their own uploads.
     environ["DPIP_TIMEOUTS"] = ""  # those of users, also under pytest
     library = next(iter(sorted(Path("/").glob(FAKETIME.lstrip("/")))), None)
     if library is not None and disk is not None:
@@ -400,7 +401,7 @@ def run(options: argparse.Namespace, folder: Path, disk: LoopDisk | None) -> dic
             "FAKETIME_FORCE_MONOTONIC_FIX": "0",
         }  # fmt: skip
     seconds = options.minutes * 60
-    with FaultyIndex(delay=3.0) as index:
+    with FaultyIndex(delay=3.0) as index, contextlib.ExitStack() as at_end:
         home = (disk.mount if disk else folder) / "home"
         node = Node(home, index.url, environ, folder / "node.stderr")
         soak = Soak(options, index, node)
@@ -411,6 +412,8 @@ def run(options: argparse.Namespace, folder: Path, disk: LoopDisk | None) -> dic
         index.fail(*broken, under="/simple/", chance=options.faults, seed=options.seed)
         index.fail(*KINDS, under="/packages/", chance=options.faults, seed=options.seed)
         node.start()
+        # After an error, a node that still ran would keep the disk from being unmounted.
+        at_end.callback(lambda: node.running.stop())  # noqa: PLW0108 - a kill replaces `running`
         # In a process of its own: whoever has opened a home keeps its lock file open until the end,
         # and the disk could not be unmounted after a power cut.
         made = dpip_process("private", "token", "add", "ci", DPIP_HOME=str(home))

@@ -8,8 +8,9 @@ from __future__ import annotations
 
 import os
 import stat
-import sys
 from typing import TYPE_CHECKING
+
+from dpip.base.system.files import user_id
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -32,11 +33,11 @@ def is_foreign(path: Path, project: Path) -> bool:
 
     Root and the owner of the project's folder are no other users.
     """
-    if sys.platform == "win32" or path.parent not in project.parents:
+    if os.name == "nt" or path.parent not in project.parents:
         return False
     try:
         owner = path.lstat().st_uid
-        if owner in {0, os.geteuid()} or not path.parent.stat().st_mode & stat.S_IWOTH:
+        if owner in {0, user_id()} or not path.parent.stat().st_mode & stat.S_IWOTH:
             return False
         return owner != project.stat().st_uid
     except OSError:

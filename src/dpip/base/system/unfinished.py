@@ -63,7 +63,9 @@ def _is_running(pid: int) -> bool:
 
 def _machine() -> str:
     """Return a digest of where a process ID has its meaning: the machine, or its container."""
-    place = "" if sys.platform == "win32" else os.uname().nodename
+    place = ""
+    if sys.platform != "win32":
+        place = os.uname().nodename
     try:
         place += os.readlink("/proc/self/ns/pid")
         # Outside containers, that is the same on all machines, and so may their names be.
