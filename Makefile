@@ -67,12 +67,13 @@ demo: $(STAMP) ## first: Show the whole system, in about a minute
 	@$(BIN)/python -m demo
 
 # The lower bounds in pyproject.toml are a promise, but the locks have only the newest releases.
+# The demo's bot also needs koinode's extra.
 LOWEST := build/lowest
 demo-lowest: $(STAMP) ## checks: Run the demo with the lowest versions of the dependencies that dpip allows
 	mkdir -p $(LOWEST)
 	VIRTUAL_ENV=$(VENV) DPIP_HOME=$(LOWEST)/home $(BIN)/dpip resolve --quiet --upgrade \
 		--resolution lowest-direct --only-binary :all: --generate-hashes \
-		--output $(LOWEST)/lowest.txt -r pyproject.toml -r koinode/pyproject.toml --extra config
+		--output $(LOWEST)/lowest.txt -r pyproject.toml './koinode[config]' --no-emit-package koinode
 	LOCKS=$(LOWEST) .ci/environment $(LOWEST)/venv lowest $(BIN)/python
 	$(LOWEST)/venv/bin/python -m pip install --quiet --no-deps .
 	@$(LOWEST)/venv/bin/python -m demo
