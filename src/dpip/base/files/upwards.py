@@ -8,9 +8,8 @@ from __future__ import annotations
 
 import os
 import stat
+import sys
 from typing import TYPE_CHECKING
-
-from dpip.base.system.files import user_id
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -33,12 +32,15 @@ def is_foreign(path: Path, project: Path) -> bool:
 
     Root and the owner of the project's folder are no other users.
     """
-    if os.name == "nt" or path.parent not in project.parents:
+    if path.parent not in project.parents:
         return False
-    try:
-        owner = path.lstat().st_uid
-        if owner in {0, user_id()} or not path.parent.stat().st_mode & stat.S_IWOTH:
-            return False
-        return owner != project.stat().st_uid
-    except OSError:
-        return os.path.lexists(path)
+    if sys.platform == "win32":
+        return False
+    else:  # noqa: RET505 - or mypy for Windows finds the rest unreachable
+        try:
+            owner = path.lstat().st_uid
+            if owner in {0, os.geteuid()} or not path.parent.stat().st_mode & stat.S_IWOTH:
+                return False
+            return owner != project.stat().st_uid
+        except OSError:
+            return os.path.lexists(path)
