@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import io
+import itertools
 import json
 import sqlite3
 import tracemalloc
@@ -88,11 +89,14 @@ def test_a_manifest_is_written_and_read_in_parts(tmp_path: Path) -> None:
 
 @not_on_windows("its paths are short")
 def test_the_names_of_all_files_are_never_in_memory(tmp_path: Path) -> None:
-    # Long names stand out from all else that a run holds.
-    folder, held = Path(*["lamp" * 60] * 3), [0]
+    # Long names stand out by their size from all else that a run holds, such as buffers.
+    folder, held, calls = Path(*["lamp" * 60] * 3), [0], itertools.count()
+    sizes = range(len(str(folder)), len(str(folder)) + 100)
 
     def note(*_: object) -> None:
-        held[0] = max(held[0], tracemalloc.get_traced_memory()[0])
+        if next(calls) % 8 == 0:
+            traces = tracemalloc.take_snapshot().traces
+            held[0] = max(held[0], sum(trace.size in sizes for trace in traces))
 
     def held_with(count: int) -> int:
         home, held[0] = tmp_path / str(count), 0
@@ -108,4 +112,4 @@ def test_the_names_of_all_files_are_never_in_memory(tmp_path: Path) -> None:
         return held[0]
 
     _, few, many = map(held_with, (1, 16, 80))
-    assert many - few < 1.5 * 64 * len(str(folder))
+    assert many - few < 16
