@@ -16,8 +16,8 @@ to standard output, single runs to standard error. The exit code is 1 if a comma
 has chosen other files through a node. Linux only.
 
 The part `first-start` has a table of its own, with warm caches: see `first_start.py`. So has the
-part `empty-caches` (`empty_caches.py`). Its case `pytorch` needs about 35 GB of disk space.
-The part `new-machine` is in that module too, and also measures `--no-cache-dir`.
+part `empty-caches` (`empty_caches.py`). The part `new-machine` is in that module too, and also
+measures `--no-cache-dir`.
 
 `make bench-install OPTIONS="…"` installs uv first, and then runs this module with those options.
 

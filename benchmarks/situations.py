@@ -80,7 +80,8 @@ def run(bench: Bench, program: str, case: Path, situation: Situation) -> tuple[f
 def print_shares(recording: Path, cases: list[str], rounds: int, baseline: str | None) -> None:
     """Print a row for each situation and case. `baseline` is the program of another commit."""
     programs = [UV, DPIP, *filter(None, [baseline])]
-    print("| share of uv's time | uv, s | dpip | baseline | target | pins |\n" + "|---" * 6 + "|")
+    columns = ["share of uv's time", "uv, s", "dpip", *["baseline"] * bool(baseline)]
+    print(f"| {' | '.join(columns)} | target | pins |\n" + "|---" * (len(columns) + 2) + "|")
     for situation in SITUATIONS:
         if situation.case:
             names = [situation.case] if situation.case in cases else []
@@ -95,8 +96,8 @@ def print_shares(recording: Path, cases: list[str], rounds: int, baseline: str |
                     for _ in range(rounds + 1)
                 )
                 of_uv, *ours = (median(x for x, _ in each) for each in zip(*runs, strict=True))
-                shares = [f"{each / of_uv:.2f}" for each in ours] + [""]
+                shares = " | ".join(f"{each / of_uv:.2f}" for each in ours)
                 pins = "equal" if runs[0][0][1] == runs[0][1][1] else "DIFFER"
-                cells = f"{of_uv:.2f} | {shares[0]} | {shares[1]} | {situation.target} | {pins}"
+                cells = f"{of_uv:.2f} | {shares} | {situation.target} | {pins}"
                 print(f"| {case.stem}: {situation.name} | {cells} |", flush=True)
     print(f"\nLoad: {os.getloadavg()[0]:.1f} on {os.cpu_count()} cores")
