@@ -18,12 +18,15 @@ from dpip.archives.inflate import Budget, inflate
 from dpip.archives.tar_reader import read_tar
 from dpip.ipfs.recipes.importer import take_apart
 
+pytestmark = pytest.mark.promise(name="archives")
+
 
 def refused(archive: bytes, match: str | None = None) -> None:
     with pytest.raises(InvalidArchive, match=match):
         take_apart(memoryview(archive), lambda block: None)
 
 
+@pytest.mark.promise(name="availability")
 def test_zip_bomb_exceeds_the_budget() -> None:
     out = io.BytesIO()
     with zipfile.ZipFile(out, "w", zipfile.ZIP_DEFLATED, compresslevel=1) as archive:
@@ -36,10 +39,12 @@ def test_zip_bomb_exceeds_the_budget() -> None:
     assert peak < 80 * 2**20
 
 
+@pytest.mark.promise(name="availability")
 def test_gzip_bomb_exceeds_the_budget() -> None:
     refused(gzip.compress(bytes(66 * 2**20), 1), "far more")
 
 
+@pytest.mark.promise(name="availability")
 def test_nested_gzip_is_decompressed_once() -> None:
     data = made.text(1, 3000)
     for _ in range(30):
@@ -48,6 +53,7 @@ def test_nested_gzip_is_decompressed_once() -> None:
 
 
 @pytest.mark.process
+@pytest.mark.promise(name="availability")
 def test_nested_bombs_are_limited() -> None:
     inner = gzip.compress(bytes(24 * 2**20), 1)
     out = io.BytesIO()
@@ -71,6 +77,7 @@ def test_a_name_with_a_nul_is_refused() -> None:
     refused(archive, "unsafe name")
 
 
+@pytest.mark.promise(name="availability")
 def test_very_deep_paths_are_refused() -> None:
     refused(made.wheel({"d/" * 40 + "x": b"x"}), "too many directories")
 
@@ -154,6 +161,7 @@ def test_wrong_tar_sizes_are_rejected(size: bytes) -> None:
     refused(gzip.compress(bytes(tar), 9, mtime=0), "tar")
 
 
+@pytest.mark.promise(name="availability")
 def test_tar_with_only_headers_is_rejected() -> None:
     head = tarfile.TarInfo("x")
     head.type, head.size = b"x", 2**21

@@ -14,6 +14,8 @@ from dpip.base.http.credentials import Credentials, FixedCredentials, RenewedCre
 from dpip.base.http.errors import BadAnswer
 from dpip.base.http.urls import redirected
 
+pytestmark = pytest.mark.promise(name="credentials")
+
 
 @pytest.mark.parametrize(
     ("url", "is_sent"),
@@ -50,6 +52,7 @@ def test_which_hosts_are_this_machine(host: str, expected: bool) -> None:
 @pytest.mark.parametrize(
     "host", ["a.localhost", "[::ffff:10.0.0.1]", "64:ff9b::a00:1", "169.254.169.254"]
 )
+@pytest.mark.promise(name="internal-addresses")
 def test_private_addresses_in_disguise(host: str) -> None:
     assert is_public(host) is False
 
@@ -80,6 +83,7 @@ def test_a_redirect_leads_to_no_plain_http_and_takes_no_body_along(
 
 
 @pytest.mark.parametrize("target", ["file://host/etc/passwd", "ftp://host/a", "http:///a"])
+@pytest.mark.promise(name="internal-addresses")
 def test_a_redirect_leads_to_the_web_only(target: str) -> None:
     with pytest.raises(BadAnswer):
         redirected("https://index.example/", target)

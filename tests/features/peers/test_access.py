@@ -24,6 +24,8 @@ from dpip.store.catalog.records import PageRecord
 from koinode.cache import Cache
 from koinode.testing import Ring
 
+pytestmark = pytest.mark.promise(name="private-files")
+
 
 def access_to(node: CompleteNode) -> PeerAccess:
     return PeerAccess(node.stored, node.index, node.core.defaults, node.core.rules)

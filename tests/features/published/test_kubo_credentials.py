@@ -41,6 +41,7 @@ def test_the_credentials_in_the_url_are_sent(credentials: str, header: str) -> N
             assert daemon.call("version")["Version"] == header
 
 
+@pytest.mark.promise(name="secrets-in-urls")
 def test_an_invalid_address_is_shown_without_its_credentials() -> None:
     with pytest.raises(UsageError, match=r"setting kubo: 'http://\*\*\*' is neither"):
         kubo.client(Settings(Path(), kubo="http://ann:s3cret@host:port"))

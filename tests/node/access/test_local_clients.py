@@ -39,6 +39,7 @@ def test_what_is_public_needs_no_token_unless_a_proxy_asks(running: LocalNode) -
     assert running.ask("/koi-net/rids/fetch", method="POST", body=b"{}").status not in {401, 403}
 
 
+@pytest.mark.promise(name="private-names")
 def test_a_private_name_stops_the_tool(running: LocalNode, index: FixtureIndex) -> None:
     asked_before = index.count("/simple/acme")
     credentials = f"Bearer {token(running)}"
@@ -56,6 +57,7 @@ def test_a_private_name_stops_the_tool(running: LocalNode, index: FixtureIndex) 
     assert index.count("/simple/acme") == asked_before
 
 
+@pytest.mark.promise(name="confidential-indexes")
 def test_an_index_that_is_not_shared_needs_a_token(tmp_path: Path, index: FixtureIndex) -> None:
     index.add("lamp", LAMP)
     variables = {"DPIP_SHARE_UPSTREAM": "off", **DEFAULT_READERS}

@@ -29,7 +29,7 @@ from dpip.ipfs.disk import Archives
 from dpip.node.access.access_control import Readers
 from dpip.store.archives.content_store import opened
 
-pytestmark = pytest.mark.process
+pytestmark = [pytest.mark.process, pytest.mark.promise(name="private-files")]
 
 SECRET = "dpip-secret"
 OPEN_TO_STRANGERS: dict[str, Any] = {

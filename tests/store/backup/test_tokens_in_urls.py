@@ -7,7 +7,7 @@ from tests.lib.fixture_index import FixtureIndex, IndexHandler
 from tests.lib.machine import Machine
 from tests.lib.wheels import wheel
 
-pytestmark = pytest.mark.process
+pytestmark = [pytest.mark.process, pytest.mark.promise(name="secrets-in-urls")]
 TOKEN = "Xq7Zp3Kw9Lm2Vb8Tn4Rc"
 LAMP = wheel("lamp", "1.0")
 

@@ -453,7 +453,8 @@ def _mention_unread(files: Sequence[UnreadFile]) -> None:
         names = printable(short_list(list(dict.fromkeys(map(_unread_part, files)))))
         sys.stderr.write(
             f"note: packages for these files are not included: {names}. The install commands below"
-            ' do not need them; to add some, see "Files that are not read" in the reference\n'
+            " do not need them; to add some, see"
+            " docs/manual/offline.md#fetch-what-tox-and-other-programs-need\n"
         )
 
 

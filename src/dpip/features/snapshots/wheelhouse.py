@@ -169,7 +169,7 @@ class Wheelhouse:
             yield (
                 "note: the closed machine must build these source archives, which may need a"
                 f" compiler and header files there: {', '.join(built)}. To build them beforehand,"
-                " see `pip wheel` in the guide to snapshots"
+                " see docs/manual/snapshots.md#without-a-compiler"
             )
             for each in self.requirements:
                 if each.packages.is_production and each.source_archives != built:

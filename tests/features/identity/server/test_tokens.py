@@ -87,6 +87,7 @@ def test_two_rules_cannot_have_one_name(server: Server) -> None:
         server.trust("staff", "other")
 
 
+@pytest.mark.promise(name="trust-rules")
 def test_a_rule_that_matches_strangers_is_not_stored(server: Server) -> None:
     with pytest.raises(UsageError):
         server.trust("all", "other", "*")
@@ -116,6 +117,7 @@ def test_when_a_token_expires(
     ("first", "second", "may_upload"),
     [(ALICE, BOB, False), (ALICE, ALICE, True), (JOB, JOB, False)],
 )
+@pytest.mark.promise(name="sign-in")
 def test_only_a_persons_own_token_is_renewed_and_only_for_reading(
     server: Server, first: VerifiedIdentity, second: VerifiedIdentity, may_upload: bool
 ) -> None:
@@ -142,6 +144,7 @@ def test_each_holder_has_a_limit_of_valid_tokens(
     server.issue(JOB)
 
 
+@pytest.mark.promise(name="removals")
 def test_each_removal_ends_a_persons_tokens_for_good(server: Server) -> None:
     of_bob = server.issue(BOB)
     for _ in range(2):
@@ -160,6 +163,7 @@ def test_each_removal_ends_a_persons_tokens_for_good(server: Server) -> None:
 
 
 @pytest.mark.parametrize("new_name", ["other@acme.example", f"chosen{ALICE.suffix}"])
+@pytest.mark.promise(name="removals")
 def test_a_new_name_does_not_escape_a_removal(server: Server, new_name: str) -> None:
     server.issue(ALICE)
     server.issue(msgspec.structs.replace(ALICE, name=f"first.{new_name}"))
@@ -168,6 +172,7 @@ def test_a_new_name_does_not_escape_a_removal(server: Server, new_name: str) -> 
     assert server.projects(secret) is None
 
 
+@pytest.mark.promise(name="removals")
 def test_the_removal_of_an_address_concerns_its_present_owner(server: Server) -> None:
     server.issue(msgspec.structs.replace(BOB, name=ALICE.name))
     of_bob, of_alice = server.issue(BOB), server.issue(ALICE)
@@ -245,6 +250,7 @@ def test_a_rule_is_removed_by_its_own_name(server: Server) -> None:
 
 
 @pytest.mark.parametrize("issuer", [ISSUER, "https://also-trusted.example"])
+@pytest.mark.promise(name="trust-rules")
 def test_a_rule_holds_for_its_own_issuer_only(
     server: Server, monkeypatch: pytest.MonkeyPatch, issuer: str
 ) -> None:
