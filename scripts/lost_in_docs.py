@@ -7,6 +7,7 @@ Run it after cutting or merging pages. It leaves out the records of measurements
 
 from __future__ import annotations
 
+import argparse
 import re
 import subprocess
 import sys
@@ -14,7 +15,7 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
 KINDS = {
-    "command": r"(?:`|\$ )(dpip(?: [a-z][a-z-]*(?![\w.=/:@-])){1,2})",
+    "command": r"(?:`|\$ )(dpip(?: [a-z][a-z-]*(?![\w.=/:@-])){1,3})",
     "option": r"(?<![\w-])(--[a-z][a-z0-9-]+)",
     "setting or key": r"`([a-z]+(?:[_-][a-z]+)+)`",
     "variable": r"\b([A-Z]{2,}(?:_[A-Z0-9]+)+)\b",
@@ -27,6 +28,10 @@ def _git(*arguments: str) -> str:
     return subprocess.check_output(["git", *arguments], cwd=ROOT, encoding="utf-8")
 
 
+def _has(text: str, item: str) -> bool:
+    return bool(re.search(rf"(?<![\w-]){re.escape(item)}(?![\w-])", text))
+
+
 def main(commit: str) -> None:
     """Print each lost item with its kind and its old page."""
     pages = [ROOT / "README.md", ROOT / "CHANGELOG.md", *(ROOT / "docs").rglob("*.md")]
@@ -37,11 +42,13 @@ def main(commit: str) -> None:
             text = _git("show", f"{commit}:{name}")
             for kind, pattern in KINDS.items():
                 items = (each.strip(" ,.") for each in re.findall(pattern, text))
-                lost |= {(kind, each): name for each in items if each not in now}
+                lost |= {(kind, each): name for each in items if not _has(now, each)}
     sys.stdout.writelines(
         f"{kind}: {item} ({name})\n" for (kind, item), name in sorted(lost.items())
     )
 
 
 if __name__ == "__main__":
-    main(sys.argv[1])
+    parser = argparse.ArgumentParser(description="List what older docs have, and these lack.")
+    parser.add_argument("commit")
+    main(parser.parse_args().commit)

@@ -24,6 +24,7 @@ SHARED_WITH_PIP = {"config debug", "config edit", "index versions"}
 ARGV = r"dpip((?:\s[a-z][a-z-]*(?![\w.=/:]))+)"
 IN_TEXT = re.compile(rf"(?:(?<![\w`])`|<code>|\$ ){ARGV}")
 IN_CODE = re.compile(rf"(?m)(?:^ *|&& |; ){ARGV}")
+EXAMPLE = re.compile(r"(?m)`dpip\s([^`]+)`|(?:^ *|=\S+ |sudo |RUN |run: |&& |\$\()dpip ([^\n`]+)")
 
 parsers = functools.cache(lambda: all_parsers(command_table))
 
@@ -61,6 +62,34 @@ def test_every_command_that_is_mentioned_exists() -> None:
     found = [(path, argv) for path in paths for argv in mentions(path)]
     assert len(found) > 300
     assert [(path.name, " ".join(argv)) for path, argv in found if not exists(argv)] == []
+
+
+def unknown_options(text: str) -> list[str]:
+    """Return the options in a page's examples that their commands do not have."""
+    unknown = []
+    for example in re.findall(EXAMPLE, text.replace("\\\n", " ")):
+        words = re.split(r" -- |[|&;#()]", "".join(example))[0].split()
+        names = (" ".join(words[:count]) for count in range(len(words), 0, -1))
+        command = next(filter(parsers().__contains__, names), None)
+        if command and command not in command_table.RAW_COMMANDS:
+            options = re.findall(r"(?<!\S)\[?(--?[a-zA-Z][\w-]*)", " ".join(words))
+            known = parsers()[command]._option_string_actions
+            unknown += [f"{command} {option}" for option in options if option not in known]
+    return unknown
+
+
+def test_every_option_in_an_example_exists() -> None:
+    pages = [ROOT / "README.md", *(ROOT / "docs").rglob("*.md")]
+    found = {page.name: unknown_options(page.read_text("utf-8")) for page in pages}
+    assert {name: options for name, options in found.items() if options} == {}
+
+
+def test_a_wrong_option_in_an_example_is_noticed() -> None:
+    page = (
+        "Run `dpip store gc\n--cached` or `dpip run -- uv sync --frozen`.\n"
+        "```sh\nsudo -u dpip DPIP_HOME=x dpip block --undo \\\n  --because # no --reason\n```\n"
+    )
+    assert unknown_options(page) == ["store gc --cached", "block --because"]
 
 
 def test_a_mention_of_a_wrong_command_is_noticed(tmp_path: Path) -> None:

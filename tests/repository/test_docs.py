@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from tests.lib.checkout import tracked_texts
 from tests.lib.programs import ROOT
 
 REFERENCE = ROOT / "docs" / "reference"
@@ -27,10 +28,11 @@ def generator() -> Any:
     "page", ["errors", "settings", "commands", "options", "limits", "python-api"]
 )
 def test_reference_tables_are_complete(page: str) -> None:
-    rows = generator().GENERATED[page]
+    made = generator()
     text = (REFERENCE / f"{page}.md").read_text("utf-8")
-    missing = [row for row in rows() if row not in text]
-    assert not missing, f"run `make docs`: docs/reference/{page}.md lacks {missing}"
+    written = text.partition(made.BEGIN)[2].partition(made.END)[0]
+    expected = "\n".join(made.GENERATED[page]()) + "\n"
+    assert written.splitlines() == expected.splitlines(), "run `make docs`"
 
 
 @functools.cache
@@ -45,7 +47,7 @@ def leads_somewhere(path: Path, anchor: str) -> bool:
 
 
 def test_every_link_leads_somewhere() -> None:
-    pages = [*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md"), ROOT / "benchmarks/results.md"]
+    pages = [path for path in tracked_texts() if path.suffix == ".md"]
     broken = [
         f"{page.relative_to(ROOT)}: {target}#{anchor}"
         for page in pages
@@ -65,14 +67,19 @@ def test_every_chapter_is_on_the_first_page_and_in_the_menu() -> None:
 def test_every_pointer_in_a_message_or_a_comment_leads_somewhere() -> None:
     design = anchors_of(ROOT / "docs" / "design.md")
     assert len(set(design)) == len(design)
-    paths = [ROOT / "Makefile", ROOT / "compose.yaml", ROOT / ".ci" / "run"]
-    for folder in ("src", "tests", "benchmarks", "demo", "deploy", "scripts", ".github"):
-        found = (ROOT / folder).rglob("*")
-        paths += [x for x in found if x.suffix in {".py", ".html", ".yml", ".yaml", ".conf"}]
-    pointer = re.compile(r"(?<![\w/])(docs/[\w/-]{2,}\.md)(?:#([\w-]+))?")
-    pointers = [(x.name, *each) for x in paths for each in pointer.findall(x.read_text("utf-8"))]
+    pointer = re.compile(r"(?<![\w/])((?:koinode/)?docs/[\w/-]{2,}\.md)(?:#([\w-]+))?")
+    pointers = [
+        (path.relative_to(ROOT), page, anchor)
+        for path in tracked_texts()
+        for page, anchor in pointer.findall(path.read_text("utf-8", "replace"))
+    ]
     assert len(pointers) > 50
-    assert not [each for each in pointers if not leads_somewhere(ROOT / each[1], each[2])]
+    assert not [
+        f"{path}: {page}#{anchor}"
+        for path, page, anchor in pointers
+        # Inside koinode, `docs/` is its own folder.
+        if not any(leads_somewhere(x / page, anchor) for x in (ROOT, ROOT / path.parts[0]))
+    ]
 
 
 @pytest.mark.parametrize("page", ["ARCHITECTURE.md", "docs/development/code.md"])

@@ -4,13 +4,11 @@ from __future__ import annotations
 
 import ast
 import re
-import subprocess
-from pathlib import Path
 
 import pytest
-from tests.lib.programs import ROOT, require
+from tests.lib.checkout import tracked_texts
+from tests.lib.programs import ROOT
 
-TEXT = {".py", ".md", ".toml", ".yml", ".yaml", ".cfg", ".json", ".html", ".c", ".h", ".sh", ""}
 MOST_LINES = 800
 
 # Spelled in parts, so that this file does not hold what it forbids.
@@ -28,23 +26,12 @@ FORBIDDEN = {
 }
 
 
-def _tracked() -> list[Path]:
-    require("git")
-    listed = subprocess.run(
-        ["git", "-C", str(ROOT), "ls-files", "-z", "--cached", "--others", "--exclude-standard"],
-        capture_output=True,
-        check=True,
-    ).stdout
-    paths = [ROOT / name.decode() for name in listed.split(b"\0") if name]
-    return [path for path in paths if path.is_file() and path.suffix in TEXT]
-
-
 @pytest.mark.parametrize("what", FORBIDDEN)
 def test_no_file_contains_forbidden_text(what: str) -> None:
     pattern = re.compile(FORBIDDEN[what])
     found = [
         f"{path.relative_to(ROOT)}: {match.group()}"
-        for path in _tracked()
+        for path in tracked_texts()
         for match in [pattern.search(path.read_text("utf-8", "replace"))]
         if match
     ]
@@ -54,7 +41,7 @@ def test_no_file_contains_forbidden_text(what: str) -> None:
 def test_every_module_has_one_subject() -> None:
     long = {
         str(path.relative_to(ROOT)): lines
-        for path in _tracked()
+        for path in tracked_texts()
         if path.suffix == ".py" and path.is_relative_to(ROOT / "src")
         for lines in [path.read_text("utf-8").count("\n")]
         if lines > MOST_LINES
