@@ -20,7 +20,7 @@ def private(tmp_path: Path) -> Iterator[PrivatePackages]:
         yield PrivatePackages(databases.state)
 
 
-def test_hashes_of_metadata_are_kept_only_for_a_page_that_is_made_again(
+def test_hashes_of_small_metadata_are_kept_only_for_a_page_made_again(
     private: PrivatePackages,
 ) -> None:
     private.add_file(upload(), NOW)

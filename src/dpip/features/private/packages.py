@@ -161,6 +161,8 @@ def _log(database: SqlConnection, *entries: LogEntry) -> None:
 
 _MetadataHashes = dict[tuple[str, int], str]
 """By the SHA-256 of a wheel, which decides its metadata, and the length of that."""
+_COSTLY_METADATA = 2**20
+"""Bytes in the metadata of all files of a page."""
 _RELEASED = "SELECT sha256, filename, deleted FROM uploads WHERE project IN (?,?)"
 """The files of a project; takes `_pages` of its name."""
 _OF_OTHERS = "SELECT '', filename, 0 FROM uploads WHERE project NOT IN (?,?) AND filename=?"
@@ -487,9 +489,10 @@ class PrivatePackages:
             name,
         )
         versions = tuple(dict.fromkeys(str(row[1]) for row in rows))
-        # A node makes each page once at its start. Only those that are made again are remembered.
+        # A node makes each page once at its start. That is remembered only if it is costly.
+        is_costly = sum(row[5] or 0 for row in rows) > _COSTLY_METADATA
         known = self._metadata_hashes.get(name, {})
-        self._metadata_hashes.setdefault(name, {})
+        self._metadata_hashes.setdefault(name, known if is_costly else {})
         return Project(name, tuple(self._file(row, known) for row in rows), versions)
 
     def _file(self, row: Sequence[Any], known: _MetadataHashes) -> File:
