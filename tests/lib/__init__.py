@@ -24,6 +24,7 @@ To build more than they give:
     lan.py            machines with a network of their own, by namespaces.py
     stand_ins.py      a replacement for one method of a real object, in place of a mock
     fuzzing.py        nearly valid inputs for a reader of outside data
+    checkout.py       the text files of this repository
 
 To be independent of the computer that runs the tests:
 
