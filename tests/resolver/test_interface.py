@@ -43,7 +43,7 @@ def test_the_contract_allows_the_modules_that_are_described() -> None:
     settings = tomllib.loads((ROOT / "import-contracts.toml").read_text("utf-8"))
     contracts = settings["tool"]["importlinter"]["contracts"]
     [contract] = [each for each in contracts if each.get("protected_modules") == ["dpip.resolver"]]
-    allowed = {line.removeprefix("dpip.** -> ") for line in contract["ignore_imports"]}
+    allowed = {line.removeprefix("dpip.** -> ") for line in contract["ignored_imports"]}
     described = re.findall(r"(?m)^ *([a-z][a-z_.]+)  +[a-z]", INTRODUCTION)
     assert allowed == {"dpip.resolver", *(f"dpip.resolver.{name}" for name in described)}
     assert len(allowed) <= 12

@@ -39,7 +39,7 @@ MAX_TEXT = 64 * 2**20
 """Maximum size in bytes of a member that is read into memory."""
 _DECOMPRESSORS = {"lzma": "LZMAError", "compression.zstd": "ZstdError"}
 """`zipfile` has imported those of them that this Python has."""
-ZIP_ERRORS = (
+ZIP_ERRORS: tuple[type[Exception], ...] = (
     *(zipfile.BadZipFile, zlib.error, EOFError, RuntimeError, UnicodeDecodeError),
     *(getattr(sys.modules[x], name) for x, name in _DECOMPRESSORS.items() if x in sys.modules),
 )

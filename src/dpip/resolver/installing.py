@@ -4,7 +4,7 @@ A `PipSearch` answers a `PipRequest` from the facts of a `Resolver`, or raises `
 other names read what such a request is made of, and check the files that it has chosen.
 """
 
-from dpip.resolver.fetch.downloads import MAX_TRANSFERS, hash_of
+from dpip.resolver.fetch.downloads import MAX_TRANSFERS
 from dpip.resolver.fetch.page_parser import is_standard as is_standard_page
 from dpip.resolver.formats.requirement import parse as parse_dependency
 from dpip.resolver.metadata.core_metadata import CoreMetadata, parse_requires_txt
@@ -24,7 +24,6 @@ __all__ = [
     "admits",
     "applies",
     "dependencies_in",
-    "hash_of",
     "is_standard_page",
     "metadata_of_download",
     "parse_dependency",

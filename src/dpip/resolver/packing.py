@@ -13,7 +13,6 @@ from contextlib import closing, contextmanager
 from functools import partial
 from typing import TYPE_CHECKING
 
-from dpip.resolver.fetch.downloads import hash_of
 from dpip.resolver.metadata.remote_zip import RangeMode, RemoteFile
 from dpip.resolver.search.scope import VOLATILE, PythonVersion, SolutionScope, dotted
 
@@ -29,7 +28,6 @@ __all__ = [
     "RemoteWheels",
     "SolutionScope",
     "dotted",
-    "hash_of",
 ]
 
 MAX_READ = 64 * 2**20

@@ -21,6 +21,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, NamedTuple
 
+from dpip.base.files.digest import hash_of
 from dpip.base.git.program import RepositoryUnusable
 from dpip.base.git.sources import filename_for
 from dpip.client.git.archives import add_archive, add_ref, create_repository
@@ -128,8 +129,7 @@ class NodeRepositories:
         For the record of a branch or a tag, `commits` is the number of commits in its history. The
         version in the file's name begins with that number, so that it grows as a branch moves on.
         """
-        with path.open("rb") as file:
-            sha256 = hashlib.file_digest(file, "sha256").hexdigest()
+        sha256 = hash_of(path)
         stored = StoredFile(filename_for(project, sha256, commits), sha256)
         admin = Admin(self._home, self._link.node)
         admin.post(STORE_REPOSITORY, path=str(path), is_public=is_public, **stored._asdict())

@@ -92,7 +92,7 @@ if TYPE_CHECKING:
     from dpip.resolver.installing import PipChoice
     from dpip.resolver.search.facts import CandidateFile, Dependencies
 
-_ERRORS_LEFT_TO_PIP = (
+_ERRORS_LEFT_TO_PIP: tuple[type[Exception], ...] = (
     PipMayDiffer,
     wheel_install.BadWheel,
     ValueError,

@@ -64,7 +64,7 @@ def pack(plan: PackPlan, *, system_packages: bool = False, script: Path | None =
         members[f"{PACKAGE}/{name}.py"] = source.encode()
     if script is not None:
         members[f"{MAIN}/{script.name}"] = script.read_bytes()
-    lock = _lock(plan) | {"system_packages": system_packages}
+    lock: dict[str, Any] = _lock(plan) | {"system_packages": system_packages}
     members[LOCK] = json.dumps(lock, indent=1, sort_keys=True).encode()
     key = sha256(b"".join(members.values())).hexdigest()[:24]
     supported = "; or ".join(lock["supported"])

@@ -21,6 +21,7 @@ from urllib.error import HTTPError, URLError
 from urllib.parse import urlsplit
 
 from dpip.base.errors import UsageError
+from dpip.base.files.digest import hash_of
 from dpip.base.http.urls import is_on_web
 from dpip.base.secrets.url_secrets import may_hold_token
 from dpip.base.threads.workers import in_parallel
@@ -29,7 +30,7 @@ from dpip.features.resolve.blocked_pins import refuse_blocked_pins
 from dpip.installer import wheel_install
 from dpip.installer.download import MAX_TRANSFERS, NETWORK_ERRORS, AnonymousClient
 from dpip.resolver.errors import BuildFailed
-from dpip.resolver.packing import RemoteWheels, hash_of
+from dpip.resolver.packing import RemoteWheels
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
@@ -43,6 +44,8 @@ if TYPE_CHECKING:
 PROBE_TIMEOUT = 15.0
 _ASKS_FOR_LOGIN = (401, 403, 404)
 """Some indexes do not tell strangers which files they have."""
+
+_UNREADABLE: tuple[type[Exception], ...] = (wheel_install.BadWheel, *wheel_install.ZIP_ERRORS)
 
 
 @dataclass(frozen=True, slots=True)
@@ -201,7 +204,7 @@ class WheelReader:
                 return
             with self._remote.open(source) as archive:
                 yield archive
-        except (wheel_install.BadWheel, *wheel_install.ZIP_ERRORS) as error:
+        except _UNREADABLE as error:
             raise CannotPack(f"{filename} cannot be installed: {error}") from None
 
 

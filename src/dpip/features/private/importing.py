@@ -11,16 +11,15 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import hashlib
 import secrets
 from collections import deque
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
-from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DiskFull, DpipError, HomeNotWritable, NotRunning, UsageError
+from dpip.base.files.digest import hash_of
 from dpip.base.system.files import remove
 from dpip.base.threads.storage import to_storage_thread
 from dpip.base.times import parse_time
@@ -246,11 +245,7 @@ def _noting_problem(result: ProjectResult) -> Iterator[None]:
 
 def _verify(path: Path, file: File) -> str:
     """Return the SHA-256 of a copy. Raises UpstreamInvalid if the page disagrees."""
-    digests = {}
-    for name in {"sha256", *(file.hashes.keys() & HASHES)}:
-        with path.open("rb") as content:
-            new = partial(hashlib.new, name, usedforsecurity=False)
-            digests[name] = hashlib.file_digest(content, new).hexdigest()
+    digests = {name: hash_of(path, name) for name in {"sha256", *(file.hashes.keys() & HASHES)}}
     wrong = [
         name for name in digests if file.hashes.get(name, digests[name]).lower() != digests[name]
     ]

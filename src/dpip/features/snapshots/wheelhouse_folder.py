@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING
 
 from dpip.base.errors import OutputNotWritable
 from dpip.base.files import output
+from dpip.base.files.digest import hash_of
 from dpip.base.system import files
 from dpip.base.system.names import inside
 from dpip.cli.text import printable
@@ -172,8 +173,7 @@ def _is_written_by_dpip(path: Path, name: str, written: set[str]) -> bool:
         return False
     if name == WHEELHOUSE_LIST:
         return True
-    with path.open("rb") as file:
-        return f"{hashlib.file_digest(file, 'sha256').hexdigest()}  {name}" in written
+    return f"{hash_of(path)}  {name}" in written
 
 
 @contextlib.contextmanager

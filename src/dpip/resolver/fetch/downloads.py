@@ -12,7 +12,6 @@ import os
 import shutil
 import time
 from functools import partial
-from hashlib import file_digest, new
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 from urllib.parse import unquote, urlsplit
@@ -20,6 +19,7 @@ from urllib.parse import unquote, urlsplit
 import msgspec
 
 from dpip.base import debug_log
+from dpip.base.files.digest import hash_of
 from dpip.base.files.output import refuse_planted_path
 from dpip.base.http.errors import HttpFailure, NotOffline, Unreachable
 from dpip.base.http.transport import Request
@@ -283,17 +283,10 @@ def _resumes(response: Response, have: int) -> bool:
     return response.status == 206 and stands.startswith(f"bytes {have}-")
 
 
-def hash_of(path: Path) -> str:
-    """Return the SHA-256 of a file in hexadecimal. It is read in pieces."""
-    with path.open("rb") as file:
-        return file_digest(file, "sha256").hexdigest()
-
-
 def check_other_hashes(path: Path, file: CandidateFile) -> None:
     """Raise HashMismatch unless the file at `path` has the hashes listed besides its SHA-256."""
     for name, expected in file.other_hashes:
-        with path.open("rb") as content:
-            actual = file_digest(content, partial(new, name, usedforsecurity=False)).hexdigest()
+        actual = hash_of(path, name)
         if actual != expected:
             where = without_credentials(file.url.partition("#")[0])
             raise HashMismatch(f"{where}: {name} is {actual}, not {expected}")

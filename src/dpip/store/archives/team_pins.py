@@ -28,6 +28,7 @@ from typing import TYPE_CHECKING, NamedTuple
 import msgspec
 
 from dpip.base.errors import DpipError
+from dpip.base.files.digest import hash_of
 from dpip.base.threads.workers import in_parallel
 from dpip.home import disk_errors
 from dpip.ipfs import CID, car
@@ -257,9 +258,8 @@ class TeamPins:
 
     def _upload(self, file: PinnedFile) -> None:
         with self._archives.open(file.sha256).as_file() as path:
-            with path.open("rb") as content:
-                if hashlib.file_digest(content, "sha256").hexdigest() != file.sha256:
-                    raise NotFound(f"the stored copy of {file.filename} is damaged")
+            if hash_of(path) != file.sha256:
+                raise NotFound(f"the stored copy of {file.filename} is damaged")
             self._objects.add(path, file.sha256, file.filename)
 
     # From the team to this server

@@ -9,10 +9,10 @@ import hashlib
 import lzma
 import tarfile
 import zipfile
-from functools import partial
 from typing import TYPE_CHECKING
 
 from dpip.base.archive_suffixes import ARCHIVE_SUFFIXES
+from dpip.base.files.digest import hash_of
 from dpip.base.packages.hashes import ALL_DIGITS
 from dpip.ipfs.unixfs import FileHasher
 
@@ -78,12 +78,8 @@ def wrong_hash(path: Path, record: FileRecord) -> str | None:
     """Return the name of a hash besides SHA-256 that a file should have, but has not."""
     for word in record.other_hashes.split():
         name, _, expected = word.partition("=")
-        if name in ALL_DIGITS:
-            new_hash = partial(hashlib.new, name, usedforsecurity=False)
-            with path.open("rb") as file:
-                digest = hashlib.file_digest(file, new_hash)
-            if digest.hexdigest() != expected:
-                return name
+        if name in ALL_DIGITS and hash_of(path, name) != expected:
+            return name
     return None
 
 

@@ -14,7 +14,6 @@ from __future__ import annotations
 
 import contextlib
 import enum
-import hashlib
 import json
 import os
 import re
@@ -23,6 +22,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 from urllib.parse import urlsplit
 
+from dpip.base.files.digest import hash_of
 from dpip.base.http.urls import filename_in, without_credentials
 from dpip.ipc.admin import AdminCommand, AdminQuery
 from dpip.simple.names import normalize, project_from_filename, version_in
@@ -271,6 +271,5 @@ def _hashes_of(path: Path) -> list[str]:
     """Return `Copy.hashes` for a file on disk: its SHA-256, or nothing if it cannot be read."""
     with contextlib.suppress(OSError, ValueError):
         if path.is_file():
-            with path.open("rb") as file:
-                return [hashlib.file_digest(file, "sha256").hexdigest()]
+            return [hash_of(path)]
     return []

@@ -33,6 +33,7 @@ from dpip import __version__
 from dpip.base import debug_log
 from dpip.base.errors import DpipError
 from dpip.base.files.cache_directory import FILE_NAME
+from dpip.base.files.digest import hash_of
 from dpip.base.http.errors import BadAnswer
 from dpip.base.http.transport import Request, Transport
 from dpip.base.http.urls import FIRST_BYTE, local_path
@@ -51,7 +52,6 @@ from dpip.resolver import IndexConfig, Pin, RelayKind, ResolveCache, Resolver
 from dpip.resolver.installing import (
     MAX_TRANSFERS,
     PipSearch,
-    hash_of,
     is_standard_page,
     metadata_of_download,
 )
