@@ -94,7 +94,8 @@ class Issuer(ThreadingHTTPServer):
         return {name: value for name, value in (usual | claims).items() if value is not None}
 
     def sign(self, claims: Fields, **headers: str) -> str:
-        return jwt.encode(self.claims(claims), self.key, "ES256", {"kid": self.key_id, **headers})
+        key = jwt.Key.load(self.key, "ES256")
+        return jwt.encode(self.claims(claims), key, "ES256", {"kid": self.key_id, **headers})
 
     def answer(self, path: str, fields: Fields, authorization: str) -> tuple[int, Any]:
         self.requests.append(path)

@@ -44,6 +44,7 @@ def test_a_bad_id_token_gets_a_reason_and_no_token(company: Company) -> None:
     issuer, job = company.issuer, company.job_token
     claims = issuer.claims(JOB | {"aud": HOST})
     stranger = company.enter_context(Issuer())
+    secret = jwt.Key.load("k" * 32, "HS256")
     reasons = {
         stranger.sign(JOB | {"aud": HOST}): "no trust rule names the issuer",
         stranger.sign(claims, kid=issuer.key_id): "Signature verification failed",
@@ -61,7 +62,7 @@ def test_a_bad_id_token_gets_a_reason_and_no_token(company: Company) -> None:
         job(sub="a\ud800"): "invalid",
         job(sub="a" * 9000): "too long",
         jwt.encode(claims, "", "none"): "its algorithm is none",
-        jwt.encode(claims, "k" * 32, "HS256", {"kid": issuer.key_id}): "its algorithm is HS256",
+        jwt.encode(claims, secret, "HS256", {"kid": issuer.key_id}): "its algorithm is HS256",
         issuer.sign(issuer.person | {"aud": CLIENT_ID, "email_verified": False}): "not verified",
         "nonsense": "invalid",
     }
