@@ -124,7 +124,9 @@ def test_a_slow_client_without_the_password_loses_its_connection(tmp_path: Path)
         for _ in range(1000):
             client.sendall(b"a")
             with contextlib.suppress(TimeoutError):
-                client.recv(1)
+                # On a busy machine, the loop can be over before a reset follows this orderly end.
+                if not client.recv(1):
+                    raise ConnectionAbortedError
 
     certificate, node = (
         ProxyCertificates({"index.invalid"}, tmp_path, tmp_path),
