@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import shlex
 from contextlib import closing
-from hashlib import sha256
 from typing import TYPE_CHECKING, NamedTuple
 
+from dpip.base.files.digest import hash_of
 from dpip.base.http.invitation import Invitation
 from dpip.base.http.urls import index_root
 from dpip.base.secrets.url_secrets import bare_url
@@ -52,7 +52,7 @@ def choices_of(settings: Settings) -> Iterator[OwnerChoice]:
         command = _set("followed_indexes", ",".join(settings.followed_indexes))
         yield OwnerChoice("followed", index, "a followed index or a snapshot", command)
     if home.mirror_config.is_file():
-        digest = sha256(home.mirror_config.read_bytes()).hexdigest()
+        digest = hash_of(home.mirror_config)
         # It is read for root, by a process that still has root's HOME.
         of_root = Home(default_home()).mirror_config
         command = shlex.join(["install", "-D", str(home.mirror_config), str(of_root)])

@@ -38,7 +38,6 @@ from __future__ import annotations
 
 import contextlib
 import errno
-import hashlib
 import itertools
 import json
 import os
@@ -51,6 +50,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.base.errors import DpipError
+from dpip.base.files.digest import hash_of
 from dpip.base.system.files import inherited_ownership
 from dpip.base.system.locks import is_held, writing
 from dpip.base.system.places import environment_of
@@ -382,7 +382,7 @@ def _records_in(sites: Iterable[Path]) -> dict[Path, str]:
     only reinstalled the same version.
     """
     records = (path for folder in sites for path in folder.glob("*.dist-info/RECORD"))
-    return {path: hashlib.sha256(path.read_bytes()).hexdigest() for path in records}
+    return {path: hash_of(path) for path in records}
 
 
 def _undo(move: _Move, root: Path) -> None:
