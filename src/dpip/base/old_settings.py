@@ -25,13 +25,12 @@ def migrated(path: Path, values: dict[str, Any]) -> dict[str, Any]:
 
     # A file that cannot be written, as in a container, is migrated in memory each time.
     lock = path.with_suffix(".lock")
-    with suppress(OSError, DpipError), writing(lock):
+    with suppress(OSError, DpipError), writing(lock, delete_if_empty=True):
         # Another command may have changed it since it was read.
         if _BEYOND in (document := toml.read_document(path)):
             _merge_deduplication(document)
             with OutputFile(path, private=True) as file:
                 file.write(toml.encode(document))
-        lock.unlink(missing_ok=True)
     _merge_deduplication(values)
     return values
 

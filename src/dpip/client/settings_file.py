@@ -38,7 +38,7 @@ def change(
     prepare(home)
     # Another command may change another setting at the same time.
     lock = Home(home).config.with_suffix(".lock")
-    with disk_errors(lock), writing(lock):
+    with disk_errors(lock), writing(lock, delete_if_empty=True):
         document = toml.read_document(Home(home).config)
         before = toml.encode(document)
         if value is None:
@@ -48,7 +48,6 @@ def change(
         else:
             document[name] = plain_value(parsed)
         write_file(home, toml.encode(document))
-        lock.unlink(missing_ok=True)
     return before
 
 

@@ -48,8 +48,13 @@ def download(
         directory.mkdir(parents=True, exist_ok=True)
     except OSError as error:
         raise CannotWrite.because(error, directory) from None
-    total, done, lock = sum(pin.file.size or 0 for pin in chosen), 0, threading.Lock()
-    awaited = [pin.name for pin in chosen]
+    # One archive may have several projects.
+    by_file: dict[tuple[str, str | None], list[Pin]] = {}
+    for pin in chosen:
+        by_file.setdefault((pin.file.filename, pin.file.sha256), []).append(pin)
+    total = sum(pin.file.size or 0 for pin, *_ in by_file.values())
+    awaited = [pin.name for pin, *_ in by_file.values()]
+    done, lock = 0, threading.Lock()
 
     def count(amount: int) -> None:
         nonlocal done
@@ -57,14 +62,15 @@ def download(
             done += amount
             progress(max(total, done), done, awaited[0] if awaited else "")
 
-    def download_pin(pin: Pin) -> Path:
+    def download_file(pin: Pin, *others: Pin) -> None:
         target = inside(directory, pin.file.filename)
         try:
             # A file with the right hash would be kept, but its owner could change it later.
             refuse_planted_path(target)
             downloads.copy_to(pin.file, target, count)
             try:
-                _verify(pin, target, downloads)
+                for each in (pin, *others):
+                    _verify(each, target, downloads)
             except (MetadataDiffers, BadMetadata, HashMismatch):
                 # With `--find-links wheels --download wheels`, it is the user's own file.
                 if not (is_on_disk(pin.file) and local_path(pin.file.url).samefile(target)):
@@ -75,10 +81,10 @@ def download(
         with lock:
             awaited.remove(pin.name)
         count(0)
-        return target
 
     count(0)
-    return in_parallel([partial(download_pin, pin) for pin in chosen], MAX_TRANSFERS)
+    in_parallel([partial(download_file, *same) for same in by_file.values()], MAX_TRANSFERS)
+    return [inside(directory, pin.file.filename) for pin in chosen]
 
 
 def _require_distinct_names(pins: Sequence[Pin]) -> None:

@@ -1,5 +1,6 @@
 from __future__ import annotations
 
+import contextlib
 import os
 import subprocess
 import sys
@@ -80,6 +81,15 @@ def test_writers_of_a_file_take_turns_although_each_renames_it(tmp_path: Path) -
 
     with ThreadPoolExecutor(4) as pool:
         assert b"".join(pool.map(write, range(20))) == bytes(range(20))
+
+
+@pytest.mark.parametrize(("content", "stays"), [(b"", False), (b"half", True)])
+def test_a_failed_writer_leaves_no_empty_file(tmp_path: Path, content: bytes, stays: bool) -> None:
+    part = tmp_path / "part"
+    with contextlib.suppress(KeyboardInterrupt), locks.writing(part, delete_if_empty=True):
+        written(part, content)
+        raise KeyboardInterrupt
+    assert part.exists() == stays
 
 
 def test_a_program_in_the_current_directory_is_not_found(

@@ -15,7 +15,7 @@ import pytest
 from packaging.utils import canonicalize_name
 from packaging.version import Version
 from tests.lib.fixture_index import FixtureIndex
-from tests.lib.nodes import dpip, node
+from tests.lib.nodes import dpip, dpip_process, node
 from tests.lib.wheels import sdist, wheel
 
 from dpip.client.environments import installed_archives
@@ -103,6 +103,23 @@ def test_what_only_pips_cache_still_has_is_taken_from_there(environment: dict[st
             capture_output=True, text=True, check=False,
         )  # fmt: skip
         assert done.returncode == 0, done.stderr
+
+
+def test_two_commands_take_the_same_file_from_pips_cache(
+    environment: dict[str, str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    home = Path(environment["DPIP_HOME"])
+    archives = open_archives(home)
+    archives.delete(DEMO.sha256)
+    put = type(archives).put
+
+    def put_after_another_command(*arguments: Any) -> Any:
+        assert dpip_process("store", "pin", "--installed", **environment).returncode == 0
+        return put(*arguments)
+
+    monkeypatch.setattr(type(archives), "put", put_after_another_command)
+    assert pin(environment)["taken"] == [DEMO.filename]
+    assert archives.find(DEMO.sha256, DEMO.filename).read() == DEMO.content
 
 
 def test_a_new_home_asks_the_index_for_pages(environment: dict[str, str], tmp_path: Path) -> None:

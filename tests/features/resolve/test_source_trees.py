@@ -11,7 +11,10 @@ from pathlib import Path
 
 import pytest
 from tests.features.resolve.resolving import Resolve, built_sdist
+from tests.lib.stand_ins import recorded_calls
 from tests.lib.wheels import Archive, sdist, tar_bytes, wheel
+
+from dpip.resolver.fetch.downloads import Downloads
 
 pytestmark = pytest.mark.process
 
@@ -104,5 +107,7 @@ def test_projects_of_one_archive_are_downloaded_together(resolve: Resolve, tmp_p
     content = tar_bytes(members | {"main/data": os.urandom(2**21)})
     Path("main.tar.gz").write_bytes(content)
     urls = " ".join(f"{tmp_path.as_uri()}/main.tar.gz#subdirectory={name}" for name in names)
-    resolve(f"{urls} --download files")
+    with recorded_calls(Downloads, "copy_to") as copies:
+        resolve(f"{urls} --download files")
+    assert len(copies) == 1
     assert [path.read_bytes() for path in Path("files").glob("*.gz")] == [content]

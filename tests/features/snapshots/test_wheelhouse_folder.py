@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -56,6 +57,14 @@ def test_an_earlier_wheelhouse_is_replaced(write: Write, folder: Path) -> None:
     write(DESK)
     listed = f"{sha256(DESK)}  {DESK}\n"
     assert contents(folder) == {DESK: DESK.encode(), WHEELHOUSE_LIST: listed.encode()}
+
+
+def test_two_commands_write_one_after_the_other(write: Write, folder: Path) -> None:
+    write(LAMP, DESK, PYTHON)
+    whole = contents(folder)
+    with ThreadPoolExecutor(4) as pool:
+        list(pool.map(lambda _: write(LAMP, DESK, PYTHON), range(8)))
+    assert contents(folder) == whole
 
 
 @pytest.mark.parametrize("name", ["notes.txt", LAMP, "python/notes.txt"])

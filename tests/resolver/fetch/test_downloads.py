@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import hashlib
 import threading
 import time
@@ -11,11 +12,14 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from tests.lib.systems import not_on_windows
 
 from dpip.base.errors import DpipError
 from dpip.base.http.errors import HttpFailure
 from dpip.base.http.transport import Transport
+from dpip.base.system import locks
 from dpip.resolver.errors import HashMismatch
+from dpip.resolver.fetch import downloads
 from dpip.resolver.fetch.downloads import fetch
 
 BODY = bytes(range(256)) * 4096
@@ -111,6 +115,32 @@ def test_partial_file_of_another_url_is_discarded(origin: Origin, tmp_path: Path
     get(origin, tmp_path / "f")
     assert origin.asked == ["bytes=1000-", None]
     assert (tmp_path / "f").read_bytes() == BODY
+
+
+@not_on_windows("the lock is on a second file there")
+def test_a_download_that_starts_over_keeps_its_lock(origin: Origin, tmp_path: Path) -> None:
+    part, held = tmp_path / "f.part", set()
+    part.write_bytes(b"x" * 1000)
+    with contextlib.closing(Transport(attempts=1)) as transport:
+        fetch(
+            transport, origin.url, tmp_path / "f", DIGEST, lambda _: held.add(locks.is_held(part))
+        )
+    assert (origin.asked, held) == (["bytes=1000-", None], {True})
+
+
+@not_on_windows("the lock is on a second file there")
+def test_a_finished_download_leaves_the_file_of_the_next_writer_alone(
+    origin: Origin, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with contextlib.ExitStack() as next_writer:
+
+        def replace(part: Path, target: Path) -> None:
+            part.replace(target)
+            next_writer.enter_context(locks.writing(part))
+
+        monkeypatch.setattr(downloads, "replace", replace)
+        get(origin, tmp_path / "f")
+        assert locks.is_held(tmp_path / "f.part")
 
 
 def test_a_content_encoding_does_not_change_an_archive(origin: Origin, tmp_path: Path) -> None:

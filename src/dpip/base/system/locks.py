@@ -44,30 +44,51 @@ def is_held(path: Path) -> bool:
 
 
 @contextlib.contextmanager
-def writing(path: Path) -> Iterator[None]:
-    """Wait until no other process or thread writes a file. The holder may rename or delete it.
+def writing(path: Path, *, delete_if_empty: bool = False) -> Iterator[None]:
+    """Wait until no other process or thread writes a file.
 
-    The file may be created empty. Nothing is locked on a file system without locks.
+    The lock is on the file, and not on its name. So the holder may rename or delete the file, but
+    only as its last step: from then on, the path belongs to the next writer.
+
+    The file may be created empty. With `delete_if_empty`, it is deleted at the end if it is still
+    there, and empty. Nothing is locked on a file system without locks.
     """
     if sys.platform == "win32":
         # There, a lock on the file itself would keep its holder from writing and renaming it.
         from filelock import FileLock
 
         with FileLock(f"{path}.lock"):
-            yield
+            try:
+                yield
+            finally:
+                with contextlib.suppress(OSError):
+                    if delete_if_empty and path.stat().st_size == 0:
+                        path.unlink()
     else:
         while True:
             with open(path, "ab", opener=_open_no_link) as file:
                 try:
                     fcntl.flock(file, fcntl.LOCK_EX)
-                    if not os.path.samestat(os.fstat(file.fileno()), path.stat()):
-                        continue
-                except FileNotFoundError:
-                    continue  # as above: the previous holder has renamed or deleted it
+                    if not _is_at(file.fileno(), path):
+                        continue  # The previous holder has renamed or deleted it.
                 except OSError:
                     pass
-                yield
+                try:
+                    yield
+                finally:
+                    with contextlib.suppress(OSError):
+                        is_unwanted = delete_if_empty and os.fstat(file.fileno()).st_size == 0
+                        if is_unwanted and _is_at(file.fileno(), path):
+                            path.unlink()
                 return
+
+
+def _is_at(descriptor: int, path: Path) -> bool:
+    """Return whether a path still names an open file."""
+    try:
+        return os.path.samestat(os.fstat(descriptor), path.stat())
+    except FileNotFoundError:
+        return False
 
 
 def _open_no_link(path: str, flags: int) -> int:

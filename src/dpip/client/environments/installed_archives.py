@@ -29,7 +29,6 @@ from packaging.version import InvalidVersion, Version
 
 from dpip.base.errors import DpipError
 from dpip.base.pip.program import PipMissing, environment_python, last_line, run_pip
-from dpip.base.system.names import inside
 from dpip.cache.configured import ConfiguredIndex
 from dpip.cache.pages.cache import PageCache
 from dpip.cache.pages.clients import ConfiguredClient
@@ -251,7 +250,8 @@ def _import_cached(
         sha256 = hashlib.sha256(body).hexdigest()
         if (file := files_by_hash.pop(sha256, None)) is None:
             continue
-        part = inside(downloads.scratch, f"{sha256}-{ORIGIN}.part")
+        # Another command may be importing the same file.
+        part = downloads.scratch / f"{ORIGIN}-{os.urandom(8).hex()}.part"
         with disk_errors(part):
             part.write_bytes(body)
             stored = downloads.put(part, sha256, file.filename)

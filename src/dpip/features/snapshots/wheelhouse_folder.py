@@ -17,6 +17,8 @@ from dpip.base.errors import OutputNotWritable
 from dpip.base.files import output
 from dpip.base.files.digest import hash_of
 from dpip.base.system import files
+from dpip.base.system.folders import ensure_folder
+from dpip.base.system.locks import writing
 from dpip.base.system.names import inside
 from dpip.cli.text import printable
 from dpip.features.prefetch.reading.search import WHEELHOUSE_LIST
@@ -33,6 +35,7 @@ if TYPE_CHECKING:
     from dpip.ipfs.disk import Archives
 
 _STAGING = ".dpip-wheelhouse.new"
+_LOCK = f"{_STAGING}.lock"
 _CHUNK = 2**20
 
 
@@ -75,22 +78,27 @@ def write_wheelhouse(
     With `private`, other users cannot read its files. Raises OutputNotWritable, DiskFull, and the
     errors of the content store.
     """
-    is_new, staging = not os.path.lexists(folder), folder / _STAGING
-    # Again, because the downloads may have taken long.
-    old = check_folder(folder)
-    with _write_errors(folder):
+    staging = folder / _STAGING
+    with _write_errors(folder), _locked(folder):
+        # Again, because the downloads may have taken long.
+        old = check_folder(folder)
         try:
             shutil.rmtree(staging, ignore_errors=True)
-            staging.mkdir(parents=True)
+            staging.mkdir()
             size = _write_files(house, staging, archives, progress, 0o600 if private else 0o666)
         except BaseException:
             shutil.rmtree(staging, ignore_errors=True)
-            if is_new:
-                with contextlib.suppress(OSError):
-                    folder.rmdir()
             raise
         _move_in(staging, folder, old)
     return size
+
+
+@contextlib.contextmanager
+def _locked(folder: Path) -> Iterator[None]:
+    """Wait for other commands that write to a folder, because they use the same hidden one."""
+    output.refuse_planted_path(folder)
+    with ensure_folder(folder), writing(folder / _LOCK, delete_if_empty=True):
+        yield
 
 
 def _write_files(
@@ -156,8 +164,10 @@ def _move_in(staging: Path, folder: Path, old: list[Path]) -> None:
 
 
 def _files_below(folder: Path) -> Iterator[Path]:
-    """Yield all that is not a real folder, except what an earlier run has left half written."""
+    """Yield all that is not a real folder, except the lock and what a run has left half written."""
     for path in sorted(folder.iterdir()):
+        if path.name.startswith(_LOCK):
+            continue
         if path.is_symlink() or not path.is_dir():
             yield path
         elif path.name != _STAGING:

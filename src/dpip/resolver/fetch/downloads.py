@@ -210,8 +210,8 @@ def fetch(
             os.truncate(part, 0)
         actual = _download(transport, url, part, progress)
         if digest is not None and actual != digest and resumed:
-            # The partial file may have belonged to another URL.
-            discard(part)
+            # The partial file may have belonged to another URL. Deleting it would end the lock.
+            os.truncate(part, 0)
             actual = _download(transport, url, part, progress)
         if digest is not None and actual != digest:
             discard(part)
@@ -246,15 +246,10 @@ def _download(transport: Transport, url: str, part: Path, progress: Callable[[in
 def _lock(part: Path) -> Iterator[None]:
     """Lock `part` against other processes and threads. Delete it at the end if it is empty."""
     refuse_planted_path(part)  # Opening a pipe would wait for its owner.
-    with writing(part):
+    with writing(part, delete_if_empty=True):
         # With `--download /tmp`, its owner could change the file after it has been verified.
         refuse_planted_path(part)
-        try:
-            yield
-        finally:
-            with contextlib.suppress(OSError):
-                if part.stat().st_size == 0:
-                    part.unlink()
+        yield
 
 
 def _resume(transport: Transport, url: str, part: Path, progress: Callable[[int], Any]) -> None:

@@ -24,8 +24,8 @@ from typing import TYPE_CHECKING
 
 from dpip.base.system import unfinished
 from dpip.base.system.files import create, replace
+from dpip.base.system.folders import ensure_folder
 from dpip.features.install.pip_command.options import FallbackToPip
-from dpip.features.install.placing.staging import ensure_folder
 from dpip.features.install.placing.uninstalling import topmost
 
 if TYPE_CHECKING:

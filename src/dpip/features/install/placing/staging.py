@@ -52,6 +52,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from dpip.base.errors import DpipError
 from dpip.base.files.digest import hash_of
 from dpip.base.system.files import inherited_ownership
+from dpip.base.system.folders import ensure_folder
 from dpip.base.system.locks import is_held, writing
 from dpip.base.system.places import environment_of
 from dpip.base.system.users import can_others_write
@@ -198,16 +199,10 @@ def staging(target: Path, *, is_environment: bool = True) -> Iterator[FileTransa
     folder, as with `--target /tmp`, this raises FallbackToPip.
     """
     root = target.resolve()
-    lock = root / _LOCK
-
-    def clean_up() -> None:
-        _roll_back(root)
-        lock.unlink(missing_ok=True)
-
     with ensure_folder(root):
         if not is_environment and can_others_write(root):
             raise FallbackToPip(f"other users can write to {target}")
-        with writing(lock):
+        with writing(root / _LOCK, delete_if_empty=True):
             _refuse_planted_journal(root)
             try:
                 if _roll_back(root):
@@ -217,10 +212,10 @@ def staging(target: Path, *, is_environment: bool = True) -> Iterator[FileTransa
                 (root / JOURNAL).unlink(missing_ok=True)
             finally:
                 try:
-                    clean_up()
+                    _roll_back(root)
                 except Stopped:
                     # A signal has interrupted it. Later ones are ignored (`signals.py`).
-                    clean_up()
+                    _roll_back(root)
                     raise
 
 
@@ -267,19 +262,6 @@ def _possible_targets(argv: Sequence[str], environ: Mapping[str, str]) -> list[P
     """Return the folders of `--target` and `--prefix`."""
     variables = filter(None, map(environ.get, ("PIP_TARGET", "PIP_PREFIX")))
     return list(map(Path, (*possible_values(argv, PIP_PROGRAMS, "target", "prefix"), *variables)))
-
-
-@contextlib.contextmanager
-def ensure_folder(target: Path) -> Iterator[None]:
-    """Create a folder and its parents. In the end, remove those that are new and still empty."""
-    missing = [folder for folder in (target, *target.parents) if not folder.exists()]
-    try:
-        target.mkdir(parents=True, exist_ok=True)
-        yield
-    finally:
-        for folder in missing:
-            with contextlib.suppress(OSError):
-                folder.rmdir()
 
 
 def _refuse_planted_journal(root: Path) -> None:
