@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from dpip.features.install.bytecode.bytecode import InstalledFiles
 
 
@@ -17,3 +19,16 @@ def test_bytecode_that_is_listed_already_gets_no_second_row(tmp_path: Path) -> N
     files.save()
     rows = [row for row in record.read_text().splitlines() if ".pyc" in row]
     assert rows == ["__pycache__/a.cpython-311.pyc,,", "__pycache__/b.cpython-311.pyc,,"]
+
+
+def test_two_commands_may_save_one_record(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (record := tmp_path / "lamp-1.dist-info/RECORD").parent.mkdir()
+    record.write_text("lamp.py,,\n")
+
+    def save_meanwhile(*_: Path) -> None:
+        monkeypatch.undo()
+        InstalledFiles(record, tmp_path).save()
+
+    monkeypatch.setattr("shutil.copymode", save_meanwhile)
+    InstalledFiles(record, tmp_path).save()
+    assert [path.read_text() for path in record.parent.iterdir()] == ["lamp.py,,\n"]

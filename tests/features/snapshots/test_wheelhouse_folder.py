@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import os
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -13,7 +14,7 @@ from tests.lib.systems import needs_symlinks, not_on_windows
 from dpip.base.errors import OutputNotWritable
 from dpip.features.prefetch.reading.search import WHEELHOUSE_LIST, find
 from dpip.features.snapshots.wheelhouse import Wheelhouse
-from dpip.features.snapshots.wheelhouse_folder import write_wheelhouse
+from dpip.features.snapshots.wheelhouse_folder import check_folder, write_wheelhouse
 from dpip.home import prepare
 from dpip.store.archives.content_store import NotInStore, StoreDamaged, opened
 
@@ -129,3 +130,11 @@ def test_private_packages_are_for_their_owner(
     write(LAMP, private=private)
     for name in (LAMP, WHEELHOUSE_LIST):
         assert (folder / name).stat().st_mode & 0o777 == mode
+
+
+@not_on_windows("it has no such pipes")
+def test_a_pipe_does_not_pass_for_the_lock(write: Write, folder: Path) -> None:
+    write(LAMP)
+    os.mkfifo(folder / ".dpip-wheelhouse.new.lock")
+    with pytest.raises(OutputNotWritable, match="not written by dpip"):
+        check_folder(folder)

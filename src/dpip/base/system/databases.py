@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING, Any
 from urllib.parse import quote
 
 from .files import FULL_SYNC, rename_new, sync, sync_folder
+from .locks import writing
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -106,18 +107,26 @@ def connect_or_replace(
 
     Returns the connection, and the path of the renamed damaged file or None.
     """
-    mark = _mark(path)
-    if not mark.exists():
-        try:
-            return connect(path, format_), None
-        except sqlite3.DatabaseError as error:
-            if not is_damage(error):
-                raise
-    renamed = rename_damaged(path)
-    database = connect(path, format_)
-    salvage(renamed, database, format_.tables)
-    mark.unlink(missing_ok=True)
+    if database := _connect_unless_damaged(path, format_):
+        return database, None
+    with writing(path.with_suffix(".repair.lock"), delete_if_empty=True):
+        # Another process may have replaced it meanwhile.
+        if database := _connect_unless_damaged(path, format_):
+            return database, None
+        renamed = rename_damaged(path)
+        database = connect(path, format_)
+        salvage(renamed, database, format_.tables)
+        _mark(path).unlink(missing_ok=True)
     return database, renamed
+
+
+def _connect_unless_damaged(path: Path, format_: DatabaseFormat) -> sqlite3.Connection | None:
+    try:
+        return None if _mark(path).exists() else connect(path, format_)
+    except sqlite3.DatabaseError as error:
+        if not is_damage(error):
+            raise
+        return None
 
 
 def mark_damaged(path: Path) -> None:

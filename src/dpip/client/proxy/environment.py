@@ -48,7 +48,8 @@ if TYPE_CHECKING:
 
 OUTSIDE = "DPIP_OUTSIDE"
 """The variable with the former and the new values of the proxy's variables (see `cli/main.py`)."""
-_IN_USE = "in-use.lock"
+IN_USE = "in-use.lock"
+"""The lock that keeps other commands from removing a temporary folder in `Home.tools`."""
 _HTTPS_VARIABLES = ("HTTPS_PROXY", "https_proxy")
 _HTTP_VARIABLES = ("HTTP_PROXY", "http_proxy")
 _LOOPBACK = ("localhost", "127.0.0.1", "::1")
@@ -175,20 +176,19 @@ def _in_folder_below(
         folder = parent / f"dpip-{os.urandom(8).hex()}"
         folder.mkdir(0o700)
         stack.callback(shutil.rmtree, folder, ignore_errors=True)
-        # The lock shows `_remove_abandoned` of other commands that this proxy still runs.
-        stack.callback(try_lock(folder / _IN_USE))
+        stack.callback(try_lock(folder / IN_USE))
         # If `prepare` fails, the stack removes the folder. Otherwise the caller does, later.
         return folder, prepare(folder), stack.pop_all().close
 
 
 def _remove_abandoned(parent: Path) -> None:
-    """Remove the folders of proxies that were killed."""
+    """Remove the folders of commands that were killed."""
     for folder in parent.glob("dpip-*"):
         with contextlib.suppress(OSError):
             # Only old folders are tried, because a new one may not be locked yet.
             if folder.stat().st_mtime < time.time() - DAY:
-                # If the folder's proxy still runs, `try_lock` raises, and the folder stays.
-                release = try_lock(folder / _IN_USE)
+                # If the folder's command still runs, `try_lock` raises, and the folder stays.
+                release = try_lock(folder / IN_USE)
                 release()
                 shutil.rmtree(folder)
 

@@ -11,6 +11,7 @@ import contextlib
 import hashlib
 import os
 import shutil
+import stat
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import OutputNotWritable
@@ -97,6 +98,7 @@ def write_wheelhouse(
 def _locked(folder: Path) -> Iterator[None]:
     """Wait for other commands that write to a folder, because they use the same hidden one."""
     output.refuse_planted_path(folder)
+    output.refuse_planted_path(folder / _LOCK)
     with ensure_folder(folder), writing(folder / _LOCK, delete_if_empty=True):
         yield
 
@@ -166,7 +168,7 @@ def _move_in(staging: Path, folder: Path, old: list[Path]) -> None:
 def _files_below(folder: Path) -> Iterator[Path]:
     """Yield all that is not a real folder, except the lock and what a run has left half written."""
     for path in sorted(folder.iterdir()):
-        if path.name.startswith(_LOCK):
+        if path.name.startswith(_LOCK) and stat.S_ISREG(path.lstat().st_mode):
             continue
         if path.is_symlink() or not path.is_dir():
             yield path

@@ -103,12 +103,10 @@ class InstalledFiles:
 
     def save(self) -> None:
         """Write the list back to its file, atomically."""
-        temporary = self._record.with_name(f"{self._record.name}.tmp")
+        # Another command may be compiling the same package.
+        temporary = self._record.with_name(f"{self._record.name}.{os.urandom(8).hex()}")
         try:
-            # A wheel may have a file of this name. If it is a hard link, writing to it would also
-            # change the file's other links.
-            temporary.unlink(missing_ok=True)
-            with temporary.open("w", encoding="utf-8", newline="") as file:
+            with temporary.open("x", encoding="utf-8", newline="") as file:
                 if self._is_legacy:
                     file.writelines(f"{row[0]}\n" for row in sorted(self._rows))
                 else:

@@ -11,7 +11,9 @@ import tempfile
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from dpip.base.system.locks import try_lock
 from dpip.base.system.search_barrier import end_searches_at
+from dpip.client.proxy.environment import IN_USE
 from dpip.home import Home, disk_errors
 
 if TYPE_CHECKING:
@@ -31,6 +33,7 @@ def scratch_folder(home: Path) -> Iterator[Path]:
             parent.mkdir(0o700, parents=True, exist_ok=True)
             new = tempfile.TemporaryDirectory("", "dpip-", parent, ignore_cleanup_errors=True)
             folder = Path(stack.enter_context(new)).resolve()
+            stack.callback(try_lock(folder / IN_USE))
             # The home may itself be in /tmp, or in a project.
             end_searches_at(folder)
         yield folder
