@@ -24,6 +24,7 @@ from dpip.base.errors import (
 )
 from dpip.base.system import machines, users
 from dpip.base.system.files import NO_SPACE, create, is_private, make_private, user_id
+from dpip.base.system.folders import make_folder
 from dpip.base.system.locks import is_held
 
 if TYPE_CHECKING:
@@ -387,8 +388,7 @@ def prepare(home: Path, *, checks_format: bool = True) -> None:
     try:
         if checks_format:
             check_format(home)
-        home.parent.mkdir(parents=True, exist_ok=True)
-        home.mkdir(mode=0o700, exist_ok=True)
+        make_folder(home, 0o700)
         renew_times(home)
         is_shared = home.stat().st_mode & stat.S_ISVTX
         if is_shared or (Home(home).gitignore.exists() and is_private(home)):

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any
 from dpip.base.errors import UsageError
 from dpip.base.files.output import refuse_planted_path
 from dpip.base.http.urls import local_path
+from dpip.base.system.folders import make_folder
 from dpip.base.system.names import inside
 from dpip.base.threads.workers import in_parallel
 from dpip.resolver.errors import BadMetadata, CannotWrite, HashMismatch, MetadataDiffers
@@ -45,7 +46,7 @@ def download(
     chosen = [pin for pin in pins if pin.has_file]
     _require_distinct_names(chosen)
     try:
-        directory.mkdir(parents=True, exist_ok=True)
+        make_folder(directory)
     except OSError as error:
         raise CannotWrite.because(error, directory) from None
     # One archive may have several projects.

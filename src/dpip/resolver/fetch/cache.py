@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from dpip.base.files.cache_directory import SCHEMA
 from dpip.base.system.databases import is_busy
+from dpip.base.system.folders import make_folder
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -124,7 +125,7 @@ class ResolveCache:
                 if damage is not None:
                     aside = _set_aside(self._path)
                     self._warn(f"the cache was damaged ({damage}); renamed to {aside}")
-                self._path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+                make_folder(self._path.parent, 0o700)
                 return _connect(str(self._path))
             except (OSError, sqlite3.OperationalError) as error:
                 if not is_busy(error):

@@ -24,6 +24,7 @@ from dpip import settings
 from dpip.base.errors import DpipError, HomeTooOld
 from dpip.base.files.unpack import unpack_tar
 from dpip.base.system.files import make_private, sync, sync_folder
+from dpip.base.system.folders import make_folder
 from dpip.base.system.locks import try_lock
 from dpip.base.units import counted
 from dpip.home import ENTRIES, Home, belongs_to_process, disk_errors
@@ -134,7 +135,7 @@ def _staged(home: Home) -> Iterator[Home]:
     folders = (home.root, *home.root.parents)
     new_folders = list(takewhile(lambda folder: not folder.exists(), folders))
     was_interrupted = home.restore_lock.exists()
-    home.root.mkdir(mode=0o700, parents=True, exist_ok=True)
+    make_folder(home.root, 0o700)
     try:
         release = try_lock(home.restore_lock)
     except TimeoutError:
