@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import re
+import shlex
 import shutil
+import sys
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -159,7 +161,10 @@ def company(tmp_path: Path, public: PublicIndex, recipe: str) -> Iterator[Compan
 def project(tmp_path: Path, public: PublicIndex, company: Company | None, recipe: str) -> Project:
     variables = public.variables | {"NO_PROXY": "localhost,127.0.0.1"}
     names, uv = ["lamp"], require("uv")
-    commands = f"{uv} init --lib --name acme-app --vcs none --no-pin-python; {uv} add --frozen lamp"
+    # The project would require the machine's default Python, which may be newer than the job's.
+    commands = f"""
+        export UV_PYTHON={shlex.quote(sys.executable)}
+        {uv} init --lib --name acme-app --vcs none --no-pin-python; {uv} add --frozen lamp"""
     if company:
         with Path(variables["SSL_CERT_FILE"]).open("ab") as bundle:
             bundle.write(company.authority.read_bytes())

@@ -166,6 +166,9 @@ def test_uvx_and_uv_build_get_a_private_tool(user: Path, index: PublicIndex) -> 
 def test_a_refused_command_of_uv_says_what_works(user: Path, index: PublicIndex, way: str) -> None:
     with node(Path(os.environ["DPIP_HOME"]), port=0) as running:
         assert upload(running, token(running), wheel("acme", "1.0", requires=["demo"]))[0] == 200
+    if way == "dpip-run":
+        # The node of another test may have the default port.
+        assert dpip("config", "set", "port", "0").returncode == 0
     assert dpip(*(("node", "start") if way == "dpip-run" else ("setup",))).returncode == 0
     prefix = "" if way == "plain" else "dpip run -- "
 
