@@ -21,6 +21,7 @@ To build more than they give:
     network.py        several hosts with TLS behind a proxy
     network_index.py  an index for such a host. Choose it for the ways in which healthy indexes
                       differ, such as signed URLs, and the fixture index for all else
+    scripted_index.py the fixture index with replies that a test chooses, such as 404 to a bad login
     lan.py            machines with a network of their own, by namespaces.py
     stand_ins.py      a replacement for one method of a real object, in place of a mock
     fuzzing.py        nearly valid inputs for a reader of outside data

@@ -68,6 +68,7 @@ from dpip.simple.repository import (
     UpstreamUnavailable,
 )
 from dpip.simple.routing import DEFAULT_SOURCE
+from dpip.store.catalog.absences import holds_in_outage
 from dpip.store.catalog.file_records import OWN_INDEX, to_records
 from dpip.store.catalog.records import PageRecord
 from dpip.store.catalog.tombstones import QUARANTINED, Reason
@@ -237,7 +238,7 @@ class PageCache:
                     f"project {name!r} is not stored, and the node is offline",
                     hint="install or prefetch it once while you are connected",
                 )
-                if lookup.stored is None:
+                if lookup.stored is None or client.is_tool:
                     not_stored = not_stored.with_headers({NOT_STORED: "page"})
                 return self._during_outage(lookup, otherwise=not_stored)
 
@@ -436,6 +437,9 @@ class PageCache:
             raise otherwise
         cache, (record, content) = fallback
         if content is None:
+            index_urls = {known.catalog.index_url for known in (self, *lookup.fallback_caches)}
+            if not holds_in_outage(self.catalog, lookup.name, index_urls):
+                raise otherwise
             headers = {"location": record.location} if record.location else {}
             response = PageResponse(f"{record.origin}{lookup.name}/", record.http_status, headers)
             raise IndexRefusal(lookup.name, response, is_stale=True)
@@ -448,8 +452,7 @@ class PageCache:
             (cache, cache.last_answer(lookup.name, lookup.client))
             for cache in lookup.fallback_caches
         ]
-        # A stored refusal is of use only to a tool, which then goes on to its next index, as it did
-        # before the outage.
+        # A stored refusal is of use only to a tool, which then goes on to its next index.
         usable = [
             _Fallback(cache, stored)
             for cache, stored in answers

@@ -34,7 +34,7 @@ from dpip.node.index.unlisted_files import UnlistedFiles, unlisted_hashes
 from dpip.simple.model import Project, versions_of
 from dpip.simple.names import version_in
 from dpip.simple.page import Page, Purpose, StepReason
-from dpip.simple.repository import FileNotFound
+from dpip.simple.repository import FileNotFound, UpstreamUnavailable
 from dpip.simple.routing import PRIVATE, TEAM
 from dpip.store.archives.content_store import ipfs_errors
 from dpip.store.catalog import deletions
@@ -90,7 +90,7 @@ class DeletedFiles:
         )
 
     async def in_place_of(
-        self, error: ProjectNotFound, index_url: str, request: PageRequest
+        self, error: ProjectNotFound | UpstreamUnavailable, index_url: str, request: PageRequest
     ) -> Page:
         """Return the page of a deleted project. Raises `error` if it would have no files."""
         is_stale = False
@@ -98,6 +98,11 @@ class DeletedFiles:
             if error.status not in NOT_FOUND:
                 raise error
             is_stale = error.is_stale
+        elif isinstance(error, UpstreamUnavailable):
+            last = self._stored.catalog.for_index(index_url).page_record(request.name)
+            if last is None or not last.absent or last.http_status not in NOT_FOUND:
+                raise error
+            is_stale = True
         empty = DecodedPage(Project(request.name), version=0)
         page = await self.apply(Page(request.name, empty, index_url, is_stale=is_stale), request)
         if not page.is_filtered:

@@ -29,7 +29,7 @@ from dpip.node.index.deleted_files import DeletedFiles
 from dpip.node.index.unlisted_files import UnlistedFiles
 from dpip.node.index.young_files import YoungFiles
 from dpip.simple.page import Freshness, PageRequest
-from dpip.simple.repository import ProjectNotFound
+from dpip.simple.repository import ProjectNotFound, UpstreamUnavailable
 from dpip.simple.routing import DEFAULT_SOURCE, routed_entries
 from dpip.simple.server import PageWorkers, RenderedPages
 from dpip.store.catalog.file_records import OWN_INDEX
@@ -157,7 +157,7 @@ class Pages:
         """Await a page of the cache of an index; return it with the files that a client gets."""
         try:
             page = await self.deleted.apply(await getting, request)
-        except ProjectNotFound as error:
+        except (ProjectNotFound, UpstreamUnavailable) as error:
             page = await self.deleted.in_place_of(error, index_url, request)
         # Last, so that it chooses only among the files that no rule withholds.
         for each in (*self._filters, self._available):

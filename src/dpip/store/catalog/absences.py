@@ -1,4 +1,4 @@
-"""Forgets the answers of indexes that they have no page for a name.
+"""Answers that an index has no page for a name: when they still count, and when they go.
 
 Each takes a row, and a client can make up any number of names and of indexes. Most are of no use
 after a few seconds, when the index is asked again anyway. Two kinds are kept:
@@ -14,12 +14,14 @@ import json
 from functools import partial
 from typing import TYPE_CHECKING
 
+from dpip.simple.codecs import file_keys
 from dpip.store.catalog.cached_metadata import ROWS_AT_ONCE
-from dpip.store.catalog.file_records import OWN_INDEX
+from dpip.store.catalog.file_records import OWN_INDEX, PUBLIC_URLS
+from dpip.store.catalog.tombstones import Circumstance
 
 if TYPE_CHECKING:
     import sqlite3
-    from collections.abc import Iterable
+    from collections.abc import Collection, Iterable
 
     from dpip.store.catalog.catalog import Catalog
 
@@ -42,6 +44,38 @@ WHERE absent
   AND NOT (index_url IN used_indexes AND EXISTS (SELECT 1 FROM pages WHERE name=absence.name))
 ORDER BY confirmed_at DESC LIMIT -1 OFFSET ?
 """
+_DOWNLOADED = "SELECT sha256 FROM files WHERE index_url=? AND project=? AND sha256 IS NOT NULL"
+
+
+def holds_in_outage(catalog: Catalog, name: str, index_urls: Collection[str]) -> bool:
+    """Return whether an index's last "no such project" may be repeated while the index is down.
+
+    That answer sends a tool to its next index, where a stranger may own the name, and this index
+    may have got the project since. So it is repeated only if a tool has gone that way before, which
+    a stored file of another index shows, and this index has never listed the project.
+
+    `index_urls` are the keys under which the catalog has the pages of that index. Blocks.
+    """
+    if any(_has_listed(catalog.for_index(url), name) for url in index_urls):
+        return False
+    others = {OWN_INDEX, PUBLIC_URLS, *catalog.indexes(name)}.difference(index_urls)
+    return any(_has_file(catalog.for_index(url), name) for url in others)
+
+
+def _has_listed(catalog: Catalog, name: str) -> bool:
+    """Return whether the index that now answers for a project has deleted files of it."""
+    return any(gone.circumstance is Circumstance.NONE for gone in catalog.tombstones(name))
+
+
+def _has_file(catalog: Catalog, name: str) -> bool:
+    """Return whether an archive or a metadata file of a project is stored from an index."""
+    downloaded = catalog.read(_DOWNLOADED, catalog.index_url, name)
+    if catalog.stored_keys(sha256 for (sha256,) in downloaded):
+        return True
+    # A lock needs only the metadata of the packages for other platforms.
+    page = catalog.project(name)
+    files = dict(zip(file_keys(page.files), page.files, strict=True)) if page else {}
+    return bool(catalog.stored_keys(files) or catalog.keys_with_metadata(name, files))
 
 
 def unneeded(catalog: Catalog, needed: Iterable[str], keep: int) -> list[tuple[str, str, float]]:
