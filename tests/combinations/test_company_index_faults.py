@@ -4,10 +4,12 @@ The result is the plain tool's, a stored file, or a stop.
 """
 
 import shutil
+from dataclasses import replace
+from datetime import UTC, datetime
 
 import pytest
 from tests.lib import programs
-from tests.lib.scripted_index import ScriptedIndex
+from tests.lib.scripted_index import MAINTENANCE, Reply, ScriptedIndex
 from tests.lib.wheels import wheel
 
 pytestmark = [pytest.mark.process, pytest.mark.timeout(600)]
@@ -100,7 +102,7 @@ def test_a_name_that_the_index_once_had_is_not_sent_on_in_an_outage(
 
 @pytest.mark.parametrize("down", ["company", "both"])
 def test_what_was_prefetched_from_two_indexes_installs_in_an_outage(
-    machine, index, company, uv, write_project, down
+    machine, index, company, uv, write_project, *, down
 ):
     write_project("acme-tool")
     company.add("acme-tool", wheel("acme-tool", "1.0", requires=["lamp", "rug; os_name == 'java'"]))
@@ -116,3 +118,104 @@ def test_what_was_prefetched_from_two_indexes_installs_in_an_outage(
     shutil.rmtree(machine.project / ".venv")
     machine.dpip("run", "--", uv, "sync")
     assert installed(machine) == ["acme_tool-1.0", "lamp-1.0"]
+
+
+def recent(archive):
+    return replace(archive, upload_time=datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ"))
+
+
+def faults(public):
+    return {
+        "401": Reply(401),
+        "403": Reply(403),
+        "404": Reply(404),
+        "410": Reply(410),
+        "redirect": Reply(302, headers={"Location": f"{public.url}acme-tool/"}),
+        "maintenance": MAINTENANCE,
+        "500": Reply(500),
+    }
+
+
+@pytest.mark.full_except("uv-404", "uv-maintenance", "pip-404")
+@pytest.mark.parametrize("fault", ["401", "403", "404", "410", "redirect", "maintenance", "500"])
+@pytest.mark.parametrize("tool", ["uv", "pip"])
+def test_a_fault_of_the_index_gives_no_stranger_and_loses_no_file(
+    machine, index, company, uv, *, tool, fault
+):
+    company.add("acme-tool", recent(wheel("acme-tool", "1.0")))
+    index.add("acme-tool", wheel("acme-tool", "9.0"))
+    company.require("me", "token", otherwise=Reply(401))
+    url = company.url_with("me", "token")
+    command = {
+        "uv": [uv, "pip", "install", "--index", url, "--default-index", index.url],
+        "pip": [programs.require("pip"), "install", "--retries=0", "--no-cache-dir", "-i", url],
+    }[tool]
+
+    def install(*before, **variables):
+        shutil.rmtree(machine.project / "out", ignore_errors=True)
+        machine.call(*before, *command, "--target", "out", "acme-tool", code=None, **variables)
+        return [path.stem for path in machine.project.glob("out/*.dist-info")]
+
+    through_dpip = (*machine.dpip_command, "run", "--")
+    assert install(*through_dpip) == ["acme_tool-1.0"]
+    company.answer_all(faults(index)[fault])
+    assert install(*through_dpip) in ([], ["acme_tool-1.0"], install())
+
+    go_down(company)
+    assert install(*through_dpip) == ["acme_tool-1.0"]
+    assert "vanished" not in machine.dpip("rules", "alarms", code=None).stdout
+
+
+@pytest.mark.parametrize("command", ["install", "resolve"])
+def test_an_expired_token_is_named_and_what_was_prefetched_stays(machine, company, command):
+    company.add("lamp", recent(wheel("lamp", "1.0")))
+    company.require("me", "old", otherwise=Reply(404))
+    machine.environ["PIP_INDEX_URL"] = company.url_with("me", "old")
+    machine.write({"requirements.txt": "lamp==1.0"})
+    machine.dpip("prefetch")
+    machine.dpip("resolve", "lamp")
+    company.require("me", "new", otherwise=Reply(404))
+
+    error = machine.dpip(command, "lamp", code=None)
+    assert error.returncode
+    assert "login" in error.stderr
+    assert "malware" not in error.stderr
+    watched = machine.dpip("peers", "events", "-r", "requirements.txt", code=None)
+    assert "deleted" not in watched.stdout
+    machine.dpip("prefetch", "--check")
+    machine.dpip("install", "lamp", DPIP_OFFLINE="1")
+
+
+@pytest.mark.parametrize("command", ["resolve", "prefetch"])
+def test_authenticate_always_sends_the_login_first_or_stops(
+    machine, index, company, uv, write_project, *, command
+):
+    """GitLab sends an anonymous caller on to PyPI, and asks for no login."""
+    del uv
+    company.add("acme-tool", wheel("acme-tool", "1.0"))
+    index.add("acme-tool", wheel("acme-tool", "9.0"))
+    company.require("me", "token", otherwise=faults(index)["redirect"])
+    write_project("acme-tool", more='authenticate = "always"')
+
+    stopped = machine.dpip(command, "pyproject.toml", code=None)
+    assert stopped.returncode
+    assert 'authenticate = "always"' in stopped.stdout + stopped.stderr
+    assert not company.requests
+
+    keyring = machine.project / ".venv" / "bin" / "keyring"
+    keyring.write_text("""#!/bin/sh\necho '{"username": "me", "password": "token"}'\n""")
+    keyring.chmod(0o755)
+    machine.dpip(command, "pyproject.toml")
+    assert company.requests
+    assert not index.count("/simple/acme-tool")
+
+
+@pytest.mark.parametrize("command", ["resolve", "prefetch"])
+def test_authenticate_never_sends_no_login(machine, company, uv, write_project, command):
+    del uv
+    company.add("acme-tool", wheel("acme-tool", "1.0"))
+    write_project("acme-tool", more='authenticate = "never"')
+    (machine.home / ".netrc").write_text("machine 127.0.0.1 login me password token\n")
+    machine.dpip(command, "pyproject.toml")
+    assert company.requests
+    assert not any("authorization" in seen.headers for seen in company.requests)

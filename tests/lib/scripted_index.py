@@ -1,4 +1,4 @@
-"""A fixture index whose answers for pages a test can replace, as a company's index or proxy does."""
+"""A fixture index whose answers a test can replace, as a company's index or proxy does."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ class _Handler(IndexHandler):
 
     def answer(self) -> None:
         seen = Seen(self.command, self.path, {k.lower(): v for k, v in self.headers.items()})
-        if (reply := self.fixture.script(seen)) is None:
+        if self.fixture.switches.hangs_up or (reply := self.fixture.script(seen)) is None:
             return super().answer()
         self.fixture.requests.append(seen)
         return self.send(reply.status, reply.content_type, reply.body, dict(reply.headers))

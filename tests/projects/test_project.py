@@ -8,6 +8,7 @@ from tests.features.prefetch.reading.first_step import doubts, problems, read
 from dpip import projects, settings
 from dpip.base.errors import UsageError
 from dpip.base.files import toml
+from dpip.base.http.credentials import Login
 from dpip.features.mirror import mirror
 from dpip.projects import conda
 from dpip.projects.indexes import credentials_in_variables
@@ -184,7 +185,7 @@ def test_a_password_in_the_settings_of_pdm_stays_with_its_host(tmp_path, host, g
     write({"own.toml": own, "app/pyproject.toml": HEAD + source})
     environ = {"PDM_CONFIG_FILE": str(tmp_path / "own.toml")}
     found = credentials_in_variables(tmp_path / "app", environ)
-    assert found == ({f"https://{host}/b/": ("me", "s3cret")} if gets_it else {})
+    assert found == ({f"https://{host}/b/": Login("me", "s3cret")} if gets_it else {})
     indexes = projects.read(Path("app/pyproject.toml"), environ=environ).indexes
     assert "s3cret" not in str(indexes)
 

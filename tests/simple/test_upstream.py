@@ -120,7 +120,7 @@ def test_statuses(index: FixtureIndex, status: int, error: type[Exception]) -> N
 
 def test_invalid_pages_are_rejected(index: FixtureIndex) -> None:
     index.switches.garbage_pages = True
-    with pytest.raises(UpstreamInvalid):
+    with pytest.raises(UpstreamUnavailable, match="something else than the project's page"):
         ask(index, lambda upstream: upstream.project("demo"))
 
 

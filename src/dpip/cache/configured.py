@@ -32,7 +32,9 @@ from dpip.base.pip.indexes import is_public_index
 from dpip.base.pip.program import configuration
 from dpip.cache.outages import HostHealth
 from dpip.cache.sharing import UpstreamSharing
+from dpip.cache.stored_pages import stored_page
 from dpip.cache.upstream_index import upstream_of
+from dpip.simple.answers import Stored
 from dpip.simple.client import Fetched, IndexClient
 from dpip.simple.names import project_from_filename
 from dpip.simple.repository import (
@@ -52,6 +54,7 @@ if TYPE_CHECKING:
     from dpip.simple.client import FileStream, Range
     from dpip.simple.model import ProjectEntry
     from dpip.simple.page import Validators
+    from dpip.store.catalog.catalog import Catalog
 
     Probe = Callable[[IndexClient], Awaitable[object]]
     """A request to upstream that can be repeated to check whether it is reachable again."""
@@ -69,7 +72,8 @@ class ConfiguredIndex:
     `offline`, no page is requested. The index of a route takes no page from another host, and its
     credentials do not concern `sharing`. While `is_optional` returns true, the caller can do
     without the index, and so does not wait for one that cannot be reached. `pauses` are those
-    of another index of the same node, which may be on the same host.
+    of another index of the same node, which may be on the same host. `catalog` has the pages that
+    are stored, against which answers are judged.
     """
 
     def __init__(
@@ -81,7 +85,9 @@ class ConfiguredIndex:
         offline: bool = False,
         is_route: bool = False,
         pauses: Pauses | None = None,
+        catalog: Catalog | None = None,
     ) -> None:
+        self._catalog = catalog
         self.pauses = pauses or Pauses()
         self.sharing = UpstreamSharing(settings)
         self.health = HostHealth(settings.timeouts, is_optional)
@@ -146,24 +152,22 @@ class ConfiguredIndex:
         with self.health.noting():
             client = await self.client()
             await self.health.fail_if_absent()
-            try:
-                fetched = await client.fetch(name, self.as_condition(known), insist=insist)
-                return self.with_sender(fetched)
-            except AccessDenied as error:
-                # Indexes on object stores answer 403 for the names that they lack.
-                if known is not None or error.status != 403:
-                    raise
-                unknown_name = error
-        # Outside the block, so that this is noted as an answer and not as an outage.
-        raise unknown_name
+            fetched = await client.fetch(name, self.as_condition(known), insist=insist)
+            return self.with_sender(fetched)
+
+    def _stored_page(self, name: str) -> Stored:
+        if self._catalog is None:
+            return Stored.NO_PAGE
+        return stored_page(self._catalog, self.root, name, is_pypi=self._is_public_index)
 
     @contextlib.contextmanager
     def repeating(self, project: str | None, probe: Probe) -> Iterator[None]:
         """Have `watch` repeat a request if the block fails."""
         try:
             yield
-        except UpstreamUnavailable:
-            self._last_failed, self._failed_file_host = (project, probe), None
+        except UpstreamUnavailable as error:
+            if error.is_host_failure:
+                self._last_failed, self._failed_file_host = (project, probe), None
             raise
 
     @property
@@ -284,10 +288,11 @@ class ConfiguredIndex:
         try:
             async with asyncio.timeout(self._settings.timeouts.probe):
                 await repeat(await self.client())
-        except AccessDenied:
+        except UpstreamUnavailable as error:
             # Many indexes refuse to list their projects.
-            return repeat == self._open_root
-        except (UpstreamUnavailable, TimeoutError):
+            hides_list = isinstance(error, AccessDenied) and repeat == self._open_root
+            return hides_list or not error.is_host_failure
+        except TimeoutError:
             return False
         except DpipError:
             # An error such as "not found" is an answer too.
@@ -352,6 +357,7 @@ class ConfiguredIndex:
             max_page_size=self._settings.page_size_limit,
             own_pages_only=self._is_route,
             retry_delay=self._settings.timeouts.index_retry,
+            stored=self._stored_page,
         )
         await upstream.prepare()
         return upstream

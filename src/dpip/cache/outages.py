@@ -115,7 +115,10 @@ class HostHealth:
         try:
             yield
         except UpstreamUnavailable as error:
-            self.note_failure(error, began)
+            if error.is_host_failure:
+                self.note_failure(error, began)
+            else:
+                self.note_answer()
             raise
         except UpstreamInvalid:
             # That may be a captive portal, or a link that was never followed.

@@ -5,9 +5,9 @@ from __future__ import annotations
 import os
 from pathlib import Path
 from typing import TYPE_CHECKING
-from urllib.parse import quote, urlsplit
 
 from dpip.base.files.upwards import upwards
+from dpip.base.http.credentials import Login
 from dpip.base.http.urls import Origin, index_root, origin_of, split_credentials
 from dpip.projects.lookup import BY_NAME, PROJECT_TOOLS
 from dpip.projects.model import (
@@ -74,9 +74,7 @@ def credentials_of(index: NamedIndex, environ: Mapping[str, str]) -> tuple[str, 
     return None if hosts and _host(index.url) not in hosts else login
 
 
-def credentials_in_variables(
-    folder: Path, environ: Mapping[str, str]
-) -> dict[str, tuple[str, str]]:
+def credentials_in_variables(folder: Path, environ: Mapping[str, str]) -> dict[str, Login]:
     """Return the `credentials_of` all indexes that a tool may use in a folder, by their roots."""
     # If the project and a variable give the same name to an index, only the variable's may get the
     # password. So those come last.
@@ -84,16 +82,19 @@ def credentials_in_variables(
     by_name = {
         (x.tool, name_in_variables(x.name)): x for x in (*project_indexes(folder), *configured)
     }
-    logins = ((index_root(x.url), credentials_of(x, environ)) for x in by_name.values())
-    return {root: login for root, login in logins if root and login}
+    return {
+        root: Login(*login, index.authenticate)
+        for index in by_name.values()
+        if (root := index_root(index.url)) and (login := credentials_of(index, environ))
+    }
 
 
-def credentials_in(indexes: Iterable[NamedIndex]) -> dict[str, tuple[str, str]]:
+def credentials_in(indexes: Iterable[NamedIndex]) -> dict[str, Login]:
     """Return those that are written in or beside URLs, by their roots. No variable is expanded."""
     found = {}
     for index in indexes:
         root = "${" not in f"{index.url}{index.login}" and index_root(index.url)
-        if root and (login := split_credentials(index.url)[1] or index.login):
+        if root and (login := _login(index, split_credentials(index.url)[1] or index.login)):
             found[root] = login
     return found
 
@@ -103,11 +104,17 @@ def note_index(index: NamedIndex, inputs: Inputs, environ: Mapping[str, str]) ->
     real = index.expanded(environ)
     if real.url:
         inputs.written[real.url] = index.url
-    if index_root(real.url) and (login := real.login or credentials_of(real, environ)):
-        parts, secret = urlsplit(real.url), ":".join(quote(each, safe="") for each in login)
-        host = parts.netloc.rpartition("@")[2]
-        inputs.credentials.append(parts._replace(netloc=f"{secret}@{host}").geturl())
+    if index_root(real.url) and (
+        login := _login(real, real.login or credentials_of(real, environ))
+    ):
+        inputs.credentials.append(login.url_of(real.url))
     return real
+
+
+def _login(index: NamedIndex, credentials: tuple[str, str] | None) -> Login | None:
+    """Return the login for an index; None if there is nothing to say about it."""
+    login = Login(*(credentials or ("", "")), index.authenticate)
+    return None if login == Login() else login
 
 
 def _host(url: str) -> Origin | None:

@@ -63,6 +63,8 @@ class NamedIndex(NamedTuple):
     """Shell patterns of the names that it is not asked for."""
     login: tuple[str, str] | None = None
     """The user name and the password that are written beside the URL."""
+    authenticate: str = "auto"
+    """Whether requests have credentials "always" or "never", by uv's setting of that name."""
     has_variables: bool = False
     """Whether its tool replaces `${NAME}` in the URL and the login."""
     file_origin: str = ""

@@ -72,6 +72,7 @@ class _Uv(ProjectTool):
             is_default=bool(row.get("default")),
             is_explicit=bool(row.get("explicit")),
             is_flat=row.get("format") == "flat",
+            authenticate=str(row.get("authenticate", "auto")),
         )
 
     def indexes(self, path: Path, environ: Mapping[str, str]) -> Indexes:

@@ -17,13 +17,14 @@ Ask the index at `index_url` for a project, in whichever format it has, and writ
     >>> [file.filename for file in decode_html_page(html, name=project.name).files]
     ['desk_lamp-1.0-py3-none-any.whl', 'desk_lamp-2.0-py3-none-any.whl']
 
-The interface is these twelve modules, and an import contract keeps the rest of dpip to them:
+The interface is these modules, and an import contract keeps the rest of dpip to them:
 
     names              normalized project names, and the parser of the names of files
     filenames          the release in the name of a file, and whether the name is safe
     model              `Project` and `File`: what a page says
     codecs             pages as JSON and as HTML
     page               a request for a page, the index's response, and filters
+    answers            what a response says: a page, no such project, a refusal, or nothing usable
     repository         the errors, and what a server needs of a source of files
     routing            the one source of each project name
     archive_metadata   the metadata in wheels and sdists

@@ -4,7 +4,7 @@ It requests JSON and accepts HTML (PEP 691). It stores nothing: the caller keeps
 what it has, an ETag or a date, and passes them back as `known`.
 
 **Pages.** `page_response` returns whatever the index answers, which the relay passes on to a tool.
-`fetch` adds what the node needs for its own index: errors for statuses, retries, and decoding.
+`fetch` adds what the node needs for its own index: errors by `answers.py`, retries, and decoding.
 The answer to a request with `known` is "not modified" in two cases:
 
 1. The index says so, with 304.
@@ -25,6 +25,7 @@ import contextlib
 import http.client
 import math
 import re
+from contextvars import ContextVar
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, TypeVar
 
@@ -37,8 +38,8 @@ from dpip.base.http.credentials import HOW_TO_AUTHENTICATE
 from dpip.base.http.errors import OWN_ERROR, BadAnswer, HostPaused, PrivateAddress, Unreachable
 from dpip.base.http.pauses import FIRST_GUESS, requested_pause, retry_after
 from dpip.base.http.urls import (
-    DENIES_UNKNOWN_NAMES,
     MAX_REDIRECTS,
+    NOT_FOUND,
     REDIRECTS,
     filename_in,
     index_root,
@@ -47,6 +48,7 @@ from dpip.base.http.urls import (
     without_credentials,
 )
 from dpip.base.units import format_limit
+from dpip.simple.answers import LOGIN_HINT, NOT_A_PAGE, Answer, IndexResponse, Stored, judge
 from dpip.simple.codecs.project_list import HtmlListReader, JsonListReader
 from dpip.simple.model import MEDIA_PREFIX
 from dpip.simple.names import normalize, project_from_filename
@@ -80,6 +82,8 @@ TEMPORARY_STATUSES = frozenset(
     {408, 425, 429, 500, 502, 503, 504, 520, 521, 522, 523, 524, 527, 530}
 )
 """Status codes of temporary errors. Those from 520 on are Cloudflare's, for a failing origin."""
+bypasses_caches: ContextVar[bool] = ContextVar("bypasses_caches", default=False)
+"""Set in a task whose requests for pages no cache on the way may answer (`Freshness.RELOADED`)."""
 
 _OWN_ETAG = 'W/"dpip-'
 """The start of an ETag that was made up here, for a page without validators."""
@@ -160,6 +164,7 @@ class IndexClient:
         own_pages_only: Treat a page that redirects to another host as missing. pypiserver and
             GitLab send the names that they lack to the public index, where a stranger may own them.
         retry_delay: Seconds before the second attempt of a request.
+        stored: Returns what the caller has of a project from this index.
     """
 
     def __init__(
@@ -172,7 +177,9 @@ class IndexClient:
         transport: AsyncTransport | None = None,
         own_pages_only: bool = False,
         retry_delay: float = 0.2,
+        stored: Callable[[str], Stored] = lambda _: Stored.NO_PAGE,
     ) -> None:
+        self._stored = stored
         self._delays = (retry_delay, 3 * retry_delay)
         """Seconds before the second and the third attempt of a request."""
         self._own_pages_only = own_pages_only
@@ -212,19 +219,17 @@ class IndexClient:
         url, root = f"{self._root}{name}/", index_root(self._root) or ""
 
         async def attempt() -> Fetched:
-            if self._own_pages_only:
-                response = await self._own_page(url, name, known)
+            stored = self._stored(name)
+            # An index may also send a project on to PyPI because the login for it has expired.
+            if self._own_pages_only or stored is Stored.PROTECTED_PAGE:
+                response = await self._own_page(url, known)
             else:
                 response = await self.page_response(url, known)
-            # A 304 that nobody has asked for is an error, like any other unexpected status.
-            if response.status == 304 and known is not None:
+            answer = judge_response(name, url, response, stored, is_conditional=known is not None)
+            if answer is not Answer.PAGE:
+                raise _error_for(answer, name, url, response, stored)
+            if response.status == 304:
                 return received(response, known, root)
-            # PyTorch's index answers 403 for a name that it lacks. That is no problem of the
-            # credentials.
-            is_denied = response.status == 403 and url.startswith(DENIES_UNKNOWN_NAMES)
-            if response.status in {404, 410} or is_denied:
-                raise ProjectNotFound(f"the index has no project {name!r}", project=name)
-            _check_status(response.status, response.headers, url)
             # Decoding is part of the attempt, so that a truncated page is requested again.
             return await decoded(response, name, root)
 
@@ -232,8 +237,9 @@ class IndexClient:
             return await self._retry(attempt)
         return await attempt()
 
-    async def _own_page(self, url: str, name: str, known: Validators | None) -> PageResponse:
+    async def _own_page(self, url: str, known: Validators | None) -> PageResponse:
         """Follow redirects on the index's host only, so that no other host learns the name."""
+        first = url
         for _ in range(MAX_REDIRECTS + 1):
             response = await self.page_response(url, known, follow=False)
             target = response.headers.get("location")
@@ -247,12 +253,8 @@ class IndexClient:
             # Scheme and port may change, as in a redirect from http to https.
             is_other_host = origin_of(url).host != origin_of(self._root).host
             if is_downgrade or is_other_host:
-                raise ProjectNotFound(
-                    f"the index has no project {name!r}: it redirects to another server",
-                    hint="if the index has moved, use its new URL",
-                    project=name,
-                )
-        raise UpstreamInvalid(f"{self._shown(name)}: more than {MAX_REDIRECTS} redirects")
+                return response
+        raise UpstreamInvalid(f"{without_credentials(first)}: more than {MAX_REDIRECTS} redirects")
 
     async def page_response(
         self,
@@ -272,7 +274,8 @@ class IndexClient:
             # with the same ETag. So the request has no condition.
             known = Validators()
         # The node is a cache itself, so caches on the way must ask the index.
-        headers = {"Accept": ACCEPT, "Cache-Control": "max-age=0", **_conditions(known)}
+        caching = "no-cache, max-age=0" if bypasses_caches.get() else "max-age=0"
+        headers = {"Accept": ACCEPT, "Cache-Control": caching, **_conditions(known)}
         async with ask(self._transport, url, headers, follow=follow) as answer:
             page = await _gather(body(answer, url), self._max_page_size, url)
         response = self._response(answer, page)
@@ -301,7 +304,8 @@ class IndexClient:
     async def projects(self) -> AsyncIterator[ProjectEntry]:
         """Yield the project list in the order of the index, in constant memory."""
         async with ask(self._transport, self._root, {"Accept": ACCEPT}) as response:
-            _check_status(response.status, _headers(response), self._root)
+            if response.status != 200:
+                raise _status_error(response.status, _headers(response), self._root)
             is_json = self._response(response, b"").is_json
             reader = JsonListReader() if is_json else HtmlListReader()
             async for data in body(response, self._root):
@@ -487,6 +491,56 @@ def _mapped_errors(
         raise failure(f"{shown} cannot be fetched: {cause}", cause) from None
 
 
+def judge_response(
+    name: str,
+    url: str,
+    response: PageResponse,
+    stored: Stored,
+    *,
+    is_conditional: bool,
+    is_public_host: bool = False,
+) -> Answer:
+    """Return what the response to a request for `url` says about the project `name`."""
+    facts = IndexResponse(
+        name,
+        url,
+        response.status,
+        response.body,
+        has_credentials=response.has_credentials,
+        is_conditional=is_conditional,
+        is_public_host=is_public_host,
+    )
+    return judge(facts, stored)
+
+
+def _error_for(
+    answer: Answer, name: str, url: str, response: PageResponse, stored: Stored
+) -> DpipError:
+    """Return the error for an answer that is no page."""
+    status, has_page = response.status, stored is not Stored.NO_PAGE
+    if answer is Answer.NO_PROJECT and status in REDIRECTS:
+        return ProjectNotFound(
+            f"the index has no project {name!r}: it redirects to another server",
+            hint="if the index has moved, use its new URL",
+            project=name,
+        )
+    if answer is Answer.NO_PROJECT:
+        return ProjectNotFound(f"the index has no project {name!r}", project=name)
+    if status == 200:
+        error = UpstreamUnavailable(f"{url} {NOT_A_PAGE}", retry_after=0)
+        # Some servers have one page for all that they lack.
+        error.project, error.cause, error.is_host_failure = name, NOT_A_PAGE, has_page
+    elif status in NOT_FOUND | REDIRECTS:
+        message = f"{url} {_returned(status)}, although it has had this project"
+        error = AccessDenied(message, hint=LOGIN_HINT, status=status)
+        error.is_host_failure = False
+    else:
+        error = _status_error(status, response.headers, url)
+        # Indexes on object stores answer 403 for the names that they lack.
+        error.is_host_failure = has_page or status != 403
+    return error
+
+
 async def decoded(response: PageResponse, name: str, index_url: str) -> Fetched:
     """Return the page in a response with the status 200. Raises UpstreamInvalid.
 
@@ -589,23 +643,20 @@ def _project_at(url: str) -> str:
     return project_from_filename(last.removesuffix(".metadata")) or normalize(last)
 
 
-def _check_status(status: int, headers: Mapping[str, str], url: str) -> None:
-    if status == 200:
-        return
+def _status_error(status: int, headers: Mapping[str, str], url: str) -> UpstreamUnavailable:
+    """Return the error for a status that the request should not have got."""
     if status in {401, 403, 407}:
-        raise AccessDenied(
-            f"{url} denied access ({status})",
-            hint=HOW_TO_AUTHENTICATE,
-            status=status,
-        )
-    check_not_busy(status, headers, url)
+        message = f"{url} denied access ({status})"
+        return AccessDenied(message, hint=HOW_TO_AUTHENTICATE, status=status)
     cause = _returned(status)
+    if (seconds := requested_pause(status, headers)) is not None:
+        return _busy(url, cause, seconds)
     error = UpstreamUnavailable(f"{url} {cause}")
     error.project, error.cause = _project_at(url), cause
     if status in TEMPORARY_STATUSES:
         # With `retry_after`, even 0, the request is repeated here, and then by the package tool.
         error.retry_after = retry_after(headers.get("retry-after", "")) or 0.0
-    raise error
+    return error
 
 
 def check_not_busy(status: int, headers: Mapping[str, str], url: str) -> None:
@@ -630,7 +681,7 @@ def _busy(url: str, cause: str, seconds: float) -> HostBusy:
 
 def _position(response: aiohttp.ClientResponse, url: str) -> tuple[int, int | None]:
     """Return the offset of the response's first byte, and the size of the complete file."""
-    if response.status in {404, 410}:
+    if response.status in NOT_FOUND:
         raise FileNotFound(f"{url} no longer exists on the index")
     if response.status == 416:
         raise UpstreamInvalid(f"{url} has no data in the requested range")
@@ -641,7 +692,11 @@ def _position(response: aiohttp.ClientResponse, url: str) -> tuple[int, int | No
         start, _, size = match.groups()
         # "bytes 0-99/*": the server does not know the size.
         return int(start), None if size == "*" else int(size)
-    _check_status(response.status, _headers(response), url)
+    if response.status != 200:
+        error = _status_error(response.status, _headers(response), url)
+        # An index may forbid single files, as one does that scans them for malware.
+        error.is_host_failure = response.status != 403
+        raise error
     return 0, response.content_length
 
 

@@ -59,6 +59,7 @@ class Freshness(enum.Enum):
 
     RECENT = "the index has confirmed it lately"
     CONFIRMED = "the index confirms it now: max-age=0 or no-cache"
+    RELOADED = "the index sends or confirms it for this very request, past all caches"
     STORED = "nobody is asked, and only what is stored here is listed: only-if-cached"
 
 

@@ -106,6 +106,8 @@ class UpstreamUnavailable(DpipError):
     apart from the message. For callers that name the server in their own words."""
     is_untrusted = False
     """Whether the cause is that the host's certificate was refused."""
+    is_host_failure = True
+    """False if it concerns one project or file only, so that the host does not count as failing."""
 
 
 class NoResponse(UpstreamUnavailable):

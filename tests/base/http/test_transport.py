@@ -361,3 +361,10 @@ def test_secrets_are_redacted() -> None:
 
 def test_the_target_of_a_redirect_has_its_scheme_in_lower_case() -> None:
     assert redirected("http://a.example/x", "HTTPS://b.example/X") == "https://b.example/X"
+
+
+def test_a_netrc_entry_without_a_password_is_a_token(tmp_path, monkeypatch):
+    (tmp_path / "netrc").write_text("machine index.example login s3cret\n")
+    monkeypatch.setenv("NETRC", str(tmp_path / "netrc"))
+    assert Credentials().find("https://index.example/simple/") == basic("s3cret", "")
+    assert Credentials().find("https://me@index.example/simple/") == basic("me", "")

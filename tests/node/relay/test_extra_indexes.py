@@ -207,7 +207,7 @@ def test_a_403_means_not_found_only_on_indexes_known_for_it(
     extra.switches.status = 403
     with pytest.raises(AccessDenied):
         asyncio.run(fetch())
-    monkeypatch.setattr("dpip.simple.client.DENIES_UNKNOWN_NAMES", (extra.url,))
+    monkeypatch.setattr("dpip.simple.answers.DENIES_UNKNOWN_NAMES", (extra.url,))
     with pytest.raises(ProjectNotFound):
         asyncio.run(fetch())
 
@@ -220,7 +220,7 @@ def test_the_resolver_goes_on_after_a_403_only_of_indexes_known_for_it(
         index.add("demo", wheel("demo", "1.0"))
         argv = ("resolve", "--no-cache", "demo", "-i", index.url, "--extra-index-url", extra.url)
         assert "status 403" in dpip(*argv).stderr
-        known = "dpip.resolver.fetch.project_pages.DENIES_UNKNOWN_NAMES"
+        known = "dpip.simple.answers.DENIES_UNKNOWN_NAMES"
         monkeypatch.setattr(known, (extra.url,))
         assert dpip(*argv).stdout.startswith("demo==1.0")
 

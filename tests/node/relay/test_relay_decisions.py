@@ -53,7 +53,13 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[CompleteNode]:
 def client_for(node: CompleteNode, asked: ToolRequest) -> ToolClient:
     relay = node._http.relay
     return ToolClient(
-        node.settings, relay.defaults, relay.connections, asked, ADDRESS, nearest=None
+        node.settings,
+        relay.defaults,
+        relay.connections,
+        asked,
+        ADDRESS,
+        nearest=None,
+        catalog=node.stored.catalog,
     )
 
 

@@ -9,8 +9,8 @@ A request passes three steps, each of which may repeat the next:
 
 1. `request` follows redirects. aiohttp could do that, but each host needs its own credentials,
    proxy and check of certificates, and must not get those of the host before it.
-2. `_send_authorized` adds the credentials, and after a 401 tries once more with those of the
-   keyring.
+2. `_send_authorized` adds the credentials, and after a refusal tries once more if the keyring or
+   the user's settings have others.
 3. `_send` connects. `_open_socket` refuses a private address; only then is the index's own address
    looked up, and if that is private too, the request is sent again without the check.
 
@@ -36,12 +36,14 @@ from yarl import URL
 
 from dpip.base import debug_log
 from dpip.base.http.connection_settings import ConnectionSettings, from_environment
-from dpip.base.http.credentials import Credentials
+from dpip.base.http.credentials import Credentials, RenewedCredentials
 from dpip.base.http.errors import BadAnswer, HostPaused, PrivateAddress, Unreachable
 from dpip.base.http.host_lookup import HostLookup
 from dpip.base.http.pauses import Pause, Pauses
 from dpip.base.http.urls import (
     MAX_REDIRECTS,
+    NOT_FOUND,
+    REDIRECTS,
     USER_AGENT,
     Origin,
     next_url,
@@ -55,7 +57,7 @@ if TYPE_CHECKING:
 
     from aiohttp import AddrInfoType
 
-    from dpip.base.http.credentials import FixedCredentials, RenewedCredentials
+    from dpip.base.http.credentials import FixedCredentials
 
 CONNECTIONS = 64
 """Connections to one host."""
@@ -223,14 +225,20 @@ class AsyncTransport:
     ) -> aiohttp.ClientResponse:
         known = self.credentials.find(url)
         response = await self._send(url, headers, known, data, raw=raw)
-        if response.status != 401:
-            return response
         # Passwords from the keyring go only to the index, not to hosts that it links to.
         is_index = urlsplit(without_credentials(url))[:2] == self._index[:2]
         if not is_index:
             return response
-        # As in pip, the keyring is asked only after a 401. It may start a program, which blocks.
-        authorization = await asyncio.to_thread(self.credentials.ask_keyring, url)
+        # Links to files are often redirected, whatever the login.
+        is_sent_away = response.status in REDIRECTS and not raw
+        may_be_refusal = is_sent_away or response.status in {403, *NOT_FOUND}
+        # Both may start a program, which blocks. As in pip, a 401 is what calls for the keyring.
+        if response.status == 401:
+            authorization = await asyncio.to_thread(self.credentials.ask_keyring, url)
+        elif isinstance(self.credentials, RenewedCredentials) and may_be_refusal:
+            authorization = await asyncio.to_thread(self.credentials.renew, url)
+        else:
+            return response
         if authorization is None or authorization == known:
             # The same request would get the same answer.
             return response

@@ -2,7 +2,7 @@
 
 Secrets stay in this file's objects: they are never part of a message, a cache key, or an
 output. The keyring may prompt and start programs, so it is asked only after a 401, and only
-once for each host.
+once for each host. uv's setting `authenticate` changes that for an index; see `Login`.
 """
 
 from __future__ import annotations
@@ -18,10 +18,11 @@ from functools import cached_property
 from importlib import import_module
 from itertools import takewhile
 from pathlib import Path
-from typing import TYPE_CHECKING
-from urllib.parse import urlsplit
+from typing import TYPE_CHECKING, NamedTuple
+from urllib.parse import quote, urlsplit
 
-from dpip.base.http.urls import origin_of, split_credentials, without_credentials
+from dpip.base.errors import UsageError
+from dpip.base.http.urls import index_root, origin_of, split_credentials, without_credentials
 from dpip.base.system.programs import absolute_search_path, find_program
 
 if TYPE_CHECKING:
@@ -36,6 +37,27 @@ HOW_TO_AUTHENTICATE = (
     " uv's settings also takes UV_INDEX_NAME_USERNAME and UV_INDEX_NAME_PASSWORD; those in a"
     " keyring need dpip's extra `keyring`"
 )
+_POLICY = "#authenticate="
+"""What stands between a URL of `Login.url_of` and its `authenticate`."""
+
+
+class Login(NamedTuple):
+    """What a project or the user's variables say about signing in to an index."""
+
+    user: str = ""
+    password: str = ""
+    authenticate: str = "auto"
+    """uv's setting: with "always", no request goes without credentials; with "never", all do.
+
+    GitLab sends a name that an anonymous caller cannot see to PyPI, and never asks for a login."""
+
+    def url_of(self, index_url: str) -> str:
+        """Return the URL of an index with this login, for the `index_urls` of `Credentials`."""
+        url = index_url
+        if self.user or self.password:
+            secret = f"{quote(self.user, safe='')}:{quote(self.password, safe='')}"
+            url = without_credentials(url).replace("://", f"://{secret}@", 1)
+        return url if self.authenticate == "auto" else f"{url}{_POLICY}{self.authenticate}"
 
 
 class Credentials:
@@ -57,14 +79,21 @@ class Credentials:
         self._asked: set[str] = set()
         self._asking = threading.Lock()
         self._indexes: dict[str, UserAndPassword | None] = {}
-        for url in index_urls:
+        self._policies: dict[str | None, str] = {}
+        """`Login.authenticate`, by the root of each index for which it is set."""
+        for written in index_urls:
+            url, _, policy = written.partition(_POLICY)
             bare, own = split_credentials(url)
+            if policy:
+                self._policies[index_root(bare)] = policy
             self._indexes[bare] = self._indexes.get(bare) or own
             self.find(url)
 
     def find(self, url: str) -> str | None:
         """Return the Authorization value of a URL: its own, that of its host, or netrc's."""
         bare, own = split_credentials(url)
+        if self._policy_for(bare) == "never":
+            return None
         scheme, host = urlsplit(bare)[:2]
         if own is not None:
             self._by_host.setdefault((scheme, host.lower()), own)
@@ -73,12 +102,26 @@ class Credentials:
             own = self._of_host(bare) or own
         return basic(*own) if own else None
 
+    def for_first_request(self, url: str) -> str | None:
+        """Return what `find` does, unless the index must always get a login. Raises UsageError."""
+        bare = without_credentials(url)
+        if self._policy_for(bare) != "always":
+            return self.find(url)
+        has_password = self._of_index(bare) or (self._of_host(bare) or ("", ""))[1]
+        if authorization := self.find(url) if has_password else self.ask_keyring(url):
+            return authorization
+        raise UsageError(
+            f'{self._index_of(bare)} has authenticate = "always", but dpip has found no login',
+            hint=HOW_TO_AUTHENTICATE,
+        )
+
     def ask_keyring(self, url: str) -> str | None:
         """Ask the keyring for the host's password, and return the Authorization value."""
         bare, own = split_credentials(url)
         scheme, host = urlsplit(bare)[:2]
         with self._asking:
-            if self._use_keyring and host not in self._asked:
+            may_ask = self._use_keyring and self._policy_for(bare) != "never"
+            if may_ask and host not in self._asked:
                 self._asked.add(host)
                 user = (own or self._by_host.get((scheme, host.lower())) or ("",))[0]
                 entry = _from_keyring((self._index_of(bare), host), user or None)
@@ -88,6 +131,9 @@ class Credentials:
                         self._indexes[index] = entry  # What its URL has was refused.
         return self.find(bare)
 
+    def _policy_for(self, url: str) -> str | None:
+        return self._policies.get(index_root(self._index_of(url))) if self._policies else None
+
     def _of_host(self, url: str) -> UserAndPassword | None:
         scheme, host = urlsplit(url)[:2]
         schemes = ("https", "http") if scheme == "https" else (scheme,)
@@ -96,7 +142,11 @@ class Credentials:
         if known is not None and known[1]:
             return known
         named = self._netrc.authenticators(urlsplit(url).hostname or "") if self._netrc else None
-        return (named[0], named[2]) if named and named[2] else known
+        if named is None:
+            return known
+        # An entry without a password has a token as its login. A user in the URL comes before that.
+        user, _, password = named
+        return (user, password) if password or (user and known is None) else known
 
     def _of_index(self, url: str) -> UserAndPassword | None:
         own = self._indexes.get(self._index_of(url))
@@ -130,8 +180,8 @@ class RenewedCredentials:
     """The credentials of a process that outlives its tokens. Thread-safe.
 
     `read_url` returns the index URL as it is configured now, and `url` is its first result. After a
-    401, that URL, netrc and the keyring are read again. `on_use` is called whenever credentials are
-    found.
+    refusal, that URL, netrc and the keyring are read again. `on_use` is called whenever credentials
+    are found.
     """
 
     def __init__(self, url: str, read_url: Callable[[], str], on_use: Callable[[], None]) -> None:
@@ -166,6 +216,25 @@ class RenewedCredentials:
                 self._next_renewal = time.monotonic() + RENEWAL_INTERVAL
             if not self._has_changed:
                 self._credentials.ask_keyring(url)
+            return self.find(url)
+
+    def renew(self, url: str) -> str | None:
+        """Return the Authorization value for a second attempt, after a 403, a 404 or a redirect.
+
+        An index may answer so to an expired token. It far more often means what it says, so the
+        keyring is asked only if the credentials have come from there.
+        """
+        with self._lock:
+            index_url = self._read_url()
+            bare, fresh = without_credentials(index_url), Credentials([index_url])
+            is_from_keyring = self._credentials.find(bare) != self._written
+            if fresh.find(bare) != self._written:
+                self.read_again()
+            elif is_from_keyring and time.monotonic() >= self._next_renewal:
+                self._next_renewal = time.monotonic() + RENEWAL_INTERVAL
+                # Other requests keep the old credentials meanwhile, and do not go without any.
+                if fresh.ask_keyring(url) != self._written:
+                    self._credentials = fresh
             return self.find(url)
 
 

@@ -181,11 +181,13 @@ class Transport:
                 pool.close()
 
     def _send_authorized(self, request: Request) -> Response:
-        known = self._credentials.find(request.url)
+        credentials, url = self._credentials, request.url
+        # A cache needs no login.
+        known = credentials.find(url) if self.only_cached else credentials.for_first_request(url)
         response = self._send(request, known)
         if response.status != 401:
             return response
-        from_keyring = self._credentials.ask_keyring(request.url)
+        from_keyring = credentials.ask_keyring(url)
         if from_keyring in {None, known}:
             return response
         response.close()
@@ -206,6 +208,7 @@ class Transport:
             if rest:
                 time.sleep(rest)
             response = self._send_now(request, url, authorization)
+            response.has_credentials = authorization is not None
             if not pause.note(response.status, response.headers):
                 if self.patience is not None:
                     self.patience.note_answer()
@@ -323,11 +326,13 @@ class Response:
     `headers` has lower-case names. `url` is where the answer came from, after redirects.
     """
 
-    __slots__ = ("_raw", "headers", "status", "url")
+    __slots__ = ("_raw", "has_credentials", "headers", "status", "url")
 
     def __init__(self, url: str, raw: BaseHTTPResponse) -> None:
         self.url = url
         self.status = raw.status
+        self.has_credentials = False
+        """Whether the request had credentials."""
         self.headers = {name.lower(): value for name, value in raw.headers.items()}
         self._raw = raw
 

@@ -7,8 +7,8 @@ Both kinds of request take the same steps:
 
 1. `freshness.py` decides whether the stored page is recent enough.
 2. If not, the index is asked. Clients that would send the same request share a single one.
-3. The answer confirms the stored page, replaces it, or is refused because its serial (PyPI's
-   counter of changes) is older.
+3. The client judges the response by `simple/answers.py`. A page confirms the stored one, replaces
+   it, or is an old copy from a cache on the way (`older_pages.py`).
 4. If there is no answer in time, the stored page is served as stale (`cache/outages.py`). If
    the host is down, that is also an *outage*, in which files cannot be downloaded either.
 
@@ -52,19 +52,21 @@ from dpip.cache.pages.freshness import (
     decide,
     retry_after,
 )
-from dpip.cache.pages.older_pages import OlderPage, has_older_serial
+from dpip.cache.pages.older_pages import OlderPage, has_older_serial, may_be_older, refuse_if_older
 from dpip.cache.pages.quarantines import contradicts_quarantine, last_quarantine
 from dpip.cache.pages.storing import store_page
 from dpip.cache.protocols import ONLY_FILES_AT, is_filtering
-from dpip.simple.client import decoded
+from dpip.simple.answers import Answer, IndexResponse, Stored, judge
+from dpip.simple.client import bypasses_caches, decoded
 from dpip.simple.model import Project, ProjectEntry
-from dpip.simple.page import Page, PageRequest, PageResponse
+from dpip.simple.page import Freshness, Page, PageRequest, PageResponse
 from dpip.simple.repository import (
     AccessDenied,
     NodeRefused,
     NoResponse,
     ProjectExcluded,
     ProjectNotFound,
+    UpstreamInvalid,
     UpstreamUnavailable,
 )
 from dpip.simple.routing import DEFAULT_SOURCE
@@ -86,8 +88,6 @@ if TYPE_CHECKING:
     from dpip.store.catalog.catalog import Catalog
 
 log = logging.getLogger(__name__)
-_STORABLE_REFUSALS = frozenset({*NOT_FOUND, 401, 403, *range(301, 400)})
-"""The statuses other than 200 that are stored, and are repeated to a tool during an outage."""
 
 
 class StoredAnswer(NamedTuple):
@@ -137,6 +137,15 @@ class _Lookup:
         return self.request.name
 
     @property
+    def is_reload(self) -> bool:
+        return self.request.freshness is Freshness.RELOADED
+
+    @property
+    def key(self) -> tuple[str, Hashable]:
+        """A value that is equal for lookups that can share one request to the index."""
+        return self.name, (self.client.key, self.is_reload)
+
+    @property
     def waits_for_slow_index(self) -> bool:
         """Whether to wait for an index that is only slow, rather than serve the stored page."""
         etag = self.stored.record.etag if self.stored else None
@@ -175,7 +184,7 @@ class PageCache:
         self._private_files = private_files
         self._now = now
         self._running: dict[tuple[str, Hashable], _Running] = {}
-        """The requests that others can join, by project and `PageClient.key`."""
+        """The requests that others can join, by `_Lookup.key`."""
         self._tasks: set[asyncio.Task[Page]] = set()
         self._failures: dict[str, _Failures] = {}
         self._expiry = Expiry()
@@ -331,7 +340,7 @@ class PageCache:
                 # Only this request is slow. That is no outage: files can still be downloaded.
                 return replace(self._stored_page(lookup.stored), is_stale=True)
             # The connection may be dead, so the next request gets a new one.
-            self._running.pop((lookup.name, client.key), None)
+            self._running.pop(lookup.key, None)
             return self._during_outage(lookup, otherwise=no_response)
         try:
             return task.result()
@@ -344,7 +353,7 @@ class PageCache:
 
     def _join_or_start(self, lookup: _Lookup) -> asyncio.Task[Page]:
         """Return the running request for a page. Start one unless a client can join another's."""
-        key, now = (lookup.name, lookup.client.key), time.monotonic()
+        key, now = lookup.key, time.monotonic()
         if (running := self._running.get(key)) is not None:
             # A tool that tries again after its time-out expects a new connection.
             is_retry = lookup.client.is_tool and now - running.began > self._timeouts.shared_request
@@ -374,8 +383,8 @@ class PageCache:
         """Forget a finished request, and count it if it has failed."""
         name, client, task = lookup.name, lookup.client, running.task
         self._tasks.discard(task)
-        if self._running.get((name, client.key)) is running:
-            del self._running[name, client.key]
+        if self._running.get(lookup.key) is running:
+            del self._running[lookup.key]
         if task.cancelled():
             return
         error, seconds = task.exception(), time.monotonic() - running.began
@@ -442,7 +451,10 @@ class PageCache:
                 raise otherwise
             headers = {"location": record.location} if record.location else {}
             response = PageResponse(f"{record.origin}{lookup.name}/", record.http_status, headers)
-            raise IndexRefusal(lookup.name, response, is_stale=True)
+            answer = judge(
+                IndexResponse(lookup.name, response.url, response.status), Stored.NO_PAGE
+            )
+            raise IndexRefusal(lookup.name, response, answer, is_stale=True)
         return Page(lookup.name, content, cache.catalog.index_url, is_stale=True, is_outage=True)
 
     def _fallback(self, lookup: _Lookup) -> _Fallback | None:
@@ -482,6 +494,7 @@ class PageCache:
         if client.is_tool and self.client.index is not None:
             validators = self.client.index.as_condition(validators)
         self.requests += 1
+        bypasses_caches.set(lookup.is_reload)
         source_at_start = self.client.source
         answer: Fetched | ProjectNotFound
         try:
@@ -577,7 +590,16 @@ class PageCache:
     async def _store_decoded(self, lookup: _Lookup, fetched: Fetched, now: float) -> Page:
         """Store a decoded page at once, and return it with what the catalog knows besides."""
         name, client = lookup.name, lookup.client
-        self._refuse_if_older(self.last_answer(name, client), fetched)
+        stored = self.last_answer(name, client)
+        if stored is not None and fetched.project is not None:
+            refuse_if_older(self.catalog, *stored, fetched.project)
+            if not lookup.is_reload and await asyncio.to_thread(
+                may_be_older, *stored, fetched, now
+            ):
+                # If this fails, the first answer counts: the files may well have been withdrawn.
+                with contextlib.suppress(UpstreamUnavailable, UpstreamInvalid):
+                    reload = replace(lookup.request, freshness=Freshness.RELOADED)
+                    return await self._fetch_and_store(replace(lookup, request=reload))
         with _ignoring_disk_errors(name):
             await self._store(name, fetched, now, is_of_tool=client.is_tool)
         self._expiry.end(lookup.name, lookup.expiry)
@@ -603,19 +625,6 @@ class PageCache:
         if lookup.client.is_page(fetched) and self.catalog.page_record(lookup.name) is None:
             await self._store(lookup.name, fetched, now, is_of_tool=lookup.client.is_tool)
 
-    def _refuse_if_older(self, stored: StoredAnswer | None, fetched: Fetched) -> None:
-        """Raise OlderPage if a cache in front of the index has sent an old copy of a page."""
-        if stored is None or stored.content is None or fetched.project is None:
-            return
-        if not has_older_serial(stored.record, fetched.project):
-            return
-        # A page with new files is accepted in spite of its serial. Serials begin anew if an index
-        # stops forwarding a name to PyPI, and hosts a project of that name itself.
-        listed = {file.filename for file in stored.content.project.files}
-        if all(file.filename in listed for file in fetched.project.files):
-            names = frozenset(file.filename for file in fetched.project.files)
-            raise OlderPage(stored.record.name, names)
-
     async def _store(self, name: str, fetched: Fetched, now: float, *, is_of_tool: bool) -> None:
         if is_of_tool and self.client.index is not None:
             # A tool shares this cache only if it connects as the node does.
@@ -628,13 +637,21 @@ class PageCache:
     async def _store_refusal(self, lookup: _Lookup, error: ProjectNotFound) -> None:
         """Store that the index has no page, or none for this client."""
         name, client = lookup.name, lookup.client
+        last = lookup.stored.record if lookup.stored else None
         absent = PageRecord(
-            name, self._now(), absent=True, source=self._source_name, origin=client.index_url
+            name,
+            self._now(),
+            absent=True,
+            # By the last serial, an old copy of the page can still be told from a new project.
+            serial=last.serial if last and not last.sender else None,
+            source=self._source_name,
+            origin=client.index_url,
         )
         cache = self
         if isinstance(error, IndexRefusal):
             response = error.response
-            if not (client.may_store(response) and _replaces_stored_answer(error, lookup.stored)):
+            stored = self.last_answer(name, client)
+            if not (client.may_store(response) and _is_worth_storing(error, stored)):
                 return
             location = response.headers.get("location", "")
             absent = absent._replace(http_status=error.status, location=location)
@@ -644,7 +661,7 @@ class PageCache:
                 # first of `fallback_caches`, which is upstream's cache for tools with other
                 # credentials.
                 cache = lookup.fallback_caches[0]
-                if not _replaces_stored_answer(error, cache.last_answer(name, client)):
+                if not _is_worth_storing(error, cache.last_answer(name, client)):
                     return
         # A deleted file is listed again for those who have pinned it. An excluded one must not be.
         reason = Reason.FILTERED if isinstance(error, ProjectExcluded) else Reason.DELETED
@@ -656,11 +673,11 @@ class PageCache:
     # Changes that no request has caused
 
     async def refresh(self, name: str) -> None:
-        """Ask the source now, even if the stored page is fresh."""
-        if (running := self._running.get((name, self.client.key))) is not None:
-            # That request may have started before the caller's change, so it must not be joined.
-            await asyncio.wait([running.task])
-        await self._ask(self._look_up(PageRequest(name), self.client))
+        """Ask the source now and past all caches, even if the stored page is fresh."""
+        # These may have started before the caller's change. None may be joined, or end later.
+        if earlier := [running.task for key, running in self._running.items() if key[0] == name]:
+            await asyncio.wait(earlier)
+        await self._ask(self._look_up(PageRequest(name, Freshness.RELOADED), self.client))
 
     async def store_from_peer(self, name: str, fetched: Fetched, at: float) -> None:
         """Store a page that a trusted peer has sent, and got from its source at the time `at`.
@@ -753,9 +770,8 @@ class _ReceivedContent:
 def _is_definite_refusal(lookup: _Lookup, error: DpipError) -> bool:
     """Return whether an error is what the index says about a page, and not a failure."""
     if isinstance(error, AccessDenied):
-        # Indexes on object stores answer 403 for the names that they lack.
         is_stored = lookup.stored is not None and lookup.stored.content is not None
-        return error.status == 403 and not is_stored
+        return not (error.is_host_failure or is_stored)
     return isinstance(error, ProjectNotFound | NodeRefused)
 
 
@@ -763,27 +779,15 @@ def _yanked_filenames(project: Project) -> set[str]:
     return {file.filename for file in project.files if file.yanked is not None}
 
 
-def _replaces_stored_answer(refusal: IndexRefusal, stored: StoredAnswer | None) -> bool:
-    """Return whether an index's refusal of a tool's request replaces the stored answer."""
-    if refusal.status not in _STORABLE_REFUSALS:
-        return False
+def _is_worth_storing(refusal: IndexRefusal, stored: StoredAnswer | None) -> bool:
+    """Return whether an index's refusal of a tool's request takes the place of a stored answer."""
     if stored is None:
-        return True
-    if refusal.status == 401 and not refusal.response.has_credentials:
-        # Tools try without their credentials first.
-        return False
-    if stored.content is None:
-        # The later of two refusals counts.
-        return True
-    if refusal.status not in NOT_FOUND:
-        # An expired token gets 401 or 403, or a redirect to a login form. The project still exists.
-        return False
-    # Some registries hide a private project behind 404 from those who have not authenticated.
-    head = stored.content.head
-    lacks_credentials = (
-        head is not None and head.has_credentials and not refusal.response.has_credentials
-    )
-    return not lacks_credentials
+        return refusal.status != 407
+    if stored.content is not None:
+        # A redirect is judged against one cache, and may be stored in another.
+        return refusal.answer is Answer.NO_PROJECT and refusal.status in NOT_FOUND
+    # The later of two refusals counts. But tools try without their credentials first.
+    return refusal.status != 407 and (refusal.status != 401 or refusal.response.has_credentials)
 
 
 @contextlib.contextmanager

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from dpip.base.http.urls import NOT_FOUND
 from dpip.cache.protocols import is_filtering
+from dpip.simple.answers import LOGIN_HINT, NOT_A_PAGE, Answer
 from dpip.simple.repository import ProjectNotFound, UpstreamUnavailable
 
 if TYPE_CHECKING:
@@ -22,30 +24,37 @@ if TYPE_CHECKING:
 class IndexRefusal(ProjectNotFound):
     """An index has answered a tool with no page: with 404, a redirect, or a demand to authenticate.
 
-    The tool gets that response as it is. `is_stale`: it is the last one from before an outage.
-    `denies_unknown_names`: a 403 of this index says the same as a 404.
+    The tool gets that response as it is. `answer` is what it means. `is_stale`: it is the last one
+    from before an outage.
     """
 
     def __init__(
         self,
         name: str,
         response: PageResponse,
+        answer: Answer = Answer.NO_PROJECT,
         *,
         is_stale: bool = False,
-        denies_unknown_names: bool = False,
     ) -> None:
-        super().__init__(f"the index has no project {name!r}", project=name)
         self.response = response
+        self.answer = answer
         self.is_stale = is_stale
-        self.status = 404 if denies_unknown_names and response.status == 403 else response.status
+        is_object_store = answer is Answer.NO_PROJECT and response.status == 403
+        self.status = 404 if is_object_store else response.status
         """The status that the node goes by, and stores."""
+        if answer is Answer.REFUSAL and response.status in NOT_FOUND:
+            message = f"the index no longer shows the project {name!r}"
+            super().__init__(message, hint=LOGIN_HINT, project=name)
+        else:
+            super().__init__(f"the index has no project {name!r}", project=name)
 
 
 class IndexFailure(UpstreamUnavailable):
-    """An index has answered a tool with a temporary error. Without a fallback, the tool gets it."""
+    """An index has answered a tool with nothing usable. Without a fallback, the tool gets that."""
 
     def __init__(self, response: PageResponse) -> None:
-        super().__init__(f"{response.url} returned {response.status}")
+        problem = NOT_A_PAGE if response.status == 200 else f"returned {response.status}"
+        super().__init__(f"{response.url} {problem}")
         self.response = response
 
 

@@ -97,6 +97,8 @@ def decide(
 
 
 def _max_age(request: PageRequest, known: PageState, policy: FreshnessPolicy) -> float:
+    if request.freshness is Freshness.RELOADED:
+        return 0.0
     since = request.confirmed_since
     is_from_this_install = since is not None and (known.confirmed_at or 0.0) >= since
     if known.stored and is_from_this_install:
@@ -113,7 +115,7 @@ def _max_age(request: PageRequest, known: PageState, policy: FreshnessPolicy) ->
 
 def _needs_confirmation(request: PageRequest, known: PageState) -> bool:
     # If another request has failed, this page may offer files that cannot be downloaded.
-    return request.freshness is Freshness.CONFIRMED or known.is_index_failing
+    return request.freshness in {Freshness.CONFIRMED, Freshness.RELOADED} or known.is_index_failing
 
 
 def retry_after(

@@ -1,4 +1,9 @@
-"""Pages with an older serial than the stored one, as a lagging cache of the index sends them."""
+"""Old copies of pages, as a lagging cache in front of the index sends them.
+
+Taken for the present page, such a copy makes new files look deleted, or brings back withdrawn ones.
+PyPI's serial, its counter of changes, shows which page is older. Where that does not tell, the
+index is asked once more, past all caches.
+"""
 
 from __future__ import annotations
 
@@ -9,11 +14,14 @@ from dpip.cache.pages.freshness import is_older
 from dpip.simple.model import with_files
 from dpip.simple.page import StepReason
 from dpip.simple.repository import UpstreamInvalid
+from dpip.store.catalog.deletions import is_young
 from dpip.store.catalog.tombstones import QUARANTINED
 
 if TYPE_CHECKING:
+    from dpip.simple.client import Fetched
     from dpip.simple.model import Project
-    from dpip.simple.page import Page
+    from dpip.simple.page import Page, PageContent
+    from dpip.store.catalog.catalog import Catalog
     from dpip.store.catalog.records import PageRecord
 
 _NOT_LISTED = StepReason("older page", "the index has sent an older page, which lacks it")
@@ -46,3 +54,34 @@ def has_older_serial(stored: PageRecord, project: Project) -> bool:
     """Return whether a page that has just arrived is older than the stored one."""
     is_empty = not project.files and project.status != QUARANTINED
     return is_older(stored.serial, project.last_serial, empty=is_empty)
+
+
+def refuse_if_older(
+    catalog: Catalog, record: PageRecord, content: PageContent | None, project: Project
+) -> None:
+    """Raise OlderPage if the serial of a page shows that the stored answer is newer."""
+    if not has_older_serial(record, project):
+        return
+    # A page with new files is accepted in spite of its serial. Serials begin anew if an index
+    # stops forwarding a name to PyPI, and hosts a project of that name itself.
+    known = {gone.filename for gone in catalog.tombstones(record.name)}
+    known.update(file.filename for file in (content.project.files if content else ()))
+    listed = frozenset(file.filename for file in project.files)
+    if listed <= known:
+        raise OlderPage(record.name, listed)
+
+
+def may_be_older(
+    record: PageRecord, content: PageContent | None, fetched: Fetched, now: float
+) -> bool:
+    """Return whether a page lacks a recent upload, and nothing shows that it is newer. Blocks."""
+    project = fetched.project
+    if content is None or project is None or project.status == QUARANTINED:
+        return False
+    if record.serial is not None and (project.last_serial or 0) > record.serial:
+        return False
+    listed = {file.filename for file in project.files}.union(fetched.left_out)
+    return any(
+        file.filename not in listed and is_young(file.upload_time, now)
+        for file in content.project.files
+    )

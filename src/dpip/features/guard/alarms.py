@@ -54,7 +54,7 @@ def vanished_young(name: str, filename: str, *, is_stored: bool) -> Notice:
     """Return the refusal of a file that its index has deleted soon after its upload."""
     message = (
         f"{filename} has left its index within {YOUNG_DAYS} days of its upload,"
-        " as a release does that is in quarantine for malware"
+        " which its owner may have done, or the index because of malware"
     )
     hint = "the node has no copy to pin, so require another version, and update your lock file"
     if is_stored:

@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-import re
 from typing import TYPE_CHECKING
 
 from packaging.version import Version
 
 from dpip.base.packages.requires_python import RequiresPython
 from dpip.simple.filenames import release_of
-from dpip.simple.names import normalize
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
@@ -62,12 +60,6 @@ def newer_release(locked: LockedRelease, files: Iterable[File]) -> LockFinding |
     ]
     newest = max(versions, default=have)
     return finding("released", locked, version=str(newest)) if newest > have else None
-
-
-def is_project_page(html: str, name: str) -> bool:
-    """Return whether HTML without files is a project's page, and not one to sign in, say."""
-    words = re.sub(r"<[^<>]*>", " ", html).split()
-    return not words or '"pypi:' in html or name in map(normalize, words)
 
 
 def describe(found: LockFinding) -> str:

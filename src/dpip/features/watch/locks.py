@@ -8,11 +8,11 @@ import sys
 from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
-from urllib.parse import quote
 
 from dpip import projects
 from dpip.base.errors import UsageError
 from dpip.base.http.connection_settings import Identity
+from dpip.base.http.credentials import Login
 from dpip.base.http.urls import index_root, is_on_web, path_of, split_credentials
 from dpip.base.pip.config import connection_settings, install_settings
 from dpip.base.pip.indexes import is_public_index
@@ -98,8 +98,8 @@ def read_locked(path: Path, files: ProjectFiles, settings: Settings) -> WatchedL
         written = [expand_variables(url, os.environ) for url in written]
     for url in written:
         if (root := index_root(url)) and (login := split_credentials(url)[1]) and "${" not in url:
-            logins[root] = login
-    return WatchedLock(releases, {root: _with_login(root, *x) for root, x in logins.items()})
+            logins[root] = Login(*login, logins.get(root, Login()).authenticate)
+    return WatchedLock(releases, {root: login.url_of(root) for root, login in logins.items()})
 
 
 def _is_default_index(url: str, own: OwnUrls) -> bool:
@@ -114,10 +114,6 @@ def _key(url: str, connection: ConnectionSettings | None) -> str:
         return ""
     is_checked = connection is None or Identity.of(None, connection, root).verify_tls
     return root if is_checked else root + UNVERIFIED
-
-
-def _with_login(root: str, user: str, password: str) -> str:
-    return root.replace("://", f"://{quote(user, safe='')}:{quote(password, safe='')}@", 1)
 
 
 def _shown(url: str) -> str:

@@ -14,6 +14,7 @@ from dpip.base.pip.config import connection_settings
 from dpip.base.threads.workers import in_parallel
 from dpip.client.proxy.own_commands import OwnRelay
 from dpip.features.watch.answers import NO_ANSWER, page_url
+from dpip.simple.answers import NOT_A_PAGE
 from dpip.simple.client import ACCEPT
 from dpip.store.catalog.file_records import UNVERIFIED
 
@@ -63,9 +64,10 @@ def request_pages(node: HomeNode, index: str, names: Collection[str], login: str
 
 
 def _reason_of(status: int, root: str) -> str:
+    """Return why the node has not stored a response."""
     if status == 200:
-        return f"{root} has sent no valid page of this project"
+        return f"{root} {NOT_A_PAGE}"
     if status in {502, 503, 504}:  # These may be the node's own.
         return NO_ANSWER
-    advice = f"; {HOW_TO_AUTHENTICATE}" if status in {401, 403} else ""
+    advice = f"; {HOW_TO_AUTHENTICATE}" if status < 500 else ""
     return f"{root} responded with status {status}{advice}"

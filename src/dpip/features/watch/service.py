@@ -18,7 +18,7 @@ from packaging.version import InvalidVersion, Version
 
 from dpip.base.errors import DpipError
 from dpip.base.files.cache_directory import MAX_LIFETIME
-from dpip.base.http.urls import DENIES_UNKNOWN_NAMES, NOT_FOUND, REDIRECTS, index_root
+from dpip.base.http.urls import REDIRECTS, index_root
 from dpip.features.guard.rules import short_line
 from dpip.features.watch.answers import (
     CHECK_LOCKED,
@@ -27,11 +27,11 @@ from dpip.features.watch.answers import (
     LockedRelease,
     page_url,
 )
-from dpip.features.watch.findings import files_of, finding, is_project_page, newer_release, yank_of
+from dpip.features.watch.findings import files_of, finding, newer_release, yank_of
 from dpip.node.for_commands.page_explanation import explain_page, outcomes
 from dpip.node.index.extended_pages import ExtendedPages
 from dpip.node.interfaces.service import Service
-from dpip.simple.filenames import release_of
+from dpip.simple.answers import Answer, IndexResponse, Stored, judge
 from dpip.simple.model import File
 from dpip.simple.page import PageRequest
 from dpip.simple.repository import ProjectExcluded, ProjectNotFound
@@ -182,8 +182,8 @@ class WatchService(Service):
         await self._core.pages.writes.finish(name)
         record = self._core.stored.catalog.for_index(key).page_record(name)
         if record and (record.confirmed_at >= this.since or self._is_fresh(key, record)):
-            is_denied = record.http_status == 403 and key.startswith(DENIES_UNKNOWN_NAMES)
-            if not record.absent or record.http_status in NOT_FOUND | REDIRECTS or is_denied:
+            last = IndexResponse(name, page_url(key, name), record.http_status)
+            if not record.absent or judge(last, Stored.NO_PAGE) is Answer.NO_PROJECT:
                 return record
         if (url := page_url(key, name)) not in this.requested:
             this.due.append([key, name])
@@ -228,7 +228,6 @@ class WatchService(Service):
     async def _why_absent(self, locked: LockedRelease, page: Page) -> LockFinding | None:
         """Return a deletion, unless a step of the node has left it out, as a mirror's rules do."""
         doubt = None
-        await asyncio.to_thread(_require_project_page, page)
         if page.index_url == OWN_INDEX:
             explained = await explain_page(self._core, locked.name, OWN_INDEX, asks_upstream=True)
             known, doubt = explained.files, None if explained.is_current else explained.remark
@@ -240,17 +239,6 @@ class WatchService(Service):
         if doubt is not None:
             raise _Unchecked(doubt or NO_ANSWER)
         return finding("deleted", locked)
-
-
-def _require_project_page(page: Page) -> None:
-    """Raise _Unchecked for a page to sign in, which a proxy may send with the status 200."""
-    response = page.content.response
-    if response is None or response.is_json:
-        return
-    if any(release_of(file.filename) for file in response.decode(page.name).files):
-        return
-    if not is_project_page(response.body.decode(errors="replace"), page.name):
-        raise _Unchecked("its index has sent another web page, perhaps one to sign in")
 
 
 def _by_rules(guard: Guard, locked: LockedRelease) -> LockFinding | None:

@@ -293,8 +293,10 @@ class Policy:
         ):
             with contextlib.suppress(DpipError):
                 await self._pages.update(PageRequest(name))
-        if not (file.only_stored or file.is_metadata):
-            await self._pages.confirm_if_young(name, file.archive_name)
+        if not file.only_stored:
+            await self._pages.confirm_if_young(
+                name, file.archive_name, is_metadata=file.is_metadata
+            )
         return await serve(request, file)
 
     async def _if_admitted(

@@ -166,6 +166,7 @@ class Index:
             is_private=self.is_private,
             is_optional=self.has_snapshots,
             offline=self._settings.offline,
+            catalog=self._stored.catalog,
         )
         self._routed: dict[str, ConfiguredIndex] = {}
         self.apply_layers()
@@ -243,7 +244,7 @@ class Index:
         if source not in self._routed:
             settings = self._settings._replace(index_url=source)
             self._routed[source] = ConfiguredIndex(
-                settings, is_route=True, pauses=self.upstream.pauses
+                settings, is_route=True, pauses=self.upstream.pauses, catalog=self._stored.catalog
             )
         return self._routed[source]
 

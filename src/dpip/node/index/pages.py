@@ -169,13 +169,25 @@ class Pages:
         await self.of_source(self._index.routes().source_of(request.name)).get(request)
         await self.writes.finish(request.name)
 
-    async def confirm_if_young(self, name: str, filename: str) -> None:
-        """Have the source of a public project confirm its page, before a young file is sent."""
-        if not self._index.is_private(name) and await self.young.is_young(name, filename):
-            with contextlib.suppress(DpipError):
-                await self.update(PageRequest(name, Freshness.CONFIRMED))
-            # `update` has not waited for that if the whole project is gone.
-            await self.writes.finish(name)
+    async def confirm_if_young(
+        self, name: str, filename: str, *, is_metadata: bool = False
+    ) -> None:
+        """Have the source of a public project confirm its page, before a young file is sent.
+
+        A metadata file waits for that only if it would be refused.
+        """
+        if self._index.is_private(name):
+            return
+        if self.young.has_vanished(name, filename):
+            freshness = Freshness.RELOADED
+        elif not is_metadata and await self.young.is_young(name, filename):
+            freshness = Freshness.CONFIRMED
+        else:
+            return
+        with contextlib.suppress(DpipError):
+            await self.update(PageRequest(name, freshness))
+        # `update` has not waited for that if the whole project is gone.
+        await self.writes.finish(name)
 
     def projects(self) -> AsyncIterator[ProjectEntry]:
         """Yield all projects, each from its own source."""

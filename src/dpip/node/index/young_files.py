@@ -2,7 +2,8 @@
 
 An install from a lock file requests no page, so the node would send its copy of a release that the
 index has just withdrawn. That matters only while the file is young (`store/catalog/deletions.py`),
-and so older files wait for no page.
+and so older files wait for no page. And before a file is refused because it has left its page, the
+index is asked past all caches: that page may have been an old copy, or a false alarm.
 """
 
 from __future__ import annotations
@@ -32,16 +33,19 @@ class YoungFiles:
         self._catalog = catalog
         self._upload_times: LRUCache[tuple[str, str, str], str | None] = LRUCache(MAX_REMEMBERED)
 
+    def has_vanished(self, name: str, filename: str, index_url: str = OWN_INDEX) -> bool:
+        """Return whether a file has left its page while it was a recent upload."""
+        catalog = self._catalog.for_index(index_url)
+        with contextlib.suppress(DpipError):
+            if name in catalog.young_deleted().projects:
+                deleted = deleted_files(catalog, name)
+                return any(file.was_young and file.record.filename == filename for file in deleted)
+        return False
+
     async def is_young(self, name: str, filename: str, index_url: str = OWN_INDEX) -> bool:
-        """Return whether an index lists a file as a recent upload, or has deleted it as one."""
+        """Return whether an index lists a file as a recent upload."""
         file, catalog = (index_url, name, filename), self._catalog.for_index(index_url)
         with contextlib.suppress(DpipError):
-            # The index may have listed it again, as after a false alarm.
-            deleted = (
-                deleted_files(catalog, name) if name in catalog.young_deleted().projects else []
-            )
-            if any(each.was_young and each.record.filename == filename for each in deleted):
-                return True
             if file not in self._upload_times and catalog.revision(name) is not None:
                 for entry in await asyncio.to_thread(_entries_named, catalog, name, filename):
                     self._upload_times[file] = entry.upload_time

@@ -16,9 +16,10 @@ from typing import TYPE_CHECKING
 from urllib.parse import unquote, urljoin, urlsplit
 
 from dpip.base.http.caching import FRESH_FOR
-from dpip.base.http.urls import DENIES_UNKNOWN_NAMES, NOT_FOUND, REDIRECTS, index_root
+from dpip.base.http.urls import NOT_FOUND, REDIRECTS, index_root
 from dpip.cache.pages.clients import IndexFailure, IndexRefusal, PageClient
 from dpip.cache.pages.freshness import FreshnessPolicy
+from dpip.cache.stored_pages import stored_page
 from dpip.node.relay.errors import NotForPackages
 from dpip.node.relay.link_pages import LinkPages, is_storable
 from dpip.node.relay.responses import (
@@ -29,7 +30,8 @@ from dpip.node.relay.responses import (
     relayed_page,
     unchanged_response,
 )
-from dpip.simple.client import received
+from dpip.simple.answers import Answer, Stored
+from dpip.simple.client import judge_response, received
 from dpip.simple.model import is_valid_name
 from dpip.simple.names import normalize
 from dpip.simple.page import Freshness, PageRequest
@@ -53,6 +55,7 @@ if TYPE_CHECKING:
     from dpip.settings import Settings
     from dpip.simple.client import Fetched
     from dpip.simple.page import Page, PageContent, PageResponse, Validators
+    from dpip.store.catalog.catalog import Catalog
     from dpip.store.catalog.file_records import FileRecord
 
 
@@ -74,7 +77,10 @@ class PageAddress:
 
 
 class ToolClient(PageClient):
-    """Sends the request of a tool. It goes through `nearest` if it equals the node's own."""
+    """Sends the request of a tool. It goes through `nearest` if it equals the node's own.
+
+    `catalog` is that in which the page is stored.
+    """
 
     is_tool = True
 
@@ -87,6 +93,7 @@ class ToolClient(PageClient):
         address: PageAddress,
         *,
         nearest: NearestPages | None,
+        catalog: Catalog,
     ) -> None:
         has_credentials = connections.sends_credentials(request)
         max_age = settings.page_max_age if request.would_cache_pages else 0.0
@@ -99,11 +106,10 @@ class ToolClient(PageClient):
         self._nearest = nearest
         self._is_known_index = address.root in _known_indexes(defaults, request)
         self._is_usual_url = request.url == address.url
-        # A public index has no credentials that could expire, so its 403 is that of an object store
-        # for a missing page. Upstream's counts only if it is known for that: others read its pages.
-        is_listed = nearest is None and defaults.public_hosts.lists(address.url)
-        is_public = is_listed or address.url.startswith(DENIES_UNKNOWN_NAMES)
-        self._denies_unknown_names = is_public and not has_credentials
+        # Upstream's host does not count, because other clients read its pages.
+        self._is_public_host = nearest is None and defaults.public_hosts.lists(address.url)
+        self._defaults = defaults
+        self._catalog = catalog
 
     @property
     def key(self) -> Hashable:
@@ -120,10 +126,32 @@ class ToolClient(PageClient):
         return await self._nearest.fetch_with(self._ask, name, known, takes_copy=takes_copy)
 
     async def _ask(self, name: str, known: Validators | None) -> Fetched:
+        began, root = time.monotonic(), self.address.root
         response = await self._connections.page(self.request, known)
-        if response.status != 200 and not (response.status == 304 and known):
-            raise IndexRefusal(name, response, denies_unknown_names=self._denies_unknown_names)
-        return received(response, known, self.index_url)
+        if response.status == 200 and (name == LINKS or not self._is_usual_url):
+            # Any web page may serve for --find-links, and one at an unusual URL is not stored.
+            return received(response, known, root)
+        stored = stored_page(
+            self._catalog, root, name, is_pypi=self._defaults.is_public_index(root)
+        )
+        answer = judge_response(
+            name,
+            self.address.url,
+            response,
+            stored,
+            is_conditional=known is not None,
+            is_public_host=self._is_public_host,
+        )
+        if answer is Answer.PAGE:
+            return received(response, known, root)
+        if answer is not Answer.UNUSABLE:
+            raise IndexRefusal(name, response, answer)
+        failure = IndexFailure(response)
+        # Without a stored page, the URL may just as well belong to no index at all.
+        failure.is_host_failure = stored is not Stored.NO_PAGE
+        if failure.is_host_failure:
+            self.health.note_failure(failure, began)
+        raise failure
 
     def can_use(self, stored: PageContent) -> bool:
         """Return whether a page came in the same format, and with or without credentials alike."""
@@ -216,7 +244,9 @@ class RelayedPages:
                 raise NotForPackages("a redirect with a password is not cached") from None
             if has_rules:
                 _require_page_as_target(request, refusal.response, address.name)
-            return relayed(request, refusal.response, address.name, is_stale=refusal.is_stale)
+            return relayed(
+                request, refusal.response, address.name, is_stale=refusal.is_stale, error=refusal
+            )
         except IndexFailure as failure:
             return relayed(request, failure.response, address.name)
         except (UpstreamInvalid, UpstreamUnavailable) as error:
@@ -258,7 +288,9 @@ class RelayedPages:
             self._client(request, address), is_anonymous=True, takes_turns=takes_turns
         )
 
-    async def look_up(self, request: ToolRequest, address: PageAddress) -> Page:
+    async def look_up(
+        self, request: ToolRequest, address: PageAddress, freshness: Freshness = Freshness.CONFIRMED
+    ) -> Page:
         """Return a current page for the request of a file, before any filter.
 
         A first page may not be in the catalog yet: see `cache/pages/writes.py`.
@@ -266,7 +298,7 @@ class RelayedPages:
         request = request.for_page(address.url)
         client = self._client(request, address)
         client.may_postpone = await self._may_postpone(request, address)
-        freshness = Freshness.STORED if request.wants_stored else Freshness.CONFIRMED
+        freshness = Freshness.STORED if request.wants_stored else freshness
         wanted = PageRequest(address.name, freshness, confirmed_since=request.context.started)
         async with self._connections.turn_for_lookup(request):
             return await self._get(client, wanted)
@@ -352,10 +384,15 @@ class RelayedPages:
         return await cache.get(wanted, client, others)
 
     def _client(self, request: ToolRequest, address: PageAddress) -> ToolClient:
-        is_own = self._index_url(request, address) == OWN_INDEX
-        nearest = self._pages.nearest if is_own else None
+        index_url = self._index_url(request, address)
         return ToolClient(
-            self._settings, self._defaults, self._connections, request, address, nearest=nearest
+            self._settings,
+            self._defaults,
+            self._connections,
+            request,
+            address,
+            nearest=self._pages.nearest if index_url == OWN_INDEX else None,
+            catalog=self._catalog.for_index(index_url),
         )
 
     def _index_url(self, request: ToolRequest, address: PageAddress) -> str:

@@ -105,9 +105,17 @@ def relayed_page(request: ToolRequest, page: Page, response: PageResponse) -> Re
 
 
 def relayed(
-    request: ToolRequest, response: PageResponse, name: str, *, is_stale: bool = False
+    request: ToolRequest,
+    response: PageResponse,
+    name: str,
+    *,
+    is_stale: bool = False,
+    error: ProjectNotFound | None = None,
 ) -> Response:
-    """Pass on the response of an index. `is_stale` marks it as stored, which the proxy reports."""
+    """Pass on the response of an index. `is_stale` marks it as stored, which the proxy reports.
+
+    `error` says what a 404 means, if the caller knows more than that the project is missing.
+    """
     # A stored response keeps the warning of a cache that has long recovered.
     fields = {name: value for name, value in response.headers.items() if name != "warning"}
     # From a tool's own cache, a page would list files that are blocked or offline by then.
@@ -121,7 +129,7 @@ def relayed(
         answer = Response(None, 304)
     elif response.status == 404:
         # The tool gets the host's own bytes. The error is for the explanation of a failed command.
-        error = ProjectNotFound(f"the index has no project {name!r}")
+        error = error or ProjectNotFound(f"the index has no project {name!r}")
         answer = ErrorResponse(error, response.body, 404, reason=error.message)
     else:
         answer = Response(response.body, response.status)

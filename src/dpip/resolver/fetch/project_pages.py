@@ -25,9 +25,9 @@ from dpip.base.errors import UsageError
 from dpip.base.files.cache_directory import MAX_LIFETIME, is_fresh
 from dpip.base.http.caching import FRESH_FOR, max_age
 from dpip.base.http.credentials import HOW_TO_AUTHENTICATE
-from dpip.base.http.errors import HttpFailure, NotOffline
+from dpip.base.http.errors import BadAnswer, HttpFailure, NotOffline
 from dpip.base.http.transport import Request
-from dpip.base.http.urls import DENIES_UNKNOWN_NAMES, NOT_STORED, index_root, without_credentials
+from dpip.base.http.urls import NOT_STORED, index_root, without_credentials
 from dpip.base.pip.indexes import is_at_public_index, is_public_index
 from dpip.base.secrets.url_secrets import bare_url
 from dpip.base.threads.workers import in_parallel
@@ -37,6 +37,7 @@ from dpip.resolver.fetch.cache import CachedPage
 from dpip.resolver.fetch.find_links import FindLinks
 from dpip.resolver.fetch.page_parser import absolute_url
 from dpip.resolver.search.facts import NOT_ON_INDEX, ProjectPage, UnavailableFact, split_page_key
+from dpip.simple.answers import LOGIN_HINT, NOT_A_PAGE, Answer, IndexResponse, Stored, judge
 from dpip.simple.routing import DEFAULT_SOURCE
 
 if TYPE_CHECKING:
@@ -45,7 +46,7 @@ if TYPE_CHECKING:
     from dpip.base.http.transport import Response, Transport
     from dpip.resolver.fetch.cache import ResolveCache
 
-    Answer = bytes | UnavailableFact
+    Listing = bytes | UnavailableFact
     """What one index says about a project: the record of its page, or why there is none."""
 
 _HEADERS = {
@@ -58,12 +59,15 @@ _PARSING = threading.Semaphore(1)
 """Pages are decompressed and parsed one at a time: threads would only use more memory."""
 NOT_FOUND = b""
 """Digest and record of a page that does not exist, which is cached too."""
+_WITH_CREDENTIALS = b" with credentials"
+"""The end of the digest of a page that was read with credentials."""
 _NOT_LISTED = UnavailableFact("not-found")
 """The answer of an index that has no such project."""
 _NEVER_ASKED = UnavailableFact("offline", "it is not in the cache, and dpip is offline")
 """In place of an answer that would take a request. The index may have the project."""
 _WITHOUT_FILES = UnavailableFact("offline", "no file of it is stored, and dpip is offline")
 """The index has the project, but the node can offer nothing of it."""
+_IF_DELETED = "if the project was deleted there, add --no-cache"
 MAX_CONFIRMED_AT_ONCE = 50
 PRIVATE = "it is private, or routed to another index"
 
@@ -157,7 +161,7 @@ class ProjectPages:
         """Return the index that has provided a project, and those that were not asked therefore."""
         return self._hidden.get(name)
 
-    def _ask_in_order(self, name: str, source: str, ask: Callable[[str, str], Answer]) -> _Answers:
+    def _ask_in_order(self, name: str, source: str, ask: Callable[[str, str], Listing]) -> _Answers:
         """Ask the indexes that the rule chooses."""
         records: dict[str, bytes] = {}
         provider, skipped, passed_over = "", [], None
@@ -250,7 +254,7 @@ class ProjectPages:
             return NOT_ON_INDEX
         return UnavailableFact("not-found", f"no index has a project {name}")
 
-    def _from_cache(self, index: str, name: str) -> Answer:
+    def _from_cache(self, index: str, name: str) -> Listing:
         """Return the answer of one index if the cache has it, and it needs no confirmation."""
         config, cached = self._config, self._cache.page(self._cache_key(index, name))
         if cached is None:
@@ -260,14 +264,14 @@ class ProjectPages:
         debug_log.cache_lookup("page", name, is_hit=True)
         return self._use(cached)
 
-    def _from_index(self, index: str, name: str) -> Answer:
+    def _from_index(self, index: str, name: str) -> Listing:
         answer = self._from_cache(index, name)
         if answer is not _NEVER_ASKED or self._config.offline:
             return answer
         key = self._cache_key(index, name)
         return self._request(index, name, key, self._cache.page(key))
 
-    def _from_relay(self, index: str, name: str) -> Answer:
+    def _from_relay(self, index: str, name: str) -> Listing:
         """Return a page as the relay has it now: what it withholds may change at any moment."""
         # The relay's page may differ from that of the index, so a run without it must not get it.
         key = f"proxy {self._cache_key(index, name)}"
@@ -284,7 +288,7 @@ class ProjectPages:
             return answer if earlier is _NEVER_ASKED else earlier
         return answer
 
-    def _request(self, index: str, name: str, key: str, cached: CachedPage | None) -> Answer:
+    def _request(self, index: str, name: str, key: str, cached: CachedPage | None) -> Listing:
         """Request a page, and cache it under `key`."""
         url = page_url(index, name)
         bare = without_credentials(url)
@@ -295,30 +299,36 @@ class ProjectPages:
                 self._refuse_public_index(name, index, response.url)
             debug_log.cache_lookup("page", name, is_hit=response.status == 304)
             until = self._now + min(self._lifetime(response), MAX_LIFETIME)
-            if response.status == 304 and cached is not None:
-                if not cached.digest.startswith(_digest_of_place(response)):
-                    # The page has moved, and the files with it.
-                    response.close()
-                    return self._request(index, name, key, None)
-                self._cache.refresh_page(key, until)
-                return self._use(cached._replace(fresh_until=until))
             if response.status == 404 and (lacking := response.headers.get(NOT_STORED)):
                 return _WITHOUT_FILES if lacking == "files" else _NEVER_ASKED
-            is_denied = response.status == 403 and bare.startswith(DENIES_UNKNOWN_NAMES)
-            if response.status in {404, 410} or is_denied:
-                fresh = CachedPage(
-                    etag=None, modified=None, fresh_until=until, digest=NOT_FOUND, record=NOT_FOUND
-                )
-            elif response.status == 401:
-                detail = f"{bare} responded with status 401 ({HOW_TO_AUTHENTICATE})"
-                return UnavailableFact("refused", detail)
-            elif response.status == 403:
-                detail = f"{bare} responded with status 403"
-                return UnavailableFact("refused", detail, is_forbidden=True)
-            elif response.status != 200:
-                raise HttpFailure(bare, response.status)
-            else:
-                fresh = _read(response, index, name, until, cached)
+            received = response.receive(page_parser.MAX_PAGE) if response.status == 200 else b""
+        with _PARSING:
+            body = response.decode(received, page_parser.MAX_PAGE) if received else b""
+            facts = IndexResponse(
+                name,
+                bare,
+                response.status,
+                body,
+                has_credentials=response.has_credentials,
+                is_conditional=cached is not None,
+            )
+            answer = judge(facts, _stored(cached, index))
+            if answer is Answer.PAGE and response.status == 200:
+                fresh = _read(response, body, index, name, until=until, cached=cached)
+        if answer is Answer.REFUSAL:
+            return _refusal(bare, response.status)
+        if answer is Answer.UNUSABLE:
+            if response.status == 200:
+                raise BadAnswer(f"{bare} {NOT_A_PAGE}")
+            raise HttpFailure(bare, response.status)
+        if answer is Answer.NO_PROJECT:
+            fresh = CachedPage(None, None, until, digest=NOT_FOUND, record=NOT_FOUND)
+        elif response.status == 304 and cached is not None:
+            if not cached.digest.startswith(_digest_of_place(response)):
+                # The page has moved, and the files with it.
+                return self._request(index, name, key, None)
+            self._cache.refresh_page(key, until)
+            return self._use(cached._replace(fresh_until=until))
         self._cache.put_page(key, fresh)
         return self._use(fresh)
 
@@ -338,7 +348,7 @@ class ProjectPages:
         with self._lock:
             return self._seen.setdefault(key, page)
 
-    def _use(self, cached: CachedPage) -> Answer:
+    def _use(self, cached: CachedPage) -> Listing:
         """Return the answer in a page of the cache, and note when that expires."""
         self._expire_at(cached.fresh_until)
         return _NOT_LISTED if cached.record == NOT_FOUND else cached.record
@@ -373,19 +383,44 @@ def _digest_of_place(response: Response) -> bytes:
     return sha256(ascii(bare_url(response.url)).encode()).digest()[:8]
 
 
+def _stored(cached: CachedPage | None, index: str) -> Stored:
+    if cached is None or cached.record == NOT_FOUND:
+        return Stored.NO_PAGE
+    # PyPI ignores credentials, such as the `default` entry of a netrc file.
+    is_protected = cached.digest.endswith(_WITH_CREDENTIALS) and not is_public_index(index)
+    return Stored.PROTECTED_PAGE if is_protected else Stored.OPEN_PAGE
+
+
+def _refusal(url: str, status: int) -> UnavailableFact:
+    """Return why an index that may have a project has not shown it."""
+    detail = f"{url} responded with status {status}"
+    if status in {401, 407}:
+        return UnavailableFact("refused", f"{detail} ({HOW_TO_AUTHENTICATE})")
+    if status != 403:
+        detail += f", although it has had this project ({LOGIN_HINT}; {_IF_DELETED})"
+    return UnavailableFact("refused", detail, is_forbidden=True)
+
+
 def _read(
-    response: Response, index: str, name: str, until: float, cached: CachedPage | None
+    response: Response,
+    body: bytes,
+    index: str,
+    name: str,
+    *,
+    until: float,
+    cached: CachedPage | None,
 ) -> CachedPage:
-    received, headers = response.receive(page_parser.MAX_PAGE), response.headers
+    """Return a page as it is cached. It is parsed only if it has changed."""
+    headers = response.headers
     kind = headers.get("content-type", "")
-    with _PARSING:
-        body = response.decode(received, page_parser.MAX_PAGE)
-        digest = _digest_of_place(response) + sha256(body).digest()[:16]
-        if cached is not None and cached.digest == digest:
-            record = cached.record
-        else:
-            base, listed = without_credentials(response.url), without_credentials(index)
-            record = page_parser.encode(page_parser.parse(body, kind, name, base, listed))
+    digest = _digest_of_place(response) + sha256(body).digest()[:16]
+    if response.has_credentials:
+        digest += _WITH_CREDENTIALS
+    if cached is not None and cached.digest == digest:
+        record = cached.record
+    else:
+        base, listed = without_credentials(response.url), without_credentials(index)
+        record = page_parser.encode(page_parser.parse(body, kind, name, base, listed))
     if not page_parser.is_standard(kind):
         # `dpip install` must refuse such a page, and "not modified" would not show its type.
         return CachedPage(etag=None, modified=None, fresh_until=until, digest=digest, record=record)

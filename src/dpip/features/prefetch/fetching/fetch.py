@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 
 from dpip.base import debug_log
 from dpip.base.errors import DpipError
+from dpip.base.http.credentials import Login
 from dpip.base.http.urls import index_root, split_credentials
 from dpip.cli.text import printable
 from dpip.client.node import queries
@@ -261,11 +262,11 @@ def _connected(
     upstream, known = index_root(node.upstream_url), node.served_index_urls()
     # For the others that it knows, such as the public index, the node's own index stands in.
     relayed = relayed_indexes(tasks, settings, {upstream}, lambda url: url in known - {upstream})
-    credentials: dict[str, tuple[str, str]] = {}
+    credentials: dict[str, Login] = {}
     for task in tasks:
         credentials.update(task.needs.credentials)
     if upstream and (of_upstream := split_credentials(node.upstream_url)[1]):
-        credentials.setdefault(upstream, of_upstream)
+        credentials.setdefault(upstream, Login(*of_upstream))
     with (
         node.link.announcing_waits(),
         closing(

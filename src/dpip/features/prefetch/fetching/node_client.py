@@ -13,7 +13,6 @@ from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
-from urllib.parse import quote
 
 from dpip.base.archive_suffixes import ARCHIVE_SUFFIXES
 from dpip.base.errors import DpipError
@@ -41,6 +40,7 @@ from dpip.settings import MAX_PAGE_SIZE
 if TYPE_CHECKING:
     from collections.abc import Collection, Mapping, Sequence
 
+    from dpip.base.http.credentials import Login
     from dpip.base.http.transport import Response
     from dpip.client.proxy.own_commands import HomeNode, OwnRelay
     from dpip.ipc.answers import ReportedError
@@ -56,7 +56,7 @@ ATTEMPTS = 3
 class PrefetchClient:
     """Requests through the home's node. Indexes are named as in `stored/index.py`.
 
-    `credentials` are user names and passwords by index. Unless it is `quiet`, it shows its
+    `credentials` are by index. Unless it is `quiet`, it shows its
     progress.
     """
 
@@ -64,7 +64,7 @@ class PrefetchClient:
         self,
         node: HomeNode,
         relay: OwnRelay,
-        credentials: Mapping[str, tuple[str, str]],
+        credentials: Mapping[str, Login],
         *,
         quiet: bool,
     ) -> None:
@@ -89,12 +89,6 @@ class PrefetchClient:
         """Return the URL at which an index is asked."""
         return self._node.index_url if index == OWN else index
 
-    def _with_credentials(self, index: str) -> str:
-        if index not in self._credentials:
-            return self.url_of(index)
-        user, password = (quote(part, safe="") for part in self._credentials[index])
-        return index.replace("://", f"://{user}:{password}@", 1)
-
     def resolver(
         self,
         indexes: tuple[str, ...],
@@ -110,9 +104,13 @@ class PrefetchClient:
         key = indexes, sources, links, rule
         if key not in self._resolvers:
             config = IndexConfig(
-                tuple(map(self._with_credentials, indexes)),
+                tuple(map(self.url_of, indexes)),
                 find_links=links,
-                credentials=tuple(map(self._with_credentials, sources)),
+                credentials=tuple(
+                    login.url_of(index)
+                    for index in (*indexes, *sources)
+                    if (login := self._credentials.get(index))
+                ),
                 # Every page must be requested, so that the node stores it.
                 refresh=True,
                 connection=self.relay.connection,

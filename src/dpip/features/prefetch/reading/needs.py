@@ -22,6 +22,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
 
     from dpip.base.git.sources import GitSource
+    from dpip.base.http.credentials import Login
     from dpip.features.prefetch.concerns import Concern, ConcernKind
     from dpip.features.prefetch.recordings import RecordedFile, Recording
     from dpip.projects.build_needs import BuildNeeds
@@ -184,7 +185,7 @@ class Needs:
     installer: Installer = Installer.PROJECT_TOOL
     indexes_of_uv_pip: Indexes | None = field(default=None, repr=False)
     """For a file of pip in which `uv pip` finds more indexes."""
-    credentials: Mapping[str, tuple[str, str]] = field(default_factory=dict, repr=False)
+    credentials: Mapping[str, Login] = field(default_factory=dict, repr=False)
     """User names and passwords by index."""
     limits: ToolLimits = field(default_factory=ToolLimits)
     concerns: tuple[Concern, ...] = ()

@@ -51,6 +51,7 @@ from dpip.tools.uv import UV
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
 
+    from dpip.base.http.credentials import Login
     from dpip.features.prefetch.reading.unread import UnreadFile
     from dpip.features.prefetch.recordings import Recording
     from dpip.resolver.markers.environment import Target
@@ -281,7 +282,7 @@ def _depends_on(task: InstallTask, other: InstallTask) -> bool:
     return any(each.requirement.name in other.needs.not_from_index for each in given)
 
 
-def _credentials_in_variables(places: Sequence[Path]) -> Mapping[str, tuple[str, str]]:
+def _credentials_in_variables(places: Sequence[Path]) -> Mapping[str, Login]:
     # Variables know an index by its name only. Any project below could claim it for its own host.
     if len(places) == 1:
         return credentials_in_variables(places[0].resolve(), os.environ)

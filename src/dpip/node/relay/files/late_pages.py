@@ -47,9 +47,9 @@ class LatePages:
     """Seconds after which the page of an extra index may be too old to show a quarantine."""
 
     async def confirm_if_young(self, request: ToolRequest, query: FileQuery) -> None:
-        """Fetch the page of a file now, if the stored one lists it as a recent upload."""
-        name, filename = query.project, query.filename
-        if not name or query.has_read_page or query.only_stored or query.is_offline:
+        """Fetch the page of a file now, if it is a recent upload, or has left its page as one."""
+        name, filename, young = query.project, query.filename, self.own_pages.young
+        if not name or query.only_stored or query.is_offline:
             return
         if query.is_replaced or query.is_synthetic_url:
             return  # The node's own index answers, and its host must not be asked.
@@ -58,10 +58,15 @@ class LatePages:
                 await self.own_pages.confirm_if_young(name, filename)
             return
         for index_url in (OWN_INDEX, *self.catalog.indexes(name)):
-            if await self.own_pages.young.is_young(name, filename, index_url):
-                # Its host may be down while the index is not, as PyPI has two.
-                await self.listings.fetch_pages(request)
-                return
+            if young.has_vanished(name, filename, index_url):
+                freshness = Freshness.RELOADED
+            elif not query.has_read_page and await young.is_young(name, filename, index_url):
+                freshness = Freshness.CONFIRMED
+            else:
+                continue
+            # Its host may be down while the index is not, as PyPI has two.
+            await self.listings.fetch_pages(request, freshness)
+            return
 
     def fetch_as_tool(self, request: ToolRequest, query: FileQuery) -> None:
         """Have the page of a file fetched after the install, unless a stored one lists it."""

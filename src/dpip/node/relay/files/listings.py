@@ -19,6 +19,7 @@ from dpip.node.relay.files.decision import has_other_credentials, is_publicly_do
 from dpip.node.relay.files.file_claims import ClaimDecision, PageClaim, WantedFile
 from dpip.node.relay.files.model import Listing
 from dpip.node.relay.pages import PageAddress, is_anonymous
+from dpip.simple.page import Freshness
 from dpip.store.catalog.deletions import deleted_files
 from dpip.store.catalog.file_records import OWN_INDEX, PUBLIC_URLS, UNVERIFIED, to_records
 from dpip.store.catalog.page_values import offered
@@ -112,11 +113,13 @@ class ToolListings:
         pages = [PageAddress(url, request.project) for url in self.nearest_indexes(request)]
         return [page for page in pages if await self.pages.may_ask(request, page)]
 
-    async def fetch_pages(self, request: ToolRequest) -> None:
+    async def fetch_pages(
+        self, request: ToolRequest, freshness: Freshness = Freshness.CONFIRMED
+    ) -> None:
         """Fetch and store the pages that may list a file, as far as their indexes answer."""
         for address in await self.addresses(request):
             with contextlib.suppress(DpipError):
-                await self.pages.look_up(request, address)
+                await self.pages.look_up(request, address, freshness)
         await self.writes.finish(request.project)
 
     async def note_unlisted(self, request: ToolRequest, query: FileQuery) -> FileRecord | None:

@@ -1,0 +1,139 @@
+"""What an index's response says about a project. Pure.
+
+A status alone does not say it. Registries answer 404 to an expired token, object stores answer 403
+for a name that they lack, and a proxy in maintenance answers 200 to everything. Whoever takes such
+a response at its word deletes packages that still exist, or goes on to the next index, where a
+stranger may own the name. So the node, the resolver, mirrors and watching all ask `judge`.
+
+Whether a page is older than the stored one shows only when it is decoded; see
+`cache/pages/older_pages.py`.
+"""
+
+from __future__ import annotations
+
+import enum
+import re
+
+import msgspec
+
+from dpip.base.archive_suffixes import ARCHIVE_PATTERN
+from dpip.base.http.urls import DENIES_UNKNOWN_NAMES, NOT_FOUND, REDIRECTS
+from dpip.simple.names import normalize
+
+LOGIN_HINT = (
+    "an index may answer so to a login that is missing or has expired; renew it, and try again"
+)
+"""For a project that an index has shown to a login, and now hides."""
+NOT_A_PAGE = "sent something else than the project's page, such as a notice or a form to sign in"
+_DENIED = frozenset({401, 403, 407})
+_BLANK_HTML = re.compile(
+    rb"\s*(?:<(?:!doctype|!--|/?(?:html|head|title|body|br)\b|meta (?!http-equiv))[^<>]*>\s*)+",
+    re.IGNORECASE,
+)
+_MAX_BLANK = 4096
+"""Bytes. A longer page is not searched for being blank."""
+
+
+class Answer(enum.Enum):
+    """What an index has said."""
+
+    PAGE = "this is the project's page, or the stored one is still current"
+    NO_PROJECT = "the index has no such project; a stored page is deleted"
+    REFUSAL = "the index does not tell this client; a stored page stays"
+    UNUSABLE = "the index does not work; this is an outage"
+
+
+class Stored(enum.Enum):
+    """What the client has from that index about the project."""
+
+    NO_PAGE = enum.auto()
+    OPEN_PAGE = enum.auto()
+    """A page that was read without credentials."""
+    PROTECTED_PAGE = enum.auto()
+    """A page that was read with credentials."""
+    EDITED_PAGE = enum.auto()
+    """A page that a mirror's rules or a followed index have changed. How it was read is not kept,
+    so it is taken to be read like the present request."""
+
+
+class IndexResponse(msgspec.Struct, frozen=True):
+    """The response from `url` for the page of the project `name`, which is normalized."""
+
+    name: str
+    url: str
+    status: int
+    body: bytes = b""
+    has_credentials: bool = False
+    """Whether the request had credentials."""
+    is_conditional: bool = False
+    """Whether the request had the validators of a stored page."""
+    is_public_host: bool = False
+    """Whether the host is known to have no logins."""
+
+
+def judge(response: IndexResponse, stored: Stored) -> Answer:
+    """Return what a response says about its project, given what is stored of it."""
+    status = response.status
+    if status == 304:
+        return Answer.PAGE if response.is_conditional else Answer.UNUSABLE
+    if status == 200:
+        return Answer.PAGE if _is_project_page(response.body, response.name) else Answer.UNUSABLE
+    if status in NOT_FOUND or _is_object_stores_not_found(response):
+        # The login may have expired, and nothing tells that from a deletion.
+        needs_login = stored is Stored.PROTECTED_PAGE or (
+            stored is Stored.EDITED_PAGE and response.has_credentials
+        )
+        return Answer.REFUSAL if needs_login else Answer.NO_PROJECT
+    if status in REDIRECTS:
+        # pypiserver and GitLab send the names that they lack to PyPI. For a project that the index
+        # has had, the target may as well be a form to sign in.
+        return Answer.NO_PROJECT if stored is Stored.NO_PAGE else Answer.REFUSAL
+    return Answer.REFUSAL if status in _DENIED else Answer.UNUSABLE
+
+
+def _is_object_stores_not_found(response: IndexResponse) -> bool:
+    """Return whether a response is a 403 that cannot be about a login, as from PyTorch's index."""
+    is_open = response.is_public_host and not response.has_credentials
+    return response.status == 403 and (is_open or response.url.startswith(DENIES_UNKNOWN_NAMES))
+
+
+class _JsonOutline(msgspec.Struct):
+    """The fields that show whose page a JSON document is. The files are not decoded."""
+
+    name: str | None = None
+    files: msgspec.Raw = msgspec.Raw()
+
+
+_decode_outline = msgspec.json.Decoder(_JsonOutline).decode
+
+
+def _is_project_page(body: bytes, name: str) -> bool:
+    """Return whether a body is a project's page, and not a notice or another project's page."""
+    try:
+        outline = _decode_outline(body)
+    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
+        if body[:100].lstrip().startswith(b"{"):
+            return False  # It is cut off.
+        return _lists_file(body, name) or _is_page_without_files(body, name)
+    if outline.name is None:
+        return bool(outline.files)
+    return normalize(outline.name) == name or _lists_file(body, name)
+
+
+def _lists_file(body: bytes, name: str) -> bool:
+    filename = rf"(?<![\w.-]){_spellings(name)}[-_][^\s\"'<>/]{{1,200}}?{ARCHIVE_PATTERN}"
+    return re.search(filename.encode(), body, re.IGNORECASE) is not None
+
+
+def _is_page_without_files(html: bytes, name: str) -> bool:
+    """Return whether HTML is blank, or has a heading such as "Links for lamp"."""
+    if len(html) <= _MAX_BLANK and _BLANK_HTML.fullmatch(html):
+        return True
+    before_name = r"(?:[^<]{0,200}\b(?:for|of)\b[^<]{0,200}?[\s/])?"
+    heading = rf"<(?:title|h1)[^<>]{{0,200}}>\s*{before_name}{_spellings(name)}/?\s*<"
+    return re.search(heading.encode(), html, re.IGNORECASE) is not None
+
+
+def _spellings(name: str) -> str:
+    """Return a regular expression for all that is normalized to a name, but for its case."""
+    return "[-_.]+".join(map(re.escape, name.split("-")))

@@ -1,0 +1,65 @@
+"""Which bodies are a project's page. `tests/cache/pages/test_answers_of_index.py` has statuses."""
+
+import pytest
+
+from dpip.simple.answers import Answer, IndexResponse, Stored, judge
+
+PAGES = [
+    '{"name": "Desk_Lamp", "files": []}',
+    '{"files": []}',
+    '{"name": "desk-lamp", "files": null}',
+    '{"name": "alias", "files": [{"filename": "desk_lamp-1.0.tar.gz"}]}',
+    '<a href="/x/Desk.Lamp-1.0-py3-none-any.whl#sha256=0">file</a>',
+    '<a href="/download?id=1">desk_lamp-1.0+cpu.zip</a>',
+    "<html><head><title>Links for desk-lamp</title></head><body></body></html>",
+    "<h1>root/pypi: links for desk-lamp</h1><form>Refresh</form>",
+    "<title>Index of /simple/desk-lamp/</title><a href='../'>../</a>",
+    "<H1 class='name'>Desk_Lamp</H1>",
+    '<!DOCTYPE html><html><meta name="pypi:project-status" content="quarantined"><body></body>',
+]
+OTHERS = [
+    "",
+    "Down for maintenance",
+    "<title>Down for maintenance</title>We cannot show /simple/desk-lamp/ at the moment.",
+    "<title>Sign in</title><form action='/login?next=/simple/desk-lamp/'>desk-lamp</form>",
+    "<html><script src='app.js'></script><div id='root'></div></html>",
+    '<html><meta http-equiv="refresh" content="0; url=/login"></html>',
+    "<title>Links for rug</title><a href='rug-1.0.tar.gz'>rug-1.0.tar.gz</a>",
+    "<title>Links for old-desk-lamp</title><a href='old_desk_lamp-1.0.zip'>file</a>",
+    '{"message": "maintenance"}',
+    '{"name": "rug", "files": [{"filename": "rug-1.0.tar.gz"}]}',
+    '{"name": "desk-lamp", "files": [{"filename": "desk_lamp-1.0.tar.gz"',
+    "[]",
+]
+
+
+@pytest.mark.parametrize("body", PAGES + OTHERS)
+def test_only_the_page_of_the_project_counts(body):
+    response = IndexResponse("desk-lamp", "https://index.example/desk-lamp/", 200, body.encode())
+    expected = Answer.PAGE if body in PAGES else Answer.UNUSABLE
+    assert judge(response, Stored.OPEN_PAGE) is expected
+
+
+@pytest.mark.parametrize(
+    ("url", "is_public_host", "has_credentials", "expected"),
+    [
+        ("https://download.pytorch.org/whl/cpu/lamp/", False, False, Answer.NO_PROJECT),
+        ("https://index.example/lamp/", True, False, Answer.NO_PROJECT),
+        ("https://index.example/lamp/", True, True, Answer.REFUSAL),
+        ("https://index.example/lamp/", False, False, Answer.REFUSAL),
+    ],
+)
+def test_403_means_no_project_only_where_there_are_no_logins(
+    url, is_public_host, has_credentials, expected
+):
+    response = IndexResponse(
+        "lamp", url, 403, has_credentials=has_credentials, is_public_host=is_public_host
+    )
+    assert judge(response, Stored.OPEN_PAGE) is expected
+
+
+@pytest.mark.parametrize("has_credentials", [False, True])
+def test_a_mirrors_page_is_deleted_only_by_an_anonymous_404(has_credentials):
+    response = IndexResponse("lamp", "https://index.example/lamp/", 404, b"", has_credentials)
+    expected = Answer.REFUSAL if has_credentials else Answer.NO_PROJECT
+    assert judge(response, Stored.EDITED_PAGE) is expected
