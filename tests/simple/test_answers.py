@@ -2,7 +2,7 @@
 
 import pytest
 
-from dpip.simple.answers import Answer, IndexResponse, Stored, judge
+from dpip.simple.answers import IndexAnswer, IndexResponse, Stored, judge
 
 PAGES = [
     '{"name": "Desk_Lamp", "files": []}',
@@ -36,17 +36,17 @@ OTHERS = [
 @pytest.mark.parametrize("body", PAGES + OTHERS)
 def test_only_the_page_of_the_project_counts(body):
     response = IndexResponse("desk-lamp", "https://index.example/desk-lamp/", 200, body.encode())
-    expected = Answer.PAGE if body in PAGES else Answer.UNUSABLE
+    expected = IndexAnswer.PAGE if body in PAGES else IndexAnswer.UNUSABLE
     assert judge(response, Stored.OPEN_PAGE) is expected
 
 
 @pytest.mark.parametrize(
     ("url", "is_public_host", "has_credentials", "expected"),
     [
-        ("https://download.pytorch.org/whl/cpu/lamp/", False, False, Answer.NO_PROJECT),
-        ("https://index.example/lamp/", True, False, Answer.NO_PROJECT),
-        ("https://index.example/lamp/", True, True, Answer.REFUSAL),
-        ("https://index.example/lamp/", False, False, Answer.REFUSAL),
+        ("https://download.pytorch.org/whl/cpu/lamp/", False, False, IndexAnswer.NO_PROJECT),
+        ("https://index.example/lamp/", True, False, IndexAnswer.NO_PROJECT),
+        ("https://index.example/lamp/", True, True, IndexAnswer.REFUSAL),
+        ("https://index.example/lamp/", False, False, IndexAnswer.REFUSAL),
     ],
 )
 def test_403_means_no_project_only_where_there_are_no_logins(
@@ -61,5 +61,5 @@ def test_403_means_no_project_only_where_there_are_no_logins(
 @pytest.mark.parametrize("has_credentials", [False, True])
 def test_a_mirrors_page_is_deleted_only_by_an_anonymous_404(has_credentials):
     response = IndexResponse("lamp", "https://index.example/lamp/", 404, b"", has_credentials)
-    expected = Answer.REFUSAL if has_credentials else Answer.NO_PROJECT
+    expected = IndexAnswer.REFUSAL if has_credentials else IndexAnswer.NO_PROJECT
     assert judge(response, Stored.EDITED_PAGE) is expected

@@ -34,7 +34,7 @@ _MAX_BLANK = 4096
 """Bytes. A longer page is not searched for being blank."""
 
 
-class Answer(enum.Enum):
+class IndexAnswer(enum.Enum):
     """What an index has said."""
 
     PAGE = "this is the project's page, or the stored one is still current"
@@ -71,24 +71,28 @@ class IndexResponse(msgspec.Struct, frozen=True):
     """Whether the host is known to have no logins."""
 
 
-def judge(response: IndexResponse, stored: Stored) -> Answer:
+def judge(response: IndexResponse, stored: Stored) -> IndexAnswer:
     """Return what a response says about its project, given what is stored of it."""
     status = response.status
     if status == 304:
-        return Answer.PAGE if response.is_conditional else Answer.UNUSABLE
+        return IndexAnswer.PAGE if response.is_conditional else IndexAnswer.UNUSABLE
     if status == 200:
-        return Answer.PAGE if _is_project_page(response.body, response.name) else Answer.UNUSABLE
+        return (
+            IndexAnswer.PAGE
+            if _is_project_page(response.body, response.name)
+            else IndexAnswer.UNUSABLE
+        )
     if status in NOT_FOUND or _is_object_stores_not_found(response):
         # The login may have expired, and nothing tells that from a deletion.
         needs_login = stored is Stored.PROTECTED_PAGE or (
             stored is Stored.EDITED_PAGE and response.has_credentials
         )
-        return Answer.REFUSAL if needs_login else Answer.NO_PROJECT
+        return IndexAnswer.REFUSAL if needs_login else IndexAnswer.NO_PROJECT
     if status in REDIRECTS:
         # pypiserver and GitLab send the names that they lack to PyPI. For a project that the index
         # has had, the target may as well be a form to sign in.
-        return Answer.NO_PROJECT if stored is Stored.NO_PAGE else Answer.REFUSAL
-    return Answer.REFUSAL if status in _DENIED else Answer.UNUSABLE
+        return IndexAnswer.NO_PROJECT if stored is Stored.NO_PAGE else IndexAnswer.REFUSAL
+    return IndexAnswer.REFUSAL if status in _DENIED else IndexAnswer.UNUSABLE
 
 
 def _is_object_stores_not_found(response: IndexResponse) -> bool:

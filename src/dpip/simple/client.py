@@ -48,7 +48,7 @@ from dpip.base.http.urls import (
     without_credentials,
 )
 from dpip.base.units import format_limit
-from dpip.simple.answers import LOGIN_HINT, NOT_A_PAGE, Answer, IndexResponse, Stored, judge
+from dpip.simple.answers import LOGIN_HINT, NOT_A_PAGE, IndexAnswer, IndexResponse, Stored, judge
 from dpip.simple.codecs.project_list import HtmlListReader, JsonListReader
 from dpip.simple.model import MEDIA_PREFIX
 from dpip.simple.names import normalize, project_from_filename
@@ -226,7 +226,7 @@ class IndexClient:
             else:
                 response = await self.page_response(url, known)
             answer = judge_response(name, url, response, stored, is_conditional=known is not None)
-            if answer is not Answer.PAGE:
+            if answer is not IndexAnswer.PAGE:
                 raise _error_for(answer, name, url, response, stored)
             if response.status == 304:
                 return received(response, known, root)
@@ -499,7 +499,7 @@ def judge_response(
     *,
     is_conditional: bool,
     is_public_host: bool = False,
-) -> Answer:
+) -> IndexAnswer:
     """Return what the response to a request for `url` says about the project `name`."""
     facts = IndexResponse(
         name,
@@ -514,17 +514,17 @@ def judge_response(
 
 
 def _error_for(
-    answer: Answer, name: str, url: str, response: PageResponse, stored: Stored
+    answer: IndexAnswer, name: str, url: str, response: PageResponse, stored: Stored
 ) -> DpipError:
     """Return the error for an answer that is no page."""
     status, has_page = response.status, stored is not Stored.NO_PAGE
-    if answer is Answer.NO_PROJECT and status in REDIRECTS:
+    if answer is IndexAnswer.NO_PROJECT and status in REDIRECTS:
         return ProjectNotFound(
             f"the index has no project {name!r}: it redirects to another server",
             hint="if the index has moved, use its new URL",
             project=name,
         )
-    if answer is Answer.NO_PROJECT:
+    if answer is IndexAnswer.NO_PROJECT:
         return ProjectNotFound(f"the index has no project {name!r}", project=name)
     if status == 200:
         error = UpstreamUnavailable(f"{url} {NOT_A_PAGE}", retry_after=0)

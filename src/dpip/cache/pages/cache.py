@@ -56,7 +56,7 @@ from dpip.cache.pages.older_pages import OlderPage, has_older_serial, may_be_old
 from dpip.cache.pages.quarantines import contradicts_quarantine, last_quarantine
 from dpip.cache.pages.storing import store_page
 from dpip.cache.protocols import ONLY_FILES_AT, is_filtering
-from dpip.simple.answers import Answer, IndexResponse, Stored, judge
+from dpip.simple.answers import IndexAnswer, IndexResponse, Stored, judge
 from dpip.simple.client import bypasses_caches, decoded
 from dpip.simple.model import Project, ProjectEntry
 from dpip.simple.page import Freshness, Page, PageRequest, PageResponse
@@ -785,7 +785,7 @@ def _is_worth_storing(refusal: IndexRefusal, stored: StoredAnswer | None) -> boo
         return refusal.status != 407
     if stored.content is not None:
         # A redirect is judged against one cache, and may be stored in another.
-        return refusal.answer is Answer.NO_PROJECT and refusal.status in NOT_FOUND
+        return refusal.answer is IndexAnswer.NO_PROJECT and refusal.status in NOT_FOUND
     # The later of two refusals counts. But tools try without their credentials first.
     return refusal.status != 407 and (refusal.status != 401 or refusal.response.has_credentials)
 

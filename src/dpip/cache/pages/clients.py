@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from dpip.base.http.urls import NOT_FOUND
 from dpip.cache.protocols import is_filtering
-from dpip.simple.answers import LOGIN_HINT, NOT_A_PAGE, Answer
+from dpip.simple.answers import LOGIN_HINT, NOT_A_PAGE, IndexAnswer
 from dpip.simple.repository import ProjectNotFound, UpstreamUnavailable
 
 if TYPE_CHECKING:
@@ -32,17 +32,17 @@ class IndexRefusal(ProjectNotFound):
         self,
         name: str,
         response: PageResponse,
-        answer: Answer = Answer.NO_PROJECT,
+        answer: IndexAnswer = IndexAnswer.NO_PROJECT,
         *,
         is_stale: bool = False,
     ) -> None:
         self.response = response
         self.answer = answer
         self.is_stale = is_stale
-        is_object_store = answer is Answer.NO_PROJECT and response.status == 403
+        is_object_store = answer is IndexAnswer.NO_PROJECT and response.status == 403
         self.status = 404 if is_object_store else response.status
         """The status that the node goes by, and stores."""
-        if answer is Answer.REFUSAL and response.status in NOT_FOUND:
+        if answer is IndexAnswer.REFUSAL and response.status in NOT_FOUND:
             message = f"the index no longer shows the project {name!r}"
             super().__init__(message, hint=LOGIN_HINT, project=name)
         else:

@@ -31,7 +31,7 @@ from dpip.features.watch.findings import files_of, finding, newer_release, yank_
 from dpip.node.for_commands.page_explanation import explain_page, outcomes
 from dpip.node.index.extended_pages import ExtendedPages
 from dpip.node.interfaces.service import Service
-from dpip.simple.answers import Answer, IndexResponse, Stored, judge
+from dpip.simple.answers import IndexAnswer, IndexResponse, Stored, judge
 from dpip.simple.model import File
 from dpip.simple.page import PageRequest
 from dpip.simple.repository import ProjectExcluded, ProjectNotFound
@@ -183,7 +183,7 @@ class WatchService(Service):
         record = self._core.stored.catalog.for_index(key).page_record(name)
         if record and (record.confirmed_at >= this.since or self._is_fresh(key, record)):
             last = IndexResponse(name, page_url(key, name), record.http_status)
-            if not record.absent or judge(last, Stored.NO_PAGE) is Answer.NO_PROJECT:
+            if not record.absent or judge(last, Stored.NO_PAGE) is IndexAnswer.NO_PROJECT:
                 return record
         if (url := page_url(key, name)) not in this.requested:
             this.due.append([key, name])

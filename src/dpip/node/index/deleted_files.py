@@ -31,7 +31,7 @@ from dpip.base.secrets.url_secrets import bare_url
 from dpip.cache.pages.clients import IndexRefusal
 from dpip.ipfs.disk import PIN, Pins
 from dpip.node.index.unlisted_files import UnlistedFiles, unlisted_hashes
-from dpip.simple.answers import Answer
+from dpip.simple.answers import IndexAnswer
 from dpip.simple.model import Project, versions_of
 from dpip.simple.names import version_in
 from dpip.simple.page import Page, Purpose, StepReason
@@ -96,7 +96,7 @@ class DeletedFiles:
         """Return the page of a deleted project. Raises `error` if it would have no files."""
         is_stale = False
         if isinstance(error, IndexRefusal):
-            if error.answer is not Answer.NO_PROJECT or error.status not in NOT_FOUND:
+            if error.answer is not IndexAnswer.NO_PROJECT or error.status not in NOT_FOUND:
                 raise error
             is_stale = error.is_stale
         elif isinstance(error, UpstreamUnavailable):

@@ -30,7 +30,7 @@ from dpip.node.relay.responses import (
     relayed_page,
     unchanged_response,
 )
-from dpip.simple.answers import Answer, Stored
+from dpip.simple.answers import IndexAnswer, Stored
 from dpip.simple.client import judge_response, received
 from dpip.simple.model import is_valid_name
 from dpip.simple.names import normalize
@@ -142,9 +142,9 @@ class ToolClient(PageClient):
             is_conditional=known is not None,
             is_public_host=self._is_public_host,
         )
-        if answer is Answer.PAGE:
+        if answer is IndexAnswer.PAGE:
             return received(response, known, root)
-        if answer is not Answer.UNUSABLE:
+        if answer is not IndexAnswer.UNUSABLE:
             raise IndexRefusal(name, response, answer)
         failure = IndexFailure(response)
         # Without a stored page, the URL may just as well belong to no index at all.

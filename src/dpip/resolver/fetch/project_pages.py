@@ -37,7 +37,7 @@ from dpip.resolver.fetch.cache import CachedPage
 from dpip.resolver.fetch.find_links import FindLinks
 from dpip.resolver.fetch.page_parser import absolute_url
 from dpip.resolver.search.facts import NOT_ON_INDEX, ProjectPage, UnavailableFact, split_page_key
-from dpip.simple.answers import LOGIN_HINT, NOT_A_PAGE, Answer, IndexResponse, Stored, judge
+from dpip.simple.answers import LOGIN_HINT, NOT_A_PAGE, IndexAnswer, IndexResponse, Stored, judge
 from dpip.simple.routing import DEFAULT_SOURCE
 
 if TYPE_CHECKING:
@@ -313,15 +313,15 @@ class ProjectPages:
                 is_conditional=cached is not None,
             )
             answer = judge(facts, _stored(cached, index))
-            if answer is Answer.PAGE and response.status == 200:
+            if answer is IndexAnswer.PAGE and response.status == 200:
                 fresh = _read(response, body, index, name, until=until, cached=cached)
-        if answer is Answer.REFUSAL:
+        if answer is IndexAnswer.REFUSAL:
             return _refusal(bare, response.status)
-        if answer is Answer.UNUSABLE:
+        if answer is IndexAnswer.UNUSABLE:
             if response.status == 200:
                 raise BadAnswer(f"{bare} {NOT_A_PAGE}")
             raise HttpFailure(bare, response.status)
-        if answer is Answer.NO_PROJECT:
+        if answer is IndexAnswer.NO_PROJECT:
             fresh = CachedPage(None, None, until, digest=NOT_FOUND, record=NOT_FOUND)
         elif response.status == 304 and cached is not None:
             if not cached.digest.startswith(_digest_of_place(response)):
