@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import sys
 from functools import lru_cache
 from ipaddress import ip_address
 from pathlib import Path
@@ -191,12 +192,29 @@ def filename_in(url: str) -> str:
     return "" if is_host else unquote(name)
 
 
+def has_path(url: str) -> bool:
+    """Return whether a `file:` URL can be opened here. Only Windows has paths for other hosts."""
+    return sys.platform == "win32" or _other_host(url) is None
+
+
+def _other_host(url: str) -> str | None:
+    host = re.match(r"(?i)file://([^/?#]+)", url)
+    return host[1] if host and host[1].lower() != "localhost" else None
+
+
 def path_of(url: str) -> Path:
-    """Return the path of a `file:` URL. Raises UnsafePath if no file can have that path."""
+    """Return the path of a `file:` URL. Raises UnsafePath if no file here can have that path."""
     # Imported on demand: it takes as long as a cached resolve.
     from urllib.request import url2pathname  # noqa: PLC0415 - rarely needed
 
-    path = url2pathname(urlsplit(url).path)
+    host = _other_host(url)
+    if not has_path(url):
+        raise UnsafePath(
+            f"a file: URL names the host {str(host)[:100]!a}, and only local files can be read",
+            hint="give a path, or a URL with three slashes, such as file:///srv/wheels",
+        )
+    share = f"//{host}" if host else ""
+    path = url2pathname(share + urlsplit(url).path)
     if "\0" in path:
         raise UnsafePath(f"{path[:100]!a} is not a path: it contains a null character")
     return Path(path)

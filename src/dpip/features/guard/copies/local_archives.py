@@ -12,7 +12,7 @@ import sys
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from dpip.base.http.urls import local_path
+from dpip.base.http.urls import has_path, path_of
 from dpip.client.node import queries
 from dpip.features.guard.copies.copies import Fault, NodeJudge, archive_copy, url_copy
 from dpip.features.guard.rules import PackageBlocked, short_line
@@ -42,7 +42,7 @@ def refuse_blocked(admin: Admin, paths: Iterable[Path]) -> None:
 def refuse_blocked_urls(admin: Admin, files: Iterable[tuple[str, str]]) -> None:
     """Do the same for URLs with their SHA-256 or "", whose files may be local or in a cache."""
     files = list(files)
-    refuse_blocked(admin, [_path_of(url) for url, _ in files if url.startswith("file:")])
+    refuse_blocked(admin, _local_files(url for url, _ in files))
     copies = [url_copy(url, sha256) for url, sha256 in files if url.startswith("http")]
     for judgement in NodeJudge(admin).forbidden([copy for copy in copies if copy.project]):
         if judgement.fault is Fault.BLOCKED:
@@ -76,18 +76,20 @@ def refusal(message: str) -> PackageBlocked:
     return PackageBlocked(message, hint=hint)
 
 
-def _path_of(url: str) -> Path:
-    return local_path(url.partition("#")[0])
+def _local_files(urls: Iterable[str]) -> list[Path]:
+    """Return the paths of those URLs that name local files. The tool judges all others."""
+    local = (url for url in urls if url.startswith("file:") and has_path(url))
+    return [path_of(url) for url in local]
 
 
 def _named_paths(call: Call, command: ToolCommand) -> Iterator[Path]:
     """Yield the paths that an install names. A requirement with a marker may not be needed."""
     for operand in call.operands:
         yield Path(operand)
-        yield from map(_path_of, re.findall(_FILE_URL, operand))
+        yield from _local_files(re.findall(_FILE_URL, operand))
     for entry in command.files.requirements:
-        if entry.requirement.url.startswith("file:") and not entry.requirement.marker:
-            yield _path_of(entry.requirement.url)
+        if not entry.requirement.marker:
+            yield from _local_files([entry.requirement.url])
     for lock in command.files.locks:
         yield from _paths_in(lock.text, command.project)
     # `uv add` may be about to replace the file.
@@ -103,7 +105,7 @@ def _paths_in(text: str, folder: Path) -> Iterator[Path]:
     if re.search("path *=", text):
         yield from (folder / path for path in re.findall(_PATH_IN_TOML, text))
     if "file:/" in text:
-        yield from map(_path_of, re.findall(_FILE_URL, text))
+        yield from _local_files(re.findall(_FILE_URL, text))
 
 
 def _choices_without_index(call: Call, command: ToolCommand) -> Iterable[list[Path]]:
@@ -115,11 +117,10 @@ def _choices_without_index(call: Call, command: ToolCommand) -> Iterable[list[Pa
     names.update(normalize(re.split(r"[^\w.-]", operand)[0]) for operand in call.operands)
     choices: dict[str, list[Path]] = {}
     for link in (*files.find_links, *call.values("find-links")):
-        if link.startswith("http"):
+        if link.startswith("http") or not has_path(link):
             return ()
-        for path in (_path_of(link) if link.startswith("file:") else command.folder / link).glob(
-            "*"
-        ):
+        folder = path_of(link) if link.startswith("file:") else command.folder / link
+        for path in folder.glob("*"):
             if (project := project_from_filename(path.name)) and project in names:
                 choices.setdefault(project, []).append(path)
     return choices.values()
