@@ -102,10 +102,6 @@ def test_a_lost_line_is_named_and_the_advice_keeps_it(resolve: Resolve, line: st
 @pytest.mark.parametrize(
     ("line", "loss"),
     [
-        (
-            "-i https://me:s3cret@a.example/simple",
-            "the line `--index-url https://a.example/simple`",
-        ),
         ("bulb==1.0 ; os_name != 'java'", "its markers"),
         ("desk>=1", "its line for desk"),
     ],
@@ -113,6 +109,47 @@ def test_a_lost_line_is_named_and_the_advice_keeps_it(resolve: Resolve, line: st
 def test_other_losses_are_named(resolve: Resolve, line: str, loss: str) -> None:
     LOCK.write_text(line)
     assert f"warning: lock.txt loses {loss};" in resolve("bulb -o lock.txt").err
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "--index-url https://me:s3cret@a.example/simple",
+        "--extra-index-url https://a.example/simple",
+        "--find-links wheels",
+    ],
+)
+@pytest.mark.parametrize("more", ["", "--upgrade", "--emit-index-url"])
+def test_a_line_with_an_index_is_dropped_only_on_request(
+    resolve: Resolve, line: str, more: str
+) -> None:
+    LOCK.write_text(text := f"{line}\nbulb==1.0\n")
+    said = resolve(f"bulb -o lock.txt {more}", code=2).err
+    assert f"would lose the line `{line.replace('me:s3cret@', '')}`" in said
+    assert LOCK.read_text() == text
+    if more != "--emit-index-url":
+        assert resolve.index.count("/simple/bulb/") == 0
+    resolve(f"bulb -o lock.txt {said.split()[-1]}")
+    assert LOCK.read_text().startswith("bulb==")
+
+
+def test_another_spelling_of_an_index_is_no_loss(resolve: Resolve) -> None:
+    LOCK.write_text(f"-i {resolve.index.url.rstrip('/')}\nbulb==1.0\n")
+    Path("r.in").write_text(f"-i {resolve.index.url}\nbulb")
+    resolve("r.in -o lock.txt")
+    assert LOCK.read_text().startswith(f"--index-url {resolve.index.url}\n")
+
+
+@pytest.mark.skipif(os.name == "nt", reason="Windows has paths for other hosts")
+@pytest.mark.parametrize("argument", ["--find-links {url} bulb", "'bulb @ {url}/{wheel}'"])
+def test_a_file_url_with_another_host_is_not_read_here(resolve: Resolve, argument: str) -> None:
+    bulb = wheel("bulb", "1.0")
+    Path(bulb.filename).write_bytes(bulb.content)
+    command = "--no-index -f . " + argument.format(
+        url=f"file://HOST{Path.cwd()}", wheel=bulb.filename
+    )
+    assert "names the host 'server'" in resolve(command.replace("HOST", "server"), code=2).err
+    assert resolve(command.replace("HOST", "localhost")).out.startswith("bulb")
 
 
 @pytest.mark.parametrize("option", ["--index-url", "--extra-index-url", "--find-links"])

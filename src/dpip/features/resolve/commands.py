@@ -44,6 +44,7 @@ from dpip.features.resolve.inputs import make_request, read_inputs
 from dpip.features.resolve.option_lines import (
     about_replaced_indexes,
     about_unnamed_places,
+    may_name_places,
     options_text,
 )
 from dpip.features.resolve.options import ResolveOptions
@@ -259,6 +260,9 @@ def _resolve(args: argparse.Namespace, hidden_indexes: Iterable[str] = ()) -> in
     given = _read_inputs(options, default, args.output, before)
     isolation.require_index(hidden_indexes, given)
     ignored = "" if args.isolated else ignored_settings.check(given, vars(args))
+    if before is not None and not may_name_places(given, args):
+        # Before PyPI is asked for these names, and a stranger's source archive is built.
+        output_file.check_loses_no_index(before, EarlierLock(), args)
     states = _with_folders(states, given)
     given = replace(given, index_config=replace(given.index_config, commits=earlier.commits()))
     progress = Progress("resolving", quiet=args.quiet, style=args.progress_bar)
@@ -422,6 +426,7 @@ def _checked_changes(
         return []
     after = read_earlier_lock(body, args.format, os.environ)
     output_file.check_input_loses_no_pin(args.output, before, after, given)
+    output_file.check_loses_no_index(before, after, args)
     warnings = (*moves, *output_file.about_losses(before, after, args))
     return [*output_file.list_changes(before, after), *(f"warning: {line}" for line in warnings)]
 

@@ -82,6 +82,23 @@ def how_to_keep(option: str) -> str:
     return advice
 
 
+def how_to_drop(option: str) -> str:
+    """Return advice on how to leave a line of the earlier output out on purpose."""
+    switch = _SWITCH_OF[option].replace("_", "-")
+    return f"to drop it, delete it from the file, or add --no-{switch}"
+
+
+def may_name_places(given: CommandInputs, args: argparse.Namespace) -> bool:
+    """Return whether the output can get a line with an index or a link, whatever the solution."""
+    own = given.own_inputs
+    is_in_inputs = own.index_url or own.extra_index_urls or own.find_links
+    # A project that is required by its path or URL may have sources too.
+    has_sources = given.inputs.sources or any(
+        wanted.requirement.url for wanted in given.inputs.requirements
+    )
+    return bool(is_in_inputs or has_sources or args.emit_index_url or args.emit_find_links)
+
+
 def is_turned_off(option: str, args: argparse.Namespace) -> bool:
     """Return whether the command asks for no lines with this option."""
     if args.emit_options is False:

@@ -14,9 +14,11 @@ from dpip.base.archive_suffixes import ARCHIVE_SUFFIXES
 from dpip.base.errors import UsageError
 from dpip.base.files.output import is_stream
 from dpip.base.files.text import decode
+from dpip.base.http.own_urls import is_of_any_setup
 from dpip.base.http.urls import without_credentials
+from dpip.base.pip.indexes import is_public_index
 from dpip.base.secrets.url_secrets import bare_url
-from dpip.features.resolve.option_lines import how_to_keep, is_turned_off
+from dpip.features.resolve.option_lines import how_to_drop, how_to_keep, is_turned_off
 from dpip.projects.files import ProjectFiles
 from dpip.projects.reader import is_project
 from dpip.projects.uv import is_script
@@ -34,6 +36,7 @@ if TYPE_CHECKING:
 EXCLUDED = "Excluded: "
 """The start of the only comment that dpip itself writes at the top. Each run writes it anew."""
 _PROJECT_LOCKS = {tool.lock_name for tool in TOOLS if tool.lock_name and tool.project_file}
+_PLACE_OPTIONS = {"--index-url", "--extra-index-url", "--find-links"}
 _OTHER_ENCODING = re.compile(r"coding[:=]\s*(?!utf-?8)[-\w.]", re.IGNORECASE)
 
 
@@ -194,18 +197,56 @@ def about_moved_pins(
             )
 
 
+def check_loses_no_index(before: EarlierLock, after: EarlierLock, args: argparse.Namespace) -> None:
+    """Raise UsageError if the output would lose a line that says where its packages come from.
+
+    Without that line, an installer asks PyPI, where a stranger may have the same names.
+    """
+    for option, value in _lost_options(before, after, args):
+        if option not in _PLACE_OPTIONS:
+            continue
+        is_kept = any(option == name and _is_same_place(value, url) for name, url in after.options)
+        # These two stand for the default index, which needs no line.
+        if not (is_kept or is_public_index(value) or is_of_any_setup(value)):
+            raise UsageError(
+                f"{args.output} would lose the line `{_shown_line(option, value)}`, so its"
+                " packages could come from elsewhere",
+                hint=f"to keep it, {_advice(option, value)}; {how_to_drop(option)}",
+            )
+
+
+def _is_same_place(first: str, second: str) -> bool:
+    """Return whether two URLs or paths differ only in their spelling or their credentials."""
+    first, second = (os.path.normpath(without_credentials(place)) for place in (first, second))
+    return first == second
+
+
+def _lost_options(
+    before: EarlierLock, after: EarlierLock, args: argparse.Namespace
+) -> Iterator[tuple[str, str]]:
+    for option, value in before.options:
+        if (option, value) not in after.options and not is_turned_off(option, args):
+            yield option, value
+
+
+def _shown_line(option: str, value: str) -> str:
+    return f"{option} {without_credentials(value)}".rstrip()
+
+
+def _advice(option: str, value: str) -> str:
+    if without_credentials(value) != value:
+        return "add it to an input file, with a ${VARIABLE} for its password"
+    return how_to_keep(option)
+
+
 def about_losses(
     before: EarlierLock, after: EarlierLock, args: argparse.Namespace
 ) -> Iterator[str]:
     """Yield a warning for what the earlier file had besides versions, and the new one lacks."""
     path = args.output
-    for option, value in before.options:
-        if (option, value) not in after.options and not is_turned_off(option, args):
-            line = f"{option} {without_credentials(value)}".rstrip()
-            advice = how_to_keep(option)
-            if without_credentials(value) != value:
-                advice = "add it to an input file, with a ${VARIABLE} for its password"
-            yield f"{path} loses the line `{line}`; to keep it, {advice}"
+    for option, value in _lost_options(before, after, args):
+        line, advice = _shown_line(option, value), _advice(option, value)
+        yield f"{path} loses the line `{line}`; to keep it, {advice}"
     pinned = {pin.name for pin in after.pins}
     for name in before.unpinned:
         if name not in pinned:
