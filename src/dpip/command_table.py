@@ -224,16 +224,6 @@ def list_rules(settings: Settings) -> Sequence[tuple[str, str, str, str]]:
     return list(choices_of(settings))
 
 
-def import_rules() -> None:
-    """Import all that is needed to read a home's rules, before root gives up its rights."""
-    from importlib import import_module
-
-    for name in ("policy.choices", "policy.in_force", "policy.policy"):
-        import_module(f"dpip.features.guard.{name}")
-    for name in ("dpip.store.state.shared_state", "encodings.idna", "filelock", "msgspec"):
-        import_module(name)
-
-
 def node_checks(settings: Settings) -> list[Callable[[Settings, RunningNode], None]]:
     """Return the checks of a running node before a tool uses it. They warn, or raise DpipError."""
     if not settings.team:

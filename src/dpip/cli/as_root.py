@@ -185,8 +185,6 @@ def in_own_directories(table: CommandTable, *, installs: bool = True) -> Iterato
         return
     from dpip.client.run import temporary_home, without_node  # noqa: PLC0415 - rarely needed
 
-    # The owner reads the rules, but may be unable to read dpip, as in a container.
-    table.import_rules()
     with temporary_home.temporary_home():
         if problem := without_node.why_root_needs_home(home, owner, table):
             raise _refusal(home, owner, problem)
@@ -209,7 +207,6 @@ def _require_rules_of_caller(table: CommandTable) -> None:
         return
     caller, home = found[0], Path(found[1])
     name = users.name_of(caller)
-    table.import_rules()
     without_sudo = f"run the command as {name}, without sudo"
     try:
         # Even reading a database creates files beside it, which must not belong to root.

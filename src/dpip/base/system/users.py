@@ -16,6 +16,9 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
     from pathlib import Path
 
+_NEEDS_MODULE = 2
+"""The exit code of a child of `call_as` that cannot import a module."""
+
 
 def is_root() -> bool:
     """Return whether this process runs as root."""
@@ -195,8 +198,29 @@ def become(user: int) -> None:
 def call_as(user: int, function: "Callable[[], str]") -> str:
     """Call a function as a user, in a copy of this process, and return its text. For root only.
 
+    The user may be unable to read Python or dpip, as below /root. If the function then needs a
+    module, root imports it, and the call begins again. So the function must be safe to repeat.
+
     Raises ChildProcessError with the message of any error. This process must have no other threads.
     """
+    attempted: set[str] = set()
+    while True:
+        code, text = _call_in_child(user, function, attempted)
+        if code == 0:
+            return text
+        if code != _NEEDS_MODULE:
+            raise ChildProcessError(text or "the process was killed")
+        attempted.add(text)
+        try:
+            __import__(text)
+        except ImportError:
+            pass  # An optional module. The next child does without it.
+
+
+def _call_in_child(
+    user: int, function: "Callable[[], str]", attempted: set[str]
+) -> tuple[int, str]:
+    """Return the exit code and the text of a child process that calls a function as a user."""
     if sys.platform == "win32":
         raise ChildProcessError("Windows has no root")
     else:
@@ -205,7 +229,10 @@ def call_as(user: int, function: "Callable[[], str]") -> str:
             code = 1
             try:
                 try:
+                    folders = [*filter(os.path.isdir, sys.path), os.path.dirname(__file__)]
                     become(user)
+                    if not all(os.access(folder, os.R_OK | os.X_OK) for folder in folders):
+                        sys.meta_path.append(_ModuleRequester(writing, attempted))
                     text, code = function(), 0
                 except Exception as error:  # noqa: BLE001 - the parent raises it
                     text = str(error)
@@ -215,6 +242,20 @@ def call_as(user: int, function: "Callable[[], str]") -> str:
         os.close(writing)
         with open(reading, encoding="utf-8", errors="replace") as pipe:
             text = pipe.read()
-        if os.waitpid(child, 0)[1] != 0:
-            raise ChildProcessError(text or "the process was killed")
-        return text
+        return os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]), text
+
+
+class _ModuleRequester:
+    """A child's last finder of modules. It names the missing one to the parent, and ends the child.
+
+    An ImportError would not do, because libraries catch it and go on with less.
+    """
+
+    def __init__(self, pipe: int, attempted: set[str]) -> None:
+        self._pipe = pipe
+        self._attempted = attempted
+
+    def find_spec(self, name: str, _path: object = None, _target: object = None) -> None:
+        if name not in self._attempted:
+            os.write(self._pipe, name.encode())
+            os._exit(_NEEDS_MODULE)
