@@ -10,7 +10,8 @@ If upstream needs credentials, only readers get a package even then (`cache/shar
 A request passes these steps in order, as far as they apply to its rule:
 
 1. `with_valid_credentials`: credentials that are sent must be valid.
-2. `protect_route`: a stranger needs the route's service to be open.
+2. `protect_route`: a stranger needs the route's service to be open. Any local client learns that a
+   file which it names is blocked.
 3. `protect`: the node must admit the caller to its packages, and must have all its rules.
 4. `_under_rule`: the route's own rule, which ends in the handler for the caller's view.
 """
@@ -41,6 +42,7 @@ from dpip.node.access.sessions import has_token, is_admin
 from dpip.simple.names import project_from_filename
 from dpip.simple.page import PageRequest
 from dpip.simple.repository import CredentialsRequired, FileNotFound, InvalidCredentials
+from dpip.simple.server import RequestedFile
 from dpip.store.catalog.file_records import OWN_INDEX
 
 if TYPE_CHECKING:
@@ -56,7 +58,7 @@ if TYPE_CHECKING:
     from dpip.node.index.pages import Pages
     from dpip.node.interfaces.rules import ReleaseRules
     from dpip.simple.page import PageSource
-    from dpip.simple.server import FileHandler, RequestedFile
+    from dpip.simple.server import FileHandler
 
     Endpoint = Callable[..., Awaitable[Response]]
     """A handler that takes arguments after the request: what the path says, such as a name."""
@@ -205,9 +207,32 @@ class Policy:
             # the blocks of the readers' view.
             if service is not None and self._access.readers.is_stranger(request):
                 self._require_open(service)
+            if route.access is Access.FILES:
+                await self._report_block_to_local_client(request, **parameters)
             return await endpoint(request, **parameters)
 
         return if_open
+
+    async def _report_block_to_local_client(
+        self, request: Request, key: str, filename: str
+    ) -> None:
+        """Raise the error of a block, without its reason, for a local client that gets no file.
+
+        A packed program has its wheels, but no token. It asks the node about each, and takes any
+        other answer for "not blocked".
+        """
+        access = self._access
+        if access.readers.is_allowed(request) or not access.readers.is_local(request):
+            return
+        if access.is_admitted(request) and access.is_public_file(key):
+            return  # The guard answers, with the reason.
+        await self._require_rules()
+        archive_name = RequestedFile.of(request, key, filename).archive_name
+        try:
+            await self._rules.check_file(key, archive_name)
+        except DpipError as error:
+            message = f"{archive_name[:200]} is blocked; the node's owner can see why with"
+            raise type(error)(f"{message} `dpip rules`") from None
 
     def protect(self, access: Access, build: Callable[[View], Endpoint]) -> Endpoint:
         """Return a handler under an access rule. `build` is called for each view."""

@@ -192,7 +192,7 @@ class PackageAccess:
 
     async def _file(self, serve: FileHandler, request: Request, file: RequestedFile) -> Response:
         is_cross_site = request.get(CROSS_SITE)
-        if self._may_have(Recipient.STRANGER, file.key):
+        if self.is_public_file(file.key):
             if is_cross_site:
                 # Otherwise a web page could make the node download gigabytes.
                 file = replace(file, only_stored=True)
@@ -208,6 +208,10 @@ class PackageAccess:
         decoy = replace(file, key=decoy_for(file.key), only_stored=bool(is_cross_site))
         with renaming_errors(decoy.key, file.key):
             return await serve(request, decoy)
+
+    def is_public_file(self, key: str) -> bool:
+        """Return whether every admitted client may have the file with this key."""
+        return self._may_have(Recipient.STRANGER, key)
 
     def _may_have(self, recipient: Recipient, key: str) -> bool:
         # `Policy` has applied the restriction of upstream already, which is answered with a 401.
