@@ -183,6 +183,8 @@ class ListedFile(msgspec.Struct, frozen=True, gc=False):
     filename: str
     key: str
     upload_time: str | None = None
+    is_from_ipfs: bool = False
+    """Whether a snapshot or a followed index has added it to the page."""
 
     @property
     def uploaded(self) -> float | None:
@@ -194,7 +196,10 @@ def listed_files(project: Project | None) -> list[ListedFile]:
     """Return the files on a page, if there is one."""
     files = project.files if project else ()
     pairs = zip(files, file_keys(files), strict=True)
-    return [ListedFile(file.filename, key, file.upload_time) for file, key in pairs]
+    return [
+        ListedFile(file.filename, key, file.upload_time, file.url.startswith("ipfs://"))
+        for file, key in pairs
+    ]
 
 
 @dataclass(frozen=True, slots=True)
@@ -224,7 +229,7 @@ class ProjectRules:
     """All that bears on the files of one project.
 
     `hashes` are the blocks by SHA-256. `quarantine` is that of the project's index.
-    `arrivals` has the time at which a file appeared here, unless it was on the first stored page.
+    `arrivals` has the time at which a file without an upload time appeared here (`first_seen.py`).
     """
 
     name: str
@@ -291,7 +296,7 @@ class ProjectRules:
     def _cooldown(self, file: ListedFile, now: float) -> Notice | None:
         """Return the notice of a file that is too young; None if it is old enough."""
         # Many private indexes give no upload times. Then a file is as old as it has been listed
-        # here. Those on the first stored page count as old, or nothing could be installed.
+        # here.
         published = file.uploaded or self.arrivals.get(file.filename, -inf)
         end = published + self.cooldown
         if end <= now:
@@ -303,8 +308,13 @@ class ProjectRules:
             if entry.action is Action.ALLOW and until > now and entry.subject.covers(version):
                 message = f"{subject} is allowed until {moment(until)}: {entry.why}"
                 return Notice(NoticeKind.ALLOWED, *about, message, until=until)
-        message = f"{subject} is in cooldown until {moment(end)}"
-        return Notice(NoticeKind.COOLDOWN, *about, message, cooldown_hint(subject), end)
+        message, hint = f"{subject} is in cooldown until {moment(end)}", cooldown_hint(subject)
+        if file.uploaded is None:
+            # Also in the message, because tools show no hint.
+            message += " (its index gives no upload time, and is not in cooldown_exceptions)"
+            exempt = "`dpip config set cooldown_exceptions URL`, which replaces the list"
+            hint = f"if you trust that index, exempt it with {exempt}; {hint}"
+        return Notice(NoticeKind.COOLDOWN, *about, message, hint, end)
 
 
 def cooldown_hint(subject: Subject) -> str:

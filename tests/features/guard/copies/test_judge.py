@@ -234,7 +234,7 @@ def test_the_cooldown_holds_for_new_copies(guarded: JudgedHome) -> None:
 def test_a_copy_of_unknown_age_does_not_pass_the_cooldown_silently(guarded: JudgedHome) -> None:
     guarded.join_team(cooldown=3 * DAY)
     guarded.put_page(replace(wheel("wick", "1.0"), upload_time=""))
-    assert faults(guarded, "wick 1.0") == [Fault.UNCHECKED]
+    assert faults(guarded, "wick 1.0") == [Fault.COOLDOWN]
 
 
 def test_a_quarantine_holds_unless_the_copy_is_known_to_be_of_another_index(

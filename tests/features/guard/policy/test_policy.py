@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import hashlib
 import json
 import time
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 from tests.features.guard.guarded_home import (
@@ -30,10 +32,17 @@ from dpip.features.guard.feeds.advisories import copy_of
 from dpip.features.guard.policy.first_seen import first_seen
 from dpip.features.guard.policy.in_force import rules_in_force
 from dpip.features.guard.policy.policy import GuardPolicy
-from dpip.features.guard.rules import DAY, Action, ListedFile, NoticeKind, PackageBlocked
+from dpip.features.guard.rules import (
+    DAY,
+    Action,
+    ListedFile,
+    NoticeKind,
+    PackageBlocked,
+    listed_files,
+)
 from dpip.features.team.stored_rules import Teams
 from dpip.settings import Settings
-from dpip.simple.model import Project
+from dpip.simple.model import File, Project
 from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE
 from dpip.store.catalog.quarantine_keys import location_digest
 from dpip.store.catalog.records import PageRecord
@@ -170,10 +179,18 @@ def test_without_upload_times_new_and_replaced_files_are_young(guarded: GuardedH
     guarded.join_team(cooldown=3 * DAY)
     dated = replace(wheel("wick", "0"), upload_time=OLD.upload_time)
     guarded.put_page(dated, undated("1"), undated("2"))
-    assert in_cooldown(guarded, "wick") == []
-    guarded.put_page(dated, undated("1"), undated("2", size=9), undated("3"))
-    assert in_cooldown(guarded, "wick") == ["2", "3"]
-    assert guarded.guard.of_unknown_age("wick") == [undated("1").filename]
+    assert in_cooldown(guarded, "wick") == ["1", "2"]
+    assert "cooldown_exceptions" in guarded.guard.decisions("wick")[0].message
+    with patch("time.time", return_value=time.time() + 4 * DAY):
+        assert in_cooldown(guarded, "wick") == []
+        guarded.put_page(dated, undated("1"), undated("2", size=9), undated("3"))
+        assert in_cooldown(guarded, "wick") == ["2", "3"]
+
+
+def test_an_invalid_upload_time_is_none(guarded: GuardedHome) -> None:
+    guarded.join_team(cooldown=3 * DAY)
+    guarded.put_page(replace(wheel("wick", "1"), upload_time="yesterday"))
+    assert in_cooldown(guarded, "wick") == ["1"]
 
 
 @pytest.mark.parametrize(
@@ -276,14 +293,35 @@ def test_the_age_of_a_file_outlasts_the_catalog(guarded: GuardedHome, tmp_path: 
     emptied = guarded.catalog
     emptied.put_page(PageRecord("lamp", 1.0), Project("lamp")).result()
     first = [ListedFile("old", OLD.sha256), ListedFile("hashed later", "url-1")]
-    assert first_seen(tmp_path, emptied, "lamp", first) == {}
+    with patch("time.time", return_value=5.0):
+        assert first_seen(tmp_path, emptied, "lamp", first) == {"old": 5.0, "hashed later": 5.0}
     later = [
         ListedFile("old", "url-2"),
         ListedFile("hashed later", ACME.sha256),
         ListedFile("new", YOUNG.sha256),
     ]
-    assert list(first_seen(tmp_path, emptied, "lamp", later)) == ["new"]
-    assert "old" in first_seen(tmp_path, emptied, "lamp", [ListedFile("old", "0" * 64)]), "replaced"
+    with patch("time.time", return_value=9.0):
+        seen = first_seen(tmp_path, emptied, "lamp", later)
+        assert seen == {"old": 5.0, "hashed later": 5.0, "new": 9.0}
+        replaced = first_seen(tmp_path, emptied, "lamp", [ListedFile("old", "0" * 64)])
+        assert replaced["old"] == 9.0
+
+
+def test_a_file_that_is_recorded_without_a_time_stays_old(guarded: GuardedHome) -> None:
+    undated = replace(wheel("wick", "1"), upload_time="")
+    guarded.policy.first_seen.mkdir(parents=True)
+    record = guarded.policy.first_seen / hashlib.sha256(b"wick ").hexdigest()
+    record.write_text(json.dumps({undated.filename: [undated.sha256, None]}))
+    guarded.join_team(cooldown=3 * DAY)
+    guarded.put_page(undated)
+    assert in_cooldown(guarded, "wick") == []
+    assert guarded.guard.of_unknown_age("wick") == [undated.filename]
+
+
+def test_the_first_files_of_a_snapshot_count_as_old(guarded: GuardedHome, tmp_path: Path) -> None:
+    page = Project("wick", (File("wick-1.tar.gz", "ipfs://bafy/wick-1.tar.gz"),))
+    guarded.catalog.put_page(PageRecord("wick", time.time()), page).result()
+    assert first_seen(tmp_path, guarded.catalog, "wick", listed_files(page)) == {}
 
 
 def test_a_quarantine_of_another_process_holds_after_a_reload(guarded: GuardedHome) -> None:

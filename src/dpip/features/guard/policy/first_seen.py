@@ -1,8 +1,11 @@
-"""When files without an upload time were first seen, kept apart from `cache.db`.
+"""When the node first saw the files that have no upload time. A cooldown counts from then.
 
-The catalog takes the files on the first page that it stores for old (`store/catalog/arrivals.py`).
-After its loss every page is the first, and a release of yesterday would skip the cooldown. So once
-a cooldown has judged such a page, its files are also written down in the folder `guard`.
+The catalog knows when a page was first stored, and when files joined it later
+(`store/catalog/arrivals.py`). But it may be lost, or drop a page, and each cooldown would begin
+again. So the times that a cooldown has used are also written down in the folder `guard`.
+
+A file that is recorded there without a time counts as old. Such are the files with which a snapshot
+or a followed index first offers a project: the owner has chosen those, often for a closed site.
 """
 
 from __future__ import annotations
@@ -16,7 +19,6 @@ import msgspec
 
 from dpip.base.packages.hashes import is_sha256
 from dpip.base.system.files import write_atomically
-from dpip.store.catalog.records import is_from_bucket
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -26,30 +28,36 @@ if TYPE_CHECKING:
     from dpip.store.catalog.catalog import Catalog
 
 _Seen = dict[str, tuple[str, float | None]]
-"""By file name: its key, and when it appeared, or None if it was on the first page."""
+"""By file name: its key, and when it appeared, or None if it counts as old."""
 
 
 def first_seen(
     folder: Path, catalog: Catalog, name: str, files: Iterable[ListedFile]
 ) -> dict[str, float]:
-    """Return when the files of a page appeared, by name, except those on the first one. Blocks."""
+    """Return when the files of a page appeared, by name, except those that count as old. Blocks."""
     path = folder / hashlib.sha256(f"{name} {catalog.index_url}".encode()).hexdigest()
     saved: _Seen = {}
     with contextlib.suppress(OSError, msgspec.DecodeError, UnicodeDecodeError):
         saved = msgspec.json.decode(path.read_bytes(), type=_Seen)
-    arrivals = catalog.arrivals(name)
-    # The catalog has no time for the files on its first page. If an earlier page was saved here,
-    # those that are missing from it are new all the same.
-    default = time.time() if saved else None
+    arrivals, now = catalog.arrivals(name), time.time()
+    # The catalog's earliest time is that of its first page, and of all the files on it.
+    first_stored = min(filter(None, arrivals.values()), default=now)
+    stored_files = {} if saved else catalog.file_urls(name)
+
+    def appeared_at(file: ListedFile) -> float | None:
+        if file.filename in arrivals:
+            return arrivals[file.filename]
+        if file.is_from_ipfs and not saved:
+            return None
+        return first_stored if file.filename in stored_files else now
+
     seen = dict(saved)
     for file in files:
         saved_key, _ = saved.get(file.filename, ("", None))
         is_replaced = saved_key != file.key and is_sha256(saved_key) and is_sha256(file.key)
         if not saved_key or is_replaced:
-            seen[file.filename] = file.key, arrivals.get(file.filename, default)
-    record = catalog.page_record(name)
-    # Beside a page from a team's bucket, all the files that it lacks would look new.
-    if seen != saved and not (record and is_from_bucket(record.sender)):
+            seen[file.filename] = file.key, appeared_at(file)
+    if seen != saved:
         # On a full disk, the catalog's times still apply.
         with contextlib.suppress(OSError):
             write_atomically(path, msgspec.json.encode(seen), 0o600)

@@ -352,8 +352,7 @@ class Guard:
     def decide(self, rules: ProjectRules, files: Sequence[ListedFile]) -> list[Notice]:
         """Return the decisions about files of a page."""
         now = time.time()
-        if rules.cooldown and not all(file.upload_time for file in files):
-            undated = (file for file in files if file.uploaded is None)
+        if rules.cooldown and (undated := [file for file in files if file.uploaded is None]):
             arrivals = first_seen(self.policy.first_seen, self.catalog, rules.name, undated)
             rules = replace(rules, arrivals=arrivals)
         return rules.decide(files, now)
